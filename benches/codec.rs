@@ -1,4 +1,4 @@
-//! Measures the HTTP/1.1 codec: reading and writing the head of a typical upload and of its answer, and
+//! Measures the HTTP/1.1 codec: reading and writing the head of a typical upload and of its response, and
 //! reading 64 KiB of chunks.
 
 use std::hint::black_box;

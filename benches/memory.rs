@@ -135,7 +135,7 @@ const CASES: &[Case] = &[
 ];
 
 /// The cases with HTTP/2 clients: their behaviour, the backend and their token. Token 2 waits for an older
-/// write that never gets an answer.
+/// write that never gets a response.
 const STREAMS: &[(&str, Behaviour, Backend, &str)] = &[
     (
         "h2-downloads",

@@ -1,4 +1,4 @@
-//! The program: a thin shell around the library.
+//! The entry point of the program. All commands are in the library, behind [`fencegate::cli::run`].
 
 use std::process::ExitCode;
 
@@ -9,7 +9,7 @@ fn main() -> ExitCode {
 }
 
 /// Makes glibc ignore /etc/nsswitch.conf. A static program runs on systems with any glibc, and would crash in
-/// the modules that this file names. `files` and `dns` are no modules since glibc 2.34.
+/// the NSS modules that this file names. Since glibc 2.34, `files` and `dns` are built in and need no module.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 fn look_up_without_modules() {
     use std::ffi::{c_char, c_int};

@@ -1,9 +1,11 @@
-//! Deliberate mistakes in the protocol, which `.ci/chaos --mistakes` must find. Only a build with
-//! `--cfg fence_mistakes` has this file and its hooks. The variable `FENCEGATE_MISTAKE` selects one.
+//! Deliberate bugs in the protocol between gates. They test the chaos tests: `.ci/chaos --mistakes` must find each.
+//!
+//! Only a build with `--cfg fence_mistakes` has this file and its hooks. The environment variable
+//! `FENCEGATE_MISTAKE` selects one mistake.
 
 use std::sync::LazyLock;
 
-/// `tests/chaos/options.py` reads these lines.
+/// The names of all mistakes. `tests/chaos/options.py` parses these lines.
 const NAMES: &[&str] = &[
     // A mark changes although other gates use the resource.
     "raise-ignores-users",
@@ -11,13 +13,13 @@ const NAMES: &[&str] = &[
     "join-records-no-use",
     // A gate leaves or raises while the store still works on its writes.
     "leave-without-draining",
-    // A gate leaves or raises while a write whose answer was lost can still take effect.
+    // A gate leaves or raises while a write whose response was lost can still take effect.
     "leave-during-doubt",
-    // The others delete a gate's uses as soon as they have retired it.
+    // The other gates delete a gate's usage records as soon as they have retired it.
     "no-wait-after-retiring",
-    // A gate goes on when it hasn't heard from etcd for `owner_ttl`.
+    // A gate keeps serving when it hasn't heard from etcd for `owner_ttl`.
     "no-renewal",
-    // An old session counts as gone before anybody has ended it.
+    // An orphaned session counts as gone before any gate has ended it.
     "proof-without-looking",
 ];
 

@@ -1,4 +1,8 @@
-//! A gate's answer to a question of `hold` or `verify`. `wire/report.rs` says how each protocol carries it.
+//! The report in which a gate says what it would do with a write: whether it would fence it, on which resources,
+//! and what a new holder would wait for.
+//!
+//! The commands `hold` and `verify` query a gate for this report. It is JSON, and the two sides may have different
+//! versions. `wire/report.rs` says how each protocol carries it.
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -14,48 +18,49 @@ pub(crate) struct GateReport {
     pub(crate) fencing: FencingStatus,
     /// `REASON: DETAIL`, if the write is refused whatever its token is.
     pub(crate) refusal: Option<String>,
-    /// If no rule matches: the nearest one, and why it doesn't.
+    /// If no rule matches: the nearest rule, and why it doesn't match.
     pub(crate) nearest: Option<String>,
-    /// The resources whose marks its token would raise.
+    /// The resources whose marks the write's token would raise.
     pub(crate) resources: Vec<ReportedResource>,
     /// Some rule of the listener enforces a fence.
     pub(crate) has_fences: bool,
     pub(crate) is_standby: bool,
     /// The [`server_id`] of each server behind the listener.
     pub(crate) servers: Vec<String>,
-    /// The listener has the key `s3`.
+    /// The listener's configuration has the key `s3`.
     pub(crate) knows_s3: bool,
     /// The listener relies on the store to drop an upload that is cut.
     pub(crate) cuts_uploads: bool,
-    /// Only for the question about proof.
+    /// Whether the gate could end the client's session at the store. It is only set if the query was about proof.
     pub(crate) proof: Option<ProofStatus>,
     /// The kinds of the listener's `clients`. Empty if it checks no login.
     #[serde(default)]
     pub(crate) logins: Vec<LoginKind>,
-    /// What a new holder of its resources waits for at this moment. Gates before version 0.8 don't say it.
+    /// What a new holder of the write's resources waits for at this moment. Gates before version 0.8 don't send it.
     #[serde(default)]
     pub(crate) wait: Option<ReportedWait>,
-    /// Its rule has `scope: transaction`. Gates before version 0.8 don't say it.
+    /// Set if the write's rule has `scope: transaction`. Gates before version 0.8 don't send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) per_transaction: Option<PerTransaction>,
-    /// The gate's user for S3 [has a copy of the job's rights](is_copied_user). Gates before version 0.9 don't say it.
+    /// The gate's user for S3 [has a copy of the job's rights](is_copied_user). Gates before version 0.9 don't send it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_copied_user: bool,
-    /// Gates before version 0.11 don't say it.
+    /// The HTTP requests that may count as writes despite their method. Gates before version 0.11 don't send them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) writing_reads: Vec<WritingRead>,
 }
 
-/// Requests over HTTP that the rules may take for writes, although their method usually reads.
+/// HTTP requests that the rules may treat as writes, although their method usually only reads.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct WritingRead {
     pub(crate) method: String,
-    /// Not encoded.
+    /// The prefix of their paths, not percent-encoded.
     pub(crate) path_start: String,
 }
 
 impl WritingRead {
-    /// The rule may ignore letter case. A path that can't be decoded counts too.
+    /// Whether a request is one of these. Letter case is ignored, because the rule may ignore it. A path that can't be
+    /// decoded counts too.
     pub(crate) fn includes(&self, method: &str, encoded_path: &str) -> bool {
         let start = self.path_start.to_lowercase();
         let begins_so = |path: Vec<u8>| String::from_utf8_lossy(&path).to_lowercase().starts_with(&start);
@@ -63,13 +68,13 @@ impl WritingRead {
     }
 }
 
-/// What a rule with `scope: transaction` wants from each transaction.
+/// What a rule with `scope: transaction` requires from each transaction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PerTransaction {
     pub(crate) passes_without_token: bool,
-    /// The settings or variables of a database from which it reads tokens.
+    /// The database's settings or variables from which the rule reads tokens.
     pub(crate) token_names: Vec<String>,
-    /// Those in which the client names a resource.
+    /// The settings or variables in which the client names a resource.
     pub(crate) resource_names: Vec<String>,
 }
 
@@ -78,7 +83,7 @@ pub(crate) struct PerTransaction {
 pub(crate) enum ReportedWait {
     OlderWrites,
     OldSession,
-    /// The gate has not stopped cleanly.
+    /// The gate's previous run has not stopped cleanly.
     EarlierRun,
     OtherGates,
     /// The new mark isn't durable yet.
@@ -99,20 +104,20 @@ pub(crate) enum LoginKind {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct ReportedResource {
     pub(crate) name: String,
-    /// The lock that guards it, if the gate knows one.
+    /// The lock that guards the resource, if the gate knows one.
     pub(crate) lock: Option<String>,
     pub(crate) passes_without_token: bool,
-    /// The whole part of the mark's decimal logarithm, if this gate has seen a token.
+    /// The mark's order of magnitude (its decimal logarithm, rounded down), if this gate has seen a token.
     pub(crate) magnitude: Option<u32>,
 }
 
-/// Whether the gate could end the session that asks, with the reason.
+/// Whether the gate could end the querying client's session at the store. Each variant has the reason.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ProofStatus {
     Works(String),
     Fails(String),
-    /// The gate waits by time here, whatever its rights are.
+    /// The gate uses no proof here, whatever its rights are. It waits for a fixed time instead.
     Unused(String),
 }
 
@@ -127,14 +132,14 @@ enum FencingWord {
 }
 
 impl GateReport {
-    /// For a client that has not logged in.
+    /// Removes what the report reveals about the marks. A client that has not logged in must not see that.
     pub(crate) fn hide_marks(&mut self) {
         for resource in &mut self.resources {
             resource.magnitude = None;
         }
     }
 
-    /// One word of ASCII, so that every protocol can carry it.
+    /// Encodes the report as one word of ASCII, so that every protocol can carry it.
     pub(crate) fn text(&self) -> String {
         let json = serde_json::to_string(self).expect("texts and flags can be written");
         format!("{START}{}", percent::encoded(&json))
@@ -145,7 +150,7 @@ impl GateReport {
     }
 }
 
-/// Stands for `HOST:PORT`. A client can recognise an address that it has, but a report doesn't spell one out.
+/// A hash of `HOST:PORT`. A client can recognise an address that it knows, but the report reveals no address.
 pub(crate) fn server_id(address: &str) -> String {
     let hash = digest(&SHA256, address.to_ascii_lowercase().as_bytes());
     hash.as_ref()[..8]
@@ -154,7 +159,8 @@ pub(crate) fn server_id(address: &str) -> String {
         .collect()
 }
 
-/// Whether the lock-down of version 0.7 or 0.8 has made the MinIO user with this access key, and copied the job's rights to it.
+/// Whether this is the access key of a MinIO user that the lock-down of version 0.7 or 0.8 has created. These versions
+/// copied the job's rights to that user.
 pub(crate) fn is_copied_user(access_key: &str) -> bool {
     let id = access_key.strip_prefix("fencegate-");
     id.is_some_and(|id| id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))

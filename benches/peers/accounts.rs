@@ -38,7 +38,7 @@ fn accounts_sql() -> String {
     format!("{table}; INSERT INTO accounts VALUES {}", rows.join(", "))
 }
 
-/// The statements of one transaction. Each waits for the answer to the one before, as in an ORM.
+/// The statements of one transaction. Each waits for the response to the one before, as in an ORM.
 fn statements(presenting: String, account: u64) -> [String; 4] {
     let update = format!("UPDATE accounts SET balance = balance + 1 WHERE id = {account}");
     ["BEGIN".into(), presenting, update, "COMMIT".into()]
@@ -164,7 +164,7 @@ impl Client for Http {
     async fn deposit(&mut self, account: u64, token: u64) -> Result<(), String> {
         let request = http1::put(&format!("account-{account}"), token as usize, KIB);
         self.0.write_all(&request).await.unwrap();
-        // The backend's answer has no body.
+        // The backend's response has no body.
         let mut head = String::new();
         while self.0.read_line(&mut head).await.unwrap() > "\r\n".len() {}
         match head.split(' ').nth(1) {

@@ -45,7 +45,7 @@ fn answer_all(listener: &TcpListener) {
     }
 }
 
-/// Sends all requests, with one in flight on each connection. Each answer must have this status.
+/// Sends all requests, with one in flight on each connection. Each response must have this status.
 pub fn send(port: u16, connections: usize, status: &str, requests: impl IntoIterator<Item: AsRef<[u8]>>) {
     let (mut poll, mut requests) = (Poll::new(), requests.into_iter());
     for request in requests.by_ref().take(connections) {

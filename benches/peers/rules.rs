@@ -140,7 +140,7 @@ fn reload(build: &Candidate, backend: u16, rules: usize) -> Reload {
             let started = Instant::now();
             output(Command::new(&build.program).args(["reload", "--admin", &format!("127.0.0.1:{admin}")]));
             let whole = started.elapsed();
-            // The old rules may be freed after the answer.
+            // The old rules may be freed after the response.
             thread::sleep(Duration::from_millis(300));
             whole
         });

@@ -1,4 +1,5 @@
-//! A set of TCP addresses with one port or a range of ports, as `hold --catch` and `upstream.destinations` take it.
+//! Parses and matches a set of TCP addresses: one host, a network or any host, with one port or a range of ports.
+//! Users write such sets in `hold --catch` and in `upstream.destinations`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,15 +17,15 @@ pub struct AddressSet {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum HostSet {
     Ip(IpAddr),
-    /// In lower case.
+    /// A host name, in lower case.
     Name(String),
-    /// It has more than one address.
+    /// A network with more than one address.
     Network(IpNet),
     Any,
 }
 
 impl AddressSet {
-    /// `None` if the text has another form.
+    /// Parses the text. Returns `None` if it has none of the forms of [`AddressSet`].
     pub(crate) fn read(text: &str) -> Option<AddressSet> {
         let (hosts, ports) = text.trim().rsplit_once(':')?;
         // Without brackets, the last group of an IPv6 address would be taken for its port.
@@ -37,7 +38,7 @@ impl AddressSet {
         (!ports.is_empty() && !ports.contains(&0)).then_some(AddressSet { hosts, ports })
     }
 
-    /// Whether it has this [`canonical`] address. A name has none, because nothing is resolved here.
+    /// Whether the set has this [`canonical`] address. A host name matches no address, because nothing is resolved here.
     pub(crate) fn contains(&self, address: SocketAddr) -> bool {
         self.has_port(address.port())
             && match &self.hosts {
@@ -63,7 +64,7 @@ impl AddressSet {
         }
     }
 
-    /// Whether it is `HOST:PORT`.
+    /// Whether the set is a single `HOST:PORT`.
     pub(crate) fn is_one_server(&self) -> bool {
         self.is_one_host() && self.ports.len() == 1
     }
@@ -119,7 +120,8 @@ impl fmt::Display for AddressSet {
     }
 }
 
-/// The address that a connection to this one reaches: IPv4 is not inside IPv6, and `0.0.0.0` is loopback.
+/// The address that a connection to `address` really reaches. An IPv4-mapped IPv6 address becomes IPv4, and
+/// `0.0.0.0` and `::` become loopback.
 pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip().to_canonical() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),

@@ -1,5 +1,5 @@
-//! Growing, random pauses between attempts. They keep one instance from sending requests without end, and
-//! they spread the requests of many instances that have lost a server at the same time.
+//! Exponential backoff with jitter, for the pauses between retries. The backoff keeps one instance from flooding
+//! a server. The jitter spreads the requests of many instances that have lost a server at the same time.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -26,14 +26,15 @@ impl Backoff {
         self.next = self.first;
     }
 
-    /// The next pause: a random time between half of its base and one and a half of it.
+    /// The next pause, with jitter: between 0.5 and 1.5 times its nominal length.
     pub(crate) fn next(&mut self) -> Duration {
         let pause = self.next;
         self.next = (pause * 2).min(self.max);
         Backoff::jittered(pause)
     }
 
-    /// The pause of a loop that also runs while nothing fails: the first one after a success, else the next one.
+    /// The pause for a loop that also runs while nothing fails. A success resets the backoff and gives the first
+    /// pause. A failure gives the next pause.
     pub(crate) fn after<T, E>(&mut self, outcome: &Result<T, E>) -> Duration {
         if outcome.is_err() {
             return self.next();
@@ -42,9 +43,9 @@ impl Backoff {
         self.first
     }
 
-    /// A random time between half of `wait` and one and a half of it.
+    /// A random time between 0.5 and 1.5 times `wait`.
     pub(crate) fn jittered(wait: Duration) -> Duration {
-        // Each `RandomState` has other keys, which come from the system.
+        // Each `RandomState` has different keys, which are seeded by the operating system.
         let part = RandomState::new().hash_one(wait) % 1000;
         wait / 2 + wait * u32::try_from(part).expect("less than 1000") / 1000
     }

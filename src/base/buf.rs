@@ -1,12 +1,14 @@
-//! A byte buffer that is filled at its end and consumed from its front, and a store of spare memory for such
-//! buffers.
+//! The byte buffer of connections. It is filled at its end and consumed from its front.
+//!
+//! An empty buffer can return its memory to a pool. Each core (that is, each worker thread) has its own pool of
+//! such spare memory, so idle connections need none.
 
 use std::cell::RefCell;
 
 #[doc(hidden)]
 pub use crate::released::names::base::buf::*;
 
-/// The first size of a buffer. It grows only where a connection needs more.
+/// The initial size of a buffer. A buffer grows only if its connection needs more.
 pub const BUF_MIN: usize = 8 * 1024;
 /// The largest size of a buffer for a body. A smaller one makes long downloads slower. With a larger one, a
 /// client that reads nothing would take more than 256 KiB, the buffers of TLS included.
@@ -37,12 +39,12 @@ impl ByteBuf {
         &self.data[self.start..]
     }
 
-    /// The same bytes, to change them in place.
+    /// The bytes that are not consumed yet, for changes in place.
     pub(crate) fn filled_mut(&mut self) -> &mut [u8] {
         &mut self.data[self.start..]
     }
 
-    /// The number of these bytes.
+    /// The number of bytes that are not consumed yet.
     #[must_use]
     pub fn len(&self) -> usize {
         self.data.len() - self.start
@@ -75,8 +77,8 @@ impl ByteBuf {
         self.start = 0;
     }
 
-    /// The end to append to. Consumed bytes are dropped once there are more of them than of the others, so
-    /// that a buffer which is never empty doesn't grow for ever.
+    /// The vector to append to. Consumed bytes are dropped once they outnumber the unconsumed ones, so that a
+    /// buffer which is never empty doesn't grow for ever.
     pub fn end(&mut self) -> &mut Vec<u8> {
         if self.start > self.len() {
             self.drop_consumed();
@@ -89,7 +91,7 @@ impl ByteBuf {
         self.start = 0;
     }
 
-    /// The end to read into, and the free space there: at least a quarter of [`BUF_MIN`]. A full buffer
+    /// The vector to read into, and the free space at its end: at least a quarter of [`BUF_MIN`]. A full buffer
     /// doubles, up to `max` bytes.
     #[inline]
     pub fn room(&mut self, max: usize) -> (&mut Vec<u8>, usize) {
@@ -109,7 +111,7 @@ impl ByteBuf {
         }
     }
 
-    /// Doubles an empty buffer, up to `max` bytes, because the last read filled it completely.
+    /// Doubles an empty buffer, up to `max` bytes. Call this after a read has filled the buffer completely.
     pub fn grow_for_a_stream(&mut self, max: usize) {
         if self.is_empty() && self.data.capacity() < max {
             let wanted = (self.data.capacity() * 2).clamp(BUF_MIN, max);
@@ -118,19 +120,19 @@ impl ByteBuf {
         }
     }
 
-    /// The size of its memory in bytes.
+    /// The size of the buffer's memory in bytes.
     #[must_use]
     pub fn capacity(&self) -> usize {
         self.data.capacity()
     }
 
-    /// Takes spare memory of this core, if the buffer has no memory.
+    /// Takes memory from this core's pool, if the buffer has no memory.
     #[inline]
     pub fn take_spare(&mut self) {
         self.take_spare_up_to(BUF_MAX);
     }
 
-    /// As [`ByteBuf::take_spare`], for a buffer whose share of memory is `max` bytes.
+    /// Like [`ByteBuf::take_spare`], but takes no memory that is larger than `max` bytes.
     #[inline]
     pub fn take_spare_up_to(&mut self, max: usize) {
         if self.capacity() == 0 {
@@ -142,7 +144,7 @@ impl ByteBuf {
         }
     }
 
-    /// Gives the memory of an empty buffer to this core. A buffer that holds bytes keeps its memory.
+    /// Returns the memory of an empty buffer to this core's pool. A buffer that holds bytes keeps its memory.
     #[inline]
     pub fn release(&mut self) {
         if self.capacity() > 0 && self.is_empty() {
@@ -150,8 +152,8 @@ impl ByteBuf {
         }
     }
 
-    /// As [`ByteBuf::release`], but a buffer that has grown to at most [`BUF_MAX`] keeps its memory. Its connection
-    /// will probably need that size again, and another connection could hold all of it for one byte.
+    /// Like [`ByteBuf::release`], but a buffer that has grown to at most [`BUF_MAX`] keeps its memory. Its connection
+    /// will probably need that size again, and another connection could occupy all of it for one byte.
     #[inline]
     pub fn release_unless_grown(&mut self) {
         if !(BUF_MIN + 1..=BUF_MAX).contains(&self.capacity()) {

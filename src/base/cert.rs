@@ -1,4 +1,4 @@
-//! The names in a client's certificate, after the listener has verified it.
+//! The names in a client's TLS certificate. The listener has verified the certificate before they are read.
 
 /// The names in a verified certificate.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

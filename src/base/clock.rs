@@ -1,5 +1,5 @@
-//! The clocks: the monotonic one for decisions, one that also runs while the machine is suspended for leases,
-//! and the wall clock for records that people read.
+//! The three clocks of the program. Decisions use the monotonic [`Clock`]. Leases use [`boot_now`], which also runs
+//! while the machine is suspended. Records for people use the wall clock, [`wall_ms`].
 //!
 //! The monotonic clock stops while the machine is suspended. That is safe for the wait after a crash and for
 //! a write that is in doubt: such a wait can only become longer.
@@ -13,10 +13,10 @@ use rustix::time::{ClockId, clock_gettime};
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// No clock reaches it.
+    /// A moment that no clock reaches.
     pub(crate) const NEVER: Moment = Moment(u64::MAX);
 
-    /// This moment plus `wait`, or the last moment that there is.
+    /// This moment plus `wait`. The sum saturates at the largest moment.
     #[must_use]
     pub fn plus(self, wait: Duration) -> Moment {
         Moment(
@@ -66,8 +66,8 @@ impl Clock {
     }
 }
 
-/// The present moment on the clock that also runs while the machine is suspended, for leases: the server ends
-/// them also during that time. Never compare it with the moments of a [`Clock`].
+/// The present moment on `CLOCK_BOOTTIME`, which also runs while the machine is suspended. Leases need this clock,
+/// because the server lets them expire during a suspension too. Never compare it with the moments of a [`Clock`].
 #[must_use]
 pub fn boot_now() -> Moment {
     let time = clock_gettime(ClockId::Boottime);
@@ -75,7 +75,8 @@ pub fn boot_now() -> Moment {
     Moment(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-/// Milliseconds since 1970 on the wall clock: for records that people read and for the time of a signature, never for a lease.
+/// Milliseconds since 1970 on the wall clock. Use it for records that people read and for the time of a signature,
+/// but never for a lease.
 #[must_use]
 pub fn wall_ms() -> u64 {
     SystemTime::now()

@@ -1,5 +1,5 @@
-//! Text files as editors and shells write them: UTF-8, UTF-16 or UTF-32, with or without a byte order mark.
-//! Nothing is replaced: bytes that are no text are an error.
+//! Decodes text files as editors and shells write them: UTF-8, UTF-16 or UTF-32, with or without a byte order mark.
+//! Invalid bytes are an error, and are never replaced.
 
 /// How the characters of a file are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -10,8 +10,8 @@ pub(crate) struct TextEncoding {
 }
 
 impl TextEncoding {
-    /// The encoding of a file with these first four bytes. Without a byte order mark, the zeros of an ASCII
-    /// character tell it, as in YAML.
+    /// Detects the encoding from the first four bytes of a file. Without a byte order mark, the zero bytes around
+    /// the first ASCII character show the encoding, as in YAML.
     pub(crate) fn of(start: &[u8]) -> TextEncoding {
         let (unit_bytes, is_big_endian) = match start {
             [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=0x7f, ..] => (4, true),
@@ -26,7 +26,7 @@ impl TextEncoding {
         }
     }
 
-    /// Its name, for people.
+    /// The encoding's name for messages, such as `UTF-16`.
     pub(crate) fn name(self) -> String {
         format!("UTF-{}", 8 * self.unit_bytes)
     }
@@ -40,7 +40,7 @@ impl TextEncoding {
         }
     }
 
-    /// The text without its byte order mark. The error has the text before the first wrong byte.
+    /// Decodes the text and removes its byte order mark. The error has the text before the first invalid byte.
     pub(crate) fn decode(self, bytes: &[u8]) -> Result<String, String> {
         let units = bytes.chunks_exact(self.unit_bytes).map(|unit| self.unit(unit));
         let mut text: String = match self.unit_bytes {
@@ -68,7 +68,7 @@ impl TextEncoding {
     }
 }
 
-/// The text of a whole file. `None` if it is no text.
+/// Decodes a whole file. Returns `None` if it has invalid bytes.
 pub(crate) fn text_of(bytes: &[u8]) -> Option<String> {
     TextEncoding::of(bytes).decode(bytes).ok()
 }

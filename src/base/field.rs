@@ -1,5 +1,7 @@
-//! Header fields that mean more to a backend than to the gate: different names that a backend can't tell
-//! apart, and fields that replace the method or the path of the request line.
+//! Recognises HTTP header fields that a backend could read differently than the gate does.
+//!
+//! Some backends treat different names as the same field. Some let a field such as `X-HTTP-Method-Override`
+//! replace the method or the path of the request line.
 
 #[doc(hidden)]
 pub use crate::released::names::base::field::*;
@@ -16,7 +18,8 @@ pub fn same_variable(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().map(plain).eq(b.bytes().map(plain))
 }
 
-/// Whether a field has this name, which must be in small letters. It is for names that nearly every request has.
+/// Whether `name` equals `known`, ignoring letter case. `known` must be in lower case. This comparison is meant
+/// for names that nearly every request has.
 #[inline(always)] // the name then becomes a part of the instructions
 pub(crate) fn is_named<const N: usize>(name: &str, known: &[u8; N]) -> bool {
     let name = name.as_bytes();

@@ -1,11 +1,11 @@
-//! Paths that begin at the home folder: `~/x` as a shell writes it, `$HOME/x`, and systemd's `%h/x`. It only
-//! looks at the text.
+//! Expands paths that begin at the home folder: a shell's `~/x` and `$HOME/x`, and systemd's `%h/x`. This file
+//! only works on the text, and never reads the file system.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-/// The path below the home folder `home`. `None` if the path doesn't begin at a home folder, and an error with
-/// its cure if that folder isn't known.
+/// Replaces the start of `path` with the home folder `home`. Returns `None` if the path doesn't begin at a home
+/// folder, and an error with a hint if that folder isn't known.
 pub(crate) fn expand(path: &Path, home: Option<&OsStr>) -> Option<Result<PathBuf, String>> {
     let mut parts = path.components();
     let first = parts.next()?.as_os_str().to_str()?;

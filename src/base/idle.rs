@@ -1,4 +1,5 @@
-//! Whether a client connection can be closed at once: its task notes it, and a graceful shutdown asks for it.
+//! A flag that says whether a client connection is between two requests. The connection's task keeps the flag up
+//! to date. A graceful shutdown uses it to close idle connections at once, without a race against a new request.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -14,7 +15,8 @@ const IDLE: u8 = 1;
 const CLOSING: u8 = 2;
 
 impl IdleFlag {
-    /// True if the connection is idle. Then it can't begin another request, and its task may be ended.
+    /// Marks the connection for closing if it is idle, and returns whether it was. A marked connection can't begin
+    /// another request, so its task may be ended.
     #[must_use]
     pub fn close_if_idle(&self) -> bool {
         self.0
@@ -22,13 +24,13 @@ impl IdleFlag {
             .is_ok()
     }
 
-    /// Notes that the connection is idle from now on.
+    /// Records that the connection is idle from now on.
     pub fn set_idle(&self) {
         self.0.store(IDLE, Ordering::Release);
     }
 
-    /// Notes that a request begins. False if the connection's task is about to be ended: then no request may
-    /// begin.
+    /// Records that a request begins. Returns false if the connection is marked for closing. The request must not
+    /// begin then.
     #[must_use]
     pub fn begin_request(&self) -> bool {
         self.0.swap(BUSY, Ordering::AcqRel) != CLOSING

@@ -1,9 +1,9 @@
-//! JSON that people look at in a terminal or a browser.
+//! Escapes JSON so that it is safe to show in a terminal or a browser.
 
 use std::fmt::Write as _;
 
-/// Appends the JSON text and escapes all characters that could control a terminal or change the direction of
-/// the text. In JSON that has no line breaks between its parts, such characters can stand in strings only.
+/// Appends the JSON text, and escapes all characters that could control a terminal or change the direction of
+/// the text. `json` must have no line breaks between its values. Then such characters only occur inside strings.
 pub fn escape(out: &mut String, json: &str) {
     for c in json.chars() {
         let changes_direction = matches!(c,

@@ -1,14 +1,14 @@
-//! What a client says beside its token, in a protocol without named fields: `LOCK name`, `TOKENS list` and
-//! `HOLDER text`.
+//! Parses the optional labels that a client sends beside its token: `LOCK name`, `TOKENS list` and `HOLDER text`.
+//! Protocols without named header fields carry them as such pairs of a keyword and a value.
 
-/// The values as they came, still percent-encoded and not checked.
+/// The labels as the client sent them. The values are still percent-encoded, and are not checked.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct TokenLabels {
     /// The name of the token's lock.
     pub(crate) lock: Option<Box<[u8]>>,
     /// The tokens of several locks.
     pub(crate) tokens: Option<Box<[u8]>>,
-    /// Who the client says it is.
+    /// The client's own description of itself.
     pub(crate) holder: Option<Box<[u8]>>,
 }
 

@@ -1,4 +1,5 @@
-//! The two kinds of lock-down. The configuration and `init` have the same words for them.
+//! The two kinds of lock-down. A lock-down closes the store to the job, so that the job's writes can only go
+//! through the gate. The configuration and the command `init` share this type, and so have the same words for it.
 
 /// How a store is closed to the job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, serde::Deserialize)]

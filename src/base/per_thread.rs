@@ -1,5 +1,5 @@
-//! A value for each thread. Threads that write to the same cache line wait for each other at each write
-//! (`cargo bench --bench fence -- threads`).
+//! Gives each thread its own copy of a value, to avoid contention. Threads that write to the same cache line wait
+//! for each other at each write (`cargo bench --bench fence -- threads`).
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,12 +12,12 @@ pub use crate::released::names::base::per_thread::*;
 #[derive(Debug)]
 pub struct PerThread<T>(Box<[CachePadded<T>]>);
 
-/// A value that has no neighbour in the memory that a processor fetches at once.
+/// A value that is padded and aligned, so that it shares no cache line with another value.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct CachePadded<T>(pub T);
 
-/// One for each core, and a few for the other threads.
+/// The number of values: one for each core, and a few for the other threads.
 static SLOTS: LazyLock<usize> = LazyLock::new(|| {
     std::thread::available_parallelism()
         .map_or(1, usize::from)

@@ -18,11 +18,11 @@ pub fn encoded(text: &str) -> String {
 #[must_use]
 pub fn decoded(text: &str) -> Option<Vec<u8>> {
     let bytes: Vec<u8> = percent_decode_str(text).collect();
-    // The crate leaves a broken `%` as it is. Each sound one makes the text two bytes shorter.
+    // The crate leaves an invalid `%` as it is. Each valid one makes the text two bytes shorter.
     (text.len() - bytes.len() == 2 * text.matches('%').count()).then_some(bytes)
 }
 
-/// A decoded path as a URL has it. It is empty for the root.
+/// Encodes each segment of a path for a URL. The result is empty for the root.
 pub(crate) fn encoded_path(path: &str) -> String {
     let segments = path.split('/').filter(|segment| !segment.is_empty());
     segments

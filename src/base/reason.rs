@@ -1,15 +1,18 @@
-//! All reasons for which the gate refuses a request or fails to answer it. Match them without a catch-all, so
-//! that a new reason gets its status, its metric and its reply in each protocol.
+//! All reasons for which the gate refuses a request or fails to answer it. Clients see the reason as a fixed word,
+//! such as `stale-token`, and a free text, the *detail*.
+//!
+//! Match on [`Reason`] without a catch-all, so that a new reason gets its status, its metric and its reply in each
+//! protocol.
 
-/// How the detail of a stale token begins if the mark is above the tokens of its lock service. `hold` and the page
-/// look for these words.
+/// The start of the detail of `stale-token` if the mark is above the tokens that its lock service issues now.
+/// `hold` and the admin page search for these words.
 pub(crate) const WENT_BACK: &str = "tokens went back in the lock service";
-/// How the detail of `upstream-failed` begins if the gate has stopped a statement for a passing cause. `hold` looks for
-/// these words.
+/// The start of the detail of `upstream-failed` if the gate has stopped a statement for a temporary cause. `hold`
+/// searches for these words.
 pub(crate) const INTERRUPTED: &str =
     "the gate has interrupted the statement, and a part of it may be committed";
 
-/// The value of `Fencegate-Reason`.
+/// Why a request was refused or has failed. Over HTTP, this is the value of the header field `Fencegate-Reason`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Reason {
     /// The token is lower than the resource's mark.
@@ -44,7 +47,7 @@ pub enum Reason {
     Overloaded,
     /// The gate could not connect to the backend; nothing was sent.
     UpstreamUnreachable,
-    /// At least a part of the request was sent, and the answer was lost.
+    /// At least a part of the request was sent, and the response was lost.
     UpstreamFailed,
     /// The backend did not answer in time.
     UpstreamTimeout,
@@ -53,7 +56,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether clients send the request again. So the gate gives such a reason only if the request has no effect.
+    /// Whether clients retry after this reason. The gate therefore gives such a reason only if the request had no effect.
     pub(crate) fn invites_retry(self) -> bool {
         match self {
             Reason::Draining
@@ -78,7 +81,7 @@ impl Reason {
         }
     }
 
-    /// Whether a healthy job can get it from a limit, whose key only the detail names.
+    /// Whether a healthy job can get this reason from a configured limit. Only the detail names that limit's key.
     pub(crate) fn may_be_a_limit(self) -> bool {
         matches!(
             self,

@@ -1,5 +1,5 @@
-//! A password or a token that never appears in logs, in problems of the configuration, or at the admin
-//! address.
+//! A wrapper for passwords and access tokens. It keeps them out of logs, errors of the configuration, and
+//! responses of the admin address.
 
 use std::fmt;
 use std::hint::black_box;
@@ -44,7 +44,7 @@ impl Secret {
         differs == 0
     }
 
-    /// The secret text. Only for sending it to the server that it belongs to.
+    /// The secret text. Use it only to send the secret to the server that it belongs to.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0

@@ -1,4 +1,4 @@
-//! Seeded random numbers for unit tests.
+//! A small random number generator for unit tests. The same seed gives the same numbers, so a failure can be repeated.
 
 pub(crate) struct SeededRng(pub u64);
 

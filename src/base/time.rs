@@ -1,4 +1,4 @@
-//! Times that people read: RFC 3339 in UTC, with milliseconds. No decision depends on them.
+//! Formats times for people: RFC 3339 in UTC, with milliseconds. No decision depends on these times.
 
 use chrono::{DateTime, SecondsFormat};
 

@@ -1,13 +1,14 @@
-//! Fencing tokens: numbers that grow each time a lock is taken, written in one of three formats.
+//! Parses and prints fencing tokens. A token is a number that grows each time a lock is acquired. Each rule of the
+//! configuration says in which of three formats its tokens are written.
 
 use std::fmt;
 
 #[doc(hidden)]
 pub use crate::released::names::base::token::*;
 
-/// The number that is compared. For the format `pair` it is `epoch << 64 | counter`, so that the epoch
-/// decides first. Packed to 8 bytes, because the gate holds a great many tokens, and a plain `u128` would
-/// waste memory on its alignment.
+/// A fencing token, as the number that is compared. For the format `pair` it is `epoch << 64 | counter`, so that
+/// the epoch decides first. The type is aligned to 8 bytes, because the gate holds a great many tokens, and a plain
+/// `u128` would waste memory on padding.
 #[repr(Rust, packed(8))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Token(pub u128);

@@ -1,5 +1,7 @@
-//! Splits URLs: those of locks, gates, stores and backends. It changes no part, so `..` in a name stays, and a
-//! URL may list several hosts. What the parts mean is up to the caller.
+//! Splits the URLs of locks, gates, stores and backends into their parts, and hides their passwords in messages.
+//!
+//! No part is normalised or decoded, so `..` in a name stays. A URL may list several hosts. The caller decides what
+//! the parts mean.
 
 use std::net::Ipv6Addr;
 
@@ -9,26 +11,26 @@ use super::percent::decoded;
 /// `Debug`, because that would show the password.
 #[derive(Clone, Copy)]
 pub(crate) struct UrlParts<'u> {
-    /// All before `://`, as `redis` or `jdbc:postgresql`.
+    /// Everything before `://`, such as `redis` or `jdbc:postgresql`.
     pub(crate) scheme: &'u str,
     /// `USER:PASSWORD@`, `USER@`, or nothing.
     pub(crate) login: &'u str,
     /// The hosts with their ports, separated by commas. It may be empty.
     pub(crate) hosts: &'u str,
-    /// All after the hosts.
+    /// Everything after the hosts.
     pub(crate) rest: &'u str,
 }
 
 /// One host of a URL.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct UrlHost {
-    /// Without the brackets of an IPv6 address. It may be empty.
+    /// The name or IP address, without the brackets of an IPv6 address. It may be empty.
     pub(crate) name: String,
     pub(crate) port: Option<u16>,
 }
 
 impl<'u> UrlParts<'u> {
-    /// `None` if the text doesn't begin with a scheme.
+    /// Splits a URL. Returns `None` if the text doesn't begin with a scheme.
     pub(crate) fn split(text: &'u str) -> Option<UrlParts<'u>> {
         let (scheme, after) = text.split_once("://")?;
         let is_word = |word: &str| {
@@ -54,7 +56,7 @@ impl<'u> UrlParts<'u> {
         })
     }
 
-    /// The scheme in small letters, without `jdbc:` before it and without a driver's name after a `+`.
+    /// The scheme in lower case, without `jdbc:` before it and without a driver's name after a `+`.
     pub(crate) fn family(&self) -> String {
         let scheme = self.scheme.strip_prefix("jdbc:").unwrap_or(self.scheme);
         scheme.split('+').next().unwrap_or_default().to_ascii_lowercase()
@@ -66,7 +68,7 @@ impl<'u> UrlParts<'u> {
         login.split_once(':').unwrap_or((login, ""))
     }
 
-    /// Each host. `None` if one is wrong.
+    /// Parses the list of hosts. Returns `None` if a host is invalid.
     pub(crate) fn each_host(&self) -> Option<Vec<UrlHost>> {
         match self.hosts {
             "" => Some(Vec::new()),
@@ -86,8 +88,8 @@ impl<'u> UrlParts<'u> {
         options.map(|option| option.split_once('=').unwrap_or((option, "")))
     }
 
-    /// Whether an `@` comes after the hosts. Then a plain `/` in a password may have ended the login early, and
-    /// pieces of the password stand in the other parts.
+    /// Whether an `@` comes after the hosts. Then an unescaped `/` in a password may have ended the login early, and
+    /// the other parts may contain pieces of the password.
     pub(crate) fn has_late_login(&self) -> bool {
         let may_have_at = |name: &str| ["lock", "user", "username"].contains(&name) || is_secret(name);
         self.path().contains('@')
@@ -173,8 +175,8 @@ pub(crate) fn has_secret_inside(text: &str) -> bool {
     ["password", "passwd", "pwd"].into_iter().any(is_marked)
 }
 
-/// The words of a URL that may belong to a password, although they stand outside of its login. Messages of
-/// servers and libraries repeat hosts, ports and names.
+/// Hides words in messages that may belong to a URL's password, although they are outside of its login. This is
+/// needed because the errors of servers and libraries repeat hosts, ports and names.
 #[derive(Default)]
 pub(crate) struct UrlRedactor(Vec<String>);
 
@@ -185,7 +187,7 @@ impl UrlRedactor {
         };
         let secrets = parts.options().filter(|(name, _)| is_secret(name));
         let mut pieces: Vec<&str> = secrets.map(|(_, value)| value).collect();
-        // A login that was encoded as a whole.
+        // The whole login may be percent-encoded, including the colon before the password.
         let (user, _) = parts.user_and_password();
         pieces.extend(user.to_ascii_uppercase().find("%3A").map(|at| &user[at + 3..]));
         if parts.has_late_login() {
@@ -195,14 +197,14 @@ impl UrlRedactor {
         let written = pieces.join(" ");
         let plain = decoded(&written).unwrap_or_default();
         let both = format!("{written} {}", String::from_utf8_lossy(&plain));
-        // A masked "a" would garble each message, and be guessed from it.
+        // Masking the word "a" would garble each message, and readers could guess it from the context.
         let words = both
             .split(is_between_words)
             .filter(|word| !["", "a"].contains(word));
         UrlRedactor(words.map(str::to_lowercase).collect())
     }
 
-    /// The message with `***` in place of each such word.
+    /// The message with `***` in place of each word that may belong to the password.
     pub(crate) fn redact(&self, message: &str) -> String {
         let hide = |piece: &str| {
             let word = piece.trim_end_matches(is_between_words);

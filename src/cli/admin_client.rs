@@ -1,5 +1,5 @@
-//! The client of a running gate's admin address, and the options that all its commands have. It sends each
-//! request on a new connection, and never sends one again.
+//! The HTTP client for a running gate's admin address, with the options that select that address. Commands such as
+//! `fences`, `reload` and `health` use it. It sends each request on a new connection, and never retries a request.
 
 mod find;
 
@@ -56,7 +56,7 @@ pub(super) struct AdminOptions {
 }
 
 impl AdminOptions {
-    /// As with `-c FILE` alone, but only if a gate is seen to have started with this file.
+    /// The options for `-c FILE` alone. `None` unless a running gate was started with this file.
     pub(super) fn for_running_gate(path: &std::path::Path) -> Option<AdminOptions> {
         process_of(path).map(|_| AdminOptions {
             config: Some(path.to_owned()),
@@ -139,7 +139,7 @@ impl AdminOptions {
     }
 }
 
-/// `:9901` and `*:9901` are on this machine.
+/// Adds the loopback address to `:9901` and `*:9901`, which mean this machine.
 fn with_default_host(url: &str) -> String {
     let (scheme, address) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
     match address.rsplit_once(':') {
@@ -157,7 +157,7 @@ pub(super) struct AdminClient {
     runtime: Runtime,
 }
 
-/// A complete answer.
+/// A complete response.
 pub(super) struct AdminResponse {
     pub(super) status: u16,
     pub(super) text: String,
@@ -171,7 +171,7 @@ impl AdminClient {
         &self.address
     }
 
-    /// Sends a request, with JSON if there is a body, and waits at most `time_limit` for the complete answer.
+    /// Sends a request, with JSON if there is a body, and waits at most `time_limit` for the complete response.
     pub(super) fn call(
         &self,
         method: &str,
@@ -203,7 +203,7 @@ impl AdminClient {
         })
     }
 
-    /// Sends an order. It is an error if the gate doesn't carry it out.
+    /// Sends a POST with this JSON body. It is an error if the gate doesn't carry the request out.
     pub(super) fn post(
         &self,
         path: &str,
@@ -242,7 +242,7 @@ impl AdminClient {
 }
 
 impl AdminResponse {
-    /// This reply, or an error if the gate didn't do what was asked.
+    /// This response, or an error if the gate didn't do what was asked.
     pub(super) fn error_for_status(self) -> Result<AdminResponse, CliError> {
         if self.status == 200 && self.value.is_object() {
             return Ok(self);
@@ -259,10 +259,10 @@ impl AdminResponse {
     }
 }
 
-/// The error for an answer that no gate sends.
+/// The error for a response that no gate sends.
 pub(super) fn not_a_gate_error() -> CliError {
     CliError::runtime("the answer doesn't come from fencegate; is this its admin address?")
 }
 
-/// A page of 1,000 fences is smaller, also with the longest names.
+/// The limit for a response. A page of 1,000 fences is smaller, even with the longest names.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;

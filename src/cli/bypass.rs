@@ -1,4 +1,5 @@
-//! `fencegate bypass`: reads the arguments, and prints what `setup/` finds at each server.
+//! `fencegate bypass`: says whether a job could write to a store directly, past the gate. This file reads the
+//! arguments and prints the verdict for each server. `src/setup/bypass.rs` makes the attempt.
 
 use std::fmt::Display;
 use std::process::ExitCode;
@@ -43,7 +44,7 @@ pub(super) fn run(arguments: &BypassArgs) -> Result<ExitCode, CliError> {
     Ok(ExitCode::from(worst))
 }
 
-/// Prints the verdict, and gives the exit code.
+/// Tries one server and prints the verdict. Returns the exit code.
 fn try_server(server: &Endpoint, job: JobHints<'_>) -> Result<u8, CliError> {
     let mut warnings = Vec::new();
     let verdict = super::runtime()?.block_on(try_direct_write(server, job, &mut warnings));

@@ -1,17 +1,17 @@
-//! The error of a verb, and how a verb prints its result.
+//! The error type of all commands, with its exit code, and the functions that print a command's result.
 
 use std::io::{ErrorKind, Write};
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 
-/// Why a verb failed: the text for standard error, and the exit code.
+/// The error of a command: the text for standard error, and the exit code.
 pub(super) struct CliError {
     code: u8,
     pub(super) message: String,
 }
 
 impl CliError {
-    /// The verb failed while it ran.
+    /// The command failed while it ran (exit code 1).
     pub(super) fn runtime(message: impl Into<String>) -> CliError {
         CliError {
             code: super::EXIT_FAILURE,
@@ -19,7 +19,7 @@ impl CliError {
         }
     }
 
-    /// The configuration or the arguments are wrong.
+    /// The configuration or the arguments are wrong (exit code 2).
     pub(super) fn usage(message: impl Into<String>) -> CliError {
         CliError {
             code: super::EXIT_USAGE,
@@ -40,7 +40,7 @@ pub(super) fn print(text: &str) -> Result<(), CliError> {
     print_part(text).map(drop)
 }
 
-/// As [`print`], for output that goes on. It breaks if the reader has closed the pipe.
+/// Like [`print`], for one part of a longer output. Returns `Break` if the reader has closed the pipe.
 pub(super) fn print_part(text: &str) -> Result<ControlFlow<()>, CliError> {
     match writeln!(std::io::stdout(), "{}", text.trim_end()) {
         Ok(()) => Ok(ControlFlow::Continue(())),

@@ -2,12 +2,12 @@
 
 use clap::Command;
 
-/// Gives each command the first examples that begin with its words.
+/// Gives each command's help the first examples that begin with that command's name.
 pub(super) fn add_to(command: Command) -> Command {
     with_examples(command, "")
 }
 
-/// `before` are the words of the commands above it.
+/// Adds the examples to `command` and its subcommands. `before` has the names of its parent commands.
 fn with_examples(command: Command, before: &str) -> Command {
     let words = format!("{before}{} ", command.get_name());
     let own = EXAMPLES
@@ -29,7 +29,7 @@ fn with_examples(command: Command, before: &str) -> Command {
 }
 
 const EXAMPLES_MAX: usize = 3;
-/// The first three are the way from a store to a protected job.
+/// One example in each line. The first three lead from an unprotected store to a protected job.
 const EXAMPLES: &str = "\
 fencegate init --strict --name nightly postgres://job@db/app
 fencegate serve

@@ -1,5 +1,5 @@
-//! `fencegate explain`: says what the gate would do with a request. The code that judges real requests
-//! answers. It sees no marks, so it describes the comparison of tokens and doesn't decide it.
+//! `fencegate explain`: says what the gate would do with a request. It runs the same code that judges real requests.
+//! It has no marks, so it only describes how the token would be compared.
 
 use std::net::{IpAddr, SocketAddr};
 

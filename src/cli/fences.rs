@@ -148,7 +148,7 @@ impl AdminSession {
         if !change.yes {
             eprintln!("{preview}\n{}", change.consequences(&fence));
             change.confirm()?;
-            // The question may have stood on the screen for long.
+            // Much time may have passed while the prompt was on the screen.
             if self.fence(&change.name)?["highest"] != fence["highest"] {
                 return Err(CliError::runtime(
                     "mark-changed: the mark has changed since the question, so nothing was changed; run the command again",
@@ -170,12 +170,12 @@ impl AdminSession {
         self.print(&response, table(&members, array(&response, "audit")?))
     }
 
-    /// A page with this fence alone. It is empty if the resource was never seen.
+    /// Requests a page with only this fence. The page is empty if the resource was never seen.
     fn fence_page(&self, name: &str) -> Result<AdminResponse, CliError> {
         self.get(&format!("{FENCES}?resource={}", encoded(name)))
     }
 
-    /// This fence; null if the resource was never seen.
+    /// The JSON of this fence. It is null if the resource was never seen.
     fn fence(&self, name: &str) -> Result<Value, CliError> {
         let response = self.fence_page(name)?;
         Ok(array(&response, "fences")?.first().cloned().unwrap_or_default())
@@ -202,7 +202,7 @@ fn array<'r>(response: &'r AdminResponse, member: &str) -> Result<&'r [Value], C
     Ok(array)
 }
 
-/// One fence, with a line for each member.
+/// Formats one fence, with a line for each member of its JSON.
 fn details(fence: &Value) -> String {
     let members = [
         "resource",
@@ -231,7 +231,7 @@ fn details(fence: &Value) -> String {
 }
 
 const FENCES: &str = "/api/v1/fences";
-/// A higher step needs a confirmation: the token may be in another format, or belong to another resource.
+/// A raise by more than this needs a confirmation: the token may be in another format, or belong to another resource.
 const STEP_MAX: u64 = 1_000_000;
-/// For an answer that doesn't wait for older writes.
+/// The timeout for a request that doesn't wait for older writes.
 const TIME_LIMIT: Duration = Duration::from_secs(15);

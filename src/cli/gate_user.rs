@@ -1,5 +1,6 @@
-//! The user that a configuration's gate runs as. Root can read every file, so it learns only as that user whether the gate
-//! could start.
+//! Finds the Unix user that a configuration's gate runs as, and tries file access with that user's rights.
+//! Commands such as `check` and `init` need that when root runs them: root can read every file, so its own success
+//! doesn't show that the gate could start.
 
 mod accounts;
 
@@ -18,7 +19,7 @@ use crate::gate::GateConfig;
 use crate::protocols;
 use crate::setup::draft::UNIT_FILE;
 
-/// The user of a gate that doesn't run as the user root.
+/// The user of a gate that doesn't run as root.
 #[derive(Clone)]
 pub(super) struct GateUser {
     pub uid: u32,
@@ -40,7 +41,7 @@ impl GateUser {
                 .collect()
         };
         let capabilities = u64::from_str_radix(field("CapEff:")?.trim(), 16).ok()?;
-        // The last id counts for files.
+        // The last id in each line is the one that counts for file access.
         let user = GateUser {
             uid: ids("Uid:")?.pop()?,
             gid: ids("Gid:")?.pop()?,
@@ -73,12 +74,12 @@ impl GateUser {
         UnixAccount::named(PACKAGED_USER).map(GateUser::from)
     }
 
-    /// `None` if this process can't try it.
+    /// Whether this user can open the file. `None` if this process can't act as that user.
     pub(super) fn can_read(&self, path: &Path) -> Option<bool> {
         self.run_as(|| File::open(path).is_ok())
     }
 
-    /// Runs `step` on a thread with this user's rights. `None` unless this process is root's.
+    /// Runs `step` on a thread with this user's rights. `None` unless this process runs as root.
     pub(super) fn run_as<T: Send>(&self, step: impl FnOnce() -> T + Send) -> Option<T> {
         // A user namespace may have only this user, and then forbids a change of the groups.
         if self.uid == ROOT {
@@ -120,13 +121,14 @@ impl fmt::Display for GateUser {
 /// A configuration that root can load, and the gate's user can't.
 pub(super) struct UnreadableConfig {
     pub user: GateUser,
-    /// A gate runs with these rights. Otherwise the user is inferred, and may have further groups.
+    /// Whether a running gate has exactly these rights. Otherwise the user is inferred, and may have further groups.
     pub is_certain: bool,
     problems: Vec<ConfigProblem>,
 }
 
 impl UnreadableConfig {
-    /// Loads `text` as the gate's user. Root has read it from `path` as `config`, and the gate has the file `in_use`.
+    /// Loads `text` as the gate's user, and returns the problems if that fails. Root has loaded the same text from
+    /// `path` as `config`. `in_use` is the file that the gate runs with.
     pub(super) fn find(
         path: &Path,
         text: &str,

@@ -22,7 +22,7 @@ pub(super) enum GenerateCommand {
     },
 }
 
-/// Describes `program`.
+/// Generates the completions or the manual pages for `program`.
 pub(super) fn run(command: &GenerateCommand, program: &Command) -> Result<(), CliError> {
     // Completions would also offer the hidden commands.
     let subcommands = program.get_subcommands().filter(|command| !command.is_hide_set());

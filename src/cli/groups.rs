@@ -1,4 +1,5 @@
-//! `fencegate --help` lists the commands by task. clap has only one list, so this writes the template of that help.
+//! Makes `fencegate --help` list the commands in groups, by task. clap can only show one list, so this file writes
+//! the template of that help.
 
 use std::fmt::Write;
 

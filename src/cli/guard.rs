@@ -1,4 +1,5 @@
-//! `fencegate guard`: prints the migration that installs or removes the guard of a table. It connects to nothing.
+//! `fencegate guard`: prints the SQL or the migration that installs or removes a table's *guard*: triggers that
+//! refuse a change of a row without that row's token. The command connects to nothing.
 
 use super::error::{CliError, print};
 use crate::setup::guard::{GuardMigration, GuardPolicy, RowPattern, SqlProduct, TableGuard, TableName};

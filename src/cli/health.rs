@@ -1,5 +1,5 @@
-//! `fencegate health`: asks a gate whether it is alive, or whether it takes writes. Health checks of
-//! containers need it: a container has no other program that could ask.
+//! `fencegate health`: asks a gate whether it is alive, or whether it accepts writes. It exists for the health
+//! checks of containers, which have no other program that could send the request.
 
 use std::time::Duration;
 
@@ -48,5 +48,5 @@ pub(super) fn run(arguments: &HealthArgs) -> Result<(), CliError> {
     }
 }
 
-/// Container runtimes kill a health check that takes long, and its message is lost.
+/// Container runtimes kill a health check that takes long, and its message is then lost.
 const TIME_LIMIT: Duration = Duration::from_secs(5);

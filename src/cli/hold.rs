@@ -1,4 +1,5 @@
-//! `fencegate hold`. `job/` reads its arguments, and the module `hold` does the work.
+//! `fencegate hold`: runs a command under a lock. This file only connects the parts: `src/cli/job/` reads the
+//! options, and [`crate::hold`] does the work.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Loads the gate's configuration for a verb.
+//! Loads the gate's configuration for a command, and adds hints to the error if that fails.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -16,7 +16,7 @@ pub(super) fn load(path: &Path) -> Result<(GateConfig, Vec<ConfigProblem>), CliE
     protocols::load(path).map_err(|problems| load_error(path, &problems))
 }
 
-/// Loads a configuration for a verb that opens neither its store nor its log.
+/// Loads a configuration for a command that opens neither the ledger nor the log.
 pub(super) fn load_for_client(path: &Path) -> Result<GateConfig, CliError> {
     match config::load_for_client(path, protocols::PROTOCOLS) {
         Ok((config, _warnings)) => Ok(config),
@@ -35,12 +35,13 @@ fn load_error(path: &Path, problems: &config::ConfigError) -> CliError {
     CliError::usage(format!("{problems}{hint}"))
 }
 
-/// Only root can see whether the unit has a configuration, so this doesn't depend on it.
+/// A hint for users of the systemd unit. It is always shown, because only root can see whether the unit has a file.
 pub(super) fn option_for_unit() -> String {
     format!("For the systemd service, run this as root with -c {UNIT_FILE}")
 }
 
-/// A further line, if `path` is the unit's configuration, and may need something that the unit has and this process lacks.
+/// A further line for an error if `path` is the systemd unit's configuration. This process may lack the unit's
+/// rights or its variables.
 pub(super) fn hint_for_unit(path: &Path) -> String {
     // systemd sets this variable for the unit's own commands.
     if path != Path::new(UNIT_FILE) || std::env::var_os("STATE_DIRECTORY").is_some() {

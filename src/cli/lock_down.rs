@@ -1,4 +1,6 @@
-//! `fencegate lock-down`: prints the lock-down that belongs to a configuration, or runs one of its scripts.
+//! `fencegate lock-down`: prints the steps that close a configuration's stores to direct writes, so that jobs can
+//! write only through the gate. It can also print or run a step's script. `src/setup/lock_down.rs` builds the
+//! steps.
 
 use std::process::Command;
 
@@ -100,7 +102,7 @@ impl LockDownArgs {
     }
 }
 
-/// A store that can't be asked doesn't hide the steps of the others.
+/// The steps for these listeners, and the errors. An unreachable store doesn't hide the steps for the others.
 async fn steps_of(
     options: &LockDownOptions,
     listeners: &[&ExistingListener],
@@ -117,7 +119,8 @@ async fn steps_of(
     (steps, failures)
 }
 
-/// The script has no secret, so it may stand in the arguments. It gets no input, which could be the caller's own script.
+/// Runs the script with `sh -c`. It has no secret, so it may appear in the process's arguments. It gets no standard
+/// input, because that could be the caller's own script.
 fn run_script(script: &str) -> Result<(), CliError> {
     let mut command = Command::new("sh");
     command.args(["-c", script]).stdin(std::process::Stdio::null());

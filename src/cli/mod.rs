@@ -1,5 +1,7 @@
-//! The command line: one file a verb. Exit codes: 0 the verb succeeded, 1 it failed while it ran, 2 the
-//! configuration or the arguments are wrong. Errors go to standard error.
+//! The command line of `fencegate`: parses the arguments, and calls the module of the chosen command.
+//!
+//! The exit code is 0 if the command succeeded, 1 if it failed while it ran, and 2 if the configuration or the
+//! arguments are wrong. Errors go to standard error.
 
 mod admin_client;
 mod bypass;
@@ -117,7 +119,7 @@ struct ConfigFileArg {
 /// file changes the environment.
 #[must_use]
 pub fn run() -> ExitCode {
-    // First of all: every verb can write to files, and a write above the file size limit would kill the
+    // This comes first: every command can write to files, and a write above the file size limit would kill the
     // process.
     server::outlive_size_limit();
     let matches = with_home(command()).try_get_matches();
@@ -180,7 +182,7 @@ fn refuse_arguments(error: &clap::Error) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     match without_secrets(error) {
-        // With colours.
+        // No secret was hidden, so clap can print the error itself, with colours.
         text if text == error.to_string() => drop(error.print()),
         text => eprint!("{text}"),
     }
@@ -206,14 +208,14 @@ fn without_secrets(error: &clap::Error) -> String {
     text
 }
 
-/// A runtime for verbs that talk to other programs. It runs on the thread that blocks on it.
+/// A runtime for commands that talk to other programs. It runs on the thread that blocks on it.
 fn runtime() -> Result<Runtime, CliError> {
     task::runtime().map_err(|error| CliError::runtime(format!("the async runtime can't be started: {error}")))
 }
 
-/// The configuration that `init` writes.
+/// The default path of the configuration, which `init` writes.
 const DEFAULT_CONFIG_FILE: &str = "fence.yaml";
-/// The verb failed while it ran.
+/// The exit code if the command failed while it ran.
 const EXIT_FAILURE: u8 = 1;
-/// The configuration or the arguments are wrong.
+/// The exit code if the configuration or the arguments are wrong.
 const EXIT_USAGE: u8 = 2;

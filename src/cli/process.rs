@@ -1,4 +1,5 @@
-//! The child processes and the folder of `demo` and `init`. No process outlives its parent, not even if that is killed.
+//! Child processes and temporary folders for `fencegate demo` and `init`. No child outlives this process, even if
+//! this process is killed.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -12,10 +13,10 @@ use tokio::time::{Instant, sleep};
 use crate::base::clock::wall_ms;
 use crate::cli::error::CliError;
 
-/// How long anything may take before it counts as failed.
+/// The timeout for each wait on a child process.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Adds what the system says to what can't be done.
+/// For `map_err`: makes an error that says `what` has failed, followed by the cause.
 pub fn with_context<E: std::fmt::Display>(what: impl std::fmt::Display) -> impl FnOnce(E) -> CliError {
     move |error| CliError::runtime(format!("{what}\n  because: {error}"))
 }
@@ -33,8 +34,8 @@ pub fn start(command: &mut Command) -> Result<Child, CliError> {
     // SAFETY: between fork and exec only system calls are made, and nothing is allocated.
     unsafe {
         command.pre_exec(move || {
-            // Without the terminal, Ctrl-C doesn't reach it: the parent ends its processes itself. And a job of `hold`
-            // then has its own process group.
+            // In its own session, the child doesn't get the terminal's Ctrl-C, and the parent ends it instead. A job
+            // of `hold` then also gets its own process group.
             setsid()?;
             set_parent_process_death_signal(Some(Signal::KILL))?;
             // If the parent died before the call above, no signal will come.
@@ -56,7 +57,7 @@ pub fn start_logged(command: &mut Command, log: &Path) -> Result<Child, CliError
     start(command.stdin(Stdio::null()).stdout(out).stderr(err))
 }
 
-/// Sends a signal: SIGSTOP stops a process where it stands, SIGCONT lets it go on.
+/// Sends a signal, such as SIGSTOP to pause the process or SIGCONT to resume it.
 #[cfg(feature = "demo")]
 pub fn signal(process: &Child, signal: Signal) -> Result<(), CliError> {
     use rustix::process::{Pid, kill_process};
@@ -68,8 +69,8 @@ pub fn signal(process: &Child, signal: Signal) -> Result<(), CliError> {
     }
 }
 
-/// Looks every few milliseconds until `probe` finds something. Fails with the end of the log when the process
-/// ends first, or takes too long.
+/// Polls every few milliseconds until `probe` returns a value. If the process ends first or takes too long, the error
+/// has the last lines of its log.
 pub async fn wait_for<T>(
     what: &str,
     process: &mut Child,

@@ -1,4 +1,4 @@
-//! `fencegate reload`: has a running gate read its configuration file again.
+//! `fencegate reload`: makes a running gate read its configuration file again, and prints what has changed.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) fn run(arguments: &ReloadArgs) -> Result<(), CliError> {
             response.value["detail"].as_str().unwrap_or_default()
         )));
     }
-    // A gate that still waits for old writes uses the new file, and says so within its error.
+    // A gate that still waits for old writes returns an error, but already uses the new file. The error says so.
     let in_use = response.value.get("reloaded").cloned();
     let (reloaded, outcome) = match (response.error_for_status(), in_use) {
         (Ok(response), _) => (response.value, Ok(())),
@@ -56,13 +56,14 @@ pub(super) fn run(arguments: &ReloadArgs) -> Result<(), CliError> {
     outcome
 }
 
-/// The gate looks through all stored marks, which takes seconds if there are millions. Then it waits for old writes.
+/// The timeout of a reload. The gate scans all marks, which takes seconds for millions, and then waits for old
+/// writes.
 const TIME_LIMIT: Duration = Duration::from_secs(60).saturating_add(OLD_WRITES_WAIT_MAX);
 
-/// The configuration in use only serves for the summary, so a reload doesn't wait long for it.
+/// The timeout for reading the gate's configuration. It is short, because only the summary needs that.
 const SUMMARY_TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// Null if the gate doesn't show it.
+/// The configuration that the gate uses now. It is null if the gate doesn't show it.
 fn configuration(client: &AdminClient) -> Value {
     let response = client.call("GET", "/api/v1/config", None, SUMMARY_TIME_LIMIT);
     let shown = response.ok().filter(|response| response.status == 200);

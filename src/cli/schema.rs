@@ -1,4 +1,5 @@
-//! `fencegate schema`: prints the descriptions that are made from the keys of the configuration and of a job's file.
+//! `fencegate schema`: prints a JSON Schema, a reference or an example of the configuration, or the reference of a
+//! job's file. All are generated from the definitions of the keys.
 
 use super::error::{CliError, print};
 use crate::config;
@@ -24,7 +25,7 @@ enum SchemaForm {
     JobReference,
 }
 
-/// Prints it.
+/// Prints the chosen form.
 pub(super) fn run(arguments: &SchemaArgs) -> Result<(), CliError> {
     print(&match arguments.form {
         SchemaForm::JsonSchema => config::json_schema(PROTOCOLS),

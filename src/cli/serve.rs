@@ -24,7 +24,7 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, CliError> {
         return Err(CliError::usage(why));
     }
     let on_pause = OnPause::of(&config);
-    // Before the log starts its thread.
+    // This forks, so it must come before the log starts its thread.
     if on_pause == OnPause::Die {
         pid_one::fork_if_pid_one()
             .map_err(|error| CliError::runtime(format!("the gate's process can't be started: {error}")))?;
@@ -66,8 +66,8 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, CliError> {
     Ok(ended.map_or(ExitCode::from(super::EXIT_FAILURE), |()| ExitCode::SUCCESS))
 }
 
-/// A gate that starts with the wrong folder accepts old tokens. So the person who starts it hears of an empty
-/// store also if the log has no warnings, or goes to a file.
+/// Shows the warnings about the marks' folder even if the log hides warnings or goes to a file. A gate that starts
+/// with the wrong folder accepts old tokens, so the person who starts it must learn that the ledger is empty.
 fn warn_of_the_folder(config: &GateConfig, warnings: &[ConfigProblem]) {
     let LedgerConfig::File { path } = &config.store else {
         return;

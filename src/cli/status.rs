@@ -1,4 +1,4 @@
-//! `fencegate status`: prints who has a job's locks, and how its last runs have ended.
+//! `fencegate status`: prints the current holder of a job's locks, and how the job's last runs have ended.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub(super) fn run(arguments: &StatusArgs) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Why the exit code is not 0.
+/// The reason why this lock makes the exit code non-zero, if it does.
 fn problem(report: &LockStatusReport, max_age: Option<Duration>) -> Option<String> {
     let status = match &report.status {
         Ok(status) => status,
@@ -101,7 +101,7 @@ fn name_of(report: &LockStatusReport) -> String {
     escape_controls(report.name.as_deref().unwrap_or("(hidden)"))
 }
 
-/// The two largest units, as in `1d 2h`.
+/// Formats a duration with its two largest units, as in `1d 2h`.
 fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         seconds @ ..60 => format!("{seconds}s"),

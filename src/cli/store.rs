@@ -1,5 +1,6 @@
-//! `fencegate store`: shows and moves the marks of the configured store while no gate runs on it. `inspect`
-//! and `export` change nothing. `import` checks the complete export before it writes, and never lowers a
+//! `fencegate store`: shows and moves the marks in the ledger (the configuration's `store`) while no gate runs on it.
+//!
+//! `inspect` and `export` change nothing. `import` checks the complete export before it writes, and never lowers a
 //! mark.
 
 mod etcd;
@@ -106,19 +107,19 @@ fn not_blank(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// What a store holds.
+/// All that a ledger holds.
 struct LedgerDump {
     snapshot: LedgerSnapshot,
     metadata_lists: MetadataEntries,
-    /// The version of the format that the store is written in.
+    /// The version of the format that the ledger is written in.
     format: u32,
     /// The instance that owns the marks now, and can still change them.
     owner: Option<String>,
-    /// Other facts about the store, by their names in the JSON.
+    /// Other facts about the ledger, by their names in the JSON.
     details: Vec<(&'static str, String)>,
 }
 
-/// Runs the verb on the configured store.
+/// Runs the subcommand on the configured ledger.
 pub(super) fn run(arguments: &StoreArgs) -> Result<(), CliError> {
     let (StoreCommand::Inspect { configured, .. }
     | StoreCommand::Export { configured, .. }
@@ -162,7 +163,7 @@ pub(super) fn run(arguments: &StoreArgs) -> Result<(), CliError> {
     }
 }
 
-/// The store in `folder`, or else the configured one, and the configuration.
+/// The ledger in `folder`, or else the configured one, and the configuration.
 fn locate(
     config: Option<&Path>,
     folder: Option<&Path>,
@@ -188,7 +189,8 @@ fn locate(
 fn export(location: &LedgerLocation, to: &Path, without_metadata_lists: bool) -> Result<(), CliError> {
     let dump = location.read_existing()?;
     let mut metadata_lists = dump.metadata_lists;
-    // Older versions can't read an export with memos, and the next start writes the others anew.
+    // Keep only the id and the metadata that is in effect. Older versions can't read an export with metadata, and the
+    // next start writes the other lists anew.
     metadata_lists.retain(|metadata_list, entries| {
         !without_metadata_lists
             && entries
@@ -231,8 +233,8 @@ fn export(location: &LedgerLocation, to: &Path, without_metadata_lists: bool) ->
     Ok(())
 }
 
-/// The old store may be deleted after the export, so the content and the name of the file have to survive a
-/// crash.
+/// Writes the file, and syncs it and its folder. The old ledger may be deleted after the export, so the file's
+/// content and its name must survive a crash.
 fn write_durably(
     file: File,
     path: &Path,
@@ -291,7 +293,7 @@ fn import(
     ))
 }
 
-/// How the last run has ended, and what that means for the next start.
+/// Describes the ledger's marker: whether the last run ended cleanly, and what that means for the next start.
 fn marker_text(found: RunMarker) -> String {
     let settle_after = found.settle_after;
     if found.clean {

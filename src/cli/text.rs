@@ -1,4 +1,5 @@
-//! Text for people: tables, numbers with their nouns, and names without control characters.
+//! Formats the output of commands for people: tables, counts with their nouns, and names with control characters
+//! escaped.
 
 use serde_json::Value;
 
@@ -79,7 +80,8 @@ pub(super) fn escape_controls(text: &str) -> String {
     plain
 }
 
-/// The same for a line of JSON or YAML that has such characters only between double quotes. It keeps its meaning.
+/// Escapes the same characters as [`escape_controls`] in a line of JSON or YAML, without changing its meaning. The line may
+/// have them only between double quotes.
 pub(super) fn escaped_in_quotes(line: &str) -> String {
     let escape = |c: char| match c.is_control() || is_invisible(c) {
         true => format!("\\u{:04x}", u32::from(c)),

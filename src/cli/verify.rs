@@ -1,4 +1,6 @@
-//! `fencegate verify`: says what the checks in `setup/` will raise, asks for confirmation, and prints their results.
+//! `fencegate verify`: shows on the user's own store that a late write is refused. `src/setup/verify/` runs the
+//! checks. This file tells the user which marks they will raise, asks for a confirmation, and prints their
+//! results.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -54,7 +56,7 @@ pub(super) struct VerifyArgs {
 impl JobCommand for VerifyArgs {
     const NAME: &str = "verify";
 
-    /// With `if_busy: skip`, a busy lock would look like a success.
+    /// `if_busy` is left out too, because with `skip` a busy lock would look like a success.
     fn takes(key: &str) -> bool {
         !["command", "at_most", "signals", "no_via", "may_skip", "if_busy"].contains(&key)
     }
@@ -106,7 +108,8 @@ pub(super) fn run(arguments: &VerifyArgs) -> Result<ExitCode, CliError> {
     }))
 }
 
-/// A line that tells this lock from others. Of the URL's options, which can have passwords, only the lock's name counts.
+/// A line that identifies this lock. The URL's options can have passwords, so only the lock's name is taken from
+/// them.
 fn without_login(lock: &LockSpec) -> String {
     let name = lock.name.as_deref().unwrap_or_default();
     let Some(UrlParts {
@@ -132,7 +135,7 @@ async fn with_tokens(run: &mut Verification<'_>, has_yes: bool) -> Result<(), Ve
     }
 }
 
-/// Says what will be written and raised. True if that can shut out no true holder.
+/// Says what will be written and raised. Returns `true` if that can't shut out a real holder.
 fn announce(run: &Verification<'_>) -> bool {
     let mut is_harmless = true;
     eprintln!(
@@ -200,7 +203,7 @@ fn rows<'f>(findings: &'f TargetFindings<'_>) -> impl Iterator<Item = [&'f str; 
     })
 }
 
-/// It is empty if `verify` has stopped before it had anything to say about the place.
+/// The results for one target as text. It is empty if `verify` has stopped before it had any.
 fn as_text(findings: &TargetFindings<'_>) -> String {
     if findings.outcomes.len() == 1 && findings.is_shown(VerifyCheck::Gate) {
         return String::new();

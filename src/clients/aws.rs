@@ -1,5 +1,8 @@
-//! Keys for S3, and our own requests' signatures. `job.rs` finds the job's keys where the AWS tools do. `role.rs` holds
-//! those of a gate. Both get the keys of a role from `source.rs`.
+//! Access keys for S3, and the SigV4 signatures of fencegate's own requests. "The job" is the user's program, whose AWS
+//! settings a command of fencegate shares.
+//!
+//! `job.rs` finds the job's keys where the AWS tools do. `role.rs` keeps the temporary keys of a gate. Both fetch the
+//! keys of a role through `source.rs`.
 
 mod file;
 mod ini;
@@ -34,13 +37,13 @@ use crate::base::percent::encoded;
 pub(crate) struct S3Keys {
     credentials: Credentials,
     pub region: String,
-    /// `None` for keys from variables or files.
+    /// Where the keys can be fetched again. `None` for keys from variables or files.
     pub source: Option<Box<RoleSource>>,
 }
 
 impl S3Keys {
-    /// The job's keys. `region` is the bucket's region, if the store has named it. An error means that the job
-    /// may have keys, but they can't be read or fetched.
+    /// Finds the job's keys, and fetches them if they are a role's. `region` is the bucket's region, if the store has named
+    /// it. An error means that the job may have keys, but they can't be read or fetched.
     pub async fn find(region: Option<&str>) -> Result<Option<S3Keys>, KeysError> {
         match JobAwsEnvironment::of_process().find()? {
             Some(FoundKeys::Fixed(credentials)) => Ok(Some(S3Keys::new(credentials, region, None))),
@@ -49,8 +52,8 @@ impl S3Keys {
         }
     }
 
-    /// The job's keys if they stand in a variable or a file. It asks no source. This is for a login at a gate, which refuses
-    /// wrong keys. So it also takes files that botocore refuses: the job may use another SDK.
+    /// The job's keys if they are in a variable or a file. It fetches nothing. This is for a login at a gate, which refuses
+    /// wrong keys. So it also accepts files that botocore refuses, because the job may use another SDK.
     pub fn find_fixed(region: Option<&str>) -> Option<S3Keys> {
         let job = JobAwsEnvironment::of_process();
         let credentials = match job.find() {
@@ -61,18 +64,18 @@ impl S3Keys {
         credentials.map(|credentials| S3Keys::new(credentials, region, None))
     }
 
-    /// Whether the job has keys or a role. It asks no source.
+    /// Whether the job has keys or a role. It fetches nothing.
     pub fn are_configured() -> bool {
         !matches!(JobAwsEnvironment::of_process().find(), Ok(None))
     }
 
-    /// The keys of this source. Without a `region`, they have that of the job.
+    /// Fetches the keys of this source. Without a `region`, the job's region is used.
     pub async fn fetch(source: RoleSource, region: Option<&str>) -> Result<S3Keys, KeysError> {
         let credentials = job::keys_of(source.clone()).await?;
         Ok(S3Keys::new(credentials, region, Some(source)))
     }
 
-    /// Replaces the keys of a role if half of their life is over.
+    /// Replaces the keys of a role if half of their lifetime is over.
     pub async fn renew(&mut self) -> Result<(), KeysError> {
         if let Some(source) = &self.source {
             self.credentials = job::keys_of(RoleSource::clone(source)).await?;
@@ -110,7 +113,7 @@ impl S3Keys {
         }
     }
 
-    /// Gives each chunk of a body its signature, in their order. `fields` are those of the signed request.
+    /// Returns a closure that signs the chunks of a body, in their order. `fields` are the headers of the signed request.
     pub fn chunk_signer(&self, fields: &[(&str, String)]) -> impl FnMut(&[u8]) -> String + use<> {
         let value = |name| {
             fields
@@ -153,7 +156,7 @@ impl S3Keys {
         }
     }
 
-    /// The header fields that sign a request. Of its other `fields`, they cover those of S3.
+    /// The header fields that sign a request. Of the given `fields`, the signature covers those named `x-amz-*`.
     pub fn signing_headers(
         &self,
         method: &str,
@@ -162,7 +165,7 @@ impl S3Keys {
         fields: &[(&str, &str)],
         body: SignableBody<'_>,
     ) -> io::Result<Vec<(&'static str, String)>> {
-        // The store's refusal of such keys would look like a lock-down.
+        // The store's refusal of expired keys would be mistaken for a lock-down.
         if self
             .credentials
             .expiry()

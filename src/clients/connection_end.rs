@@ -1,11 +1,12 @@
-//! Tells at once when the task that carries a connection has ended, without a request to the server.
+//! Signals that the task which drives a database connection has ended. A holder of a session lock thus learns of the
+//! loss at once, without a request to the server.
 
 use tokio::sync::watch;
 
 pub(crate) struct ConnectionEnd(watch::Receiver<()>);
 
 impl ConnectionEnd {
-    /// The end comes when the returned future has ended, or is dropped.
+    /// Wraps the future that drives the connection. The end is signalled when the wrapper finishes or is dropped.
     pub(super) fn of<F: Future>(carrying: F) -> (ConnectionEnd, impl Future<Output = F::Output>) {
         let (alive, end) = watch::channel(());
         let carrying = async move {

@@ -1,4 +1,5 @@
-//! Why one of our own requests to a gate or a store has failed, in every protocol.
+//! The error of a request that fencegate itself sends to a gate or a store, in any protocol. It tells the caller which
+//! side has refused, and whether a write may have taken effect all the same.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -15,13 +16,13 @@ use crate::report::GateRefusal;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientError {
-    /// A gate has answered in the store's place.
+    /// A gate has answered instead of the store.
     #[error("fencegate: {0}")]
     Refused(GateRefusal),
     /// The store has answered with an error.
     #[error("{message}")]
     Rejected { kind: StoreErrorKind, message: String },
-    /// The store wants a password, and the job has none in these places, or a wrong one.
+    /// The store requires a password, and the job has none in `places`, or a wrong one.
     #[error(
         "{store} refuses the login of {user}; put the job's user into the URL, and its password into {places}"
     )]
@@ -33,7 +34,7 @@ pub(crate) enum ClientError {
     /// The job has a role for S3, and gets no keys for it. Nothing was sent.
     #[error(transparent)]
     Keys(#[from] KeysError),
-    /// The request may have been sent, and no answer has come.
+    /// The request may have been sent, and no response has come.
     #[error(transparent)]
     InDoubt(io::Error),
     #[error(transparent)]
@@ -45,10 +46,10 @@ pub(crate) enum ClientError {
     Url(#[from] UrlError),
 }
 
-/// What a store's error means.
+/// The meaning of a store's error, independent of its protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StoreErrorKind {
-    /// The user lacks a right.
+    /// The user lacks a permission.
     Forbidden,
     NoDatabase,
     /// The node at this port has the key.
@@ -59,7 +60,7 @@ pub(crate) enum StoreErrorKind {
 }
 
 impl ClientError {
-    /// For an error before the first request.
+    /// Converts an error that occurred before the first request, so that nothing is in doubt.
     pub(crate) fn at_connect(error: io::Error) -> ClientError {
         error
             .downcast()
@@ -166,7 +167,7 @@ impl From<ClientError> for io::Error {
     }
 }
 
-/// Limits the time of one step.
+/// Runs one step with the default timeout.
 pub(crate) async fn with_step_timeout<T, E: From<io::Error>>(
     step: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {

@@ -1,4 +1,5 @@
-//! A connection to one member of etcd: TLS, the login, and the errors that all callers read alike.
+//! The etcd client code that the locks and the ledger share: the channel to one member, TLS, the login, and the
+//! interpretation of gRPC errors.
 
 mod channel;
 mod login;
@@ -10,13 +11,13 @@ pub(crate) use self::login::{CredentialsProvider, EtcdLogin};
 use super::tls::ServiceTls;
 use crate::net::{CertRules, ClientTlsFiles};
 
-/// `name` is what the members' certificates must be for, if that is not their host.
+/// The TLS settings for etcd. `name` is the name that the members' certificates must have, if that is not their host.
 pub(crate) fn tls(files: ClientTlsFiles, name: Option<String>) -> ServiceTls {
     let like = CertRules::Go;
     ServiceTls { files, like, name }
 }
 
-/// gRPC's code as the member has sent it. etcd's gRPC proxy passes on only the words of an error.
+/// The gRPC code that the member has sent. etcd's gRPC proxy forwards only an error's text, so that is mapped back.
 pub(crate) fn code_of(status: &tonic::Status) -> i32 {
     let words = status.message().strip_prefix("etcdserver: ");
     match words.filter(|_| status.code() as i32 == UNKNOWN) {
@@ -36,7 +37,7 @@ pub(crate) fn code_of(status: &tonic::Status) -> i32 {
     }
 }
 
-/// Whether etcd has refused a request for want of a valid login.
+/// Whether etcd has refused a request because it lacks a valid login.
 pub(crate) fn needs_login(error: &Error) -> bool {
     matches!(error, Error::GRpcStatus(status) if is_login_expired(code_of(status), status.message()))
 }
@@ -48,7 +49,7 @@ pub(crate) fn is_login_expired(code: i32, text: &str) -> bool {
     match code {
         UNAUTHENTICATED => true,
         INVALID_ARGUMENT => says("revision of auth store is old") || says("user name is empty"),
-        // Older versions have no code for it.
+        // Older versions have no code for this error.
         UNKNOWN => says("revision in header is old"),
         _ => false,
     }

@@ -1,4 +1,5 @@
-//! Requests to an HTTP, WebDAV or S3 store. The first refusal shows which credentials it wants. No redirect is followed.
+//! Sends fencegate's own requests to an HTTP, WebDAV or S3 store, with the credentials of the user's job. The store's
+//! first refusal shows which kind of credentials it wants. No redirect is followed.
 
 use std::io;
 
@@ -17,7 +18,7 @@ use crate::report::{GateRefusal, LoginKind};
 
 pub(crate) enum HttpStoreLogin {
     Anonymous,
-    /// Basic, or without a user Bearer.
+    /// Basic authentication, or a Bearer token if there is no user.
     Password {
         user: Option<String>,
         password: String,
@@ -26,7 +27,7 @@ pub(crate) enum HttpStoreLogin {
 }
 
 impl Endpoint {
-    /// The job's login for an HTTP listener whose `clients` have these kinds. A role comes last, because a gate
+    /// The job's login for an HTTP listener whose `clients` have these kinds. An AWS role is tried last, because a gate
     /// can't check temporary keys.
     pub(crate) async fn http_login(&self, kinds: &[LoginKind]) -> Result<HttpStoreLogin, KeysError> {
         let crate::endpoint::UrlLogin { user, password, .. } = self.login();
@@ -67,14 +68,14 @@ impl HttpStoreLogin {
             return Ok(with_password);
         }
         let region = region_in(refusal);
-        // A gate can have clients of both kinds.
+        // A gate can have clients with passwords and clients with S3 keys.
         match with_password.filter(|_| refusal.status() == 401) {
             Some(login) => Ok(Some(S3Keys::find_fixed(region).map_or(login, HttpStoreLogin::S3))),
             None => Ok(S3Keys::find(region).await?.map(HttpStoreLogin::S3)),
         }
     }
 
-    /// Takes the region that a refusal of S3 names, as the AWS tools do. True if the request is worth another try.
+    /// Adopts the region that a refusal of S3 names, as the AWS tools do. Returns true if a retry is worthwhile.
     pub fn learn_region(&mut self, response: &Response<Bytes>) -> bool {
         match (self, region_in(response)) {
             (HttpStoreLogin::S3(keys), Some(region))
@@ -94,7 +95,7 @@ impl HttpStoreLogin {
         })
     }
 
-    /// All fields of the request.
+    /// All header fields of the request, including `host` and those of the login.
     pub fn fields<'h>(
         &self,
         head: OutgoingHead<'h>,
@@ -161,7 +162,7 @@ pub(crate) fn s3_bucket(response: &Response<Bytes>) -> Option<&str> {
     xml_element(response, "BucketName").filter(|name| !name.is_empty())
 }
 
-/// `None` if the answer is the store's own. The detail is in a field, in JSON, or in an error of S3.
+/// A gate's refusal, or `None` if the response is the store's own. The detail is in a header, in JSON, or in S3's XML.
 pub(crate) fn refusal_in(response: &Response<Bytes>) -> Option<GateRefusal> {
     let reason = field(response, "fencegate-reason")?;
     let problem: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();

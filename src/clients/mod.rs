@@ -1,4 +1,5 @@
-//! The one client of each outside service, for our own requests. The gates, the locks and the commands share them.
+//! The clients for requests that fencegate sends on its own behalf, and not for a proxied client. There is one for each
+//! outside service: HTTP and S3, Redis, etcd, PostgreSQL and MySQL. The gates, the locks and the commands share them.
 
 pub(crate) mod aws;
 mod connection_end;
@@ -19,7 +20,7 @@ use crate::endpoint::Endpoint;
 pub(crate) use crate::endpoint::variable;
 use crate::net::NetStream;
 
-/// A connection to the first host. That to a database begins without TLS.
+/// Connects to the URL's first host. A connection to a database begins without TLS.
 pub(crate) async fn connect(url: &Endpoint) -> Result<NetStream, ClientError> {
     url.hosts[0].connect().await.map_err(ClientError::at_connect)
 }

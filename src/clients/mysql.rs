@@ -1,4 +1,5 @@
-//! A connection to one server of MySQL or MariaDB: TLS and the login.
+//! Opens fencegate's own connection to a MySQL or MariaDB server, with the library `mysql_async`. The connection passes
+//! through a relay in this process, which adds our own TLS.
 
 pub(crate) mod password;
 mod relay;
@@ -30,7 +31,7 @@ pub(crate) struct UnknownPluginError(pub String);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TlsRequirement {
     Required,
-    /// The login goes on without it. The server would count a connection that is given up as an error.
+    /// The login goes on without TLS. The server would count an abandoned connection as an error.
     Preferred,
 }
 
@@ -40,8 +41,8 @@ impl UnknownPluginError {
     }
 }
 
-/// TLS that trusts only the authorities in `ca`, if there is such a file. `name` is what the server's certificate
-/// must be for, if that is not the host.
+/// TLS options that trust only the CA certificates in `ca`, if that is given. `name` is the name that the server's
+/// certificate must have, if that is not the host.
 pub(crate) fn tls(ca: Option<PathBuf>, pair: Option<(PathBuf, PathBuf)>, name: Option<String>) -> SslOpts {
     SslOpts::default()
         .with_disable_built_in_roots(ca.is_some())
@@ -50,7 +51,7 @@ pub(crate) fn tls(ca: Option<PathBuf>, pair: Option<(PathBuf, PathBuf)>, name: O
         .with_danger_tls_hostname_override(name)
 }
 
-/// For a direct connection to the first host. It has TLS if the URL demands it, and then checks the certificate.
+/// The options for a direct connection to the first host. If the URL requires TLS, the certificate is checked.
 pub(crate) fn options_for(url: &Endpoint) -> OptsBuilder {
     let (host, port) = url.hosts[0].host_and_port();
     let has_tls = url.hosts[0].tls_mode == DatabaseTlsMode::Require;
@@ -70,8 +71,8 @@ pub(crate) fn at_local_port(port: u16) -> OptsBuilder {
         .prefer_socket(false)
 }
 
-/// With `attempt_delay`, the addresses of a name are tried as in [`dial_with`]. Without it, one is tried after the other, also
-/// behind a silent one.
+/// Connects and logs in. With `attempt_delay`, the addresses of a name are tried as in [`dial_with`]. Without it, they are
+/// tried one after the other, so a silent address delays the rest.
 pub(crate) async fn log_in(options: Opts, attempt_delay: Option<Duration>) -> Result<Conn, Error> {
     let (connection, _end) = log_in_with(options, TlsRequirement::Required, attempt_delay).await?;
     Ok(connection)

@@ -1,5 +1,5 @@
-//! A connection to one server of PostgreSQL: the request for TLS, the login, and the texts of errors. The caller
-//! opens the stream and chooses the handshake, because a gate and a lock check certificates differently.
+//! Opens fencegate's own connection to a PostgreSQL server: the request for TLS, the login, and the texts of errors. The
+//! caller opens the stream and chooses the handshake, because a gate and a lock check certificates differently.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -31,7 +31,8 @@ pub(crate) struct PostgresClientConnection {
     /// The server's major version, or 0.
     pub(crate) version: u32,
     pub(crate) has_tls: bool,
-    /// After a drop, its task waits for open statements and says goodbye. Otherwise the socket is closed at once.
+    /// If true, the task finishes open statements after a drop, and ends the session cleanly. If false, the socket
+    /// is closed at once.
     pub(crate) ends_gracefully: bool,
     pub(crate) end: ConnectionEnd,
     task: AbortHandle,
@@ -45,7 +46,7 @@ impl Drop for PostgresClientConnection {
     }
 }
 
-/// Asks for TLS. `None` if the server answers with an error, as it does if it can't start a process.
+/// Sends an `SSLRequest`. `None` if the server answers with an error, as it does if it can't start a process.
 pub(crate) async fn offers_tls(stream: &mut NetStream) -> io::Result<Option<bool>> {
     stream.write_all(&SSL_REQUEST).await?;
     Ok(match stream.fill(&mut ByteBuf::default(), 1).await? {
@@ -55,7 +56,7 @@ pub(crate) async fn offers_tls(stream: &mut NetStream) -> io::Result<Option<bool
     })
 }
 
-/// The handshake with the checks of libpq. `name` is what the certificate must have.
+/// Does the TLS handshake with the checks of libpq. `name` is the name that the certificate must have.
 pub(crate) async fn start_tls(stream: NetStream, tls: &DatabaseTls, name: &str) -> io::Result<NetStream> {
     let socket = stream.into_tcp().ok_or(ErrorKind::Unsupported)?;
     let name = match ServerName::try_from(name.to_owned()) {
@@ -68,7 +69,7 @@ pub(crate) async fn start_tls(stream: NetStream, tls: &DatabaseTls, name: &str) 
     Ok(NetStream::tls(TlsSession::open(socket, connection.into()).await?))
 }
 
-/// Reads the files. A login does that each time, so that it gets renewed certificates.
+/// Reads the TLS files. Each login does that, so that it gets renewed certificates.
 pub(crate) fn tls_config(tls: &DatabaseTls) -> Result<Arc<ClientConfig>, TlsOptionError> {
     let checked = match tls.mode {
         DatabaseTlsMode::VerifyFull => VerifyLevel::OriginAndName,
@@ -90,11 +91,11 @@ pub(crate) fn tls_config(tls: &DatabaseTls) -> Result<Arc<ClientConfig>, TlsOpti
     )
 }
 
-/// Logs in on a stream whose TLS has begun already, if it has any.
+/// Logs in on a stream. If the stream is to have TLS, its handshake must be done already.
 pub(crate) async fn log_in(config: &Config, stream: NetStream) -> Result<PostgresClientConnection, Error> {
     let mut config = config.clone();
     let has_tls = stream.secured().is_some();
-    // So the library asks the server nothing about TLS, and takes the channel's binding from the stream.
+    // With these settings, the library sends no `SSLRequest`, and takes the channel binding from the stream.
     config.ssl_mode(SslMode::Require);
     config.ssl_negotiation(SslNegotiation::Direct);
     let (client, connection) = config
@@ -114,14 +115,14 @@ pub(crate) async fn log_in(config: &Config, stream: NetStream) -> Result<Postgre
     })
 }
 
-/// Ends the statement of a [`PostgresClientConnection`], over another stream.
+/// Cancels the running statement of a [`PostgresClientConnection`], over another stream.
 pub(crate) async fn cancel(token: CancelToken, stream: NetStream) -> Result<(), Error> {
     token
         .cancel_query_raw(PostgresStream::new(stream), NoHandshake)
         .await
 }
 
-/// The library's own text is short. The server's is in the error's source.
+/// The error's full text. The library's own text is short, and the server's message is in the error's source.
 pub(crate) fn text_of(error: &Error) -> String {
     match (error.as_db_error(), std::error::Error::source(error)) {
         (Some(error), _) => error.message().to_owned(),
@@ -142,7 +143,7 @@ struct PostgresStream {
     end_point: Option<Vec<u8>>,
 }
 
-/// Gives the library a [`PostgresStream`] where it would begin TLS.
+/// A TLS connector that does no handshake. It hands the library the [`PostgresStream`] as it is.
 struct NoHandshake;
 
 impl PostgresStream {
@@ -196,7 +197,7 @@ impl AsyncWrite for PostgresStream {
     }
 }
 
-/// What binds a SCRAM login to this certificate (RFC 5929). `None` if its signature has no single hash.
+/// The hash that binds a SCRAM login to this certificate (RFC 5929). `None` if its signature has no single hash.
 fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let hash = match &*parsed.signature_algorithm.algorithm.to_id_string() {

@@ -1,8 +1,9 @@
-//! The files for TLS to a service. Each new connection reads them, so renewed ones need no restart.
+//! Loads the TLS files for a connection to an outside service. Each new connection reads them, so renewed certificates
+//! need no restart.
 //!
-//! A certificate and its key are replaced one after the other, and a file may be half written. While files can't be
-//! used, a connection gets what they held before. The process remembers that, and not one client: a reload or a
-//! failover can make a new client at such a moment.
+//! A certificate and its key are replaced one after the other, and a file may be half written. While the files can't be
+//! used, a connection gets their last usable content. That cache belongs to the process and not to one client, because a
+//! reload or a failover can create a new client at such a moment.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,20 +15,20 @@ use crate::net::{
     CertRules, CertVerifier, ClientTls, ClientTlsFiles, FileContents, TlsFileError, VerifyLevel,
 };
 
-/// TLS that checks the authority and the name of a server.
+/// TLS settings that verify a server's certificate chain and its name.
 #[derive(Clone, Debug)]
 pub(crate) struct ServiceTls {
     pub(crate) files: ClientTlsFiles,
     pub(crate) like: CertRules,
-    /// What the server's certificate must be for. `None` leaves that to [`ClientTls::for_host`].
+    /// The name that the server's certificate must have. `None` leaves that to [`ClientTls::for_host`].
     pub(crate) name: Option<String>,
 }
 
-/// The last usable bytes of an authority's file, or of a certificate's and its key's, by their paths.
+/// The last usable content of a CA file, or of a certificate and its key, by their paths.
 static LAST_USABLE: Mutex<BTreeMap<Vec<PathBuf>, Vec<Vec<u8>>>> = Mutex::new(BTreeMap::new());
 
 impl ServiceTls {
-    /// For one new connection.
+    /// Reads the files for one new connection.
     pub(crate) fn load(&self) -> Result<ClientTls, TlsFileError> {
         let contents = read(&self.files, self.like);
         let check = CertVerifier::new(&contents, self.like, VerifyLevel::OriginAndName)?;
@@ -36,7 +37,7 @@ impl ServiceTls {
     }
 }
 
-/// The contents for a new connection. They are unusable only if the files have never been usable.
+/// Reads the files, or falls back on their last usable content. The result is unusable only if they never were usable.
 pub(crate) fn read(files: &ClientTlsFiles, like: CertRules) -> FileContents {
     let all = files.read().0.into_iter();
     let (authority, pair) = all.partition(|(key, ..)| *key == "ca_file");

@@ -1,6 +1,7 @@
-//! The supported versions of each server, and how a server names its own. `docs/guarantees.md` has the same table.
+//! The supported versions of each server, and parsers for the version that a server reports. An older server gets a
+//! warning. `docs/guarantees.md` has the same table.
 //!
-//! Other products speak these protocols too, and many of them claim an old version. So a reader gives `None` unless
+//! Other products speak these protocols too, and many of them claim an old version. So a parser returns `None` unless
 //! the text looks like that of the product itself.
 
 use std::fmt::Display;
@@ -10,7 +11,7 @@ use std::fmt::Display;
 struct ServerProduct {
     name: &'static str,
     oldest: &'static [u32],
-    /// The newest that was tested. A newer server gets no warning.
+    /// The newest series that was tested. A newer server gets no warning.
     newest: &'static [u32],
 }
 
@@ -28,11 +29,11 @@ const CONSUL: ServerProduct = product("Consul", &[1, 7], &[1, 8]);
 const ZOOKEEPER: ServerProduct = product("ZooKeeper", &[3, 6], &[3, 9]);
 const KUBERNETES: ServerProduct = product("Kubernetes", &[1, 24], &[1, 34]);
 
-/// What a server says that it is.
+/// The product and the version that a server reports.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ServerVersion {
     product: ServerProduct,
-    /// At least two. Only these get into a warning, and no other text of the server.
+    /// The parts of the version, at least two. A warning shows only these, and no other text from the server.
     numbers: Vec<u32>,
 }
 
@@ -52,14 +53,14 @@ impl ServerVersion {
         )
     }
 
-    /// From the fields of `INFO`.
+    /// Parses the version of Redis or Valkey from the fields of `INFO`.
     pub(crate) fn of_redis<'a>(fields: impl Iterator<Item = (&'a str, &'a str)>) -> Option<ServerVersion> {
         let (mut redis, mut valkey, mut is_built) = (None, None, false);
         for (name, value) in fields {
             match name {
                 "redis_version" => redis = Some(value),
                 "valkey_version" => valkey = Some(value),
-                // A proxy that makes the answer up has no such id, or one of zeros.
+                // A proxy that makes the reply up has no such id, or one of zeros.
                 "redis_build_id" => is_built = value.bytes().any(|digit| digit != b'0'),
                 "gcc_version" => {}
                 _ if name.ends_with("_version") => return None,
@@ -72,7 +73,7 @@ impl ServerVersion {
         }
     }
 
-    /// From the greeting, or from the variable `version`.
+    /// Parses the version of MySQL or MariaDB from the greeting, or from the variable `version`.
     pub(crate) fn of_mysql(text: &str) -> Option<ServerVersion> {
         // MariaDB 10 puts this before its version, for the replicas of MySQL.
         let (number, suffix) = split_number(text.strip_prefix("5.5.5-").unwrap_or(text));
@@ -86,22 +87,22 @@ impl ServerVersion {
         Self::read(MYSQL, number).filter(|version| is_genuine && version.numbers.len() == 3)
     }
 
-    /// From the status of a member.
+    /// Parses the version in the status of an etcd member.
     pub(crate) fn of_etcd(text: &str) -> Option<ServerVersion> {
         Self::read(ETCD, text)
     }
 
-    /// From `Config.Version` of `/v1/agent/self`.
+    /// Parses `Config.Version` of Consul's `/v1/agent/self`.
     pub(crate) fn of_consul(text: &str) -> Option<ServerVersion> {
         Self::read(CONSUL, text)
     }
 
-    /// From the answer to `srvr`. That of ClickHouse Keeper begins with its own name.
+    /// Parses ZooKeeper's response to `srvr`. That of ClickHouse Keeper begins with its own name, and gives `None`.
     pub(crate) fn of_zookeeper(text: &str) -> Option<ServerVersion> {
         Self::read(ZOOKEEPER, text.strip_prefix("Zookeeper version: ")?)
     }
 
-    /// From `gitVersion` of `/version`. A build without a version says `v0.0.0`.
+    /// Parses `gitVersion` of the API server's `/version`. A build without a version says `v0.0.0`, and gives `None`.
     pub(crate) fn of_kubernetes(text: &str) -> Option<ServerVersion> {
         Self::read(KUBERNETES, text.strip_prefix('v')?).filter(|version| version.numbers[0] > 0)
     }
@@ -123,7 +124,7 @@ pub(crate) struct PostgresParameters {
 }
 
 impl PostgresParameters {
-    /// Notes the body of a ParameterStatus.
+    /// Records the body of a ParameterStatus message.
     pub(crate) fn record(&mut self, body: &[u8]) {
         let mut parts = body.split(|byte| *byte == 0);
         match (parts.next(), parts.next()) {
@@ -134,7 +135,7 @@ impl PostgresParameters {
                 let is_genuine = suffix.is_empty() || suffix.starts_with(" (");
                 self.version = ServerVersion::read(POSTGRES, number).filter(|_| is_genuine);
             }
-            // Such as `crdb_version` of CockroachDB, and `padb_version` of Redshift.
+            // Another product has its own parameter, such as `crdb_version` of CockroachDB or `padb_version` of Redshift.
             (Some(name), _) if name.ends_with(b"_version") => self.is_other_product = true,
             _ => {}
         }
@@ -156,9 +157,9 @@ fn dotted(numbers: &[u32]) -> String {
     parts.join(".")
 }
 
-/// What MySQL itself puts behind its version. A package puts its own number there, and another product its name.
+/// The suffixes that MySQL itself puts behind its version. A package puts a number there, and another product its name.
 const MYSQL_BUILDS: [&str; 6] = ["", "log", "debug", "community", "enterprise", "google"];
-/// What proxies and other products claim by default, without a name of their own: ProxySQL, StarRocks and Doris.
+/// The versions that ProxySQL, StarRocks and Doris claim by default, without a name of their own.
 const CLAIMED_MYSQL: [&str; 3] = ["5.5.30", "5.1.0", "5.7.99"];
 
 #[cfg(test)]

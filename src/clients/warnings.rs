@@ -1,5 +1,5 @@
-//! Warnings that a client learns from its server, such as a setting that can lose a lock. `hold` prints them,
-//! and the gate logs them.
+//! Shows the warnings that a client derives from its server, such as a setting that can lose a lock, or an old version.
+//! Each text is shown once in a process. `hold` prints the warnings, and a gate logs them.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -38,7 +38,7 @@ pub(crate) fn warn_if_old(version: Option<ServerVersion>, address: impl Display)
     }
 }
 
-/// The same for the server at the other end of `stream`, because a store's URL can stand for several.
+/// Warns if the server at the other end of `stream` is too old. It names that address, as a URL can stand for several.
 pub(crate) fn warn_if_peer_is_old(version: Option<ServerVersion>, stream: &NetStream) {
     if version.as_ref().is_some_and(ServerVersion::is_too_old) {
         match stream.peer_address() {
@@ -48,7 +48,8 @@ pub(crate) fn warn_if_peer_is_old(version: Option<ServerVersion>, stream: &NetSt
     }
 }
 
-/// For a server whose usual answers don't tell its version. Nothing waits for the question, and it is never repeated.
+/// Queries the version of a server whose usual responses don't contain it, and warns if it is too old. The query runs in
+/// the background, and only once for each address.
 pub(crate) fn check_version_once<F>(address: &str, query: impl FnOnce() -> F)
 where
     F: Future<Output = Option<ServerVersion>> + Send + 'static,
@@ -67,5 +68,5 @@ where
 }
 
 const VERSION_QUERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The texts may come from a server, so their number needs a limit.
+/// The limit for the number of remembered texts. It is needed because the texts may come from a server.
 const SHOWN_MAX: usize = 100;

@@ -1,4 +1,4 @@
-//! Reads single values in the small XML answers of S3 and STS.
+//! Extracts single values from the small XML responses of S3 and STS, by a plain text search.
 
 use bytes::Bytes;
 use hyper::Response;

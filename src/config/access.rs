@@ -1,5 +1,6 @@
-//! The keys that say who may use a listener: `allow` for hosts, `clients` for logins, and `trusted_proxies`. They are
-//! read beside the protocol's own keys, whose public types can't grow.
+//! Reads the keys that say which clients may use a listener: `allow` for hosts, `clients` for logins, and
+//! `trusted_proxies`. These keys stand in the listener's map, but are read apart from the protocol's own keys,
+//! because the public types of the protocols are released and can't get new fields.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,18 +23,18 @@ words! {
 }
 
 impl ListenerAccess {
-    /// The keys for a listener of this protocol.
+    /// The access keys that a listener of this protocol has.
     pub(super) fn keys(protocol: &str) -> Vec<KeyDefinition> {
         match protocol {
             "http" => HttpAccessKeys::keys(),
             "redis" => RedisAccessKeys::keys(),
             "postgres" | "mysql" | "tcp" => HostKeys::keys(),
-            // Another program's protocol may use these names itself.
+            // A protocol that an embedding program adds may use these names for its own keys.
             _ => Vec::new(),
         }
     }
 
-    /// `None` means that a problem was reported.
+    /// Reads the access keys of the current listener. `None` means that a problem was reported.
     pub(super) fn read(reader: &mut ConfigReader, map: &KeyMap<'_>) -> Option<ListenerAccess> {
         let mut proxies = TrustedProxies::default();
         let (hosts, clients) = match reader.protocol() {
@@ -220,5 +221,5 @@ fn password(user: String, file: PathBuf) -> LoginFiles {
     LoginFiles::Password { user, file }
 }
 
-/// A login is compared with one entry after the other.
+/// The most clients of one listener. The limit is low, because each login is compared with one entry after the other.
 const CLIENTS_MAX: usize = 256;

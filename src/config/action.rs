@@ -1,6 +1,8 @@
-//! The key `action` of a rule for HTTP or Redis, which can also be `pass`.
+//! Reads the key `action` of a rule for HTTP or Redis. Besides `fence` and `deny`, it can be `pass`, which forwards
+//! the rule's requests without a token check.
 //!
-//! [`RuleAction`] is released, and can't grow. So a rule that passes is one with [`RuleAction::Fence`] and without a fence.
+//! The enum [`RuleAction`] is released and can't get a new variant. So a rule with `action: pass` is stored as
+//! [`RuleAction::Fence`] without any fence.
 
 use super::key::ValueKind;
 use super::reader::{ConfigItem, ConfigReader, KeyPlaces};
@@ -9,7 +11,8 @@ use super::shape::ValueShape;
 use super::warnings::EARLIER_RULES_MAX;
 use crate::decide::rules::{AnyRule, RuleAction, earlier_overlaps};
 
-/// Reads `fence`, `deny` or `pass`. [`ConfigReader::passes`] tells the last one from the first.
+/// Reads `fence`, `deny` or `pass`. Both `fence` and `pass` give [`RuleAction::Fence`]; [`ConfigReader::passes`] tells them
+/// apart.
 #[derive(Debug)]
 pub struct ActionOrPass;
 
@@ -28,8 +31,8 @@ impl ValueKind for ActionOrPass {
 }
 
 impl ConfigReader {
-    /// For the `check` of a rule with [`ActionOrPass`]: whether it has `action: pass`. Such a rule must have the key `list`
-    /// in its `match`.
+    /// Whether the rule that was just read with [`ActionOrPass`] has `action: pass`. Such a rule needs the key named by
+    /// `list` in its `match`; a problem is reported if that key is missing.
     pub(crate) fn passes(&mut self, rule: &KeyPlaces, matches: &KeyPlaces, list: &str) -> bool {
         if !(self.last_rule_passes && rule.has("action")) {
             return false;
@@ -43,8 +46,8 @@ impl ConfigReader {
     }
 }
 
-/// Warns of each rule that loses a method or a command to an earlier one with `action: pass`. `hidden` gets the earlier
-/// rule and the later one, and names that method or command.
+/// Warns of each rule that never gets some method or command, because an earlier rule with `action: pass` matches it
+/// first. `hidden` gets the earlier rule and the later one, and returns the name of that method or command.
 pub(crate) fn warn_of_hidden_rules<K, F, R: AnyRule>(
     reader: &mut ConfigReader,
     read: &[ParsedRule<K, F>],
@@ -56,7 +59,7 @@ pub(crate) fn warn_of_hidden_rules<K, F, R: AnyRule>(
     }
     for (rule, earlier) in rules.iter().zip(earlier_overlaps(rules, EARLIER_RULES_MAX)) {
         let passing = earlier.iter().filter(|first| first.passes() && !rule.passes());
-        // `build_rules` warns of a rule that one rule covers.
+        // `build_rules` already warns of a rule that a single earlier rule covers completely.
         let mut found = passing
             .filter(|first| !first.covers(rule))
             .filter_map(|first| Some((first, hidden(first, rule)?)));

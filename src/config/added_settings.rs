@@ -1,8 +1,9 @@
-//! The settings that have no field in a released struct. Callers can build or match those structs whole, so they can't
-//! grow. A new key puts its value here, and nothing reads it back from the JSON that is kept for display.
+//! The settings that were added after their public struct was released. Callers can build or match those structs
+//! field by field, so the structs can't get new fields. A new key puts its value here instead. No code may read a
+//! setting back from the JSON copy of the configuration, which is kept for display.
 
-/// A section's `check` sets its fields in [`super::ConfigReader`]. Each listener gets a copy, with the keys of the whole
-/// configuration and with its own.
+/// Values of newer keys. The `check` of a section stores them in [`super::ConfigReader`]. Each listener gets a copy, with
+/// the values of the top-level keys and of its own keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AddedSettings {
     /// Whether `store.active` is `all`.
@@ -19,9 +20,9 @@ pub(crate) struct AddedSettings {
     pub(crate) only_observes: bool,
     /// `limits.max_body_bytes` of an HTTP listener.
     pub(crate) max_body_bytes: usize,
-    /// Whether its `encoded_slashes` is `keep`.
+    /// Whether `encoded_slashes` of an HTTP listener is `keep`.
     pub(crate) keeps_slashes: bool,
-    /// Whether its `method_override` is `allow`.
+    /// Whether `method_override` of an HTTP listener is `allow`.
     pub(crate) allows_override: bool,
     /// `upstream.proof_covers` of a MySQL listener.
     pub(crate) proof_covers: Vec<String>,

@@ -1,4 +1,7 @@
-//! The clients of a listener, with the secrets that their files have now. A request never reads a file: the server does that.
+//! The entries of a listener's `clients`: the logins that the gate checks before it looks at a token.
+//!
+//! Each client's secret is read from files and kept in memory. A request never reads a file; a task of the server
+//! reads the files again when they change.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,18 +18,19 @@ use crate::net::{FileContents, FromFiles, RefreshOutcome, TlsFileError, WatchedF
 use crate::report::LoginKind;
 use crate::wire::login::{HttpLogin, SigV4Key, SigV4Signature};
 
-/// Who may use a listener.
+/// The hosts, logins and proxies that a listener accepts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ListenerAccess {
-    /// `None` for all hosts.
+    /// The hosts that may connect. `None` allows all hosts.
     pub(crate) hosts: Option<ClientAllowlist>,
-    /// Empty if the gate checks no login.
+    /// The accepted logins. The list is empty if the gate checks no login.
     pub(crate) clients: Vec<Arc<AllowedClient>>,
     pub(crate) proxies: TrustedProxies,
 }
 
 impl ListenerAccess {
-    /// Whether the listener's `allow` keeps some clients out. If it only has trusted proxies, each client of these gets in.
+    /// Whether the listener's `allow` keeps some clients out. An `allow` that lists only trusted proxies doesn't,
+    /// because every client of these proxies gets in.
     pub(super) fn limits_clients(&self) -> bool {
         let is_proxy = |network| self.proxies.contains(network);
         self.hosts.iter().any(|hosts| !hosts.cidr.iter().all(is_proxy))
@@ -49,11 +53,11 @@ pub(crate) struct AllowedClient {
     account: ArcSwapOption<ClientSecrets>,
 }
 
-// The public `Reader` has clients, and callers may rely on its marker traits. An account is replaced in one step, so a
-// panic leaves none half changed.
+// The public `ConfigReader` contains clients, and callers may rely on its marker traits. An `ClientSecrets` is replaced in one
+// atomic step, so a panic never leaves one half changed.
 impl std::panic::RefUnwindSafe for AllowedClient {}
 
-/// Where a client's login is.
+/// The files that hold a client's secret, for each kind of login.
 pub(super) enum LoginFiles {
     Password {
         user: String,
@@ -66,22 +70,22 @@ pub(super) enum LoginFiles {
     },
 }
 
-/// How a login compares with that of a client.
+/// The result of comparing a request's login with that of a configured client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LoginMatch {
     Same,
-    /// Only the user or the access key is the client's.
+    /// The user name or the access key matches, but the secret doesn't.
     WrongSecret,
     Other,
 }
 
 struct ClientSecrets {
-    /// The user or the access key. A bearer token has none.
+    /// The user name or the access key. It is empty for a bearer token.
     id: String,
     secret: Secret,
-    /// Both, as [`HttpLogin::Basic`] has them.
+    /// `id:secret` in Base64, the form that [`HttpLogin::Basic`] has.
     basic: Secret,
-    /// That of the last right signature.
+    /// The S3 signing key of the last valid signature, cached for the next request.
     signing_key: ArcSwapOption<SigV4Key>,
 }
 
@@ -116,7 +120,7 @@ impl AllowedClient {
         })
     }
 
-    /// The time that this takes doesn't show how much of a secret is right.
+    /// Compares a request's login with this client's. The time taken doesn't reveal how much of a secret is right.
     pub(crate) fn compare(&self, login: &HttpLogin<'_>) -> LoginMatch {
         let Some(account) = &*self.account.load() else {
             return LoginMatch::Other;

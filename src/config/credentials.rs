@@ -1,5 +1,6 @@
-//! `upstream.credentials`: the secrets with which the gate logs in to its backend, and the clients that may
-//! use them. Each protocol declares its own keys. A request never reads a file: the server does that.
+//! `upstream.credentials`: the secrets with which the gate logs in to the store on behalf of its clients, and the
+//! clients that may use them. Each protocol declares its own keys. A request never reads a file; a task of the server
+//! reads the files again when they change.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -18,14 +19,14 @@ pub struct UpstreamCredentials<L> {
     allow: Option<ClientAllowlist>,
 }
 
-/// What the files of the credentials held at one moment.
+/// The contents of the credentials' files at one moment.
 pub struct SecretFiles<'a>(&'a FileContents);
 
-/// Why a client is refused that [`UpstreamCredentials::allow`] doesn't accept.
+/// The text of the refusal for a client that [`UpstreamCredentials::allow`] doesn't accept.
 pub const EXCLUDED_CLIENT: &str = "upstream.credentials.allow does not include this client";
 
 impl<L: Send + Sync + 'static> UpstreamCredentials<L> {
-    /// Reads the files, whose keys stand in the map of `places`. `None` means that a problem was reported.
+    /// Reads the files. `places` belongs to the map that has their keys. `None` means that a problem was reported.
     pub fn load(
         reader: &mut ConfigReader,
         places: &KeyPlaces,
@@ -62,7 +63,7 @@ impl<L: Send + Sync + 'static> UpstreamCredentials<L> {
         Arc::clone(&self.files) as _
     }
 
-    /// Reports a listener that would lend the credentials to the whole network.
+    /// Reports a listener that would let every host of the network use the credentials.
     pub fn check_clients(&self, reader: &mut ConfigReader, listener: &ListenerKeys, upstream: &KeyPlaces) {
         let (at, path) = (upstream.key("credentials"), upstream.path("credentials"));
         let verifies = listener.tls.iter().any(|tls| tls.client_ca_file.is_some());
@@ -96,20 +97,20 @@ impl SecretFiles<'_> {
     /// The secret in the file that this key names.
     ///
     /// # Errors
-    /// What is wrong with the file. It never shows the content.
+    /// The file holds no valid secret. The error never shows the file's content.
     pub fn secret(&self, key: &'static str) -> Result<Secret, TlsFileError> {
         super::secret_text::line_in(self.0, key)
     }
 
-    /// The same for a password, which may have spaces and accents.
+    /// The password in the file that this key names. Unlike other secrets, it may have spaces and accents.
     pub(crate) fn password(&self, key: &'static str) -> Result<Secret, TlsFileError> {
         super::secret_text::password_in(self.0, key)
     }
 
-    /// The same for a key that may be left out.
+    /// The secret in the file that this key names, or `None` if the key is left out.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// The file holds no valid secret.
     pub fn optional(&self, key: &'static str) -> Result<Option<Secret>, TlsFileError> {
         self.0.get(key).map(|_| self.secret(key)).transpose()
     }

@@ -1,9 +1,9 @@
-//! The problems or the warnings of one configuration while they are collected. Their number and their length
-//! are limited: through aliases, one mistake can appear a million times.
+//! Collects the problems or the warnings of a configuration while it is read. Their number and their length are
+//! limited, because YAML aliases can repeat one mistake a million times.
 
 use super::problem::{ConfigProblem, FilePosition};
 
-/// Messages with their places. It keeps the first `MAX` of them.
+/// Messages with their positions in the file. Only the first `MAX` messages are kept.
 #[derive(Debug, Default)]
 pub(super) struct Diagnostics<const MAX: usize> {
     kept: Vec<(FilePosition, String)>,
@@ -11,9 +11,9 @@ pub(super) struct Diagnostics<const MAX: usize> {
     is_truncated: bool,
 }
 
-/// The problems.
+/// The problems, which make a configuration unusable.
 pub(super) type ErrorDiagnostics = Diagnostics<100>;
-/// The warnings.
+/// The warnings, which don't stop a configuration from being used.
 pub(super) type WarningDiagnostics = Diagnostics<1000>;
 
 impl<const MAX: usize> Diagnostics<MAX> {
@@ -28,17 +28,17 @@ impl<const MAX: usize> Diagnostics<MAX> {
         self.kept.is_empty()
     }
 
-    /// Whether the rest of the file is no longer read. Then there is at least one message.
+    /// Whether a limit was reached, so that reading should stop. It is true only if there is at least one message.
     pub(super) fn is_truncated(&self) -> bool {
         self.is_truncated && !self.is_empty()
     }
 
-    /// Ends the reading after the next message, because a limit is reached.
+    /// Marks that a limit is reached. Reading stops as soon as there is a message.
     pub(super) fn truncate(&mut self) {
         self.is_truncated = true;
     }
 
-    /// All in the order of the file. `noun` says what they are.
+    /// All messages in the order of the file. `noun` is "problems" or "warnings", for the message that there are more.
     pub(super) fn in_order(mut self, file: &str, noun: &str) -> Vec<ConfigProblem> {
         let is_full = self.is_truncated && self.kept.len() == MAX;
         self.kept.sort();
@@ -56,7 +56,7 @@ impl<const MAX: usize> Diagnostics<MAX> {
     }
 }
 
-/// A long message loses its middle: the key stands at its start, and the cure at its end.
+/// Cuts the middle out of a long message. The start names the key and the end has the hint, so both stay.
 fn shortened(message: String) -> String {
     const BYTES_MAX: usize = 4096;
     const KEPT_BYTES: usize = 300;

@@ -1,8 +1,9 @@
-//! PostgreSQL and MySQL share their sections, but some keys in them are only for one of the two.
+//! The keys that only PostgreSQL or only MySQL has. The listeners of both databases are read by the same `section!`
+//! blocks, so a separate check has to refuse a key of the other database.
 
 use super::reader::{ConfigReader, KeyPlaces};
 
-/// Each such key, with the protocol that has it, and the one that lacks it.
+/// Each entry has a key, the protocol that has it, and the protocol that lacks it.
 const KEYS: [(&str, &str, &str); 5] = [
     ("startup_option", "postgres", "mysql"),
     ("application_name", "postgres", "mysql"),
@@ -11,7 +12,7 @@ const KEYS: [(&str, &str, &str); 5] = [
     ("strip", "mysql", "postgres"),
 ];
 
-/// Whether only the other database has this key.
+/// Whether `protocol` lacks this key, because only the other database has it.
 pub(super) fn lacks(protocol: &str, key: &str) -> bool {
     owner_of(protocol, key).is_some()
 }

@@ -1,7 +1,8 @@
-//! Environment variables inside values: `${NAME}`, `${NAME:-default}`, and `$$` for a dollar sign.
+//! Replaces environment variables inside the configuration's values: `${NAME}`, `${NAME:-default}`, and `$$` for a
+//! dollar sign.
 //!
-//! Variables are replaced in the tree, never in the text, so what a variable holds can't become a key or
-//! begin a map. It is never shown in a problem.
+//! This runs on the parsed YAML tree, and never on the text. So the value of a variable can't become a key or begin
+//! a map. The problems reported here never show the value of a variable.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -9,11 +10,11 @@ use std::sync::Arc;
 use super::diagnostics::ErrorDiagnostics;
 use super::tree::{TEXT_MIB_MAX, YamlNode, YamlValue};
 
-/// Looks a variable up.
+/// A function that returns the value of an environment variable.
 type EnvLookupFn<'e> = &'e dyn Fn(&str) -> Option<String>;
 
-/// Replaces variables everywhere but below keys at the top that begin with `x-`. Such keys only hold anchors.
-/// A value with a wrong variable becomes [`YamlValue::Bad`].
+/// Replaces the variables in a whole configuration. It skips top-level keys that begin with `x-`, because these only
+/// hold YAML anchors. A value with an invalid or unset variable becomes [`YamlValue::Bad`].
 pub(super) fn expand(root: &mut YamlNode, environment: EnvLookupFn<'_>, found: &mut ErrorDiagnostics) {
     let mut expansion = VariableExpander::new(environment, found);
     let YamlValue::Map(entries) = &mut root.value else {
@@ -27,7 +28,7 @@ pub(super) fn expand(root: &mut YamlNode, environment: EnvLookupFn<'_>, found: &
     }
 }
 
-/// The same for what stands behind one key.
+/// Replaces the variables in the value of one key.
 pub(super) fn expand_value(node: &mut YamlNode, environment: EnvLookupFn<'_>, found: &mut ErrorDiagnostics) {
     VariableExpander::new(environment, found).node(node);
 }
@@ -55,7 +56,7 @@ pub(super) fn variables_at(node: &YamlNode, keys: &[&str]) -> Vec<String> {
 struct VariableExpander<'e> {
     environment: EnvLookupFn<'e>,
     found: &'e mut ErrorDiagnostics,
-    /// How much text the values may still have.
+    /// The number of bytes that the remaining values may have together.
     bytes_left: usize,
 }
 
@@ -116,7 +117,7 @@ fn expanded(text: &str, environment: EnvLookupFn<'_>, bytes_max: usize) -> Resul
             out.push('$');
             rest = tail;
         } else if let Some(inside) = rest.strip_prefix('{') {
-            // A search that fails reads the whole text, so it is not made again.
+            // A failed search for the paired brace reads the whole text, so it is not repeated.
             let paired = has_pairs.then(|| closing_brace(inside)).flatten();
             has_pairs = paired.is_some();
             let end = paired
@@ -149,7 +150,7 @@ fn variable(inside: &str, is_in_url: bool, environment: EnvLookupFn<'_>) -> Resu
     let is_valid = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if !is_valid {
-        // It may be a piece of a password.
+        // Inside a URL, the text may be a piece of a password.
         let inside = if is_in_url { "…" } else { inside };
         return Err(format!(
             "${{{inside}}} is not a variable; write ${{NAME}} or ${{NAME:-default}}, or $$ for a dollar sign"

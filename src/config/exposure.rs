@@ -1,4 +1,7 @@
-//! Warns of listeners through which somebody could do more than at the store, with the lines that prevent it.
+//! Warns of listeners that give a client more power than it would have at the store itself. For example, a client
+//! without a password could use the gate's login, or could shut out the lock holder with a high token.
+//!
+//! These checks run after all listeners are read. Each warning includes the configuration lines that fix it.
 
 use serde_json::Value as Json;
 
@@ -6,7 +9,7 @@ use super::listener::{CheckedListener, ListenerConfig};
 use super::reader::{ConfigReader, assemble, entries};
 use super::split_paths::SplitPathCheck;
 
-/// A listener with the values of its keys.
+/// A listener, with the values of its keys as JSON.
 struct ExaminedListener<'c> {
     listener: &'c ListenerConfig,
     keys: &'c Json,
@@ -99,7 +102,8 @@ impl ExaminedListener<'_> {
         })
     }
 
-    /// A session of MySQL can write to each database of its account. `so_far` are the listeners up to this one.
+    /// Warns if two rules give the databases of one MySQL server different resources. A session can write to every
+    /// database of its account, so it could bypass the other fence. `so_far` has the listeners up to this one.
     fn warning_about_split_server(&self, so_far: &[ExaminedListener<'_>]) -> Option<String> {
         let is_beside =
             |other: &&ExaminedListener<'_>| other.listener.upstream.url == self.listener.upstream.url;
@@ -148,7 +152,8 @@ impl ExaminedListener<'_> {
             && self.fencing_rules().any(|rule| rule.get("allow").is_none())
     }
 
-    /// A listener on loopback counts as a first try, unless it has the rule that `init` writes for a real job.
+    /// Whether the listener seems to be in real use. A listener on loopback counts as an experiment, unless it has the
+    /// rule that `fencegate init` writes for a real job.
     fn is_in_service(&self) -> bool {
         self.is_on_a_network() || self.fencing_rules().any(|rule| rule["name"] == "job")
     }
@@ -177,5 +182,5 @@ fn user(rule: &Json) -> Option<&str> {
 }
 
 const ALLOW: &str = "`allow: { cidr: [NETWORK] }` with the job's hosts";
-/// Each pair of these rules is compared.
+/// The most rules of a listener that are compared. The check compares each pair, so its time is quadratic.
 const COMPARED_RULES_MAX: usize = 64;

@@ -1,6 +1,8 @@
-//! Warns of a `drain_timeout` that ends before the wait after a gate's failure, where gates share their marks in etcd.
+//! Warns of a `drain_timeout` that is too short for a failover, if several gates share their marks in etcd.
 //!
-//! The check assumes that the other gates have the same configuration. `docs/several-gates.md` has the waits.
+//! After a gate has failed, a new lock holder has to wait until that gate's writes have settled. A request that
+//! waits longer than its rule's `drain_timeout` is refused. The check assumes that the other gates have the same
+//! configuration. `docs/several-gates.md` lists the waits.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -30,7 +32,7 @@ pub(super) fn check<S>(reader: &mut ConfigReader, store: &LedgerConfig, listener
     }
 }
 
-/// Warns once, at the first rule with the longest wait.
+/// Warns at most once for a listener. The warning points to the first rule with the longest wait.
 fn check_listener<'w, S>(
     reader: &mut ConfigReader,
     one: &CheckedListener<S>,
@@ -65,7 +67,7 @@ fn check_listener<'w, S>(
     reader.warn(at, message);
 }
 
-/// How long a request of a new holder can wait at a gate that serves.
+/// How long a request of a new holder may have to wait at a surviving gate.
 #[derive(Clone)]
 struct FailoverWait {
     length: Duration,
@@ -119,7 +121,8 @@ impl FailoverWait {
     }
 }
 
-/// For each listener, whether it has `upstream.proof`. Only its protocol knows the typed value.
+/// For each listener, whether `upstream.proof` is true. This reads the JSON, because only the protocol has the
+/// typed value.
 fn have_proof(reader: &ConfigReader, listeners: usize) -> Vec<bool> {
     let proofs = reader
         .shown
@@ -132,8 +135,8 @@ fn have_proof(reader: &ConfigReader, listeners: usize) -> Vec<bool> {
         .collect()
 }
 
-/// From the end of a gate's lease until another gate has retired it. etcd looks for ended leases every 0.5 s, and the
-/// other gate then waits 0.4 s.
+/// The time from the end of a gate's etcd lease until another gate has retired it. etcd checks for expired leases
+/// every 0.5 s, and the other gate then waits 0.4 s.
 const RETIREMENT: Duration = Duration::from_secs(1);
-/// The advice leaves this much time for a slow etcd.
+/// The suggested `drain_timeout` leaves this much extra time for a slow etcd.
 const MARGIN: Duration = Duration::from_secs(5);

@@ -1,11 +1,12 @@
-//! Guesses what a user meant by an unknown word: a similar word, or the place where the word would be right.
+//! Makes the "did you mean" hints for an unknown key or word in a configuration. A hint names a similar word, the
+//! nested map where the key belongs, or the protocol that has the key.
 
 use super::shape::{KeyDefinition, ValueShape, nested_section};
 
-/// Makes the keys that a protocol's listeners have.
+/// A function that returns the keys of a protocol's listeners.
 type ListenerKeysFn = fn() -> Vec<KeyDefinition>;
 
-/// All protocols, and the one of the listener that is being read.
+/// All known protocols, and the protocol of the listener that is being read.
 #[derive(Debug, Default)]
 pub(super) struct KnownProtocols {
     /// The word for each protocol, and the keys of its listeners.
@@ -14,8 +15,8 @@ pub(super) struct KnownProtocols {
     pub(super) current: Option<&'static str>,
 }
 
-/// A guess at what an unknown key means, as the end of a sentence. `what` names the map, and `keys` are the
-/// keys that it can have.
+/// The hint for the unknown key `name`, as the end of a sentence. `what` is the name of the map in messages, and
+/// `keys` are the keys that the map can have.
 pub(super) fn for_unknown_key(
     protocols: &KnownProtocols,
     what: &'static str,
@@ -27,7 +28,7 @@ pub(super) fn for_unknown_key(
         .unwrap_or_else(|| nearest_or_all_keys(what, keys, name))
 }
 
-/// The maps right below this one that have the key.
+/// A hint that names the maps one level down that have this key.
 fn misplaced(keys: &[KeyDefinition], name: &str) -> Option<String> {
     let has =
         |outer: &&KeyDefinition| nested_section(&outer.shape).is_some_and(|(_, inner)| knows(&inner, name));
@@ -40,7 +41,7 @@ fn misplaced(keys: &[KeyDefinition], name: &str) -> Option<String> {
     (!places.is_empty()).then(|| format!("; it belongs under {}", places.join(" or ")))
 }
 
-/// The protocols whose listeners have the key in a map like this one.
+/// A hint that names the other protocols whose listeners have this key in a map called `what`.
 fn of_another_protocol(protocols: &KnownProtocols, what: &'static str, name: &str) -> Option<String> {
     let own = protocols.current?;
     let others = protocols.all.iter().filter(|(word, _)| *word != own);
@@ -52,7 +53,7 @@ fn of_another_protocol(protocols: &KnownProtocols, what: &'static str, name: &st
     (!words.is_empty()).then(|| format!("; it is for protocol: {words}, and this listener's is {own}"))
 }
 
-/// Whether there is a map called `what` that knows `name`, here or below.
+/// Whether this map or a nested one is called `what` and has the key `name`. `here` is what this map is called.
 fn has_like(here: &str, keys: &[KeyDefinition], what: &str, name: &str) -> bool {
     let is_below = |key: &KeyDefinition| {
         nested_section(&key.shape).is_some_and(|(called, inner)| has_like(called, &inner, what, name))
@@ -64,7 +65,7 @@ fn knows(keys: &[KeyDefinition], name: &str) -> bool {
     keys.iter().any(|key| key.name == name)
 }
 
-/// The most similar key. If none is similar, all keys.
+/// A hint that names the most similar key, or all keys if none is similar.
 fn nearest_or_all_keys(what: &str, keys: &[KeyDefinition], name: &str) -> String {
     let names = || keys.iter().map(|key| key.name);
     match suggestion(name, names()) {
@@ -75,7 +76,7 @@ fn nearest_or_all_keys(what: &str, keys: &[KeyDefinition], name: &str) -> String
 
 /// The most similar of these words, as the end of a sentence. Empty if none is similar.
 pub(super) fn suggestion<'w>(word: &str, known: impl Iterator<Item = &'w str>) -> String {
-    // No known word is nearly so long, and the comparison needs a table for each letter.
+    // No known word is nearly this long, and the comparison is costly for a long word.
     const BYTES_MAX: usize = 64;
     if word.len() > BYTES_MAX {
         return String::new();

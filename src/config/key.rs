@@ -1,20 +1,22 @@
-//! How a key is declared: a line in a [`section!`](crate::section) has its name, its kind, its default and
-//! its description. All else is made from this line: the field that the program uses, the code that reads it,
-//! the schema, the reference, and the example file.
+//! The macro and the traits by which configuration keys are declared.
+//!
+//! One line in a [`section!`](crate::section) has a key's name, its kind (the type of its value), its default and its
+//! description. Everything else is generated from this line: the struct field, the code that reads it, the JSON
+//! Schema, the reference page and the example file.
 
 use super::reader::{ConfigItem, ConfigReader, KeyMap};
 use super::shape::{KeyDefinition, ScalarForm, ValueShape};
 use super::tree;
 
-/// What can stand behind a key.
+/// A type of value that a key can have, such as a duration, a list or a map.
 pub trait ValueKind {
-    /// What the program gets.
+    /// The Rust type of the parsed value.
     type Value;
 
-    /// What a user can write there.
+    /// Describes the YAML that a user can write for this kind.
     fn shape() -> ValueShape;
 
-    /// Reads what stands there. `None` means that a problem was reported.
+    /// Reads a value of this kind. `None` means that a problem was reported.
     fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value>;
 
     /// The value if the key is left out and has no default. `None` means that the key is required.
@@ -24,24 +26,25 @@ pub trait ValueKind {
     }
 }
 
-/// A kind that is written as one word.
+/// A kind whose value is a single YAML scalar, and not a list or a map.
 pub trait ScalarKind {
-    /// What the program gets.
+    /// The Rust type of the parsed value.
     type Value;
-    /// What it must be, as in "this must be a duration".
+    /// The kind's name in problems, as "a duration" in "this must be a duration".
     const WHAT: &'static str;
-    /// The same in the plural, as in "this must be a list of durations".
+    /// The kind's name in the plural, as "durations" in "this must be a list of durations".
     const SEVERAL: &'static str = "values";
-    /// How it is written.
+    /// The syntax of the value, for the JSON Schema.
     const FORM: ScalarForm = ScalarForm::Text;
 
-    /// Reads it.
+    /// Parses the text of a value.
     ///
     /// # Errors
-    /// What is wrong with the text, and what would be right.
+    /// The text is invalid. The message says how to correct it.
     fn parse(text: &str) -> Result<Self::Value, String>;
 
-    /// Reads it in a configuration. A kind overrides this to warn, or to note the clean spelling.
+    /// Parses a value while a configuration is read. A kind overrides this to warn, or to record the canonical
+    /// spelling.
     #[doc(hidden)]
     fn parse_in(
         _reader: &mut ConfigReader,
@@ -80,7 +83,7 @@ pub fn plain_name(name: &'static str) -> &'static str {
 }
 
 impl ConfigReader {
-    /// Reads what stands behind a key of this map, or its default.
+    /// Reads the value of a key of this map, or its default.
     pub fn key<K: ValueKind>(
         &mut self,
         map: &KeyMap<'_>,
@@ -99,7 +102,7 @@ impl ConfigReader {
         };
         let item = ConfigItem::new(node, at, map.places.path(name));
         let value = K::read(self, &item);
-        // Taken also after a problem: the node of a default is dropped here, and its address is used again.
+        // Clear the spellings even after a problem. They are keyed by node address, and a default's node is freed here.
         let respelled = std::mem::take(&mut self.canonical_spellings);
         let value = value?;
         let shown = K::shape().show(node, &respelled);
@@ -110,17 +113,17 @@ impl ConfigReader {
 
 /// A map with known keys. Declared by [`section!`](crate::section).
 pub trait ConfigSection: Sized {
-    /// What it is called in a problem.
+    /// The section's name in problems.
     const WHAT: &'static str;
 
-    /// Its keys.
+    /// The keys that the section can have.
     fn keys() -> Vec<KeyDefinition>;
 
-    /// Reads them. `None` means that a problem was reported.
+    /// Reads the section's keys from `map`. `None` means that a problem was reported.
     fn read_keys(reader: &mut ConfigReader, map: &KeyMap<'_>) -> Option<Self>;
 }
 
-/// Declares a map of the configuration: a struct with one field a key.
+/// Declares a map of the configuration as a struct with one field for each key.
 ///
 /// ```text
 /// section! {
@@ -201,7 +204,7 @@ macro_rules! section {
         $(#[doc = $about])+
         #[derive(Clone, Debug)]
         $vis struct $name {
-            /// Where the keys stand.
+            /// The positions of the keys in the file.
             #[allow(dead_code, reason = "a section without checks has no use for it")]
             pub places: $crate::config::KeyPlaces,
             $(

@@ -1,5 +1,6 @@
-//! Kinds that are made of other kinds: keys that can be left out, lists, choices of words, and maps with the
-//! user's own keys.
+//! Generic *kinds* for [`section!`](crate::section) blocks. A kind is a marker type that says how a key's value is
+//! read. The kinds here wrap other kinds: optional keys, lists, choices among fixed words, and maps with the user's
+//! own keys.
 
 use super::key::{ScalarKind, ValueKind};
 use super::problem::FilePosition;
@@ -27,16 +28,16 @@ impl<K: ValueKind> ValueKind for Optional<K> {
     }
 }
 
-/// A value, and its place in the file.
+/// A value with its position in the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlacedValue<T> {
-    /// Where.
+    /// The position of the value.
     pub at: FilePosition,
     /// The value.
     pub value: T,
 }
 
-/// A value whose place is needed later, for a problem with one entry of a list.
+/// Reads a value as a [`PlacedValue`], so that a later problem can point to one entry of a list.
 #[derive(Debug)]
 pub struct WithPlace<K>(K);
 
@@ -70,7 +71,7 @@ impl<K: ValueKind> ValueKind for List<K> {
             _ => "a list".to_owned(),
         };
         let entries = reader.entries(item, &what)?;
-        // Wrong entries were reported. The others are kept, so that more problems can be found.
+        // Invalid entries are reported and skipped. The others are kept, so that later checks can find more problems.
         let mut values = Vec::new();
         for entry in &entries {
             if reader.problems.is_truncated() {
@@ -214,7 +215,7 @@ impl<V: ValueKind, M: ValueKind> ValueKind for Either<V, M> {
 
 /// A type whose values are words in the configuration. Declared by [`words!`](crate::words).
 pub trait WordEnum: Copy + 'static {
-    /// The words, and what each means to the program.
+    /// Each word with the value that it stands for.
     const WORDS: &'static [(&'static str, Self)];
 }
 

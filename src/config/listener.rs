@@ -1,4 +1,8 @@
-//! The listeners: the keys that all of them have. The keys of one protocol are in its own folder.
+//! Reads the list `listeners`. A listener is one address at which the gate accepts clients for one store (its
+//! upstream, or backend).
+//!
+//! This file has the keys that all listeners have, and the checks between listeners. Each protocol declares its own
+//! keys in its folder, and provides them as a [`ProtocolEntry`].
 
 use std::collections::HashMap;
 use std::fmt;
@@ -29,62 +33,62 @@ use crate::decide::rules::{FenceSummary, RuleMode};
 use crate::net::{ClientTls, ServerTls};
 use crate::section;
 
-/// What the configuration needs to know of a protocol. `S` is the type of its settings.
+/// Describes one protocol to the configuration's reader. `S` is the type of the protocol's settings.
 #[derive(Debug)]
 pub struct ProtocolEntry<S> {
-    /// Its word: `protocol: http`.
+    /// The protocol's name, as `http` in `protocol: http`.
     pub word: &'static str,
-    /// What it is, in whole sentences.
+    /// A description of the protocol, in whole sentences.
     pub about: &'static str,
     /// The keys of its listeners.
     pub keys: fn() -> Vec<KeyDefinition>,
-    /// Reads and checks them. `None` means that a problem was reported.
+    /// Reads and checks the keys of one listener. `None` means that a problem was reported.
     pub read: fn(&mut ConfigReader, &KeyMap<'_>) -> Option<CheckedListener<S>>,
 }
 
 /// One listener of a checked configuration.
 #[derive(Debug)]
 pub struct CheckedListener<S> {
-    /// What all listeners have.
+    /// The settings that the listeners of all protocols have.
     pub listener: Arc<ListenerConfig>,
     /// The settings of its protocol.
     pub settings: S,
-    /// How many rules it has.
+    /// The number of its rules.
     pub rules: usize,
-    /// The fences of its rules, each with its place in the file.
+    /// The fences of its rules, each with its position in the file.
     pub fences: Vec<(FilePosition, FenceSummary)>,
 }
 
-/// One address that takes requests for one backend.
+/// The settings of one address that accepts requests for one backend, as far as they don't depend on the protocol.
 #[derive(Clone, Debug)]
 pub struct ListenerConfig {
     /// Its name, for metrics and logs.
     pub name: Arc<str>,
-    /// The word for its protocol.
+    /// The name of its protocol.
     pub protocol: &'static str,
-    /// Where it listens.
+    /// The address on which it listens.
     pub bind: SocketAddr,
     /// TLS towards clients.
     pub tls: Option<Arc<ServerTls>>,
     /// The backend.
     pub upstream: UpstreamConfig,
-    /// The way to the Sentinels, if the backend's URL names some.
+    /// The login and TLS for the Redis Sentinels, if the backend's URL names some.
     pub(crate) sentinels: Option<SentinelAccess>,
     /// `upstream.password_file`.
     pub(crate) own_password: Option<OwnPassword>,
     pub(crate) access: ListenerAccess,
-    /// What the `version` of its configuration means.
+    /// The behaviour that the configuration's `version` selects.
     pub(crate) behaviour: VersionBehaviour,
     pub(crate) added: AddedSettings,
     /// The role with which the gate logs in to S3. The server renews its keys.
     pub(crate) role: Option<Arc<AwsRole>>,
     /// The warnings about its whole configuration, for the admin address.
     pub(crate) all_warnings: OnceLock<Arc<[String]>>,
-    /// Set before it serves.
+    /// The key values that a reload compares. They are set before the listener serves.
     pub(crate) reload_keys: OnceLock<ReloadKeys>,
-    /// What it uses together with the other listeners of its configuration.
+    /// The values that it shares with the other listeners of its configuration.
     pub(crate) shared_values: Arc<SharedValues>,
-    /// Set when all listeners are read.
+    /// See [`ListenerConfig::all_binds`]. It is set when all listeners are read.
     all_binds: OnceLock<Arc<[SocketAddr]>>,
     pub(super) places: KeyPlaces,
 }
@@ -105,16 +109,16 @@ impl ListenerConfig {
     }
 }
 
-/// A backend.
+/// The settings for connections to a listener's backend.
 #[derive(Clone, Debug)]
 pub struct UpstreamConfig {
-    /// Where it is.
+    /// The backend's address.
     pub url: UpstreamUrl,
-    /// TLS towards it.
+    /// TLS towards the backend.
     pub tls: Option<Arc<ClientTls>>,
     /// How long a connect may take.
     pub connect_timeout: Duration,
-    /// How long a write whose answer is lost may still take effect.
+    /// How long a write whose response is lost may still take effect.
     pub settle_after: Duration,
     /// How many connections may be open at once: at least one.
     pub max_connections: usize,
@@ -130,13 +134,14 @@ impl UpstreamConfig {
         }
     }
 
-    /// Whether the sessions that outlast a reload from `earlier` have the server that this leads to. If one of the
-    /// two names several servers, all other sessions are reset.
+    /// Whether the sessions that survive a reload from `earlier` are connected to the server that this upstream
+    /// leads to. That also holds if either URL names several servers, because sessions at any other server are
+    /// reset then.
     pub(crate) fn takes_sessions_of(&self, earlier: &UpstreamConfig) -> bool {
         self.url == earlier.url || self.url.has_several_servers() || earlier.url.has_several_servers()
     }
 
-    /// Whether a connection of the one would do for the other.
+    /// Whether a connection that was made for one of the two upstreams can be used for the other.
     pub(crate) fn connects_like(&self, other: &UpstreamConfig) -> bool {
         let has_same_tls = match (&self.tls, &other.tls) {
             (Some(own), Some(other)) => own.is_like(other),
@@ -145,7 +150,7 @@ impl UpstreamConfig {
         self.url == other.url && self.connect_timeout == other.connect_timeout && has_same_tls
     }
 
-    /// One of its several servers.
+    /// The settings for one `server` of a URL that names several.
     pub(crate) fn at(&self, server: &UpstreamUrl) -> UpstreamConfig {
         let host = server.host().unwrap_or_default();
         UpstreamConfig {
@@ -188,7 +193,7 @@ section! {
 }
 
 impl ListenerKeys {
-    /// The listener in front of the backend at `url`, which has the keys `backend`. `None` means that a
+    /// Builds the listener for the backend at `url`. `backend` has the keys under `upstream`. `None` means that a
     /// problem was reported.
     pub fn listener(
         &self,
@@ -201,7 +206,7 @@ impl ListenerKeys {
         self.listener_with(reader, alpn, (backend, None), url, settle_after)
     }
 
-    /// The same for a backend that may have Sentinels.
+    /// Builds the listener as [`ListenerKeys::listener`] does, for a backend that may have Redis Sentinels.
     pub(crate) fn listener_with(
         &self,
         reader: &mut ConfigReader,
@@ -260,7 +265,7 @@ impl ListenerKeys {
         }))
     }
 
-    /// Checks the host of a backend that has the same port as the listener.
+    /// Checks that a backend with the listener's own port number is not the listener itself.
     fn check_own_port(&self, reader: &mut ConfigReader, host: &str) {
         let (at, path) = (self.places.key("upstream"), self.places.path("upstream"));
         let ip = self.bind.ip();
@@ -278,7 +283,8 @@ impl ListenerKeys {
     }
 }
 
-/// Reads `settle_after`, whose default is `response_timeout`; both stand in the map of `places`.
+/// Returns `settle_after`, or its default `response_timeout`. It warns if `settle_after` is the shorter of the two.
+/// `places` belongs to the map that has both keys.
 pub fn settle_after(
     reader: &mut ConfigReader,
     places: &KeyPlaces,
@@ -384,7 +390,7 @@ fn read_one<S>(
     let map = reader.open(item, "a listener", keys)?;
     let word = (format!("{}.protocol", item.path), protocol.word.into());
     reader.shown.push(word);
-    // After a problem, the configuration is not used.
+    // After a problem the configuration is not used, so the permissive default is harmless.
     reader.access = ListenerAccess::read(reader, &map).unwrap_or_default();
     observing::read(reader, &map);
     (protocol.read)(reader, &map)
@@ -408,7 +414,7 @@ fn protocol_of<'p, S>(
     reader.choose(&ConfigItem::new(&entry.node, entry.at, path), &words)
 }
 
-/// Two listeners with one name would share their metrics.
+/// Reports listeners with the same name, because they would share their metrics.
 fn check_names<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S>]) {
     let mut firsts = HashMap::new();
     for (index, ListenerConfig { name, places, .. }) in listeners.iter().map(|one| &*one.listener).enumerate()
@@ -424,7 +430,7 @@ fn check_names<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S>]) {
     }
 }
 
-/// Two listeners can't share an address.
+/// Reports a listener whose address collides with that of another listener, or with the admin address.
 fn check_addresses<S>(
     reader: &mut ConfigReader,
     listeners: &[CheckedListener<S>],

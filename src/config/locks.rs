@@ -1,4 +1,6 @@
-//! The keys under `locks`: which lock guards which resource, and lock services that the gate watches and asks.
+//! Reads the list `locks`. Each entry says which lock guards which resources, so that a token counts only for the
+//! resources of its own lock. An entry with a `url` also names a lock service, which the gate can watch (`watch`) and
+//! can query before a raise (`confirm`).
 
 use std::sync::Arc;
 
@@ -17,20 +19,20 @@ use crate::{scalars, section};
 pub struct LockServiceConfig {
     /// Its name in metrics and logs.
     pub name: String,
-    /// Where it is.
+    /// The address of the service.
     pub url: ServiceUrl,
     /// Which lock guards which resource.
     pub names: LockNames,
-    /// How the rules write the tokens of these resources.
+    /// The token format that the rules use for these resources.
     pub format: TokenFormat,
-    /// A mark rises when its holder is gone.
+    /// Whether the gate raises a mark as soon as its holder has lost the lock.
     pub watch: bool,
-    /// Only the present holder's number may raise a mark.
+    /// Whether only the current holder's token may raise a mark.
     pub confirm: bool,
 }
 
 impl LockServiceConfig {
-    /// Names the lock of a resource for people. `None` if this service has none for it.
+    /// Describes the lock of a resource, for a message. `None` if this service has no lock for the resource.
     #[must_use]
     pub fn describe_lock(&self, resource: &str) -> Option<String> {
         let lock = self.names.lock_of(resource)?;
@@ -71,18 +73,18 @@ scalars! {
 }
 
 impl ConfigReader {
-    /// Which lock guards which resource.
+    /// The mapping from resources to the locks that guard them.
     pub(crate) fn guards(&self) -> Arc<LockMappings> {
         Arc::clone(&self.guards)
     }
 }
 
-/// The names of all entries. [`check`] reports those that can't be read.
+/// Builds the mapping from resources to locks. It skips invalid entries, which [`check`] reports later.
 pub(super) fn guards(all: &[LockServiceKeys]) -> Arc<LockMappings> {
     Arc::new(LockMappings::new(all.iter().filter_map(|keys| keys.names().ok())))
 }
 
-/// Checks the entries against each other and against the fences of all rules. Returns those with a service.
+/// Checks the entries against each other and against the fences of all rules. Returns the entries that have a `url`.
 pub(super) fn check(
     reader: &mut ConfigReader,
     all: &[LockServiceKeys],
@@ -140,7 +142,7 @@ impl LockServiceKeys {
         Ok(names)
     }
 
-    /// The service with its password. `None` if there is none, or if a problem was reported.
+    /// The service's URL with its password. `None` if the entry has no URL, or if a problem was reported.
     fn url(&self, reader: &mut ConfigReader) -> Option<ServiceUrl> {
         let places = &self.places;
         let Some(mut url) = self.url.clone() else {
@@ -170,7 +172,7 @@ impl LockServiceKeys {
         }
     }
 
-    /// Refuses keys that promise what only a service can give.
+    /// For an entry without `url`: refuses the keys that need a lock service.
     fn check_without_url(&self, reader: &mut ConfigReader) {
         let places = &self.places;
         for (key, is_set) in [
@@ -186,7 +188,7 @@ impl LockServiceKeys {
         reader.shown.push((places.path("watch"), false.into()));
     }
 
-    /// How the rules write the tokens of these resources.
+    /// The token format that the rules use for these resources. It must fit the tokens of the service.
     fn format(
         &self,
         reader: &mut ConfigReader,

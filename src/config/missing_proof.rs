@@ -1,7 +1,8 @@
-//! Warns of a database that nobody can ask for proof when the holders of another backend need it.
+//! Warns of a database listener at which the gate can't get proof, although holders at another backend need it. *Proof*
+//! is the store's confirmation that an old session is gone, so that its writes have settled.
 //!
-//! After a crash, a new holder waits for each session that could write its resource, at any backend. Its own login can
-//! look only at its own backend.
+//! After a gate's crash, a new holder waits for every session that could write its resource, at any backend. The
+//! holder's own login can check only its own backend. For the others the gate needs `upstream.username`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,7 +14,7 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
     let shown: HashMap<_, _> = reader.shown.iter().map(|(key, value)| (&**key, value)).collect();
     let is = |key, word: &str| shown.get(key).is_some_and(|value| *value == word);
     if is("store.kind", "memory") || is("store.kind", "etcd") && !is("store.active", "all") {
-        // Proof shortens no wait after a crash there.
+        // With these ledgers, proof doesn't shorten the wait after a crash.
         return;
     }
     let (mut with_proof, mut asked) = (Vec::new(), HashSet::new());

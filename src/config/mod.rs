@@ -1,12 +1,12 @@
-//! From the YAML text of a configuration to checked settings. It reports all problems together, each with its
+//! Turns the YAML text of a configuration into checked settings. All problems are reported together, each with its
 //! line and column.
 //!
-//! All that is to say about a key stands in one place, a [`section!`](crate::section). The keys of a protocol
-//! are in the folder of its gate, and come in here as a [`ProtocolEntry`].
+//! Each key is declared in one place, a [`section!`](crate::section), with its type, default and description. The keys
+//! of a protocol are declared in that protocol's folder, and are passed in as a [`ProtocolEntry`].
 //!
-//! `tree.rs` reads the text into nodes that know their place, `expand.rs` replaces environment variables, and
-//! `reader.rs` walks through the tree. Then each section checks whether its keys fit together. This module
-//! reads the files that a configuration names, but it never opens a socket or a store.
+//! `tree.rs` parses the text into nodes that know their position, `expand.rs` replaces environment variables, and
+//! `reader.rs` walks through the tree. Then each section checks whether its keys fit together. This module reads the
+//! files that a configuration names, but it never opens a socket or the ledger.
 
 mod access;
 mod action;
@@ -120,24 +120,24 @@ use crate::decide::rules::FenceSummary;
 #[doc(hidden)]
 pub use crate::released::names::config::*;
 
-/// A whole configuration, checked. `S` is what a protocol makes of a listener's own keys.
+/// A complete, checked configuration. `S` is the type of a listener's protocol-specific settings.
 #[derive(Debug)]
 pub struct Config<S> {
-    /// Where marks are durable.
+    /// The ledger, where the marks are kept (the key `store`).
     pub store: LedgerConfig,
     /// The admin address.
     pub admin: AdminConfig,
-    /// How the log is written.
+    /// The settings of the log.
     pub log: LogConfig,
-    /// Whether the configuration is read again by itself when the file changes.
+    /// Whether the gate reloads the configuration as soon as the file changes.
     pub reload_on_change: bool,
-    /// How long a stop still takes connections, so that a load balancer can notice it.
+    /// How long a stopping gate still accepts connections, so that a load balancer can notice the stop.
     pub drain_delay: Duration,
-    /// How long a stop waits after that for writes that are in flight or in doubt.
+    /// How long a stopping gate waits after `drain_delay` for writes that are in flight or in doubt.
     pub shutdown_timeout: Duration,
-    /// The lock services that the gate watches and asks: the entries of `locks` that have a `url`.
+    /// The lock services that the gate watches and queries: the entries of `locks` that have a `url`.
     pub locks: Vec<LockServiceConfig>,
-    /// At least one.
+    /// The listeners. There is at least one.
     pub listeners: Vec<CheckedListener<S>>,
     /// Each value with its path, as `listeners[0].bind`. Defaults are filled in, and secrets are left out. It is for
     /// display, and for finding the keys that a reload changes.
@@ -145,14 +145,13 @@ pub struct Config<S> {
 }
 
 impl<S> Config<S> {
-    /// The largest `settle_after` of all listeners. After a crash of this process, raises have to wait for so
-    /// long.
+    /// The largest `settle_after` of all listeners. After a crash of this process, raises have to wait this long.
     #[must_use]
     pub fn settle_after_max(&self) -> Duration {
         settle_after_max(&self.listeners)
     }
 
-    /// What its `version` means.
+    /// The behaviour that the key `version` selects.
     pub(crate) fn behaviour(&self) -> VersionBehaviour {
         let first = self.listeners.first();
         first.map(|one| one.listener.behaviour).unwrap_or_default()
@@ -168,7 +167,7 @@ impl<S> Config<S> {
         self.added()?.marks_id.as_deref()
     }
 
-    /// Each listener has the settings of the whole configuration.
+    /// The top-level settings that have no field here. Each listener has a copy, so the first one's is used.
     fn added(&self) -> Option<&AddedSettings> {
         self.listeners.first().map(|one| &one.listener.added)
     }
@@ -185,7 +184,7 @@ impl<S> Config<S> {
         reader::assemble(&self.shown)
     }
 
-    /// Gives each listener the keys that a reload compares. `shown` is [`Config::as_json`].
+    /// Gives each listener the key values that a reload compares. `shown` is the result of [`Config::as_json`].
     pub(crate) fn set_reload_keys(&self, shown: &Json) {
         for (index, one) in self.listeners.iter().enumerate() {
             let keys = &one.listener.reload_keys;
@@ -210,7 +209,7 @@ pub fn load<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -> LoadResult<S> {
     load_with(ConfigReader::default(), path, protocols)
 }
 
-/// The same for a program that opens neither the configured store nor the log, and so needn't find them.
+/// Like [`load`], for a command that opens neither the ledger nor the log. Their paths need not be resolvable.
 pub(crate) fn load_for_client<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -> LoadResult<S> {
     let reader = ConfigReader {
         is_for_client: true,
@@ -227,7 +226,7 @@ pub(crate) fn variables_of_admin_bind(path: &Path) -> Vec<String> {
     root.map_or_else(Vec::new, |root| expand::variables_at(&root, &["admin", "bind"]))
 }
 
-/// The values of a text as they are written, with aliases resolved. `None` if it is no YAML.
+/// The values of a YAML text as they are written, with aliases resolved. `None` if the text is not YAML.
 pub(crate) fn as_written(text: &str) -> Option<Json> {
     Some(tree::read(text, &mut diagnostics::ErrorDiagnostics::default())?.as_json())
 }
@@ -329,7 +328,7 @@ fn read_root<S>(
     })
 }
 
-/// The keys at the top.
+/// The top-level keys.
 fn root_keys() -> Vec<KeyDefinition> {
     let mut keys = ProcessKeys::keys();
     keys.push(KeyDefinition {
@@ -347,7 +346,7 @@ fn read_file(path: &Path) -> Result<String, (Option<FilePosition>, String)> {
     read_text(path, "the configuration")
 }
 
-/// A problem calls the file `what`.
+/// Reads a file as text. `what` is the file's name in a problem.
 fn read_text(path: &Path, what: &str) -> Result<String, (Option<FilePosition>, String)> {
     let bytes = secret::read_bounded(path, &what, FILE_BYTES_MAX);
     let bytes = bytes.map_err(|message| (None, message))?;

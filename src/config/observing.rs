@@ -1,4 +1,7 @@
-//! The key `mode` of a listener. It is read beside the protocol's own keys, whose public types can't grow.
+//! Reads a listener's key `mode`. With `mode: observe`, the listener forwards the requests that it would otherwise
+//! refuse, so that an operator can try rules out. This file also has the checks and warnings that go with that mode.
+//!
+//! The key is read apart from the protocol's own keys, because their public types can't get new fields.
 
 use super::key::{ConfigSection, ValueKind};
 use super::kinds::{Choice, List, MaybeEmpty};
@@ -17,7 +20,7 @@ section! {
     }
 }
 
-/// The rules of a listener. One that only observes needs none yet, so its list may be empty.
+/// The kind of the key `rules`. The list may be empty only if the listener observes.
 #[derive(Debug)]
 pub struct ListOfRules<K>(K);
 
@@ -41,7 +44,7 @@ impl<K: ValueKind> ValueKind for ListOfRules<K> {
     }
 }
 
-/// The keys for a listener of this protocol. Another program's protocol may use the name itself.
+/// The key `mode`, if this protocol is built in. A protocol of an embedding program may use that name itself.
 pub(super) fn keys(protocol: &str) -> Vec<KeyDefinition> {
     match protocol {
         "http" | "redis" | "postgres" | "mysql" | "tcp" => ModeKeys::keys(),
@@ -49,7 +52,7 @@ pub(super) fn keys(protocol: &str) -> Vec<KeyDefinition> {
     }
 }
 
-/// Reads the key, before the protocol reads its own.
+/// Reads the current listener's `mode`. This runs before the protocol reads its own keys, which depend on the mode.
 pub(super) fn read(reader: &mut ConfigReader, map: &KeyMap<'_>) {
     if !keys(reader.protocol()).is_empty() {
         let mode = ModeKeys::read_keys(reader, map).map(|keys| keys.mode);
@@ -57,7 +60,7 @@ pub(super) fn read(reader: &mut ConfigReader, map: &KeyMap<'_>) {
     }
 }
 
-/// The mode of a rule whose own key has this `mode`. At a listener that only observes, each rule does.
+/// The effective mode of a rule whose own key says `mode`. If the listener observes, all its rules observe.
 pub(super) fn mode_of_rule(reader: &mut ConfigReader, rule: &KeyPlaces, mode: RuleMode) -> RuleMode {
     if !reader.added.only_observes {
         return mode;
@@ -71,7 +74,8 @@ pub(super) fn mode_of_rule(reader: &mut ConfigReader, rule: &KeyPlaces, mode: Ru
     RuleMode::Observe
 }
 
-/// Refuses a secret of the gate at a listener that only observes. `upstream` is the map of its store.
+/// Refuses the gate's own secrets for the store at a listener that observes, because every request would get the
+/// gate's rights. `upstream` belongs to the listener's map `upstream`.
 pub(super) fn refuse_gate_credentials(
     reader: &mut ConfigReader,
     listener: &KeyPlaces,
@@ -90,8 +94,8 @@ pub(super) fn refuse_gate_credentials(
 }
 
 impl ConfigReader {
-    /// Warns of what a listener still refuses, if it enforces and none of its fences do. `always` is what the protocol
-    /// refuses whatever the rules are.
+    /// Warns if all fencing rules observe, but the listener itself enforces and so still refuses some requests.
+    /// `always` describes the requests that the protocol refuses under any rules.
     pub(crate) fn warn_of_observing_rules<R: AnyRule>(
         &mut self,
         listener: &KeyPlaces,

@@ -1,5 +1,7 @@
-//! The password of the gate's own user at a store. Its open connections hide a changed password until the next login,
-//! which may be in the middle of a failover. So the file is read again when it changes.
+//! The password of the gate's own user at the store, which is read again when its file changes.
+//!
+//! Open connections keep working after a change of password. So an outdated password would show only at the next
+//! login, which may be in the middle of a failover.
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
@@ -9,20 +11,20 @@ use super::secret_text::line_in;
 use crate::base::Secret;
 use crate::net::{FromFiles, WatchedFiles};
 
-/// Its clones follow the same file.
+/// The current password. All clones watch the same file.
 #[derive(Clone, Debug)]
 pub(crate) enum OwnPassword {
     Watched(Arc<FromFiles<Secret>>),
-    /// From a pipe, which can't be read a second time.
+    /// A password from a pipe, which can't be read a second time.
     Fixed(Secret),
 }
 
-// Public types hold this one, and were released with these traits. A password is only ever replaced as a whole.
+// Released public types contain this one, and must keep these traits. A password is only ever replaced as a whole.
 impl UnwindSafe for OwnPassword {}
 impl RefUnwindSafe for OwnPassword {}
 
 impl OwnPassword {
-    /// `first` is what the file under this key has held at its first reading.
+    /// Watches the file that `key` names. `first` is the password that was already read from it.
     pub(super) fn watching(key: &'static str, path: &Path, first: Secret) -> OwnPassword {
         let watch = || {
             FromFiles::new([(key, Some(path.into()))], move |files| {

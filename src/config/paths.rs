@@ -1,5 +1,6 @@
-//! The files that keys and flags name. `~/x` is in the home folder. The folder of the marks needs more care,
-//! and has its own rules in `store_folder.rs`.
+//! Resolves the file paths in configuration keys and command-line flags. `~/x` is in the home folder. A path that
+//! looks like an unexpanded variable or a URL gets a warning. The folder of the marks needs more care, and has its own
+//! rules in `store_folder.rs`.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -7,13 +8,13 @@ use std::path::{Path, PathBuf};
 use super::reader::{ConfigItem, ConfigReader};
 use crate::base::home;
 
-/// The file that a path means. A file that exists under the written name keeps that name, because version
-/// 0.1.0 has used it.
+/// Expands `~` in a path. If a file exists under the literal name, the path stays unchanged, because version 0.1.0
+/// used that file.
 ///
 /// # Errors
 /// The home folder is not known.
 pub(crate) fn resolve_file_path(path: PathBuf, home: Option<&OsStr>) -> Result<PathBuf, String> {
-    // `~name` alone would be a home folder, which is no file.
+    // Expanded, `~name` alone would be a home folder, and not a file.
     let is_plain_name = path.components().count() == 1;
     match home::expand(&path, home) {
         Some(expanded) if !is_plain_name && !path.exists() => expanded,
@@ -22,7 +23,7 @@ pub(crate) fn resolve_file_path(path: PathBuf, home: Option<&OsStr>) -> Result<P
 }
 
 impl ConfigReader {
-    /// Reads the path behind a key.
+    /// Resolves the path that is the value of a key, and warns if it looks suspicious.
     pub(super) fn file(&mut self, item: &ConfigItem<'_>, written: PathBuf) -> Result<PathBuf, String> {
         let path = match resolve_file_path(written.clone(), self.home.as_deref()) {
             Err(_) if self.is_for_client => return Ok(written),
@@ -37,7 +38,7 @@ impl ConfigReader {
     }
 }
 
-/// A warning for a path that is taken as it is written, although it looks as if a part should be replaced.
+/// A warning for a path that is used literally, although a part of it looks as if it should be replaced.
 pub(super) fn warning_about(path: &Path) -> Option<String> {
     let text = path.to_str().filter(|text| !text.starts_with("./"))?;
     let whole = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());

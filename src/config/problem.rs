@@ -1,8 +1,8 @@
-//! The problems of a configuration, each with its place in the file.
+//! The errors and warnings of a configuration, each with its line and column. They print as `FILE:LINE:COLUMN: TEXT`.
 
 use std::fmt;
 
-/// A place in a file. The first line is 1, and the first character is in column 1.
+/// A position in a file. The first line is 1, and the first character is in column 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FilePosition {
     /// The line.
@@ -17,14 +17,14 @@ impl fmt::Display for FilePosition {
     }
 }
 
-/// One thing that is wrong, or that is worth a warning.
+/// One error or one warning.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ConfigProblem {
     /// The file, as the user named it.
     pub file: String,
-    /// The place. `None` if the file could not be read at all.
+    /// The position. `None` if the file could not be read at all.
     pub at: Option<FilePosition>,
-    /// What is wrong, and what would be right.
+    /// The description of the mistake, and how to correct it.
     pub message: String,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for ConfigProblem {
     }
 }
 
-/// All that is wrong with a configuration, in the order of the file. Never empty.
+/// All errors of a configuration, in the order of the file. The list is never empty.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub struct ConfigError(pub Vec<ConfigProblem>);
 

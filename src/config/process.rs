@@ -1,4 +1,5 @@
-//! The keys at the top of the configuration: version, admin address, log, reload and stop.
+//! The top-level keys of the configuration, which apply to the whole process and not to one listener: the format's
+//! version, the admin address, the log, memory limits, reloads and graceful shutdown.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,14 +19,14 @@ use crate::base::Secret;
 use crate::net::ServerTls;
 use crate::{section, words};
 
-/// The admin address.
+/// The settings of the admin address, where operators get health, metrics and the state of the fences.
 #[derive(Clone, Debug)]
 pub struct AdminConfig {
     /// A loopback address, unless clients must show a token or a certificate.
     pub bind: SocketAddr,
     /// TLS towards its clients.
     pub tls: Option<Arc<ServerTls>>,
-    /// The token that its clients must show, if there is one.
+    /// The bearer token that its clients must send, if there is one. This is a secret, and not a fencing token.
     pub token: Option<Secret>,
 }
 
@@ -102,10 +103,10 @@ section! {
     }
 }
 
-/// How one line of the log looks.
+/// The format of the log's lines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogFormat {
-    /// For people.
+    /// Plain text, for people.
     Text,
     /// One JSON object a line.
     Json,
@@ -117,7 +118,7 @@ words! {
         "debug" => LevelFilter::DEBUG, "trace" => LevelFilter::TRACE;
 }
 
-/// The protocols behind TLS at the admin address.
+/// The ALPN protocols of the admin address.
 const HTTP_1: &[&[u8]] = &[b"http/1.1"];
 
 impl AdminKeys {
@@ -148,8 +149,8 @@ impl AdminKeys {
         })
     }
 
-    /// On an address that others can reach, clients must prove who they are. TLS alone only proves it for the
-    /// server.
+    /// Checks an admin address that other hosts can reach. Its clients must authenticate by a token or a certificate,
+    /// because plain TLS authenticates only the server.
     fn check_access(&self, reader: &mut ConfigReader) {
         let (at, bind) = (self.places.value("bind"), self.bind);
         let without = match &self.tls {
@@ -175,7 +176,7 @@ impl AdminKeys {
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(15);
 
 impl ProcessKeys {
-    /// How long a stop may take. `settle_after` is how long a lost write may still take effect.
+    /// How long a stop may take. `settle_after` is how long a write whose response was lost may still take effect.
     pub(super) fn shutdown_timeout(&self, reader: &mut ConfigReader, settle_after: Duration) -> Duration {
         let Some(shutdown_timeout) = self.shutdown_timeout else {
             let shutdown_timeout = settle_after.saturating_add(SHUTDOWN_MARGIN);

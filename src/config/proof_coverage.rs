@@ -1,4 +1,8 @@
-//! `upstream.proof_covers`: the parts of a server of which the operator says that their work ends with its session.
+//! The key `upstream.proof_covers`.
+//!
+//! *Proof* is the store's confirmation that a session is gone, so that its writes have settled. A module or an
+//! extension of the server may go on working after its session has ended, and then the confirmation proves nothing.
+//! In this key the operator lists the modules and extensions whose writes end with their session.
 
 use std::sync::Arc;
 
@@ -7,14 +11,15 @@ use std::sync::Arc;
 pub(crate) struct ProofCoverage(Vec<String>);
 
 impl ProofCoverage {
-    /// Stands for the parts of a server that doesn't list them.
+    /// The name that stands for all modules and extensions of a server that doesn't list them.
     pub(crate) const UNLISTED: &str = "unlisted";
 
     pub(crate) fn new(names: &[String]) -> ProofCoverage {
         ProofCoverage(names.to_vec())
     }
 
-    /// Why the end of a session proves nothing at a server with these parts. `None` if all of them are covered.
+    /// Explains why the end of a session proves nothing at a server with these modules or extensions (`parts`).
+    /// `None` if the operator has listed all of them.
     pub(crate) fn gap(&self, parts: &[String]) -> Option<Arc<str>> {
         let is_open = |part: &&String| !self.0.iter().any(|name| name.eq_ignore_ascii_case(part));
         let open = parts.iter().filter(is_open).take(NAMED_MAX);

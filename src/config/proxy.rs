@@ -1,4 +1,6 @@
-//! The keys for proxies in front of a listener: PROXY headers, which several protocols have, and HTTP's trusted proxies.
+//! The keys for load balancers in front of a listener: `accept_proxy` for the PROXY protocol, which listeners of
+//! several protocols have, and `trusted_proxies` of HTTP. A rule can read a field (TLV) of the PROXY header, so this
+//! file also parses the type numbers of TLVs.
 
 use ipnet::IpNet;
 
@@ -47,11 +49,12 @@ impl ProxyKeys {
 }
 
 scalars! {
-    /// The kind of a TLV of a PROXY header.
+    /// The type number of a TLV (type-length-value field) in a PROXY header.
     Tlv(u8): "the kind of a TLV", "kinds of TLVs", ScalarForm::Number(1, 255, "0x[0-9a-fA-F]{1,2}|[0-9]+"), tlv;
 }
 
-/// Whether each connection begins with a PROXY header. `written` is the key `accept_proxy` of `places`.
+/// Whether each connection begins with a PROXY header. `written` is the value of the key `accept_proxy`. Its default
+/// is `reads_tlvs`, which says whether a rule reads a TLV.
 pub fn accept_proxy(
     reader: &mut ConfigReader,
     places: &KeyPlaces,

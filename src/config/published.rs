@@ -1,7 +1,8 @@
-//! Makes the JSON Schema for editors, the reference for people, and an example with every key.
+//! Generates the output of `fencegate schema` from the declared keys: the JSON Schema for editors, an example file with
+//! every key, and the reference page (`published/reference.rs`).
 //!
-//! The schema finds fewer mistakes than `fencegate check`: it doesn't know which keys fit together. A text
-//! can hold a variable, so each pattern also accepts `${…}`.
+//! The schema finds fewer mistakes than `fencegate check`, because it doesn't know which keys fit together. Any value
+//! can be an environment variable, so each pattern also accepts `${…}`.
 
 mod reference;
 
@@ -28,7 +29,7 @@ pub fn json_schema<S>(protocols: &[&ProtocolEntry<S>]) -> String {
     whole["properties"]["listeners"]["items"] = json!({ "anyOf": each });
     whole["$schema"] = "https://json-schema.org/draft/2020-12/schema".into();
     whole["title"] = "fencegate".into();
-    // Room for anchors; nothing in there is a value.
+    // Top-level keys that begin with `x-` only hold YAML anchors, so they may contain anything.
     whole["patternProperties"] = json!({ "^x-": {} });
     serde_json::to_string_pretty(&whole).expect("strings and numbers are always JSON") + "\n"
 }
@@ -105,7 +106,7 @@ fn text(pattern: &str) -> Json {
     json!({ "type": "string", "pattern": pattern })
 }
 
-/// One of these words or of their synonyms, in any letter case. The patterns of a schema have no flag for that.
+/// A schema for these words and their synonyms in any letter case. Schema patterns have no flag to ignore case.
 fn any_case(words: &[&str]) -> Json {
     let letter = |c: char| match c.is_ascii_lowercase() {
         true => format!("[{c}{}]", c.to_ascii_uppercase()),
@@ -140,7 +141,7 @@ pub fn example<S>(protocols: &[&ProtocolEntry<S>]) -> String {
         for key in &keys_of(first.word, first.about, first.keys) {
             write_key(&mut listener, key, 4);
         }
-        // The first line that is no comment begins the entry of the list.
+        // The first line that is not a comment gets the dash of the list entry.
         let begin = listener.find("\n    name:").map_or(0, |at| at + 1);
         listener.replace_range(begin..begin + 4, "  - ");
         out.push_str(listener.trim_start_matches('\n'));
@@ -167,7 +168,7 @@ fn write_key(out: &mut String, key: &KeyDefinition, indent: usize) {
     }
 }
 
-/// What stands behind a key, in one line.
+/// A key's default or example value, as one line of YAML.
 fn written(key: &KeyDefinition) -> String {
     match (key.default, key.example, &key.shape) {
         (None | Some("{}"), None, ValueShape::Section(_, keys)) => {

@@ -1,5 +1,6 @@
-//! Walks through the tree and collects all problems. It also notes each value, with defaults filled in, so
-//! that the admin address can show them.
+//! The [`ConfigReader`], which walks through the parsed YAML tree of a configuration. It collects all problems and warnings,
+//! so that the user sees them together. It also records each value with defaults filled in, so that the admin address
+//! can show the configuration, and a reload can compare it.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
@@ -21,26 +22,26 @@ use super::url_options::UrlTls;
 use super::version::VersionBehaviour;
 use crate::decide::rules::LockMappings;
 
-/// What stands behind a key, or one entry of a list.
+/// One value that is about to be read: the value of a key, or an entry of a list.
 #[derive(Clone, Debug)]
 pub struct ConfigItem<'t> {
     pub(super) node: &'t YamlNode,
-    /// Where its key stands.
+    /// The position of its key.
     pub(super) at: FilePosition,
     /// Its path, as `listeners[0].bind`.
     pub(super) path: String,
-    /// What it must be, for the text of a problem. `None` leaves it to the kind.
+    /// Describes the expected value in a problem. With `None`, the description of the key's kind is used.
     pub(super) what: Option<String>,
 }
 
 impl<'t> ConfigItem<'t> {
-    /// What stands behind a key at `at`.
+    /// The value `node` of the key at position `at`.
     pub(super) fn new(node: &'t YamlNode, at: FilePosition, path: String) -> ConfigItem<'t> {
         let what = None;
         ConfigItem { node, at, path, what }
     }
 
-    /// The same item, which a problem says must be `what`.
+    /// A copy of this item for which a problem says "must be `what`".
     pub(super) fn expecting(&self, what: impl Into<String>) -> ConfigItem<'t> {
         let what = Some(what.into());
         ConfigItem { what, ..self.clone() }
@@ -63,11 +64,11 @@ pub(super) fn key_path(path: &str, name: &str) -> String {
     }
 }
 
-/// A map whose keys are known.
+/// A YAML map whose keys were checked against those of its section.
 #[derive(Debug)]
 pub struct KeyMap<'t> {
     pub(super) entries: &'t [YamlEntry],
-    /// Where its keys stand.
+    /// The positions of its keys.
     pub places: KeyPlaces,
 }
 
@@ -77,12 +78,12 @@ impl KeyMap<'_> {
     }
 }
 
-/// The places of the keys of a map, for problems that are found after the keys were read.
+/// The positions of a map's keys and values, for problems that are found after the keys were read.
 #[derive(Clone, Debug)]
 pub struct KeyPlaces {
     path: String,
     what: &'static str,
-    /// The place of the map's own key, or of the map itself in a list.
+    /// The position of the map's own key, or of the map itself if it is an entry of a list.
     pub at: FilePosition,
     keys: Arc<[(Arc<str>, FilePosition, FilePosition)]>,
 }
@@ -104,13 +105,13 @@ impl KeyPlaces {
         names.iter().copied().find(|name| self.has(name))
     }
 
-    /// The place of the key, or of the map if the key was left out.
+    /// The position of the key, or of the map if the key was left out.
     #[must_use]
     pub fn key(&self, name: &str) -> FilePosition {
         self.find(name).map_or(self.at, |(_, at, _)| *at)
     }
 
-    /// The place of the value, or of the map if the key was left out.
+    /// The position of the key's value, or of the map if the key was left out.
     #[must_use]
     pub fn value(&self, name: &str) -> FilePosition {
         self.find(name).map_or(self.at, |(.., at)| *at)
@@ -122,7 +123,7 @@ impl KeyPlaces {
         key_path(&self.path, name)
     }
 
-    /// The path of the map, or what it is called at the top.
+    /// The map's name in messages: its path, or a description for the top-level map.
     #[must_use]
     pub fn name(&self) -> &str {
         match self.path.is_empty() {
@@ -132,56 +133,56 @@ impl KeyPlaces {
     }
 }
 
-/// What was found so far.
+/// The state while one configuration is read: its problems so far, and the values that later keys depend on.
 #[derive(Debug, Default)]
 pub struct ConfigReader {
     pub(super) problems: ErrorDiagnostics,
     pub(super) warnings: WarningDiagnostics,
     /// The entries of `locks`, which are read before the listeners.
     pub(super) guards: Arc<LockMappings>,
-    /// What `version` means. It is read before the listeners too.
+    /// The behaviour that `version` selects. That key is read before the listeners too.
     pub(crate) behaviour: VersionBehaviour,
-    /// Those of the whole configuration, and of the listener that is being read.
+    /// The added settings of the whole configuration, and of the listener that is being read.
     pub(crate) added: AddedSettings,
     pub(super) shared_values: Arc<super::SharedValues>,
-    /// Each value with its path.
+    /// Each value that was read, with its path. See [`assemble`].
     pub(super) shown: Vec<(String, Json)>,
-    /// For advice about a key of another protocol.
+    /// The known protocols, for a hint about a key that belongs to another protocol.
     pub(super) protocols: KnownProtocols,
-    /// The clean spellings of the values behind the key that is being read, by the addresses of their nodes.
+    /// The canonical spellings of the current key's values, by the memory addresses of their nodes.
     pub(super) canonical_spellings: HashMap<usize, String>,
     pub(super) regex_cache: RegexCache,
-    /// What the backend's URL says about TLS, in the listener that is being read.
+    /// The TLS options in the backend's URL of the listener that is being read.
     pub(super) url_tls: UrlTls,
     /// `upstream.password_file` of the listener that is being read.
     pub(super) own_password: Option<super::OwnPassword>,
-    /// The `drain_timeout` of each rule, by the name of its listener and its own.
+    /// The `drain_timeout` of each rule, by listener name and rule name.
     pub(super) drain_timeouts: HashMap<String, HashMap<Arc<str>, Duration>>,
-    /// The latest key `action` was `pass`.
+    /// Whether the most recently read key `action` was `pass`.
     pub(super) last_rule_passes: bool,
-    /// Who may use the listener that is being read.
+    /// The clients that may use the listener that is being read.
     pub(super) access: ListenerAccess,
     /// The configuration's file.
     pub(super) file: PathBuf,
     /// The value of `HOME`.
     pub(super) home: Option<OsString>,
-    /// Whether the configuration is read by a program that doesn't open its store or its log. Such a program
-    /// may have another home folder and another working folder than the gate.
+    /// Whether a command reads the configuration that opens neither the ledger nor the log. Such a command may have
+    /// another home folder and another working folder than the gate.
     pub(super) is_for_client: bool,
 }
 
 impl ConfigReader {
-    /// Reports what is wrong, and what would be right.
+    /// Reports an error at this position. The message should also say how to correct it.
     pub fn problem(&mut self, at: FilePosition, message: impl Into<String>) {
         self.problems.add(at, message.into());
     }
 
-    /// Reports a key that doesn't fit the others. Its path is the subject of `predicate`.
+    /// Reports a key that doesn't fit the others. The message is the key's path, followed by `predicate`.
     pub(crate) fn problem_at_key(&mut self, places: &KeyPlaces, name: &str, predicate: &str) {
         self.problem(places.key(name), format!("{} {predicate}", places.path(name)));
     }
 
-    /// Reports what is wrong with a key's value.
+    /// Reports an error in a key's value.
     pub(crate) fn problem_at_value(&mut self, places: &KeyPlaces, name: &str, message: &str) {
         self.problem(places.value(name), format!("{}: {message}", places.path(name)));
     }
@@ -191,20 +192,20 @@ impl ConfigReader {
         self.warnings.add(at, message.into());
     }
 
-    /// Notes the clean spelling of a value. The admin address shows it, and a reload compares it.
+    /// Records the canonical spelling of a value. The admin address shows it, and a reload compares it.
     pub(crate) fn set_canonical_spelling(&mut self, item: &ConfigItem<'_>, clean: impl Into<String>) {
         self.canonical_spellings
             .insert(std::ptr::from_ref(item.node).addr(), clean.into());
     }
 
-    /// Notes a default that follows from other keys, if the user wrote no value.
+    /// Records a default that follows from other keys, if the user wrote no value.
     pub fn imply(&mut self, places: &KeyPlaces, name: &str, value: impl Into<Json>) {
         if !places.has(name) {
             self.shown.push((places.path(name), value.into()));
         }
     }
 
-    /// Forgets the values of these keys, because they have no effect here.
+    /// Removes the recorded values of these keys, because they have no effect in this configuration.
     pub(super) fn hide(&mut self, places: &KeyPlaces, names: &[&str]) {
         let paths: Vec<String> = names.iter().map(|name| places.path(name)).collect();
         self.shown.retain(|(path, _)| !paths.contains(path));
@@ -307,7 +308,7 @@ impl ConfigReader {
         for entry in entries.iter() {
             let is_known = keys.iter().any(|key| *key.name == *entry.key);
             let is_anchor = item.path.is_empty() && entry.key.starts_with("x-");
-            // Such a key may be a piece of a password.
+            // YAML can split an unquoted URL into keys. Such a key may be a piece of a password, so it is not quoted.
             let is_from_url =
                 follows_url && is_bare_key(entry) || entry.key.contains('@') || entry.key.contains("://");
             follows_url =
@@ -328,7 +329,7 @@ impl ConfigReader {
         Some(KeyMap { entries, places })
     }
 
-    /// Reports that the item must be `what`, unless it has a problem already. The message calls it `name`.
+    /// Reports that the item must be `what`, unless it has a problem already. `name` is the item's name in the message.
     pub(super) fn wrong_kind(&mut self, item: &ConfigItem<'_>, name: &str, what: &str) {
         if !matches!(item.node.value, YamlValue::Bad) {
             let is = describe(&item.node.value);
@@ -342,13 +343,13 @@ impl ConfigReader {
         self.problem(places.at, message);
     }
 
-    /// What was made of a key's value. An error is reported at the place of that value.
+    /// Unwraps `made`, the result of processing a key's value. An error is reported at the position of that value.
     pub fn made<T>(&mut self, places: &KeyPlaces, name: &str, made: Result<T, String>) -> Option<T> {
         made.map_err(|message| self.problem_at_value(places, name, &message))
             .ok()
     }
 
-    /// Reports that a key is needed here, though it is optional elsewhere.
+    /// Reports that a key is missing which is needed here, although it is optional elsewhere.
     pub fn lacks(&mut self, places: &KeyPlaces, keys: &[KeyDefinition], name: &str) {
         if let Some(key) = keys.iter().find(|key| key.name == name) {
             self.missing(places, key);
@@ -356,7 +357,8 @@ impl ConfigReader {
     }
 }
 
-/// Aliases can repeat a rule a hundred thousand times. Such a list is refused before its entries are read.
+/// The most entries of a list that may repeat an earlier name. YAML aliases can repeat a rule a hundred thousand
+/// times, so such a list is refused before its entries are read.
 const REPEATED_NAMES_MAX: usize = 100;
 
 /// How many entries of a list have the `name` of an earlier one.
@@ -376,7 +378,7 @@ fn is_bare_key(entry: &YamlEntry) -> bool {
     matches!(entry.node.value, YamlValue::Nothing)
 }
 
-/// What the value is, as in "this is a list".
+/// Describes a value for a problem, as "a list" in "this is a list".
 fn describe(value: &YamlValue) -> &'static str {
     match value {
         YamlValue::Nothing => "empty",
@@ -388,7 +390,7 @@ fn describe(value: &YamlValue) -> &'static str {
     }
 }
 
-/// Makes one JSON value of all noted ones: `listeners[0].bind` goes into the first entry of a list.
+/// Builds one JSON document from the recorded values. For example, `listeners[0].bind` goes into the first listener.
 pub(super) fn assemble(shown: &[(String, Json)]) -> Json {
     let mut whole = Json::Object(serde_json::Map::new());
     for (path, value) in shown {

@@ -1,5 +1,6 @@
-//! The regular expressions of one configuration. Each is compiled once, however many rules share it. A short
-//! text can compile to a megabyte, so the size of all of them together is limited.
+//! A cache of the regular expressions of one configuration. Rules use them to find a token inside a longer value.
+//! Each expression is compiled once, however many rules share it. A short text can compile to a megabyte, so the
+//! total compiled size is limited.
 
 use std::collections::HashMap;
 
@@ -17,7 +18,7 @@ pub(super) struct RegexCache {
 }
 
 impl RegexCache {
-    /// Reads an expression. At the limit, it tells `problems` to end the reading.
+    /// Compiles an expression, or finds it in the cache. At the size limit, it makes `problems` stop the reading.
     pub(super) fn read(
         &mut self,
         text: &str,
@@ -45,8 +46,8 @@ impl RegexCache {
     }
 }
 
-/// The size of the automaton, which `regex` doesn't tell. The text counts too: `\w{0}` takes time, and leaves
-/// nothing.
+/// Estimates the size of the compiled automaton, which the `regex` crate doesn't report. The length of the text
+/// counts too, because `\w{0}` takes time to compile but leaves an empty automaton.
 fn compiled_bytes(text: &str) -> usize {
     let mut compiler = NFA::compiler();
     compiler.syntax(syntax::Config::new().utf8(false));

@@ -1,14 +1,15 @@
-//! Sorts a listener's keys by what their change means for the connections that are open at a reload.
+//! Sorts a listener's keys by what a change of their values means for the connections that are open during a reload.
 //!
-//! A key that no list names counts as one of the connection itself, so its change ends them. Thus a new key is safe
-//! until somebody decides that connections can follow it. An entry stands for the keys below it too.
+//! A key that is in none of the lists below belongs to the connection itself, so a change of it closes the open
+//! connections. A new key is therefore safe by default. An entry of a list also covers the keys nested below it.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use serde_json::Value;
 
-/// No write depends on these, or code of their own compares them: `gate/successors.rs`, and `RuleList::is_stricter_than`.
+/// Keys that are ignored here. Either no write depends on them, or other code compares them: `gate/successors.rs` and
+/// `RuleList::is_stricter_than`.
 const COMPARED_ELSEWHERE: &[&str] = &[
     "name",
     "bind",
@@ -51,8 +52,8 @@ const COMPARED_ELSEWHERE: &[&str] = &[
     "rules.forget_after",
 ];
 
-/// A connection that moves to the new gate reads these again for each request. `trusted_proxies` is not among them,
-/// because it decides at the start of a connection whether the gate believes a PROXY header.
+/// Keys that are read again for each request, so a connection can move to the reloaded gate. `trusted_proxies` is not
+/// among them, because it decides at the start of a connection whether the gate believes a PROXY header.
 const OF_REQUESTS: &[&str] = &[
     "clients",
     "s3",
@@ -72,7 +73,8 @@ const OF_REQUESTS: &[&str] = &[
     "upstream.proof_covers",
 ];
 
-/// JSON pointers to the keys that count also for a request that is under way. The safest value since the request's start decides.
+/// JSON pointers to the keys that also affect a request that is already in flight. Such a request uses the safest
+/// value that the key has had since the request began.
 const OF_SETTLING: [&str; 5] = [
     "/upstream/settle_after",
     "/upstream/after_close",
@@ -81,7 +83,7 @@ const OF_SETTLING: [&str; 5] = [
     "/mode",
 ];
 
-/// The values of one listener, each with its key.
+/// The values of one listener's keys, grouped by what their change means at a reload.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReloadKeys {
     pub(crate) of_connection: BTreeSet<String>,
@@ -89,12 +91,12 @@ pub(crate) struct ReloadKeys {
     pub(crate) of_settling: [Option<Value>; OF_SETTLING.len()],
     /// The other keys of each rule, such as the token's place and format.
     pub(crate) of_rules: BTreeSet<BTreeSet<String>>,
-    /// Covers all values.
+    /// A hash of all the listener's values.
     pub(crate) digest: u64,
 }
 
 impl ReloadKeys {
-    /// `listener` is its part of the configuration as JSON.
+    /// Sorts the values of `listener`, which is the listener's part of the configuration as JSON.
     pub(crate) fn of(listener: &Value) -> ReloadKeys {
         let mut keys = ReloadKeys {
             of_settling: OF_SETTLING.map(|key| listener.pointer(key).cloned()),
@@ -120,7 +122,7 @@ impl ReloadKeys {
     }
 }
 
-/// The values at and below `key`. The items of a list have the list's key.
+/// All single values at and below `key`, each with its dotted path. The items of a list have the list's path.
 fn leaves<'v>(key: &str, value: &'v Value) -> Vec<(String, &'v Value)> {
     match value {
         _ if value.is_null() || is_among(key, COMPARED_ELSEWHERE) => Vec::new(),

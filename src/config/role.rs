@@ -1,4 +1,5 @@
-//! The sources of a role for S3: `web_identity` and `credential_process`. Reading them asks no source.
+//! The keys by which the gate gets temporary S3 credentials for an IAM role: `web_identity` (from STS) and
+//! `credential_process` (from a program). Reading the configuration neither contacts STS nor runs the program.
 
 use std::time::Duration;
 
@@ -68,8 +69,8 @@ impl WebIdentityKeys {
 }
 
 impl ListenerKeys {
-    /// Reports a listener that would lend its role to clients without a login. An address proves too little: each
-    /// process of a host has it.
+    /// Reports a listener that would let clients use its role without a login, and returns whether the listener is
+    /// safe. A check of the client's address is not enough, because every process of a host has that address.
     pub(crate) fn check_role_clients(&self, reader: &mut ConfigReader, upstream: &KeyPlaces) -> bool {
         let verifies = self.tls.iter().any(|tls| tls.client_ca_file.is_some());
         let is_safe = verifies || reader.access.checks_logins();
@@ -96,7 +97,7 @@ fn session_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// The admin address shows only the program, because an argument may be a secret.
+/// Parses a word of a command. The admin address shows only the program's name, because an argument may be a secret.
 fn hide_argument(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<String, String> {
     if !item.path.ends_with("[0]") {
         reader.set_canonical_spelling(item, "(redacted)");

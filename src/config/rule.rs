@@ -1,4 +1,7 @@
-//! The keys that the rules of all protocols have, and how rules are made of them.
+//! The keys that the rules of all protocols have, and the checks between the rules of one listener.
+//!
+//! A rule matches some requests, and says where their resource and their token are found. Each protocol reads its own
+//! keys for that, and then calls [`build_rules`].
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -85,10 +88,10 @@ scalars! {
     Network(IpNet): "a network", "networks", ScalarForm::Like("[0-9a-fA-F:.]+(/[0-9]+)?"), network;
     /// A name in a certificate.
     CertName(CertPattern): "a name as \"CN=orders-*\"", "names", ScalarForm::Text, CertPattern::parse;
-    /// What takes a token out of a longer value.
+    /// A regular expression that finds the token in a longer value.
     TokenExpression(TokenPattern): "a regular expression", "regular expressions", ScalarForm::Text, TokenPattern::parse
         => |reader, _, text| reader.regex_cache.read(text, &mut reader.problems);
-    /// By how much a token may raise.
+    /// The value of `max_step`: the most by which a token may exceed the mark.
     MaxTokenStep(u64): "a number", "numbers", ScalarForm::Number(1, u64::MAX, "[0-9]+"), step;
 }
 
@@ -131,7 +134,7 @@ impl UnmatchedKeys {
 }
 
 impl FormatKeys {
-    /// Reports a `max_step` for a format whose tokens have no distance.
+    /// Reports `max_step` with a token format other than `integer`, where the distance of two tokens has no meaning.
     pub fn check_step(&self, reader: &mut ConfigReader) {
         if self.max_step.is_some() && self.format != TokenFormat::Integer {
             let message = format!(
@@ -157,7 +160,7 @@ impl CommonRuleKeys {
         }
     }
 
-    /// How long a request may wait for older writes.
+    /// The rule's `drain_timeout` or its default: how long a request with a higher token may wait for older writes.
     fn checked_drain_timeout(&self, reader: &mut ConfigReader, drain: DrainDelays) -> Duration {
         let DrainDelays { stall, settle_after } = drain;
         let Some(drain_timeout) = self.drain_timeout else {
@@ -199,20 +202,20 @@ impl CommonRuleKeys {
     }
 }
 
-/// What an older holder can make a new one wait for, one after the other.
+/// The two delays that an older holder's write can cause for a new holder. They add up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DrainDelays {
-    /// How long it may pause in a write that the gate doesn't cut.
+    /// How long the older holder may stall in the middle of a write that the gate doesn't abort.
     pub(crate) stall: Duration,
-    /// How long a lost write may still take effect.
+    /// How long a write whose response was lost may still take effect.
     pub(crate) settle_after: Duration,
 }
 
-/// How much longer than that a new holder may wait. It covers the write to the store, and the time
-/// between two looks at the clock.
+/// The default `drain_timeout` is this much longer than the sum of the [`DrainDelays`]. The margin covers the write of the
+/// new mark to the ledger, and the time between two checks of the clock.
 const DRAIN_MARGIN: Duration = Duration::from_secs(5);
 
-/// One rule whose keys fit together. `K` are its keys, and `F` is a fence.
+/// One rule whose keys are read and checked. `K` has the protocol's keys, and `F` is the protocol's type for a fence.
 #[derive(Clone, Debug)]
 pub struct ParsedRule<K, F> {
     /// The keys that the rules of all protocols have.
@@ -223,8 +226,8 @@ pub struct ParsedRule<K, F> {
     pub fences: Vec<PlacedValue<F>>,
 }
 
-/// Makes the rules of one listener, and checks them against each other and against the listener. Each fence
-/// comes with its place.
+/// Builds the rules of one listener, and checks them against each other and against the listener. Returns the rules,
+/// and all their fences with their positions in the file.
 pub fn build_rules<K, F: Clone, R: AnyRule>(
     reader: &mut ConfigReader,
     listener: &ListenerKeys,
@@ -236,7 +239,7 @@ pub fn build_rules<K, F: Clone, R: AnyRule>(
     build_rules_with(reader, listener, DrainDelays { stall, settle_after }, read, build)
 }
 
-/// The same for a listener that doesn't cut every write of an older holder.
+/// Like [`build_rules`], for a listener that lets some unfinished writes of an older holder go on.
 pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
     reader: &mut ConfigReader,
     listener: &ListenerKeys,
@@ -280,8 +283,8 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
     (rules, fences)
 }
 
-/// The keys of a rule's fences: of the one that its `resource` and `token` name, or of those in its list. A
-/// rule that denies has none. `None` means that a problem was reported.
+/// The keys of each fence of a rule. A rule has either `resource` and `token` for one fence, or a list `fences`. A
+/// rule with `action: deny` has no fence. `None` means that a problem was reported.
 pub fn fences_of<R, T, F: ConfigSection>(
     reader: &mut ConfigReader,
     (places, action): (&KeyPlaces, RuleAction),
@@ -316,7 +319,7 @@ pub fn fences_of<R, T, F: ConfigSection>(
     }
 }
 
-/// Reports keys that have no effect in a rule with this `action`, which has no fence.
+/// Reports keys that are only for fences, in a rule whose `action` has no fence.
 pub(super) fn refuse_keys_of_fences(reader: &mut ConfigReader, places: &KeyPlaces, action: &str) {
     let useless = [
         "resource",
@@ -386,8 +389,8 @@ fn network(text: &str) -> Result<IpNet, String> {
     Ok(canonical(net))
 }
 
-/// An IPv4 network that is written as IPv6 becomes IPv4. The addresses of clients are compared in this form
-/// too.
+/// Converts an IPv4-mapped IPv6 network to IPv4. The addresses of clients are converted in the same way before they
+/// are compared.
 fn canonical(net: IpNet) -> IpNet {
     match (net.network().to_canonical(), net.prefix_len()) {
         (v4 @ std::net::IpAddr::V4(_), bits @ 96..) if matches!(net, IpNet::V6(_)) => {

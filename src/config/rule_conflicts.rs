@@ -1,5 +1,5 @@
-//! Checks the rules of all listeners against each other. If two rules can name the same resource, it has one
-//! mark, and so the rules need the same token format and the same mode.
+//! Checks the rules of all listeners against each other, after all listeners are read. If two rules can name the same
+//! resource, that resource has only one mark. So both rules need the same token format and the same mode.
 
 use std::collections::HashMap;
 
@@ -7,10 +7,11 @@ use super::problem::FilePosition;
 use super::reader::ConfigReader;
 use crate::decide::rules::{FenceIndex, FenceSummary, NamePattern};
 
-/// A fence, after its place in the configuration.
+/// A fence of a rule, with its position in the configuration file.
 type PlacedFence = (FilePosition, FenceSummary);
 
-/// Compares each fence with the first one of each other sort that can name the same resource.
+/// Reports fences that can name the same resource, but differ in token format, mode or `fold_case`. Each fence is
+/// compared with the first overlapping fence of each other combination of these three.
 pub(super) fn check_rule_conflicts(reader: &mut ConfigReader, placed_fences: &[&PlacedFence]) {
     check_floors(reader, placed_fences);
     let sort = |(_, fence): &PlacedFence| (fence.format, fence.mode, fence.fold_case);
@@ -36,7 +37,8 @@ pub(super) fn check_rule_conflicts(reader: &mut ConfigReader, placed_fences: &[&
     }
 }
 
-/// Warns of a fence whose resources fall under the floor of another rule, unless both forget the same names.
+/// Warns of a fence whose resources fall under the floor of another rule. The floor is the lowest token for resources
+/// whose marks are forgotten (`forget_after`). There is no warning if both rules forget the same names.
 fn check_floors(reader: &mut ConfigReader, placed_fences: &[&PlacedFence]) {
     let forgets = |fence: &FenceSummary| fence.shape.forget_after.is_some();
     let fences = placed_fences.iter().map(|(_, fence)| fence);

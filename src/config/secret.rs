@@ -1,4 +1,5 @@
-//! Reads secrets from files. They are never shown, not even in a problem.
+//! Reads passwords and other secrets from the files that a configuration names, with a limit on their size. No problem
+//! or warning ever shows a secret.
 
 use std::fmt::Display;
 use std::io::Read;
@@ -16,14 +17,15 @@ use crate::scalars;
 scalars! {
     /// A secret in the configuration itself, or in an environment variable.
     InlineSecret(Secret): "a secret", "secrets", ScalarForm::Secret, inline;
-    /// A file with a secret that can stand in a store's policy. It is read at each start and reload.
+    /// A file with a random secret that is also written into an access policy of the store. It is read at each
+    /// start and reload.
     RandomFile(Secret): "a file", "files", ScalarForm::Text, |path| random_in(&File::parse(path)?)
         => |reader, item, path| random_in(&reader.file(item, File::parse(path)?)?);
 }
 
 fn random_in(path: &Path) -> Result<Secret, String> {
     let secret = read_secret(path)?;
-    // A policy gives other signs a meaning.
+    // In an access policy, other characters than letters and digits can have a special meaning.
     let is_plain = secret.reveal().bytes().all(|byte| byte.is_ascii_alphanumeric());
     match is_plain && secret.bytes() >= SAFE_BYTES_MIN {
         true => Ok(secret),
@@ -49,7 +51,7 @@ pub fn in_file(reader: &mut ConfigReader, places: &KeyPlaces, name: &str, path: 
     Some(secret)
 }
 
-/// The same for a password of the gate's own user.
+/// Like [`in_file`], for the password of the gate's own user. The file is then watched for changes.
 pub(super) fn own_password_in(
     reader: &mut ConfigReader,
     places: &KeyPlaces,
@@ -82,7 +84,7 @@ pub(super) fn read_password(path: &Path) -> Result<Secret, String> {
 /// Reads a secret from a file.
 ///
 /// # Errors
-/// What is wrong with the file. It never shows the content.
+/// The file can't be read, or holds no valid secret. The message never shows the content.
 pub fn read_secret(path: &Path) -> Result<Secret, String> {
     let shown = path.display();
     let bytes = read_bounded(path, &shown, FILE_BYTES_MAX)?;
@@ -94,7 +96,7 @@ pub fn read_secret(path: &Path) -> Result<Secret, String> {
     })
 }
 
-/// Reads a whole file, unless it is too large. A problem calls it `name`.
+/// Reads a whole file, unless it is too large. `name` is the file's name in an error.
 pub(super) fn read_bounded(path: &Path, name: &dyn Display, bytes_max: u64) -> Result<Vec<u8>, String> {
     let unread = |error: std::io::Error| format!("{name} can't be read: {error}");
     let mut bytes = Vec::new();

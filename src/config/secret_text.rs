@@ -1,4 +1,5 @@
-//! Finds the secret in the bytes of a file.
+//! Extracts a secret or a password from the bytes of a file. The file may be in any Unicode encoding, and must hold
+//! exactly one line.
 
 use crate::base::Secret;
 use crate::base::encoding::text_of;
@@ -9,7 +10,7 @@ pub(super) fn of_file(bytes: &[u8]) -> Option<Secret> {
     Secret::of_file(text_of(bytes)?.as_bytes())
 }
 
-/// The same for a password, which may have spaces and accents.
+/// The password in a file with these bytes. Unlike other secrets, it may have spaces and accents.
 pub(super) fn password(bytes: &[u8]) -> Option<Secret> {
     let text = text_of(bytes)?;
     let line = text.trim_ascii().trim_start_matches('\u{feff}');
@@ -27,7 +28,7 @@ pub(super) fn password_in(files: &FileContents, key: &'static str) -> Result<Sec
     })
 }
 
-/// The same for a secret that stands in a header field.
+/// The secret in a file that is watched for changes. It must fit into a header field: visible ASCII without spaces.
 pub(super) fn line_in(files: &FileContents, key: &'static str) -> Result<Secret, TlsFileError> {
     let secret = of_file(files.bytes(key)?).filter(|secret| secret.bytes() <= WATCHED_BYTES_MAX);
     secret.ok_or_else(|| {
@@ -38,5 +39,5 @@ pub(super) fn line_in(files: &FileContents, key: &'static str) -> Result<Secret,
     })
 }
 
-/// Session tokens can have several thousand bytes.
+/// The longest secret in a watched file. Session tokens can have several thousand bytes.
 const WATCHED_BYTES_MAX: usize = 16 * 1024;

@@ -1,4 +1,5 @@
-//! The keys of an upstream that say how the gate reaches its Sentinels.
+//! The keys under `upstream` for Redis Sentinel: the login and the TLS with which the gate connects to the Sentinels.
+//! They are allowed only if `upstream.url` names Sentinels.
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ section! {
     }
 }
 
-/// What the files of [`SentinelKeys`] hold.
+/// The login and the TLS for the Sentinels, loaded from the files that [`SentinelKeys`] names.
 #[derive(Clone, Debug)]
 pub(crate) struct SentinelAccess {
     /// A user's name, and the password.

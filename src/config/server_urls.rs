@@ -1,7 +1,8 @@
-//! The URLs of Redis and of databases: one server, or several of which one is the primary. They are spelled as
-//! applications spell them, but have no login, because a listener's URL is shown in many places.
+//! Parses `upstream.url` for Redis, PostgreSQL and MySQL. The URL names one server, or several servers of which one is
+//! the primary. It has the same syntax as in applications, but no login, because the gate shows it in many places.
 //!
-//! One server always becomes `tcp://HOST:PORT`: reloads, other gates and the records for proof know it by that text.
+//! A single server is always normalized to `tcp://HOST:PORT`. Reloads, other gates and the ledger's records of old
+//! sessions identify the server by that text.
 
 use std::net::IpAddr;
 
@@ -34,12 +35,12 @@ pub(crate) struct ServerList {
 }
 
 impl UpstreamUrl {
-    /// Whether it names several servers. Nothing can connect to such a URL.
+    /// Whether the URL names several servers. A caller must choose one of them before it can connect.
     pub(crate) fn has_several_servers(&self) -> bool {
         matches!(self.target, UpstreamTarget::Tcp { port: 0, .. })
     }
 
-    /// Whether it is the same URL, or has only gained servers.
+    /// Whether this URL equals `other`, or differs only by additional servers.
     pub(crate) fn includes(&self, other: &UpstreamUrl) -> bool {
         match (&self.target, &other.target) {
             (UpstreamTarget::Tcp { host: own, port: 0 }, UpstreamTarget::Tcp { host, port: 0 })
@@ -52,7 +53,7 @@ impl UpstreamUrl {
         }
     }
 
-    /// Its parts, if it names several servers.
+    /// The servers of this URL, if it names several.
     pub(crate) fn server_list(&self) -> Option<ServerList> {
         let UpstreamTarget::Tcp { host: text, port: 0 } = &self.target else {
             return None;
@@ -64,7 +65,7 @@ impl UpstreamUrl {
         })
     }
 
-    /// `tcp://` and this `HOST:PORT`. `None` if that is no plain address.
+    /// Makes the URL `tcp://HOST:PORT` from `HOST:PORT`. `None` if the text is not a plain address.
     pub(crate) fn of_address(address: &str) -> Option<UpstreamUrl> {
         Some(UpstreamUrl {
             scheme: "tcp",
@@ -72,7 +73,7 @@ impl UpstreamUrl {
         })
     }
 
-    /// The name or the address of one server.
+    /// The host name or IP address, if the URL names exactly one TCP server.
     pub(crate) fn host(&self) -> Option<&str> {
         match &self.target {
             UpstreamTarget::Tcp { host, port: 1.. } => Some(host),
@@ -171,7 +172,7 @@ fn read(text: &str, protocol: &str) -> Result<(UpstreamUrl, UrlTls), UpstreamUrl
     Ok((UpstreamUrl { scheme, target }, tls))
 }
 
-/// `options` are those that are not about TLS.
+/// Parses the URL of Redis Sentinels. The TLS options must already be removed from `options`.
 fn sentinels(
     parts: UrlParts<'_>,
     options: &UrlOptions,
@@ -196,7 +197,8 @@ fn sentinels(
     several(scheme, hosts, &name, UrlSyntaxHint::Several("redis"))
 }
 
-/// The hosts are sorted, because their order means nothing, and a reload compares URLs.
+/// Builds the URL of several servers. The hosts are sorted, because their order means nothing, and a reload
+/// compares URLs.
 fn several(
     scheme: &'static str,
     mut hosts: Vec<String>,
@@ -227,7 +229,7 @@ fn several(
 const MASTER: &str = "sentinelmasterid mastername servicename master";
 /// The scheme of Sentinels and servers that speak TLS.
 pub(super) const SENTINELS_WITH_TLS: &str = "rediss+sentinel";
-/// The gate has a connection to each, and asks several times a second.
+/// The most hosts in one URL. The gate keeps a connection to each, and polls it several times a second.
 const HOSTS_MAX: usize = 32;
 
 #[cfg(test)]

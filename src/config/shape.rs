@@ -1,10 +1,11 @@
-//! Describes what can stand behind a key. The schema, the reference and the admin address need it.
+//! Describes configuration keys and the values that they accept, as data. The JSON Schema, the reference page and the
+//! admin address's view of the configuration are made from these descriptions.
 
 use std::collections::HashMap;
 
 use super::tree::{YamlNode, YamlValue};
 
-/// How a single value is written, as far as an editor can check it.
+/// The syntax of a single value, as far as an editor can check it.
 #[derive(Clone, Copy, Debug)]
 pub enum ScalarForm {
     /// Any text that is not empty.
@@ -19,7 +20,7 @@ pub enum ScalarForm {
     Secret,
 }
 
-/// What a user can write behind a key.
+/// The structure of the YAML that a key accepts.
 #[derive(Clone, Debug)]
 pub enum ValueShape {
     /// A single value: its name in the singular and the plural, and how it is written.
@@ -32,7 +33,7 @@ pub enum ValueShape {
     OneOrMore(Box<ValueShape>),
     /// A map whose keys are the user's own.
     Pairs,
-    /// A map with these keys: what it is called, and the keys.
+    /// A map with fixed keys: its name in problems, and a function that returns the keys.
     Section(&'static str, fn() -> Vec<KeyDefinition>),
     /// One value, or a map.
     Either(Box<ValueShape>, Box<ValueShape>),
@@ -40,29 +41,29 @@ pub enum ValueShape {
     Listeners,
 }
 
-/// The only key of a [`ValueShape::Section`] that stands for a map of sections under the user's own names.
+/// A placeholder key. A [`ValueShape::Section`] with only this key describes a map of sections whose names the user chooses.
 pub(crate) const ANY_NAME: &str = "NAME";
 
-/// All that is known of a key, except how it is read.
+/// The description of one key: everything except the code that reads it.
 #[derive(Clone, Debug)]
 pub struct KeyDefinition {
     /// Its name.
     pub name: &'static str,
-    /// What it means, in whole sentences.
+    /// The help text, in whole sentences.
     pub text: String,
-    /// What can stand there.
+    /// The values that the key accepts.
     pub shape: ValueShape,
     /// The default, as a user would write it.
     pub default: Option<&'static str>,
-    /// Whether it must be there.
+    /// Whether the user must write the key.
     pub required: bool,
     /// An example, if it has no default.
     pub example: Option<&'static str>,
 }
 
 impl ValueShape {
-    /// The value as JSON. `None` for a map: its keys are noted one by one. `respelled` has clean spellings by
-    /// the addresses of their nodes.
+    /// The value as JSON, for display. `None` for a section, whose keys are recorded one by one. `respelled` has the
+    /// canonical spellings, by the memory addresses of their nodes.
     pub(super) fn show(
         &self,
         node: &YamlNode,
@@ -109,7 +110,7 @@ impl ScalarForm {
     }
 }
 
-/// The map behind a key: what it is called, and its keys. `None` if there is no map.
+/// The name and the keys of the section that this shape contains. `None` if it contains no section.
 pub(super) fn nested_section(shape: &ValueShape) -> Option<(&'static str, Vec<KeyDefinition>)> {
     match shape {
         ValueShape::Section(what, keys) => Some((what, keys())),

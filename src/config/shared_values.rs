@@ -1,7 +1,7 @@
-//! What the listeners of one configuration use together, such as a connection to a server that many of them have.
+//! Values that the listeners of one configuration share, such as a connection to a server that many of them use.
 //!
-//! A reload begins with nothing. So no listener uses the certificates of an earlier configuration, whose files nobody
-//! reads again.
+//! Each reload starts with an empty set. Otherwise a listener could keep the certificates of an earlier
+//! configuration, whose files are no longer watched for changes.
 
 use std::any::Any;
 use std::panic::RefUnwindSafe;
@@ -9,15 +9,15 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-/// Each value lasts for as long as some listener has it.
+/// A set of shared values of any type. Each value lives only as long as some listener holds it.
 #[derive(Debug, Default)]
 pub(crate) struct SharedValues(Mutex<Vec<Weak<dyn Any + Send + Sync>>>);
 
-// The public `Reader` holds this type, and was released with this trait. A panic leaves no half entry.
+// The public `ConfigReader` contains this type, and was released as `RefUnwindSafe`. A panic leaves no partial entry.
 impl RefUnwindSafe for SharedValues {}
 
 impl SharedValues {
-    /// The value that `fits`, or else a new one.
+    /// Returns an existing value for which `fits` is true, or else adds the one that `make` returns.
     pub(crate) fn find_or_add<T: Any + Send + Sync>(
         &self,
         fits: impl Fn(&T) -> bool,

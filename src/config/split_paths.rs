@@ -1,7 +1,8 @@
-//! Warns of the rules with which `init` of 0.7.0 and 0.8.0 gave each path of an HTTP store its own resource.
+//! Warns of unsafe rules that `fencegate init` generated in versions 0.7.0 and 0.8.0. These rules give each path of an
+//! HTTP store its own resource. If two paths reach the same data, a late write can land.
 //!
-//! A file doesn't say what its store is. So these rules are known by their names, and a user whose folders are separate
-//! ends the warning with a new name for the rule `move`. That changes no resource.
+//! A configuration doesn't say which product its store is, so the check recognises these rules by their names. If the
+//! paths really are separate, the user silences the warning by renaming the rule `move`. That changes no resource.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,7 +10,8 @@ use serde_json::Value as Json;
 
 use super::reader::entries;
 
-/// Takes the listeners of a file in their order, because 0.7.0 wrote one for each path.
+/// Checks the listeners of a file in their order. It keeps state, because version 0.7.0 wrote one listener for
+/// each path.
 pub(super) struct SplitPathCheck<'c> {
     lock_by_resource: HashMap<&'c str, &'c str>,
     /// The first resource of each lock. `None` stands for a lock that the file doesn't name.
@@ -43,7 +45,8 @@ impl<'c> SplitPathCheck<'c> {
     }
 }
 
-/// Those of all rules for a folder that has a rule `move`, so that a cure of only some rules doesn't end the warning.
+/// The resources that `init` generated, from all rules for a folder that has a rule `move`. All rules count, so that
+/// correcting only some of them doesn't end the warning.
 fn resources_of_init(listener: &Json) -> impl Iterator<Item = &str> {
     let rules = || entries(&listener["rules"]);
     let folders = |name| -> HashSet<&str> {

@@ -1,4 +1,5 @@
-//! The keys under `store`: where the marks are durable.
+//! Reads the keys under `store`. Despite its name, this section is not about the user's store. It configures the
+//! *ledger*, where the gate keeps its marks: in a folder, in etcd, or in memory.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -16,7 +17,7 @@ use super::{store_folder, units};
 use crate::base::Secret;
 use crate::{scalars, section, words};
 
-/// Where marks are durable.
+/// The ledger that keeps the marks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LedgerConfig {
     /// In a folder of this machine.
@@ -24,20 +25,20 @@ pub enum LedgerConfig {
         /// The folder.
         path: PathBuf,
     },
-    /// In etcd, for several instances.
+    /// In etcd, where several gates can share them.
     Etcd(EtcdLedgerConfig),
     /// In memory. They are lost when the process ends.
     Memory,
 }
 
-/// How to reach etcd, and which of its keys belong to this store.
+/// How to reach etcd, and which of its keys belong to this ledger.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EtcdLedgerConfig {
     /// The URLs of its members, all with `http://` or all with `https://`.
     pub endpoints: Vec<String>,
-    /// All keys begin with it. It ends with a slash.
+    /// The prefix of all the ledger's keys. It ends with a slash.
     pub prefix: String,
-    /// How long the owner's lease lasts without a renewal, in whole seconds.
+    /// How long the etcd lease of a serving gate lasts without a renewal, in whole seconds.
     pub owner_ttl: Duration,
     /// The user, if etcd asks for one.
     pub user: Option<EtcdUser>,
@@ -54,7 +55,7 @@ pub struct EtcdUser {
     pub password: PasswordSource,
 }
 
-/// Where a password stands.
+/// The source of a password.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PasswordSource {
     /// In the configuration, or in an environment variable.
@@ -108,23 +109,23 @@ section! {
     }
 }
 
-/// The kinds of stores.
+/// The value of `store.kind`: the kind of ledger.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StoreKind {
     /// A folder.
     File,
     /// etcd.
     Etcd,
-    /// None.
+    /// Memory only.
     Memory,
 }
 
-/// How many of the instances that share a store serve.
+/// The value of `store.active`: how many of the gates that share their marks serve requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ActiveMode {
-    /// One. The others stand by.
+    /// One gate serves, and the others stand by.
     One,
-    /// All.
+    /// All gates serve.
     All,
 }
 
@@ -136,7 +137,7 @@ words! {
 scalars! {
     /// The URL of one member of etcd.
     EtcdMemberUrl(String): "a URL", "URLs, as http://HOST:PORT", ScalarForm::Like("https?://.+"), endpoint;
-    /// What keys in etcd start with.
+    /// The prefix of the ledger's keys in etcd.
     EtcdPrefix(String): "a prefix", "prefixes", ScalarForm::Like("/.+/"), prefix;
     /// The id of the marks.
     MarksIdText(String): "an id", "ids", ScalarForm::Like("[A-Za-z0-9._-]{1,64}"), id;
@@ -144,7 +145,7 @@ scalars! {
     LeaseTtl(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), lease => clean_duration::<LeaseTtl>;
 }
 
-/// The keys that only one kind of store has.
+/// The keys that only one kind of ledger has.
 const OF_FILE: &[&str] = &["path"];
 const OF_ETCD: &[&str] = &[
     "endpoints",
@@ -178,7 +179,7 @@ impl StoreKeys {
         }
     }
 
-    /// Reports keys of another kind of store: they would have no effect.
+    /// Reports keys that belong to another kind of ledger, because they would have no effect.
     fn check_kind(&self, reader: &mut ConfigReader, names: &[&str], of: StoreKind, word: &str) {
         if self.kind == of {
             return;
@@ -233,7 +234,7 @@ impl StoreKeys {
         Some(placed.iter().map(|url| url.value.clone()).collect())
     }
 
-    /// The outer `None` means that a problem was reported.
+    /// The etcd user, if the keys name one. The outer `None` means that a problem was reported.
     #[allow(clippy::option_option)]
     fn user(&self, reader: &mut ConfigReader) -> Option<Option<EtcdUser>> {
         let places = &self.places;
@@ -288,7 +289,7 @@ fn etcd_tls(reader: &mut ConfigReader, keys: &ClientTlsKeys) -> Option<EtcdTls> 
 
 const ENDPOINT_HINT: &str = "write it as http://HOST:PORT or https://HOST:PORT";
 
-/// No problem quotes the text: a password can stand anywhere in a wrong URL.
+/// Parses the URL of an etcd member. No error quotes the text, because a malformed URL can have a password anywhere.
 fn endpoint(text: &str) -> Result<String, String> {
     let has_port = || {
         let rest = text.split_once("//").map_or("", |(_, rest)| rest);
@@ -310,7 +311,7 @@ fn endpoint(text: &str) -> Result<String, String> {
     }
 }
 
-/// A prefix ends with a slash. Without it, `/gate` would also be the beginning of all keys below `/gate2/`.
+/// Parses a key prefix. It must end with a slash, or else `/gate` would also match all keys below `/gate2/`.
 fn prefix(text: &str) -> Result<String, String> {
     const BYTES_MAX: usize = 256;
     let is_valid = text.len() > 1
@@ -318,7 +319,7 @@ fn prefix(text: &str) -> Result<String, String> {
         && text.starts_with('/')
         && text.ends_with('/')
         && !text.chars().any(char::is_control);
-    // Keys below `mark/` or `audit/` of another prefix would be read as that store's marks.
+    // A gate with a shorter prefix would read keys below its `mark/` or `audit/` as its own.
     if text.split('/').any(|part| matches!(part, "mark" | "audit")) {
         return Err(format!(
             "{text:?} has a part named mark or audit; below these, another gate with a shorter prefix keeps its marks and its audit trail"
@@ -339,7 +340,7 @@ fn id(text: &str) -> Result<String, String> {
     }
 }
 
-/// etcd counts leases in whole seconds.
+/// Parses `owner_ttl`. etcd counts leases in whole seconds.
 fn lease(text: &str) -> Result<Duration, String> {
     let asked = some_duration(text)?;
     let whole = asked.subsec_nanos() == 0;
@@ -354,6 +355,6 @@ fn lease(text: &str) -> Result<Duration, String> {
     ))
 }
 
-/// With a shorter lease, one slow election inside etcd would end it.
+/// One slow leader election inside etcd would end a shorter lease.
 const LEASE_MIN: Duration = Duration::from_secs(2);
 const LEASE_MAX: Duration = Duration::from_secs(3600);

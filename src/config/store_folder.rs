@@ -1,20 +1,23 @@
-//! Which folder `store.path: ~/marks` means. It is in the home folder, but version 0.1.0 made a folder named
-//! `~` below the folder in which it was started. A gate that left those marks behind would accept old tokens.
+//! Resolves `store.path`, the folder of the marks. A gate that opens the wrong folder starts without its marks and
+//! accepts stale tokens. So this module searches for marks that the path may miss.
+//!
+//! `~/marks` is in the home folder. But version 0.1.0 took `~` literally, and made a folder of that name in its
+//! working folder:
 //!
 //! | marks are | result |
 //! | --- | --- |
 //! | only in the home folder | they are used |
 //! | only in `./~` | they are used, with a warning |
-//! | in another `~` nearby, or in several places | an error, with the command that unites them |
-//! | not found | a new store in the home folder, with a warning |
+//! | in another `~` nearby, or in several places | an error, with the command that merges them |
+//! | not found | a new ledger in the home folder, with a warning |
 //!
-//! A path such as `$DATA/marks` is taken as it is written, and a warning names its marks. If the mistake was in the
-//! path's first name, the corrected path gets a warning too, until the marks are moved.
+//! A path such as `$DATA/marks` is used literally, and a warning names the marks there. If the mistake was in the
+//! path's first component, the corrected path gets a warning too, until the marks are moved.
 //!
-//! A relative path begins at the working folder. If it misses marks that lie beside the configuration, `check` warns,
-//! and a gate doesn't begin a new store.
+//! A relative path begins at the working folder. If it misses marks that lie beside the configuration file,
+//! `fencegate check` warns, and a gate refuses to create a new ledger.
 //!
-//! This only looks at names and sizes of files. It never opens or moves a store.
+//! This module reads only the names and sizes of files. It never opens or moves a ledger.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -25,7 +28,7 @@ use super::paths::warning_about;
 use super::reader::{ConfigReader, KeyPlaces};
 use crate::base::home;
 
-/// The folder of the marks. `places` are those of `store`. `None` means that a problem was reported.
+/// Chooses the folder of the marks. `places` belongs to the map `store`. `None` means that a problem was reported.
 pub(super) fn choose(reader: &mut ConfigReader, places: &KeyPlaces, written: PathBuf) -> Option<PathBuf> {
     if reader.is_for_client {
         return Some(written);
@@ -49,7 +52,7 @@ pub(super) fn choose(reader: &mut ConfigReader, places: &KeyPlaces, written: Pat
     Some(folder)
 }
 
-/// The warning for a path that is taken as it is written. `config` is the configuration's file.
+/// The warning for a path that is used literally. `config` is the path of the configuration file.
 fn warning_about_folder(written: &Path, config: &Path) -> Option<String> {
     let (whole, danger) = (absolute(written), "Without them, old tokens would be accepted");
     match (warning_about(written), may_hold_marks(written)) {
@@ -70,7 +73,7 @@ fn warning_about_folder(written: &Path, config: &Path) -> Option<String> {
     }
 }
 
-/// Why a gate with this configuration file must not begin a new store in `folder`.
+/// Explains why a gate must not create a new ledger in `folder`: it has no marks, but there are some beside `config`.
 pub(crate) fn missed_marks(folder: &Path, config: &Path) -> Option<String> {
     let beside = marks_beside(folder, config).filter(|_| !may_hold_marks(folder))?;
     Some(format!(
@@ -96,16 +99,16 @@ fn warning_about_relative_path(written: &Path, config: &Path) -> Option<String> 
     })
 }
 
-/// `init` writes such names, for marks that lie beside the configuration.
+/// Whether the folder's name ends in `.marks`. `fencegate init` uses such names for marks beside the configuration.
 fn is_from_init(folder: &Path) -> bool {
     folder.extension().is_some_and(|end| end == "marks")
 }
 
-/// Another store that the path would name from the configuration's folder. The configuration may be a link.
+/// Finds other marks that the path would name if it began at the configuration's folder. `config` may be a symlink.
 fn marks_beside(written: &Path, config: &Path) -> Option<PathBuf> {
     let own = fs::canonicalize(written).ok();
     let files = [absolute(config), fs::canonicalize(config).ok()?];
-    // The files of `init` may have been moved together.
+    // The files that `init` wrote may have been moved together, so the folder's bare name is tried too.
     let moved = written
         .file_name()
         .filter(|_| is_from_init(written))
@@ -133,7 +136,7 @@ fn warning_about_new_store(whole: &Path) -> Option<String> {
     })
 }
 
-/// The stores in the working folder whose paths begin with a name like `$DATA` or `~`, and end as `folder` does.
+/// Finds ledgers below the working folder whose paths begin with a name like `$DATA` or `~`, and end as `folder` does.
 fn misspelled(folder: &Path) -> Vec<PathBuf> {
     let parts: Vec<_> = folder.iter().skip(1).collect();
     let entries = fs::read_dir(".").into_iter().flatten().take(ENTRIES_MAX);
@@ -147,7 +150,8 @@ fn misspelled(folder: &Path) -> Vec<PathBuf> {
     stores
 }
 
-/// The folder and a warning, or a problem. `old` are the stores below the written name.
+/// Chooses the folder for a path that begins with `~`, by the table at the top of this file. Returns the folder and a
+/// warning, or a problem. `old` are the ledgers that were found under the literal path.
 fn decide(
     written: &Path,
     at_home: Result<PathBuf, String>,
@@ -193,7 +197,7 @@ fn decide(
     }
 }
 
-/// The command that imports the old stores into the new one, and renames them. An import never lowers a mark.
+/// The shell command that imports the old ledgers into the new one, and renames them. An import never lowers a mark.
 fn merge_command(old: &[PathBuf], new: &Path) -> String {
     let new = quoted(new);
     let one = |old: &PathBuf| {
@@ -210,11 +214,11 @@ fn merge_command(old: &[PathBuf], new: &Path) -> String {
     old.iter().map(one).collect::<Vec<_>>().join(" && ")
 }
 
-/// The stores that have the written path below the working folder, or below one of `starts`.
+/// Finds ledgers under the literal path, below the working folder or below one of `starts`.
 fn old_stores(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Vec<PathBuf> {
     let identity = |folder: &Path| fs::metadata(folder).ok().map(|about| (about.dev(), about.ino()));
     let here = Some(absolute(written)).filter(|here| may_hold_marks(here));
-    // Any user can make a folder in /tmp, and must not keep this gate from starting with it.
+    // Only this user's files count. Any user can make a folder in /tmp, and that must not keep this gate from starting.
     let user = rustix::process::geteuid().as_raw();
     let is_own = |folder: &PathBuf| fs::metadata(folder.join("marks")).is_ok_and(|about| about.uid() == user);
     let starts = starts.iter();
@@ -230,8 +234,8 @@ fn old_stores(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Vec
     stores
 }
 
-/// Where a gate may have been started: in the working folder, the configuration's folder or the home folder,
-/// above them, one level below them, or where the Debian package starts it.
+/// The folders in which a gate may have been started: the working folder, the configuration's folder and the home
+/// folder, their ancestors and their direct children, and the working folder of the Debian package.
 fn likely_starts(home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
     let known = [Some(Path::new(".")), config.parent(), home]
         .into_iter()
@@ -239,7 +243,7 @@ fn likely_starts(home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
     let mut starts = vec![PathBuf::from("/var/lib/fencegate")];
     for folder in known.flat_map(fs::canonicalize) {
         starts.extend(folder.ancestors().map(Path::to_owned));
-        // The folders in /tmp have nothing to do with each other, and those in / may be mounts that hang.
+        // Skip the children of /tmp, which are unrelated to each other, and those of /, which may be mounts that hang.
         let is_private = fs::metadata(&folder).is_ok_and(|about| about.mode() & 0o002 == 0);
         if is_private && folder.parent().is_some() {
             let entries = fs::read_dir(&folder).into_iter().flatten().take(ENTRIES_MAX);
@@ -250,11 +254,11 @@ fn likely_starts(home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
     starts
 }
 
-/// How many entries of one folder are looked at.
+/// The most entries of one folder that are examined.
 const ENTRIES_MAX: usize = 1000;
 
-/// Whether a store was ever made in the folder: it has its marks, or a lock file with the sign of use. A folder
-/// that exists and can't be read counts too.
+/// Whether a ledger was ever created in the folder: it has the file `marks`, or a file `lock` that is not empty. A
+/// folder that exists but can't be read counts too.
 fn may_hold_marks(folder: &Path) -> bool {
     ["marks", "lock"]
         .into_iter()
@@ -264,7 +268,7 @@ fn may_hold_marks(folder: &Path) -> bool {
         })
 }
 
-/// The whole path, without a slash at its end.
+/// The absolute path, without a slash at its end.
 fn absolute(path: &Path) -> PathBuf {
     let whole = std::path::absolute(path).unwrap_or_else(|_| Path::new(".").join(path));
     whole.components().collect()

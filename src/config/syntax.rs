@@ -1,8 +1,9 @@
-//! Explains why a text is not YAML, in plain words. The reason is nearly always the indentation.
+//! Turns a syntax error of the YAML parser into plain advice, such as how many spaces a line needs. The cause is nearly
+//! always the indentation. These checks are heuristics, and run only after the parser has failed.
 
 use super::problem::FilePosition;
 
-/// An indentation that lines may have.
+/// One level of indentation that earlier lines have opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct IndentLevel {
     spaces: usize,
@@ -11,7 +12,7 @@ struct IndentLevel {
     is_list: bool,
 }
 
-/// Explains the parser's complaint `info` about the text at `at`.
+/// Explains the parser's error message `info` for the position `at`.
 pub(super) fn explain(text: &str, at: FilePosition, info: &str) -> String {
     let Some(line) = text.lines().nth(at.line - 1) else {
         return format!("this is not YAML: {info}");
@@ -22,7 +23,7 @@ pub(super) fn explain(text: &str, at: FilePosition, info: &str) -> String {
     if line.starts_with("```") {
         return "this line belongs to Markdown, not to YAML; remove it".into();
     }
-    // Web pages have them in place of spaces. The parser stumbles only in the line after.
+    // Text that is copied from a web page can have no-break spaces. The parser fails only in the following line.
     let mut near = text
         .lines()
         .zip(1..)
@@ -61,7 +62,8 @@ pub(super) fn explain(text: &str, at: FilePosition, info: &str) -> String {
     format!("this is not YAML: {info}")
 }
 
-/// A key at the top whose colon lacks its space, or a tab after any key. The parser may stumble only in the next line.
+/// Finds a top-level key without a space after its colon, or a tab after any key. The parser may fail only a line
+/// later.
 fn wrong_colon(text: &str, number: usize) -> Option<String> {
     let is_key =
         |word: &str| !word.is_empty() && word.chars().all(|sign| sign.is_ascii_alphabetic() || sign == '_');
@@ -79,7 +81,7 @@ fn wrong_colon(text: &str, number: usize) -> Option<String> {
     })
 }
 
-/// What is wrong with the indentation of the line with this number. `None` if it is right.
+/// Explains what is wrong with the indentation of the line with this number. `None` if it is right.
 fn wrong_indentation(text: &str, number: usize) -> Option<String> {
     let mut levels: Vec<IndentLevel> = Vec::new();
     // Whether the line before has a key without a value. Then this line may have more spaces.
@@ -151,7 +153,7 @@ mod tests {
     use super::super::diagnostics::ErrorDiagnostics;
     use super::super::tree;
 
-    /// The first complaint about a text, with its line.
+    /// The first error in a text, with its line.
     fn complaint(text: &str) -> (usize, String) {
         let mut found = ErrorDiagnostics::default();
         tree::read(text, &mut found);

@@ -1,4 +1,5 @@
-//! The keys under `tls`. The files are read together with the configuration, so that a missing or wrong file
+//! Reads the keys under `tls`, both towards clients and towards the store, and merges them with the TLS options of
+//! the store's URL. Certificates and keys are loaded together with the configuration, so that a missing or invalid file
 //! is reported with its line and column.
 
 use std::path::PathBuf;
@@ -76,8 +77,8 @@ impl ClientTlsKeys {
         None
     }
 
-    /// Reads the files for the server at `host`. The map `above` has its URL. `None` means that a problem was
-    /// reported.
+    /// Loads the files for the server at `host`. `above` belongs to the enclosing map, which has the server's URL. With
+    /// `waives_name`, the certificate may be for any name. `None` means that a problem was reported.
     fn load(
         &self,
         reader: &mut ConfigReader,
@@ -89,7 +90,7 @@ impl ClientTlsKeys {
         let files = ClientTlsFiles {
             ca: self.ca_file.clone(),
             pair: self.pair(reader)?,
-            // Backends get the oldest of the protocols that clients may speak.
+            // Towards the backend, the gate offers only the oldest of the protocols that it offers to clients.
             alpn: alpn.last().and_then(|name| str::from_utf8(name).ok()),
         };
         let load = match waives_name {
@@ -119,8 +120,9 @@ impl ClientTlsKeys {
     }
 }
 
-/// TLS towards the backend at `url`: always for `https://`, and for `tcp://` if the written URL asks for it, or
-/// the key `tls` is there. The map `above` has both keys. The outer `None` means that a problem was reported.
+/// Loads the TLS settings for the backend at `url`. `https://` always has TLS. `tcp://` has it if the URL's options ask
+/// for it, or if the key `tls` is there. `above` belongs to the map that has `url` and `tls`. The outer `None` means
+/// that a problem was reported.
 #[allow(clippy::option_option)]
 pub(super) fn load_upstream_tls(
     reader: &mut ConfigReader,
@@ -132,7 +134,7 @@ pub(super) fn load_upstream_tls(
     let of_url = std::mem::take(&mut reader.url_tls);
     let waives_name = of_url.waives_name;
     if waives_name {
-        // The shown URL has no options for TLS.
+        // The displayed URL has no TLS options, so this setting is displayed separately.
         let name = format!("{}.checks_name", above.path("tls"));
         reader.shown.push((name, false.into()));
     }
@@ -209,7 +211,8 @@ impl ClientTlsKeys {
 }
 
 impl UrlTls {
-    /// The keys under `tls`, with what the URL adds. `None` without TLS. The map `above` has both.
+    /// Merges the URL's TLS options with the `written` keys under `tls`. `None` without TLS. `above` has `url` and
+    /// `tls`.
     fn keys(
         self,
         reader: &mut ConfigReader,
@@ -238,7 +241,7 @@ impl UrlTls {
         reader.imply(above, "tls", serde_json::Map::new());
         let mut keys = written.cloned().unwrap_or_else(|| ClientTlsKeys::none(above));
         let [ca, cert, key] = self.files;
-        // One file may have both.
+        // One file may hold both the certificate and its key.
         let key = key.or(cert.clone().filter(|_| keys.key_file.is_none()));
         let slots = [
             (&mut keys.ca_file, ca),

@@ -1,8 +1,9 @@
-//! YAML text to a tree in which every node knows its line and column.
+//! Parses YAML text into a tree in which every node knows its line and column. This is the first step of reading a
+//! configuration.
 //!
-//! All values stay texts: `no`, `010` and `1e3` are not converted, and each key decides how to read its
-//! value. Tags and second documents are refused. An alias shares the nodes of its anchor, but counts in full
-//! towards the limits, so that a small file can't become a huge configuration.
+//! All scalars stay text: `no`, `010` and `1e3` are not converted, and each key decides how to read its value. Tags
+//! and second documents are refused. An alias shares the nodes of its anchor, but counts in full towards the size
+//! limits, so that a small file can't expand to a huge configuration.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use super::diagnostics::ErrorDiagnostics;
 use super::problem::FilePosition;
 use super::syntax;
 
-/// A value and where it stands.
+/// A YAML value with its position in the file.
 #[derive(Clone, Debug)]
 pub(super) struct YamlNode {
     pub(super) at: FilePosition,
@@ -27,12 +28,12 @@ pub(super) enum YamlValue {
     Text(Arc<str>),
     List(Arc<[YamlNode]>),
     Map(Arc<[YamlEntry]>),
-    /// A problem was reported already.
+    /// An invalid value, for which a problem was reported already.
     Bad,
 }
 
 impl YamlNode {
-    /// Each single value is a text.
+    /// Converts the tree to JSON. Each scalar becomes a string.
     pub(super) fn as_json(&self) -> serde_json::Value {
         match &self.value {
             YamlValue::Nothing | YamlValue::Bad => serde_json::Value::Null,
@@ -46,7 +47,7 @@ impl YamlNode {
     }
 }
 
-/// One key of a map.
+/// One key of a map, with its value.
 #[derive(Clone, Debug)]
 pub(super) struct YamlEntry {
     pub(super) key: Arc<str>,
@@ -54,10 +55,10 @@ pub(super) struct YamlEntry {
     pub(super) node: YamlNode,
 }
 
-/// A problem after which the text can't be read on.
+/// An error after which parsing can't continue.
 type FatalYamlError = (FilePosition, String);
 
-/// Reads a default. All its nodes get the place of the map that lacks the key.
+/// Parses the default of a key. All its nodes get the position of the map that lacks the key.
 pub(super) fn parse_default(text: &str, at: FilePosition) -> YamlNode {
     fn place(node: &mut YamlNode, at: FilePosition) {
         node.at = at;
@@ -82,12 +83,12 @@ pub(super) fn parse_default(text: &str, at: FilePosition) -> YamlNode {
     node
 }
 
-/// Reads a text. There is no tree if the text is not YAML, or too large.
+/// Parses a gate's configuration. `None` if the text is not YAML, or is too large.
 pub(super) fn read(text: &str, found: &mut ErrorDiagnostics) -> Option<YamlNode> {
     read_needing(text, "version and listeners", found)
 }
 
-/// The same for another file than the gate's. An empty one is told to need `keys`.
+/// Parses any YAML file. If the file is empty, the error says that it needs `keys`.
 pub(super) fn read_needing(text: &str, keys: &str, found: &mut ErrorDiagnostics) -> Option<YamlNode> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = TreeReader {
@@ -105,10 +106,10 @@ pub(super) fn read_needing(text: &str, keys: &str, found: &mut ErrorDiagnostics)
 struct TreeReader<'t> {
     text: &'t str,
     parser: Parser<'t, StrInput<'t>>,
-    /// The last place of the text. If the last line has no line feed, the parser counts one line too many.
+    /// The last position of the text. If the last line has no line feed, the parser counts one line too many.
     end: FilePosition,
     anchors: HashMap<usize, (YamlNode, TreeSize)>,
-    /// The size of all that was read.
+    /// The size of all nodes that were read so far.
     size: TreeSize,
     found: &'t mut ErrorDiagnostics,
 }
@@ -231,8 +232,8 @@ impl<'t> TreeReader<'t> {
         Ok(YamlValue::Map(map.all.into()))
     }
 
-    /// Adds the keys of the maps behind the `<<` at `at`. The map's own keys win, and then the earlier map's.
-    /// A merged key keeps its place, so that a problem points to the line that has to change.
+    /// Applies the merge key `<<` at `at`. The map's own keys win, and among the merged maps the earlier one wins. A
+    /// merged key keeps its position, so that a problem points to the line that has to change.
     fn merge(&mut self, map: &mut YamlMapBuilder, at: FilePosition, merged: &YamlNode) {
         let sources = match &merged.value {
             YamlValue::List(nodes) => nodes,
@@ -254,7 +255,7 @@ impl<'t> TreeReader<'t> {
         let anchor = self.anchors.get(&id).cloned();
         let (node, size) =
             anchor.ok_or_else(|| (at, "this alias is inside of its own anchor".to_string()))?;
-        // Before `height`, which visits all nodes.
+        // Check the size first, because `height` visits all nodes.
         self.count(size, at)?;
         if depth + height(&node) > DEPTH_MAX {
             return Err((
@@ -297,7 +298,7 @@ struct YamlMapBuilder {
 }
 
 impl YamlMapBuilder {
-    /// Adds the entry. If its key is there already, it gives the place of that one instead.
+    /// Adds the entry. If its key is there already, nothing is added, and the position of the first one is returned.
     fn add(&mut self, entry: &YamlEntry) -> Option<FilePosition> {
         let first = self.places.get(&entry.key).copied();
         if first.is_none() {
@@ -310,10 +311,11 @@ impl YamlMapBuilder {
 
 const DEPTH_MAX: usize = 32;
 const NODES_MAX: usize = 2_000_000;
-/// The limit for all texts together. It holds again after variables are replaced.
+/// The limit for all texts together. It is checked again after variables are replaced.
 pub(super) const TEXT_MIB_MAX: usize = 32;
 
-/// The parser may keep a whole `[…]` or `{…}` in memory before it gives the first value that could be counted.
+/// Limits the punctuation before parsing begins. The parser may buffer a whole `[…]` or `{…}` before it returns the
+/// first value, so the limit on nodes would come too late.
 fn check_punctuation(text: &str) -> Result<(), FatalYamlError> {
     const MARKS_MAX: usize = 1 << 20;
     let mut marks = text.match_indices([',', ':', '[', '{', '?', '&', '*', '!']);
@@ -345,7 +347,7 @@ fn height(node: &YamlNode) -> usize {
     below.map_or(0, |below| below + 1)
 }
 
-/// The place behind the last character.
+/// The position after the last character.
 pub(super) fn end_of(text: &str) -> FilePosition {
     let text = text.replace("\r\n", "\n");
     let last = text.rsplit(['\r', '\n']).next().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Decides which address of a request is the client's, if proxies stand in front of an HTTP listener.
+//! Finds the real client of an HTTP request that has come through load balancers. The gate believes `X-Forwarded-For`
+//! only as far as it was written by proxies in the listener's `trusted_proxies`.
 
 use std::net::IpAddr;
 
@@ -7,11 +8,11 @@ use ipnet::IpNet;
 
 use crate::wire::forwarded_for;
 
-/// The peers that may tell an HTTP listener who the client is.
+/// The proxies that an HTTP listener trusts to report the client's address.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TrustedProxies {
     pub(super) networks: Vec<IpNet>,
-    /// Each of their connections begins with a PROXY header.
+    /// Whether each connection from these proxies begins with a PROXY header.
     pub(crate) send_header: bool,
 }
 
@@ -20,14 +21,15 @@ impl TrustedProxies {
         self.networks.iter().any(|network| network.contains(hosts))
     }
 
-    /// An unknown client is never a trusted proxy.
+    /// Whether this address is a trusted proxy. The placeholder for an unknown client never is.
     pub(crate) fn includes(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         ip != forwarded_for::UNKNOWN_CLIENT && self.networks.iter().any(|network| network.contains(&ip))
     }
 
-    /// The client of a request that has come from `source`: the last address that is no trusted proxy, or else the first
-    /// address. A trusted proxy has written it, whereas the client may have made up the addresses before it.
+    /// The client of a request that has come from `source`. It is the last address in the chain that is not a trusted
+    /// proxy, or else the first address. A trusted proxy has written that entry, whereas the client may have forged the
+    /// entries before it.
     pub(crate) fn client(&self, source: IpAddr, fields: &[Header<'_>]) -> IpAddr {
         let mut earlier = forwarded_for::nearest_first(fields);
         let mut client = source;

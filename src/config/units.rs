@@ -1,13 +1,13 @@
-//! Durations and sizes, as Go, systemd, Kubernetes and people write them. The arithmetic is exact: nothing is
-//! rounded, and a text with two readings is refused.
+//! Parses durations and sizes, in the spellings of Go, systemd, Kubernetes and plain English. The arithmetic is exact:
+//! nothing is rounded, and an ambiguous text is refused.
 
 use std::time::Duration;
 
 use serde_json::Value as Json;
 
-/// What editors accept as a duration.
+/// The pattern for a duration in the JSON Schema.
 pub(super) const DURATION: &str = r" *([Pp][Tt])?([0-9]*\.?[0-9]+ *([NnUuµμMm]?[Ss]|[Mm]?[Ss][Ee][Cc][A-Za-z]*|[Mm]([Ii][A-Za-z]+)?|[Hh][A-Za-z]*|[Dd][A-Za-z]*|[Ww][A-Za-z]*) *)+";
-/// What editors accept as a size.
+/// The pattern for a size in the JSON Schema.
 pub(super) const SIZE: &str = r" *[0-9]*\.?[0-9]+ *([Bb][A-Za-z]*|[KkMmGg][Ii][Bb]?)? *";
 
 const MS: u128 = 1_000_000;
@@ -38,7 +38,7 @@ const SIZE_UNITS: [(u128, &[&str]); 4] = [
     (1, &["B", "byte", "bytes", ""]),
 ];
 
-/// Reads `500ms`, `1m30s`, `1.5 hours` or `PT90S`. It also gives the clean spelling: one whole number with
+/// Parses `500ms`, `1m30s`, `1.5 hours` or `PT90S`. It also returns the canonical spelling: one whole number with
 /// `ms`, `s`, `m` or `h`.
 pub(super) fn duration(text: &str) -> Result<(Duration, String), String> {
     let wrong = |why: &str| format!("{text:?} {why}; write a number and its unit, as 500ms, 3s, 2m or 1h");
@@ -76,7 +76,7 @@ pub(super) fn duration(text: &str) -> Result<(Duration, String), String> {
     }
 }
 
-/// Reads `4096`, `64KiB`, `64 Ki` or `0.5MiB`, as bytes. It also gives the clean spelling.
+/// Parses `4096`, `64KiB`, `64 Ki` or `0.5MiB`, as bytes. It also returns the canonical spelling.
 pub(super) fn size(text: &str) -> Result<(usize, String), String> {
     let wrong = || format!("{text:?} is not a size; write it as 64KiB, 1MiB or 4096");
     let Some([(number, name)]) = terms(text).and_then(|terms| <[_; 1]>::try_from(terms).ok()) else {
@@ -112,7 +112,7 @@ pub(crate) fn means_the_same(key: &str, a: Option<&Json>, b: Option<&Json>) -> b
     a == b || amount(a).is_some_and(|a| Some(a) == amount(b))
 }
 
-/// Splits `1h 30 min` into its numbers, each with the word behind it.
+/// Splits `1h 30 min` into its numbers, each with the name of its unit.
 fn terms(text: &str) -> Option<Vec<(&str, &str)>> {
     let take = |rest: &str, fits: fn(char) -> bool| rest.find(|c| !fits(c)).unwrap_or(rest.len());
     let (mut terms, mut rest) = (Vec::new(), text.trim_matches(' '));
@@ -137,7 +137,7 @@ fn unit_named(units: &[(u128, &[&str])], name: &str) -> Option<u128> {
     units.iter().find(|(_, names)| has(names)).map(|(unit, _)| *unit)
 }
 
-/// A decimal number times a unit. `None` if that is no whole number. An overflow gives the largest number.
+/// Multiplies a decimal number by a unit. `None` if the product is not a whole number. An overflow saturates.
 fn times(number: &str, unit: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let fraction = fraction.trim_end_matches('0');

@@ -1,4 +1,5 @@
-//! Where a backend is: the URLs that listeners take.
+//! The address of a listener's backend (`upstream.url`), and its parsers for HTTP, plain TCP and Unix sockets. These
+//! URLs have no login and no path. `server_urls.rs` parses the richer URLs of Redis and of databases.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -12,10 +13,10 @@ use crate::base::url::{UrlHost, UrlParts, has_secret_inside};
 use crate::endpoint::SCHEMES;
 use crate::scalars;
 
-/// Where a backend is.
+/// The parsed URL of a backend.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpstreamUrl {
-    /// `http`, `https`, `tcp` or `unix`. Several servers have another one, such as `postgres`.
+    /// `http`, `https`, `tcp` or `unix`. A URL of several servers has its protocol's scheme, such as `postgres`.
     pub scheme: &'static str,
     /// The address.
     pub target: UpstreamTarget,
@@ -59,7 +60,7 @@ scalars! {
     TcpUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(tcp://|unix:).+"), tcp => parse_with_home::<TcpUrl>;
 }
 
-/// Reads a URL that may be `unix:~/PATH`.
+/// Parses a URL as `S` does, but first expands the home folder in `unix:~/PATH`.
 pub(super) fn parse_with_home<S: ScalarKind>(
     reader: &mut ConfigReader,
     item: &ConfigItem<'_>,
@@ -121,7 +122,7 @@ pub(super) fn scheme_of(parts: &UrlParts<'_>) -> Option<(&'static str, bool, u16
     Some((protocol.name(), has_tls, port.unwrap_or(0)))
 }
 
-/// The problem of a URL whose scheme is not for the protocol `own`.
+/// The error for a URL whose scheme doesn't belong to `own`, the listener's protocol.
 pub(super) fn wrong_scheme(text: &str, own: &str, right: UrlSyntaxHint) -> UpstreamUrlError {
     match UrlParts::split(text).as_ref().and_then(scheme_of) {
         Some((other, ..)) if other != own => UpstreamUrlError::OtherProtocol { other, right },
@@ -129,7 +130,7 @@ pub(super) fn wrong_scheme(text: &str, own: &str, right: UrlSyntaxHint) -> Upstr
     }
 }
 
-/// `/run/store.sock`, also as `///run/store.sock`: a URL with an empty host.
+/// Parses the path of a Unix socket: `/run/store.sock`, or `///run/store.sock` as in a URL with an empty host.
 fn socket_path(text: &str) -> Option<PathBuf> {
     let path = if text.starts_with("///") { &text[2..] } else { text };
     let is_valid = path.starts_with('/')
@@ -140,7 +141,7 @@ fn socket_path(text: &str) -> Option<PathBuf> {
     is_valid.then(|| PathBuf::from(path))
 }
 
-/// One host in its plainest spelling.
+/// Parses `HOST` or `HOST:PORT`. Only the plain spelling is accepted, without escapes or leading zeros in the port.
 pub(super) fn target(text: &str, default_port: u16) -> Option<UpstreamTarget> {
     let UrlHost { name: host, port } = UrlHost::read(text)?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);

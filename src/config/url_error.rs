@@ -1,4 +1,5 @@
-//! What is wrong with an `upstream.url`. No text quotes the URL: a password can stand anywhere in a wrong one.
+//! The errors for an invalid `upstream.url`. Most of them end with an example of the right syntax. No message quotes
+//! the URL, because a malformed URL can have a password anywhere.
 
 use std::fmt;
 
@@ -50,7 +51,7 @@ pub(super) enum UpstreamUrlError {
     HostTwice(String),
     #[error("the option sslpassword can't be used; give fencegate a key without a passphrase")]
     Passphrase,
-    /// `keys` are those of the gate's own login.
+    /// The URL has a login. `keys` names the configuration keys for the gate's own login.
     #[error("the store's URL can't have a user or a password{}; clients log in with their own. For the gate's login, use the keys {keys}",
  if *is_option { ", also not as an option" } else { "" })]
     ClientLogin { is_option: bool, keys: &'static str },
@@ -60,7 +61,7 @@ pub(super) enum UpstreamUrlError {
     Option(#[from] OptionError),
 }
 
-/// The right way to write a URL. The names are those of a listener's protocol.
+/// A hint that shows the right syntax of a URL. The strings in the variants are the name of the listener's protocol.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum UrlSyntaxHint {
     Http,

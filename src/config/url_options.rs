@@ -1,5 +1,7 @@
-//! The login and the options in the URL of Redis or of a database. Those for TLS stand for the keys under
-//! `upstream.tls`. All others are refused by their names. No problem quotes a value, which may be a password.
+//! Checks the login and the query options in an `upstream.url` of Redis or of a database.
+//!
+//! TLS options such as `sslmode` are accepted as aliases for the keys under `upstream.tls`. A login and all other
+//! options are refused. An error names the option but never quotes its value, which may be a password.
 
 use super::url_error::UpstreamUrlError;
 use crate::base::percent::decoded;
@@ -8,16 +10,16 @@ use crate::endpoint::options::{UrlOption, UrlOptions, flag, normalize};
 use crate::endpoint::tls::DatabaseTlsMode;
 use crate::endpoint::{AS_LIBPQ, CHECKS_NAME, waives_name};
 
-/// What a URL says about TLS.
+/// The TLS settings that a URL's scheme and options ask for.
 #[derive(Debug, Default)]
 pub(super) struct UrlTls {
     /// Each mode, with the part of the URL that asks for it.
     pub(super) modes: Vec<(DatabaseTlsMode, String)>,
-    /// In the order of [`FILES`].
+    /// The paths of the TLS files, in the order of [`FILES`].
     pub(super) files: [Option<String>; 3],
-    /// The host, if `hostaddr` has taken its place.
+    /// The URL's host name, if the option `hostaddr` has replaced it with an IP address.
     pub(super) server_name: Option<String>,
-    /// The certificate needs only the authority of `ca_file`.
+    /// Whether the server's certificate only has to be issued by `ca_file`, and may be for any name.
     pub(super) waives_name: bool,
 }
 
@@ -36,7 +38,7 @@ pub(super) const FILES: [(&str, &str); 3] = [
     ("key_file", "sslkey sslkeyfile"),
 ];
 
-/// The decoded options of a URL without a login. `keys` are those of the gate's own login.
+/// Returns the URL's decoded options, or an error if it has a login. That error suggests the configuration keys `keys`.
 pub(super) fn without_login(
     parts: &UrlParts<'_>,
     keys: &'static str,
@@ -60,7 +62,7 @@ pub(super) fn without_login(
     Err(UpstreamUrlError::ClientLogin { is_option, keys })
 }
 
-/// Why the gate doesn't use this option, and what to do.
+/// The error for an option that the gate doesn't support, with a hint.
 pub(super) fn refusal(option: &UrlOption) -> UpstreamUrlError {
     let is_about_tls = ["ssl", "tls", "cert", "verify", "store"]
         .iter()
@@ -84,7 +86,7 @@ pub(super) fn refusal(option: &UrlOption) -> UpstreamUrlError {
 }
 
 impl UrlTls {
-    /// Takes the options that the gate can follow.
+    /// Removes the supported TLS options from `options`, and returns their meaning.
     pub(super) fn take(options: &mut UrlOptions) -> Result<UrlTls, UpstreamUrlError> {
         let mut tls = UrlTls {
             waives_name: waives_name(options),
@@ -108,7 +110,7 @@ impl UrlTls {
     }
 }
 
-/// `None` also for an option that turns the check of the certificate off.
+/// The TLS mode that an option asks for. `None` for other options, and for one that turns the certificate check off.
 fn mode_of(option: &UrlOption) -> Option<DatabaseTlsMode> {
     let value = normalize(&option.value);
     let mode = match flag(&value) {

@@ -1,5 +1,6 @@
-//! Single values: durations, sizes, numbers, addresses and names. If a value is wrong, the message says how
-//! to write it.
+//! The basic value types that [`section!`](crate::section) blocks use for their keys: durations, sizes, numbers,
+//! addresses, names and paths. Each is a marker type with a parser. The error for an invalid value says how to
+//! write it.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -10,9 +11,9 @@ use super::reader::{ConfigItem, ConfigReader};
 use super::shape::ScalarForm;
 use super::units;
 
-/// Declares kinds of single values. Each line has the type that the program gets, the names for one and for
-/// several in a problem, the form, and the function that reads the text. After `=>` can follow another one,
-/// which reads it in a configuration: it also gets the reader and the item.
+/// Declares kinds of single values. Each line has the Rust type of the value, the kind's singular and plural name in
+/// problems, its syntax for the JSON Schema, and the function that parses the text. An optional second function after
+/// `=>` is used while a configuration is read; it also gets the reader and the item.
 #[macro_export]
 macro_rules! scalars {
     ($($(#[doc = $about:literal])+ $name:ident($value:ty): $what:literal, $several:literal, $form:expr, $parse:expr $(=> $parse_in:expr)?;)+) => {$(
@@ -48,11 +49,11 @@ scalars! {
     Span(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), duration => clean_duration::<Span>;
     /// A length of time that is more than zero.
     Positive(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), some_duration => clean_duration::<Positive>;
-    /// The size of a head.
+    /// The size limit for the head of an HTTP message.
     HeadSize(usize): "a size", "sizes", ScalarForm::Number(1 << 10, 1 << 20, units::SIZE), head_size => clean_size;
-    /// The size of a budget of memory.
+    /// The size of a memory budget.
     MemorySize(usize): "a size", "sizes", ScalarForm::Number(1 << 20, 1 << 40, units::SIZE), memory_size => clean_memory_size;
-    /// The size of a body.
+    /// The size limit for a body.
     BodySize(usize): "a size", "sizes", ScalarForm::Number(1, 1 << 30, units::SIZE), body_size => clean_body_size;
     /// A whole number from 1 to 1000000.
     Count(usize): "a number", "numbers", ScalarForm::Number(1, 1_000_000, "[0-9]+"), count;
@@ -71,7 +72,7 @@ scalars! {
     Folder(PathBuf): "a folder", "folders", ScalarForm::Text, |path| text(path).map(PathBuf::from);
 }
 
-/// `true`. Instead of `false`, the user leaves the key out.
+/// A flag that can only be `true`. Instead of `false`, the user leaves the key out.
 #[derive(Clone, Copy, Debug)]
 pub struct True;
 
@@ -95,7 +96,7 @@ impl ScalarKind for True {
     }
 }
 
-/// Reads a value whose clean spelling is the one that Rust prints.
+/// Parses a value, and records its `to_string` form as the canonical spelling.
 fn clean<S: ScalarKind<Value: ToString>>(
     reader: &mut ConfigReader,
     item: &ConfigItem<'_>,
@@ -104,7 +105,7 @@ fn clean<S: ScalarKind<Value: ToString>>(
     S::parse(text).inspect(|value| reader.set_canonical_spelling(item, value.to_string()))
 }
 
-/// Reads a duration of any kind, and notes its clean spelling.
+/// Parses a duration of any kind, and records its canonical spelling.
 pub(super) fn clean_duration<S: ScalarKind>(
     reader: &mut ConfigReader,
     item: &ConfigItem<'_>,
@@ -129,7 +130,7 @@ fn clean_body_size(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str)
     body_size(text)
 }
 
-/// An address with an IP is shown as it is written.
+/// Parses an address. An `IP:PORT` is displayed as it is written, and any other form as the address that it means.
 fn clean_bind(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<SocketAddr, String> {
     text.parse().or_else(|_| clean::<Bind>(reader, item, text))
 }
@@ -150,7 +151,7 @@ pub fn show_duration(duration: Duration) -> String {
 /// Reads a duration that is more than zero.
 ///
 /// # Errors
-/// What is wrong with the text, and what would be right.
+/// The text is invalid or zero. The message says how to correct it.
 pub fn some_duration(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err(format!("{text:?} must be more than zero")),
@@ -205,8 +206,8 @@ fn flag(text: &str) -> Result<bool, String> {
     }
 }
 
-/// `:8080` and `*:8080` are all IPv4 addresses, as in haproxy and nginx. No name is looked up, so `localhost` is
-/// a loopback address whatever the resolver says.
+/// Parses an address to listen on. `:8080` and `*:8080` are all IPv4 addresses, as in haproxy and nginx. No name is
+/// resolved, so `localhost` is always 127.0.0.1.
 fn bind(text: &str) -> Result<SocketAddr, String> {
     let address = match text.rsplit_once(':') {
         Some(("" | "*", port)) => format!("{}:{port}", Ipv4Addr::UNSPECIFIED),

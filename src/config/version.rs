@@ -1,16 +1,18 @@
-//! The key `version`. Its number becomes named settings here, and no other code looks at it.
+//! Reads the configuration's key `version`. Versions 1 and 2 have the same keys, but the gate behaves differently in
+//! some cases. The number is turned into named flags here, and no other code reads it.
 
 use super::shape::ScalarForm;
 use crate::scalars;
 
-/// What differs between the versions. The default is version 1.
+/// The behaviour that differs between the versions of the configuration. The default is that of version 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct VersionBehaviour {
     /// No later version exists.
     pub is_latest: bool,
-    /// An HTTP store may take an hour for its answer. So the gate watches for a dead host, and for a reader that has left.
+    /// An HTTP store may take an hour for its response. Meanwhile the gate checks whether the store's host has
+    /// died, and whether a reading client has left.
     pub awaits_long_requests: bool,
-    /// With the marks in etcd, the kernel kills a `serve` that is paused past its lease.
+    /// With the marks in etcd, the kernel kills a `fencegate serve` that is paused past its lease.
     pub dies_when_paused: bool,
     /// If the store is down or the gate stops, a client of Redis or MySQL sees a lost connection, and no error reply.
     pub disconnects_in_outages: bool,

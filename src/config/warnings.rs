@@ -1,4 +1,6 @@
-//! Warnings about patterns and rules that are accepted, but probably don't match what their author means.
+//! Lints for patterns and rules that are valid, but probably don't match what their author means. Examples are a rule
+//! that earlier rules shadow, and a capture in the syntax of another tool. The protocols call these while they read
+//! their rules.
 
 use super::key::{ScalarKind, ValueKind};
 use super::reader::{ConfigItem, ConfigReader, KeyPlaces};
@@ -7,13 +9,13 @@ use super::shape::ValueShape;
 use super::tree::YamlValue;
 use crate::decide::rules::{AnyRule, ShadowingRules, earlier_overlaps};
 
-/// A single value that can deserve a warning.
+/// A kind of single value whose valid texts can still deserve a warning.
 pub trait Lint: ScalarKind {
-    /// What is suspicious about an accepted text, and what to write in its place.
+    /// A warning that says why a valid text is suspicious, and what to write instead.
     fn warning(text: &str) -> Option<String>;
 }
 
-/// Reads a value, and warns at its place if it is suspicious.
+/// Reads a value of the kind `K`, and adds the warning of [`Lint`] if there is one.
 #[derive(Debug)]
 pub struct Linted<K>(K);
 
@@ -36,19 +38,19 @@ impl<K: Lint> ValueKind for Linted<K> {
 }
 
 impl ConfigReader {
-    /// Warns at the place of a key.
+    /// Warns at the position of a key.
     pub(crate) fn warn_at_key(&mut self, places: &KeyPlaces, name: &str, warning: &str) {
         self.warn(places.key(name), format!("{}: {warning}", places.path(name)));
     }
 
-    /// Warns at the place of a key's value, if there is a warning.
+    /// Warns at the position of a key's value, if there is a warning.
     pub(crate) fn warn_at_value(&mut self, places: &KeyPlaces, name: &str, warning: Option<String>) {
         if let Some(warning) = warning {
             self.warn(places.value(name), format!("{}: {warning}", places.path(name)));
         }
     }
 
-    /// Shows a list as the gate uses it, in place of the spelling in the file.
+    /// Records a list for display as the gate uses it, in place of its spelling in the file.
     pub(crate) fn show_list<'w>(
         &mut self,
         places: &KeyPlaces,
@@ -59,7 +61,8 @@ impl ConfigReader {
     }
 }
 
-/// Warns of rules whose writes all go to earlier rules. `shadow` finds these among some of the earlier rules.
+/// Warns of a rule whose writes all match earlier rules. `shadow` gets a rule and some of the earlier rules that
+/// overlap with it, and returns those that together take its writes.
 pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
     reader: &mut ConfigReader,
     read: &[ParsedRule<K, F>],
@@ -71,7 +74,7 @@ pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
         .zip(read)
         .zip(earlier_overlaps(rules, EARLIER_RULES_MAX))
     {
-        // `build_rules` warns of a rule that one rule covers.
+        // `build_rules` already warns of a rule that a single earlier rule covers completely.
         let is_unreported = |_: &ShadowingRules| !earlier.iter().any(|first| first.covers(rule));
         let Some(shadow) = shadow(rule, &earlier).filter(is_unreported) else {
             continue;
@@ -93,7 +96,7 @@ pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
     }
 }
 
-/// The most similar of these words, if it is similar enough for a slip of the fingers.
+/// The most similar of these words, if the difference is small enough to be a typo.
 pub(crate) fn nearest<'w>(word: &str, known: impl Iterator<Item = &'w str>) -> Option<&'w str> {
     let distances = known.map(|known| (strsim::damerau_levenshtein(word, known), known));
     let (distance, known) = distances.min_by_key(|(distance, _)| *distance)?;
@@ -132,6 +135,6 @@ pub(crate) fn warning_about_resource<'c>(
     })
 }
 
-/// How many of the rules that share requests with a later rule are asked together. The bound keeps the time linear
-/// in the number of rules.
+/// The most overlapping earlier rules with which one rule is compared. The bound keeps the time linear in the number
+/// of rules.
 pub(super) const EARLIER_RULES_MAX: usize = 64;

@@ -1,5 +1,11 @@
-//! The decisions that safety depends on, without input or output. The caller passes the time and carries out the
-//! result, so the models in `tests/` can run these very files.
+//! The decisions that safety depends on, without input or output. The caller passes in the time and carries out the
+//! result, so the model checkers in `tests/` can run this same code.
+//!
+//! - [`rules`] finds the resources and tokens in a request.
+//! - [`fence`] compares a token with a resource's mark, and raises the mark.
+//! - `resource` decides what one resource needs from the ledger, which stores the marks durably.
+//! - [`owner`] and [`membership`] coordinate gates that share a ledger: with one active gate, and with all gates active.
+//! - [`proof`] decides how long a raise waits for an old session at the store.
 
 pub mod fence;
 pub mod membership;

@@ -1,4 +1,4 @@
-//! TLS to a gate: with a check of its certificate, or without one if the URL says so.
+//! Does the TLS handshake with the host of a URL. The server's certificate is checked, unless the URL turns that off.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::net::{ClientTls, ClientTlsFiles, NetStream, TlsSession, WatchedFiles}
 
 pub(super) enum EndpointConnector {
     Checking(ClientTls),
-    /// The configuration is that of the start, for a time when the files can't be used.
+    /// Accepts any certificate. The configuration from the start is the fallback while the files can't be used.
     Trusting(ClientTlsFiles, Arc<ClientConfig>, ServerName<'static>),
 }
 
@@ -41,7 +41,7 @@ impl EndpointConnector {
         Ok(EndpointConnector::Checking(tls.map_err(UrlError::TlsFile)?))
     }
 
-    /// Reads the files again, because a job can outlast its certificate.
+    /// Does the handshake. It reads the files again, because a job can outlast its certificate.
     pub(super) async fn upgrade(&self, stream: NetStream) -> io::Result<NetStream> {
         match self {
             EndpointConnector::Checking(tls) => {

@@ -1,5 +1,5 @@
-//! What is wrong with a URL, or doubtful. No text repeats a part of the URL, because a password could stand in any
-//! part of a wrong one.
+//! The errors and warnings for the URL of a gate or a store. The texts avoid repeating the URL, because a password could
+//! be in any part of a malformed one.
 
 use crate::net::TlsFileError;
 use crate::net::as_libpq::TlsOptionError;
@@ -55,7 +55,7 @@ pub(crate) enum UrlError {
          and %25 for %"
     )]
     WrongServer,
-    /// After a password with a plain `/`, messages would show the rest of the password as the URL's path.
+    /// If a password has an unescaped `/`, messages would show the rest of the password as the URL's path.
     #[error("the URL has an @ after its host; in a password, write %2F for /, and in a name %40 for @")]
     LateLogin,
     #[error("Sentinels hold no data; name the primary and its replicas, as redis://HOST:PORT,HOST:PORT")]
@@ -68,22 +68,22 @@ pub(crate) enum UrlError {
     PasswordOption,
     #[error("the option {0} can't be used; name files in PEM with sslrootcert, sslcert and sslkey")]
     UnusableOption(String),
-    /// With the scheme.
+    /// The value is the URL's scheme, for the example in the message.
     #[error("the URL lacks the database, as {0}://me@db/app")]
     NoDatabase(String),
     #[error("the URL lacks the user, as {0}://me@db/app")]
     NoUser(String),
     #[error("a file for TLS can't be read: {0}")]
     UnreadableFile(std::io::ErrorKind),
-    /// The cause could show a piece of the password.
+    /// Replaces an error whose text could show a piece of the password.
     #[error("the host or a file for TLS is wrong")]
     Hidden,
-    /// The URL has an `@` after its host.
+    /// Wraps an error of a URL that has an `@` after its host, which suggests an unescaped password.
     #[error("{0}. {ENCODE}")]
     AfterLateLogin(Box<UrlError>),
 }
 
-/// A part of a gate's URL that `hold` accepts, but can't follow.
+/// A part of a gate's URL that `hold` accepts, but can't honour.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum UrlWarning {
     #[error(

@@ -1,4 +1,5 @@
-//! One address of a gate, and a connection to it.
+//! One host of a parsed URL: its address and its TLS settings. This file connects to that host, which is a gate or a
+//! store. It also writes the host back as a URL for an inner `hold`, one that runs inside another `hold`'s job.
 
 use std::io;
 use std::net::IpAddr;
@@ -22,15 +23,15 @@ use crate::net::{NetStream, dial, dial_to_send};
 pub(crate) struct EndpointHost {
     /// The scheme without a driver's name.
     pub(crate) scheme: String,
-    /// `HOST`, `HOST:PORT`, or the path of a socket.
+    /// The host as messages show it: `HOST`, `HOST:PORT`, or the path of a socket.
     pub(crate) display_name: String,
     pub(crate) tls_mode: DatabaseTlsMode,
     protocol: UrlProtocol,
     address: HostAddress,
     port: u16,
-    /// A gate that doesn't offer TLS needs no files. So the error waits, unless TLS is required.
+    /// The TLS connector. Unless TLS is required, an error in its files is kept for later: the gate may not offer TLS.
     tls: Option<Result<Arc<EndpointConnector>, UrlError>>,
-    /// For an inner `hold`, and for other listeners of the gate.
+    /// The URL's TLS options. An inner `hold` and connections to other listeners of the gate reuse them.
     pub(super) tls_options: UrlTlsOptions,
 }
 
@@ -81,8 +82,8 @@ impl EndpointHost {
         (host, self.port)
     }
 
-    /// Another Redis listener of this gate, with the same options for TLS. If the gate has a name here and the other
-    /// listener has only an IP address, its certificate must have this name.
+    /// The host of another Redis listener of this gate, with the same TLS options. If this host has a name and the other
+    /// listener has only an IP address, the other's certificate must have this host's name.
     pub(super) fn for_sibling_listener(&self, name: &str, port: u16) -> Result<EndpointHost, UrlError> {
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(UrlError::NotAdvertised);
@@ -143,8 +144,8 @@ impl EndpointHost {
         matches!(self.display_name.rsplit_once(':'), Some(("127.0.0.1" | "localhost", own)) if own == port)
     }
 
-    /// Connects to the gate. If the connection is dropped, it is reset, and the gate does not finish a write
-    /// that has come in part. The connection to a database begins without TLS.
+    /// Connects to the gate. Dropping the connection resets it, so the gate does not finish a write that has arrived in
+    /// part. A connection to a database begins without TLS.
     pub(crate) async fn connect(&self) -> io::Result<NetStream> {
         let socket = match &self.address {
             HostAddress::Unix(path) => return Ok(NetStream::unix(UnixStream::connect(path).await?)),
@@ -160,7 +161,7 @@ impl EndpointHost {
         }
     }
 
-    /// Connects without TLS, so that the gate finds these bytes when it accepts the connection.
+    /// Connects without TLS and sends `first`, so that the gate finds these bytes when it accepts the connection.
     pub(crate) async fn connect_with(&self, first: &[u8]) -> io::Result<NetStream> {
         let mut stream = match &self.address {
             HostAddress::Unix(_) => self.connect().await?,
@@ -217,7 +218,7 @@ fn alpn(protocol: UrlProtocol) -> &'static str {
     }
 }
 
-/// A URL without a path that leads to these places, and its options.
+/// Builds a URL without a path that leads to these hosts. Returns the URL and its options separately.
 pub(super) fn origin(places: &[EndpointHost], login: &str) -> (String, Vec<UrlOption>) {
     let first = &places[0];
     let hosts: Vec<_> = places.iter().map(EndpointHost::written).collect();

@@ -1,5 +1,6 @@
-//! Finds the addresses in a URL. Many clients also take an address from an option, and would then connect past
-//! the local port. So each such option is used and removed, or refused.
+//! Extracts the addresses of the hosts from a URL. `hold` gives its job a URL that points to a local port, where it adds
+//! the token. But many drivers also take an address from an option, and would then bypass that port. So each such option
+//! is either used and removed, or refused.
 
 use std::env;
 use std::net::IpAddr;
@@ -9,10 +10,10 @@ use super::tls_options::unescaped;
 use super::{UrlDialect, UrlError, UrlProtocol, UrlScheme, UrlWarning};
 use crate::base::url::{UrlHost, UrlParts};
 
-/// Where a gate is.
+/// The address of one host: TCP, or the path of a Unix socket.
 #[derive(Clone)]
 pub(super) enum HostAddress {
-    /// `ip` is used in place of the host's name, but the certificate must have the name.
+    /// If `ip` is set, the connection goes there, but the certificate must still have the host's name.
     Tcp {
         host: UrlHost,
         ip: Option<IpAddr>,
@@ -20,7 +21,7 @@ pub(super) enum HostAddress {
     Unix(String),
 }
 
-/// The addresses of the gates. Their options leave `options`.
+/// Returns the URL's addresses, and removes the options that name an address from `options`.
 pub(super) fn take(
     parts: &UrlParts<'_>,
     scheme: &UrlScheme,
@@ -92,7 +93,7 @@ fn postgres_address(mut host: UrlHost, ip: Option<IpAddr>) -> HostAddress {
     HostAddress::Tcp { host, ip }
 }
 
-/// libpq reads these variables, and `hold` doesn't.
+/// Checks `PGHOSTADDR` and `PGPORT`. The job's libpq reads these variables, and `hold` doesn't.
 fn check_variables(hosts: &[UrlHost], options: &mut UrlQuery) -> Result<(), UrlError> {
     let is_other = |name, harmless| env::var(name).is_ok_and(|value| !value.is_empty() && value != harmless);
     if is_other("PGHOSTADDR", "127.0.0.1") {
@@ -162,7 +163,7 @@ fn refuse(options: &UrlQuery, names: &'static str) -> Result<(), UrlError> {
     }
 }
 
-/// The hosts with other names. As in libpq, the ports stay.
+/// Replaces the hosts by those in `names`. As in libpq, the ports stay.
 fn with_names(hosts: Vec<UrlHost>, names: &[String]) -> Result<Vec<UrlHost>, UrlError> {
     if names.is_empty() {
         return Ok(hosts);
@@ -190,7 +191,7 @@ fn set_ports(hosts: &mut [UrlHost], ports: &[String]) -> Result<(), UrlError> {
     Ok(())
 }
 
-/// The elements of values that may be lists.
+/// Splits comma-separated values into their elements.
 fn list(values: impl IntoIterator<Item = String>) -> Vec<String> {
     let elements = |value: String| value.split(',').map(str::to_owned).collect::<Vec<_>>();
     values.into_iter().flat_map(elements).collect()

@@ -1,8 +1,9 @@
-//! What the URL of a lock or of a lock service means. It is read by other rules than an [`super::Endpoint`]. Pure.
+//! Parses the URL of a lock or of a lock service. The rules differ from those for an [`super::Endpoint`]. This file does
+//! no I/O.
 //!
-//! Two versions of `hold` must never take different locks for the same URL. So the reading of a URL that one
-//! version has accepted never changes, even where it is probably not what the user meant. New meanings need
-//! a spelling that earlier versions refuse: `--name`, another scheme, or another option.
+//! Two versions of `hold` must never acquire different locks for the same URL. So the meaning of a URL that one version
+//! has accepted never changes, even where it is probably not what the user meant. A new meaning needs a spelling that
+//! earlier versions refuse: `--name`, another scheme, or another option.
 
 mod error;
 
@@ -14,14 +15,14 @@ use crate::base::url::{UrlHost, UrlParts, has_secret_inside, is_secret};
 /// The parts of a lock's URL, decoded.
 #[derive(Clone)]
 pub(crate) struct LockUrl {
-    /// In small letters, with `jdbc:` and a driver's name if the URL has them.
+    /// The scheme in lower case, with `jdbc:` and a driver's name if the URL has them.
     pub(crate) scheme: String,
     /// The user that logs in.
     pub(crate) user: Option<String>,
     password: Option<Secret>,
-    /// Each with its port. Only the URL of a database may have none.
+    /// The `HOST:PORT` of each host. Only the URL of a database may have no host.
     pub(crate) hosts: Vec<String>,
-    /// The same hosts as the URL has them.
+    /// The same hosts as they are written, without a default port.
     pub(crate) written_hosts: Vec<UrlHost>,
     /// The lock's name; empty in the URL of a service.
     pub(crate) name: String,
@@ -31,11 +32,11 @@ pub(crate) struct LockUrl {
     pub(crate) options: Vec<(String, String)>,
     /// The name comes from `--name`. Only then may variables such as `PGPORT` complete a URL that has a host.
     pub(crate) has_separate_name: bool,
-    /// The URL is that of a store, so errors speak of no lock.
+    /// The URL is that of a store, so error messages don't mention a lock.
     pub(crate) is_of_store: bool,
 }
 
-/// Where the URLs of a service name their lock, unless `--name` does.
+/// Where a service's URLs have the lock's name, unless `--name` gives it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LockUrlForm {
     /// `/NAME`
@@ -47,7 +48,7 @@ pub(crate) enum LockUrlForm {
 }
 
 impl LockUrl {
-    /// Reads the URL of a lock whose hosts have this port unless they name one. No error shows a password.
+    /// Parses the URL of a lock. `port` is the default port, and `name` the value of `--name`. No error shows a password.
     pub(crate) fn of_lock(
         text: &str,
         name: Option<&str>,
@@ -109,7 +110,7 @@ impl LockUrl {
         Ok(url)
     }
 
-    /// Reads a URL as applications have it: with a path, and options after a `?`.
+    /// Parses a URL as applications do: with a path, and options after a `?`.
     pub(crate) fn with_options(
         parts: UrlParts<'_>,
         port: u16,
@@ -122,19 +123,19 @@ impl LockUrl {
             return Err(LockUrlError::NoNamespace);
         }
         let mut url = LockUrl::new(parts, written.ok_or(LockUrlError::NoHost)?, port, form)?;
-        // A password with a plain `/`. But `?lock=` is a released form, in which a database may have an `@`.
+        // An `@` in the path suggests a password with an unescaped `/`. But released versions allow it with `?lock=`.
         if parts.path().contains('@') && !parts.options().any(|(name, _)| name == "lock") {
             return Err(LockUrlError::LateLogin);
         }
         url.database = decoded(parts.path().strip_prefix('/').unwrap_or(parts.path()))?;
-        // These drivers read their options like a web form.
+        // These drivers decode their options like a web form, in which `+` is a space.
         let is_form = ["jdbc:postgresql", "jdbc:mysql"].contains(&&*url.scheme);
         for (name, value) in parts.options() {
             let plus = if is_form && name != "lock" { " " } else { "+" };
             url.options
                 .push((decoded(name)?, decoded(&value.replace('+', plus))?));
         }
-        // Messages would repeat such a part.
+        // A password in the wrong part of the URL is refused, because messages would repeat that part.
         let is_mistyped = |(name, value): &(String, String)| {
             has_secret_inside(name) || !is_secret(name) && name != "lock" && has_secret_inside(value)
         };
@@ -151,7 +152,7 @@ impl LockUrl {
         Ok(url)
     }
 
-    /// Reads a URL in which all after the first slash is the lock's name, even a `?`.
+    /// Parses a URL in which everything after the first slash is the lock's name, even a `?`.
     fn with_path_as_name(
         parts: UrlParts<'_>,
         port: u16,
@@ -213,7 +214,7 @@ impl LockUrl {
         })
     }
 
-    /// `rediss://HOST/NAME` is the same lock as `redis://HOST/NAME`.
+    /// Uses the path as the lock's name, so that `rediss://HOST/NAME` is the same lock as `redis://HOST/NAME`.
     fn take_path_as_name(&mut self) -> Result<(), LockUrlError> {
         if begins_with_number(&self.database) {
             return Err(LockUrlError::NumberInPath);
@@ -229,7 +230,7 @@ impl LockUrl {
             .map(|password| password.reveal().to_owned())
     }
 
-    /// What errors put before "URL" or "host".
+    /// Whether this is the URL of a lock or of a store, for the wording of errors.
     pub(crate) fn subject(&self) -> UrlSubject {
         if self.is_of_store {
             UrlSubject::Store
@@ -289,7 +290,7 @@ fn decoded(text: &str) -> Result<String, LockUrlError> {
     String::from_utf8(bytes).map_err(|_| LockUrlError::NoUtf8)
 }
 
-/// Without `--name`, all after the host of these URLs is the lock's name. This list never changes.
+/// The schemes for which, without `--name`, everything after the host is the lock's name. This list never changes.
 const ALL_IS_NAME: [&str; 5] = ["etcd", "etcds", "zookeeper", "consul", "redis"];
 
 #[cfg(test)]

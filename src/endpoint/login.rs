@@ -1,10 +1,11 @@
-//! Who logs in with a URL, and where.
+//! Extracts the user, the password, and the database or path from a URL. As in the usual drivers, they can also come
+//! from the URL's options, or from libpq's environment variables.
 
 use super::{UrlProtocol, variable};
 use crate::base::percent::decoded;
 use crate::base::url::UrlParts;
 
-/// The parts are decoded. It has no `Debug`, because that would show the password.
+/// The decoded login of a URL. The type has no `Debug`, because that would show the password.
 #[derive(Clone)]
 pub(crate) struct UrlLogin {
     pub(crate) user: Option<String>,
@@ -16,7 +17,7 @@ pub(crate) struct UrlLogin {
 }
 
 impl UrlLogin {
-    /// An option goes before the rest of the URL, and then comes libpq's variable.
+    /// Reads the login. An option overrides the rest of the URL, and libpq's variable is the last resort.
     pub(super) fn read(protocol: UrlProtocol, login: &str, rest: &str) -> UrlLogin {
         let parts = UrlParts {
             scheme: "",
@@ -31,7 +32,7 @@ impl UrlLogin {
                 .or_else(|| variable(of_libpq).filter(|_| protocol == UrlProtocol::Postgres))
         };
         let (user, password) = parts.user_and_password();
-        // For redis-py, the login before the host goes first.
+        // For Redis, the login before the host wins, as in redis-py.
         let first = |written| text(written).filter(|_| protocol == UrlProtocol::Redis);
         let path = parts.path().trim_matches('/');
         UrlLogin {

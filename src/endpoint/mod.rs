@@ -1,6 +1,9 @@
-//! The URL of a gate or a store, as an application has it: its hosts, its login, TLS and the place. It is parsed once.
+//! Parses the URL of a gate or a store, as an application writes it, into an [`Endpoint`]: hosts, login, TLS and path.
 //!
-//! `query.rs` reads the query, `hosts.rs` finds the addresses, and `host.rs` connects to one of them.
+//! `hold` connects to that URL itself, and gives its job a URL that points to a *local port*, where it adds the token.
+//! If the job runs another `hold`, the first is the *outer* and the second the *inner* one.
+//!
+//! `query.rs` reads the options, and `hosts.rs` finds the addresses. [`EndpointHost`] connects to one of them.
 
 mod connector;
 mod error;
@@ -31,7 +34,7 @@ pub(crate) use self::tls_options::{AS_LIBPQ, CHECKS_NAME, waives_name};
 use self::tls_options::{UrlTlsOptions, checks_as_node};
 use crate::base::url::UrlParts;
 
-/// It has no `Debug`, because that would show the password.
+/// The parsed URL of a gate or a store. The type has no `Debug`, because that would show the password.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     pub(crate) protocol: UrlProtocol,
@@ -40,7 +43,7 @@ pub(crate) struct Endpoint {
     /// The path and all that follows it, without the options that only `hold` uses.
     pub(crate) rest: String,
     pub(crate) warnings: Vec<UrlWarning>,
-    /// The scheme for the local port.
+    /// The scheme of the job's URL, which points to the local port.
     scheme: String,
     /// `USER:PASSWORD@`, or nothing.
     written_login: String,
@@ -49,13 +52,13 @@ pub(crate) struct Endpoint {
     options: options::UrlOptions,
     /// The name by which Sentinels know the store, if the host is one of them.
     pub(crate) master_name: Option<String>,
-    /// The client looks at the server behind each host, and chooses one. So each host needs a local port.
+    /// The job's driver inspects the server behind each host, and chooses one. So each host needs its own local port.
     client_picks_host: bool,
-    /// The host and the path may be pieces of a password with a plain `/`.
+    /// The host and the path may be pieces of a password with an unescaped `/`, so messages must not show them.
     may_show_password: bool,
 }
 
-/// How a gate takes the token.
+/// The protocol of a URL, which decides how the token is sent to a gate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum UrlProtocol {
     /// In a header field.
@@ -70,14 +73,14 @@ pub(crate) enum UrlProtocol {
     Tcp,
 }
 
-/// What a URL leads to. A gate's certificate always needs its name.
+/// Whether a URL leads to a gate or to a store. The name in a gate's certificate is always checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EndpointKind {
     Gate,
     Store,
 }
 
-/// What a scheme says.
+/// A parsed scheme, such as `jdbc:postgresql` or `mysql+pymysql`.
 struct UrlScheme {
     protocol: UrlProtocol,
     /// The name without `jdbc:` and without a driver.
@@ -186,7 +189,7 @@ impl Endpoint {
         })
     }
 
-    /// The URL for each local port that this one needs.
+    /// One URL for each local port that `hold` has to open for this URL.
     pub(crate) fn for_each_port(&self) -> Vec<Endpoint> {
         match self.client_picks_host {
             true => self.for_each_host(),
@@ -210,7 +213,7 @@ impl Endpoint {
         })
     }
 
-    /// The same URL for these local ports, which have no TLS.
+    /// The URL for the job: it points to these local ports, which have no TLS.
     pub(crate) fn local(&self, ports: &[u16]) -> String {
         let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         format!(
@@ -222,7 +225,7 @@ impl Endpoint {
         )
     }
 
-    /// The URL for an inner `hold`: without a path and without spaces.
+    /// The URL that an inner `hold` gets in [`GATES`]. It has no path and no spaces.
     pub(crate) fn origin(&self) -> String {
         let login = self.written_login.split_inclusive(char::is_whitespace);
         let login = login.map(|piece| {
@@ -299,7 +302,7 @@ impl UrlScheme {
     }
 }
 
-/// Takes the options for TLS out of the query, and turns TLS off in it.
+/// Removes the TLS options from the query, and turns TLS off there: the job's connection to the local port has none.
 fn take_tls(scheme: &UrlScheme, options: &mut UrlQuery) -> Result<UrlTlsOptions, UrlError> {
     match scheme.protocol {
         UrlProtocol::Redis if scheme.has_tls => Ok(UrlTlsOptions::of_redis(
@@ -339,7 +342,7 @@ pub(crate) fn variable_os(name: &str) -> Option<std::ffi::OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// The file that an option of a URL names. No shell replaces a `~/` in there.
+/// The file that an option of a URL names. A leading `~/` is expanded here, because no shell does that inside a URL.
 pub(crate) fn named_file(path: impl Into<PathBuf>) -> PathBuf {
     let path = path.into();
     match crate::base::home::expand(&path, std::env::var_os("HOME").as_deref()) {
@@ -348,7 +351,7 @@ pub(crate) fn named_file(path: impl Into<PathBuf>) -> PathBuf {
     }
 }
 
-/// Each scheme, whether it has TLS, and its usual port.
+/// Each scheme with its protocol, whether it has TLS, and its default port.
 pub(crate) const SCHEMES: [(&str, UrlProtocol, bool, Option<u16>); 14] = [
     ("http", UrlProtocol::Http, false, Some(80)),
     ("https", UrlProtocol::Http, true, Some(443)),

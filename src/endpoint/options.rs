@@ -1,8 +1,8 @@
-//! Reads the options in the URL of Redis or of a database, among them those for TLS. Drivers spell one option in
-//! several ways (`ssl-mode`, `ssl_mode`, `sslMode`), so options are found by their [`normalize`] names. A parameter
-//! `names` has such names, separated by spaces.
+//! Looks up the options in the URL of Redis or of a database. Drivers spell one option in several ways (`ssl-mode`,
+//! `ssl_mode`, `sslMode`), so options are found by their normalized names: see [`normalize`]. A parameter `names` is a list
+//! of such names, separated by spaces.
 //!
-//! Which option goes before which is the caller's matter: each caller follows the clients of its own service.
+//! The caller decides which option overrides which, because each caller follows the drivers of its own service.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ pub(crate) struct UrlOptions(pub(crate) Vec<UrlOption>);
 /// One option.
 #[derive(Clone)]
 pub(crate) struct UrlOption {
-    /// The [`normalize`] name.
+    /// The name as [`normalize`] returns it.
     pub(crate) name: String,
     pub(crate) written_name: String,
     pub(crate) value: String,
 }
 
-/// Each variant has the option's name.
+/// Why an option is invalid. Each variant has the option's name.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum OptionError {
     #[error("the URL has the option {0} twice; leave one out")]
@@ -49,7 +49,7 @@ impl UrlOption {
         names.split(' ').any(|name| name == self.name)
     }
 
-    /// A value that is no [`flag`] counts as on.
+    /// Whether the option is on. A value that [`flag`] doesn't know counts as on.
     pub(crate) fn is_on(&self) -> bool {
         flag(&self.value) != Some(false)
     }
@@ -69,7 +69,7 @@ impl UrlOptions {
         self.0.iter().rfind(|one| one.is_named(names))
     }
 
-    /// Its value, unless that is empty.
+    /// The value of the last option with one of these names, unless that value is empty.
     pub(crate) fn get(&self, names: &str) -> Option<&str> {
         Some(&*self.find(names)?.value).filter(|value| !value.is_empty())
     }
@@ -89,7 +89,7 @@ impl UrlOptions {
         values.filter(|value| !value.is_empty()).collect()
     }
 
-    /// The same for an option that can have only one value.
+    /// Removes an option that can have only one value, and returns it. Fails if it has different values.
     pub(crate) fn take_one(&mut self, names: &str) -> Result<Option<String>, OptionError> {
         let mut values = self.take(names);
         values.dedup();
@@ -113,7 +113,7 @@ impl UrlOptions {
             .transpose()
     }
 
-    /// A time limit that is written in this unit. `None` for 0, which means that there is no limit.
+    /// Reads a timeout that is written in this unit. `None` for 0, which means no timeout.
     pub(crate) fn limit(&self, names: &str, unit: Duration) -> Result<Option<Duration>, OptionError> {
         let wrong = |_| OptionError::NoNumber(first(names).into());
         let count = self
@@ -125,8 +125,10 @@ impl UrlOptions {
         Ok(count.map(|count| unit * count.unsigned_abs()))
     }
 
+    /// Checks that the option, if it is set, has one of the normalized values in `right`.
+    ///
     /// # Errors
-    /// The option has a value that is not among the plain words in `right`.
+    /// Returns `error` if the option has another value.
     pub(crate) fn require_one_of<E>(&self, name: &str, right: &str, error: E) -> Result<(), E> {
         match self.get(name).map(normalize) {
             Some(value) if !right.split(' ').any(|word| word == value) => Err(error),
@@ -135,7 +137,7 @@ impl UrlOptions {
     }
 }
 
-/// In small letters, without `-` and `_`.
+/// Normalizes a name or a value: lower case, without `-` and `_`.
 pub(crate) fn normalize(word: &str) -> String {
     word.replace(['-', '_'], "").to_ascii_lowercase()
 }

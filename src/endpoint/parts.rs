@@ -1,4 +1,5 @@
-//! The parts of a URL, for the commands that log in with it.
+//! The accessors of a parsed URL, for the commands that connect with it: its address, its login, and what it says about
+//! TLS. Where a URL has several hosts, the accessors describe the first.
 
 use std::path::PathBuf;
 
@@ -29,13 +30,13 @@ impl Endpoint {
         self.hosts[0].tls_mode != DatabaseTlsMode::Disable && self.hosts[0].tls_options.checks_certificate
     }
 
-    /// Whether the URL itself names an authority, or demands a check of the certificate.
+    /// Whether the URL itself names a CA, or demands a check of the certificate.
     pub(crate) fn asks_for_check(&self) -> bool {
         let options = &self.hosts[0].tls_options;
         options.ca.is_some() || options.demands_check.is_some()
     }
 
-    /// Whether a store's certificate needs only the authority, and not the name.
+    /// Whether a store's certificate is checked only against the CA, and not for the host's name.
     pub(crate) fn waives_name(&self) -> bool {
         self.hosts[0].tls_options.waives_name
     }
@@ -45,7 +46,7 @@ impl Endpoint {
         self.hosts[0].tls_options.pair.clone()
     }
 
-    /// Whether the URL itself says who logs in.
+    /// Whether the URL itself names the user that logs in.
     pub(crate) fn has_login(&self) -> bool {
         let names = match self.protocol {
             // A password alone is that of the default user.
@@ -55,7 +56,7 @@ impl Endpoint {
         !self.written_login.is_empty() || self.option(names).is_some()
     }
 
-    /// An option that names a file with the client's login, in a form that only its driver reads.
+    /// The name of an option that points to a file with the client's login, in a form that only its driver reads.
     pub(crate) fn unread_login(&self) -> Option<&str> {
         let mut unused = self.hosts[0].tls_options.unused.iter();
         let of_tls =
@@ -79,7 +80,7 @@ impl Endpoint {
         self.hosts[0].tls_options.pair.is_some()
     }
 
-    /// The file with the authorities for the server's certificate, if that is checked.
+    /// The file with the CA certificates, if the server's certificate is checked.
     pub(crate) fn authority(&self) -> Option<PathBuf> {
         self.named_authority().filter(|_| self.checks_certificate())
     }
@@ -89,7 +90,7 @@ impl Endpoint {
         own.or(variable_os("SSL_CERT_FILE").map(Into::into))
     }
 
-    /// An option that asks for a check which our connections don't make.
+    /// The name of an option that asks for a check which our connections don't make.
     pub(crate) fn unheeded_check(&self) -> Option<&str> {
         let options = &self.hosts[0].tls_options;
         let demand = options
@@ -105,7 +106,7 @@ impl Endpoint {
             .or(needs_kerberos)
     }
 
-    /// Whether the login must be tied to the server's certificate. A gate stands in the way of that.
+    /// Whether the login requires channel binding, which ties it to the server's certificate. A gate makes that impossible.
     pub(crate) fn binds_channel(&self) -> bool {
         self.requires("channelbinding")
     }
@@ -118,7 +119,7 @@ impl Endpoint {
         self.protocol == UrlProtocol::Postgres && value.as_deref() == Some("require")
     }
 
-    /// The options for TLS that mean nothing to our connections.
+    /// The names of the TLS options that our connections ignore.
     pub(crate) fn unknown_tls_options(&self) -> &[String] {
         &self.hosts[0].tls_options.unknown
     }
@@ -150,7 +151,7 @@ impl Endpoint {
         usual.unwrap_or(&address).to_owned()
     }
 
-    /// For a database that is tried with TLS, whatever the URL's mode is.
+    /// The TLS settings for trying a database with TLS, whatever the URL's mode is.
     pub(crate) fn forced_tls(&self) -> DatabaseTls {
         let options = &self.hosts[0].tls_options;
         let mode = match (self.checks_certificate(), self.waives_name()) {

@@ -1,5 +1,5 @@
-//! The path and the options of a URL. `hold` takes some options out, and the job gets the others as they are
-//! written. As in `options.rs`, a parameter `names` has names that are separated by spaces.
+//! The path and the options of a URL while it is parsed. `hold` removes the options that it handles itself, and its job
+//! gets the others exactly as they are written. A parameter `names` is a list of normalized names, separated by spaces.
 
 use super::options::{UrlOption, UrlOptions};
 use super::tls_options::parse_option;
@@ -9,7 +9,7 @@ use crate::base::url::UrlParts;
 #[derive(Clone)]
 pub(super) struct UrlQuery {
     pub(super) path: String,
-    /// Each is `NAME=VALUE`.
+    /// The options, each as `NAME=VALUE`.
     written: Vec<String>,
     pub(super) warnings: Vec<UrlWarning>,
 }
@@ -29,14 +29,14 @@ impl UrlQuery {
         }
     }
 
-    /// Whether there is an option with one of these [plain names](crate::endpoint::options::normalize).
+    /// Whether there is an option with one of these [normalized names](crate::endpoint::options::normalize).
     pub(super) fn has(&self, names: &str) -> bool {
         self.written
             .iter()
             .any(|option| parse_option(option).is_named(names))
     }
 
-    /// Removes the options with these plain names. Returns their values that are not empty.
+    /// Removes the options with these normalized names. Returns their values that are not empty.
     pub(super) fn take(&mut self, names: &str) -> Vec<String> {
         self.take_all(|one| one.is_named(names)).take(names)
     }

@@ -1,4 +1,5 @@
-//! URLs that are made from the job's own: for the gate's configuration, and for printed commands.
+//! Writes new URLs from the parsed URL of the user's job: for `upstream.url` in a generated configuration, for the job's
+//! connection to the gate, and for commands that fencegate prints. None of them contains a password.
 
 use std::borrow::Borrow;
 
@@ -12,13 +13,13 @@ use crate::base::percent::{encoded, encoded_path};
 use crate::base::url::is_secret;
 
 impl Endpoint {
-    /// For a command on the job's host. It checks the certificate no less than this URL. The user may be empty.
+    /// A URL for a command on the job's host. Its certificate check is no weaker than this URL's. `user` may be empty.
     pub(crate) fn for_job(&self, user: &str, path: &str) -> String {
         let (start, _) = host::origin(&self.hosts, &before_host(user));
         start + &encoded_path(path) + &self.query_for_job()
     }
 
-    /// It is empty, or begins with `?`.
+    /// The query of [`Endpoint::for_job`]. It is empty, or begins with `?`.
     pub(crate) fn query_for_job(&self) -> String {
         let (_, mut options) = host::origin(&self.hosts, "");
         if self.hosts[0].tls_options.demands_check.is_some() || self.waives_name() {
@@ -34,13 +35,14 @@ impl Endpoint {
         with_options(String::new(), &options)
     }
 
-    /// For `upstream.url`.
+    /// A URL for the configuration's key `upstream.url`.
     pub(crate) fn for_upstream(&self, path: &str) -> String {
         let (start, _) = host::origin(&self.hosts, "");
         start + &encoded_path(path) + &self.query_for_upstream()
     }
 
-    /// It is empty, or begins with `?`. The [`Endpoint::authority`] is left out, because its path may be relative.
+    /// The query of [`Endpoint::for_upstream`]. It is empty, or begins with `?`. The [`Endpoint::authority`] is left out,
+    /// because its path may be relative.
     pub(crate) fn query_for_upstream(&self) -> String {
         let (_, mut options) = host::origin(&self.hosts, "");
         options.retain(|option| !option.is_named("sslrootcert"));
@@ -97,7 +99,7 @@ impl Endpoint {
         }
     }
 
-    /// The options of a database whose certificate needs only the authority.
+    /// The options that make a database's driver check the certificate against the CA, but not for the host's name.
     pub(crate) fn check_without_name(&self) -> Option<&'static str> {
         match self.protocol {
             UrlProtocol::Mysql => Some("ssl-mode=VERIFY_CA&ssl_verify_identity=false"),
@@ -139,5 +141,5 @@ fn with_query(url: String, options: &[impl Borrow<str>]) -> String {
     }
 }
 
-/// People type these, and clients refuse them.
+/// Characters that users type in URLs, but that drivers refuse unless they are percent-encoded.
 const NOT_IN_URLS: &AsciiSet = &CONTROLS.add(b' ').add(b'<').add(b'>');

@@ -1,4 +1,5 @@
-//! The URL of a store, and where the commands read one differently. `tests/released/urls/` keeps each reading.
+//! Parses the URL of a store, which may have several hosts. The command `bypass` reads such a URL by slightly other rules
+//! than `hold`, `init` and `verify` do. The tests in `tests/released/urls/` pin both sets of rules.
 
 use super::options::UrlOption;
 use super::query::UrlQuery;
@@ -10,10 +11,11 @@ use crate::base::url::{UrlParts, has_secret_inside, is_secret};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UrlDialect {
-    /// For `hold`, `init` and `verify`. The URL says whether a certificate is checked. A port of an outer `hold` stands
-    /// for the gate behind it, and what could lead a client to another address is refused.
+    /// The rules of `hold`, `init` and `verify`. The URL says whether a certificate is checked. A local port of an outer
+    /// `hold` stands for the gate behind it. Options that could lead a client to another address are refused.
     Application,
-    /// Each certificate is checked, `PGPORT` and `MYSQL_TCP_PORT` count, and a driver's name in the scheme doesn't.
+    /// The rules of `bypass`. Certificates are always checked, `PGPORT` and `MYSQL_TCP_PORT` apply, and a driver's
+    /// name in the scheme is ignored.
     Bypass,
 }
 
@@ -24,7 +26,7 @@ impl Endpoint {
         Ok(all.iter().flat_map(Endpoint::for_each_host).collect())
     }
 
-    /// At least one endpoint. There are several if the store's clients take only one host, and the URL has more.
+    /// Parses a store's URL into at least one endpoint. There are several if the store's clients take only one host.
     pub(crate) fn of_store(parts: UrlParts<'_>, dialect: UrlDialect) -> Result<Vec<Endpoint>, UrlError> {
         match &*parts.family() {
             _ if parts.has_late_login() => return Err(UrlError::LateLogin),
@@ -77,7 +79,7 @@ impl Endpoint {
 }
 
 impl UrlDialect {
-    /// The port of a host that names none, if it is not the usual one.
+    /// The default port from an environment variable, if these rules obey one.
     pub(super) fn port(self, protocol: UrlProtocol) -> Option<u16> {
         let name = match (self, protocol) {
             (UrlDialect::Bypass, UrlProtocol::Postgres) => "PGPORT",
@@ -88,7 +90,7 @@ impl UrlDialect {
     }
 }
 
-/// The URL names only the files. A database is tried with TLS and without.
+/// The TLS options for `bypass`. Only the URL's files count. A database is tried both with and without TLS.
 pub(super) fn tls_for_bypass(scheme: &UrlScheme, query: &mut UrlQuery) -> UrlTlsOptions {
     let mode = match scheme.protocol {
         UrlProtocol::Postgres | UrlProtocol::Mysql => DatabaseTlsMode::Prefer,

@@ -1,4 +1,5 @@
-//! Whether the client of a database uses TLS, and what it checks.
+//! The TLS settings of a connection to PostgreSQL or MySQL. The modes are those of libpq's `sslmode`, and the spellings of
+//! other drivers are mapped to them.
 
 use std::path::PathBuf;
 
@@ -7,13 +8,13 @@ use super::options::normalize;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct DatabaseTls {
     pub(crate) mode: DatabaseTlsMode,
-    /// The file of the authorities; the usual ones if there is none.
+    /// The file with the CA certificates. Without one, the default CAs are used.
     pub(crate) authorities: Option<PathBuf>,
     /// The client's certificate and its key.
     pub(crate) pair: Option<(PathBuf, PathBuf)>,
 }
 
-/// Each mode demands more than the one before.
+/// Whether TLS is used, and what is verified. Each mode is stricter than the one before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum DatabaseTlsMode {
     Disable,
@@ -23,14 +24,14 @@ pub(crate) enum DatabaseTlsMode {
     Prefer,
     /// TLS with any certificate.
     Require,
-    /// The certificate must come from the authorities.
+    /// The certificate must come from a trusted CA.
     VerifyCa,
-    /// It must also be for the host's name.
+    /// The certificate must come from a trusted CA, and must have the host's name.
     VerifyFull,
 }
 
 impl DatabaseTlsMode {
-    /// Reads the words of all drivers.
+    /// Parses a mode in the spelling of any driver.
     pub(crate) fn read(word: &str) -> Option<DatabaseTlsMode> {
         Some(match &*normalize(word) {
             "disable" | "disabled" => DatabaseTlsMode::Disable,
@@ -45,7 +46,7 @@ impl DatabaseTlsMode {
 }
 
 impl DatabaseTls {
-    /// Anybody can get some certificate from the usual authorities, so with them only the name proves anything.
+    /// Without a CA file, `VerifyCa` becomes `VerifyFull`. Anybody can get a certificate from a public CA for some name.
     pub(crate) fn new(
         mode: DatabaseTlsMode,
         authorities: Option<PathBuf>,

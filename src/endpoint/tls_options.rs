@@ -1,5 +1,6 @@
-//! The options for TLS in the URL of Redis or of a database, as the usual clients spell them. `hold` makes the
-//! TLS connection in the client's place, because it has to add the token.
+//! Parses the TLS options in the URL of Redis or of a database, in the spellings of the usual drivers. `hold` has to
+//! add the token to its job's traffic. So it makes the TLS connection instead of the job's driver, and follows these
+//! options itself.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,12 +13,12 @@ use crate::base::percent::decoded;
 /// What a URL says about TLS.
 #[derive(Clone)]
 pub(super) struct UrlTlsOptions {
-    /// `Disable`, `Prefer` or `Require`. The check stands apart, because `hold` can make it with `Prefer` too.
+    /// `Disable`, `Prefer` or `Require`. The certificate check is a separate field, because it also works with `Prefer`.
     pub(super) mode: DatabaseTlsMode,
     pub(super) checks_certificate: bool,
-    /// Only the authority is checked: see [`waives_name`].
+    /// The certificate is checked against the CA, but not for the host's name: see [`waives_name`].
     pub(super) waives_name: bool,
-    /// The first option that demands a check of the certificate. The job's own client may make none without it.
+    /// The first option that demands a check of the certificate. Without one, the job's own driver may make no check.
     pub(super) demands_check: Option<String>,
     /// The options about trust that `hold` doesn't use.
     pub(super) unused: Vec<String>,
@@ -26,9 +27,9 @@ pub(super) struct UrlTlsOptions {
     pub(super) ca: Option<PathBuf>,
     /// The client's certificate and its key.
     pub(super) pair: Option<(PathBuf, PathBuf)>,
-    /// The option that the job's URL needs, so that its client doesn't insist on TLS.
+    /// The option to add to the job's URL, so that its driver doesn't insist on TLS to the local port.
     pub(super) switch_off: Option<String>,
-    /// All this as options for an inner `hold`, spelled so that older versions read them too.
+    /// These settings as options for an inner `hold`, spelled so that older versions read them too.
     pub(super) query: Vec<UrlOption>,
 }
 
@@ -54,12 +55,12 @@ impl UrlTlsOptions {
         starts.any(|start| setting.name.starts_with(start)) || setting.is_named(OTHER_NAMES)
     }
 
-    /// For `rediss://`.
+    /// Parses the options of a `rediss://` URL.
     pub(super) fn of_redis(given: &UrlOptions) -> UrlTlsOptions {
         UrlTlsOptions::with(DatabaseTlsMode::Require).with_files(given)
     }
 
-    /// For PostgreSQL or MySQL. `driver` is `jdbc`, what follows the `+` in the scheme, or nothing.
+    /// Parses the options for PostgreSQL or MySQL. `driver` is `jdbc`, the part after the `+` in the scheme, or empty.
     pub(super) fn of_database(
         given: &UrlOptions,
         is_postgres: bool,
@@ -96,14 +97,14 @@ impl UrlTlsOptions {
         }
         options.switch_off = match driver {
             "asyncpg" => is_inherited.then(|| "ssl=disable".to_owned()),
-            // These fail if they get this option.
+            // These drivers fail if they get this option.
             "pg8000" | "pymysql" | "aiomysql" | "asyncmy" | "mysqlconnector" => None,
             _ => (own.is_some() || is_inherited).then(|| format!("{name}={off}")),
         };
         Ok(options.with_files(&all))
     }
 
-    /// Only the files count.
+    /// Options that always check the certificate. Only the files are taken from `given`.
     pub(super) fn always_checking(
         mode: DatabaseTlsMode,
         given: UrlOptions,
@@ -117,7 +118,7 @@ impl UrlTlsOptions {
         }
     }
 
-    /// Follows [`waives_name`]. `given` are all options of a database's URL.
+    /// Sets the field of this name by the rule in [`waives_name`]. `given` are all options of a database's URL.
     pub(super) fn waive_name(&mut self, given: UrlOptions, is_postgres: bool) {
         let mut all = from_environment(is_postgres);
         all.0.extend(given.0);
@@ -149,10 +150,10 @@ impl UrlTlsOptions {
         };
         self.ca = file("sslrootcert sslca sslcacerts sslcafile serversslcert");
         let cert = file("sslcert sslcertfile");
-        // One file may have both.
+        // One file may have both the certificate and its key.
         let key = file("sslkey sslkeyfile").or(cert.clone());
         self.pair = cert.zip(key);
-        // As in the databases' own clients: who takes a connection without TLS gains nothing from a check.
+        // As in the databases' own clients: a check gains nothing if a connection without TLS is accepted too.
         self.checks_certificate = self.mode == DatabaseTlsMode::Require || self.ca.is_some();
         if given.0.iter().any(waives_check) {
             self.checks_certificate = false;
@@ -185,8 +186,8 @@ pub(super) fn parse_option(option: &str) -> UrlOption {
     }
 }
 
-/// For `ssl={"rejectUnauthorized":true}` of node's mysql2: whether the certificate is to be checked. `None` for
-/// other values, also if the object has more members.
+/// Parses `ssl={"rejectUnauthorized":true}` of node's mysql2, and returns whether the certificate is to be checked.
+/// `None` for other values, also if the object has more members.
 pub(super) fn checks_as_node(setting: &UrlOption) -> Option<bool> {
     let mut members: BTreeMap<String, bool> = serde_json::from_str(&setting.value).ok()?;
     let checks = members.remove("rejectUnauthorized").unwrap_or(true);
@@ -207,8 +208,8 @@ fn demands_check(setting: &UrlOption) -> bool {
     }
 }
 
-/// Whether the options say that a certificate of the authority in their file needn't have the host's name. The mode alone
-/// doesn't say so, because `verify-ca` checks the name too.
+/// Whether the options say that a certificate from their CA file needn't have the host's name. The mode alone doesn't
+/// say so, because `verify-ca` checks the name too.
 pub(crate) fn waives_name(options: &UrlOptions) -> bool {
     let mode = options.get("sslmode").and_then(DatabaseTlsMode::read);
     let is_asked_for = options.flag(AS_LIBPQ).is_ok_and(|flag| flag == Some(true))
@@ -271,7 +272,7 @@ fn from_environment(is_read: bool) -> UrlOptions {
 
 const OTHER_NAMES: &str =
     "usessl requiressl serversslcert skipverify trustservercertificate verifyservercertificate";
-/// The two spellings of [`waives_name`]: that of node-postgres, and that of MySQL's drivers for Python.
+/// The two options that [`waives_name`] reads: that of node-postgres, and that of MySQL's drivers for Python.
 pub(crate) const AS_LIBPQ: &str = "uselibpqcompat";
 pub(crate) const CHECKS_NAME: &str = "sslverifyidentity";
 /// The options that our connections follow, or that make no connection less safe.
@@ -279,6 +280,6 @@ const HEEDED: &str = "sslmode ssl usessl tls requiressl ssldisabled sslverifycer
     sslverifyservercert sslcertreqs sslaccept sslfactory skipverify trustservercertificate verifyservercertificate \
     sslrootcert sslca sslcacerts sslcafile serversslcert sslcert sslcertfile sslkey sslkeyfile sslsni sslcompression \
     uselibpqcompat";
-/// Options that decide whom the client trusts or what it shows.
+/// Options that decide which servers the client trusts or which certificate it presents. `hold` doesn't use them.
 const UNUSED: &str = "sslcrl sslcrldir sslpassword sslcapath sslcadata sslvalidateocsp truststore keystore \
     trustcertificatekeystoreurl clientcertificatekeystoreurl";

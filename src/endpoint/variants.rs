@@ -1,4 +1,5 @@
-//! The same endpoint with another login, place or TLS, for our own connections. The job's URL stays as it is written.
+//! Derives variants of a parsed URL, with another login, path or TLS setting, for fencegate's own connections. The URL
+//! that the user's job gets stays as it is written.
 
 use std::path::PathBuf;
 
@@ -7,7 +8,7 @@ use super::tls_options::UrlTlsOptions;
 use super::{Endpoint, UrlError, UrlProtocol};
 
 impl Endpoint {
-    /// The user may be empty.
+    /// The same URL with another login. An empty `user` means no user.
     pub(crate) fn with_login(&self, user: &str, password: Option<&str>) -> Endpoint {
         let mut url = self.clone();
         url.login.user = (!user.is_empty()).then(|| user.to_owned());
@@ -15,21 +16,22 @@ impl Endpoint {
         url
     }
 
-    /// For another folder or database.
+    /// The same URL for another folder or database.
     pub(crate) fn with_path(&self, place: &str) -> Endpoint {
         let mut url = self.clone();
         place.clone_into(&mut url.login.path);
         url
     }
 
-    /// If the URL leaves TLS to the server: the same hosts with a checked certificate, and without TLS.
+    /// Two variants of a URL that only prefers TLS: with a checked certificate, and without TLS. `None` for other
+    /// URLs.
     pub(crate) fn with_and_without_tls(&self) -> Option<[Result<Endpoint, UrlError>; 2]> {
         let off = UrlTlsOptions::off(self.protocol == UrlProtocol::Postgres);
         (self.hosts[0].tls_mode == DatabaseTlsMode::Prefer)
             .then(|| [self.checking_certificate(), self.with_tls(&off)])
     }
 
-    /// If the URL has TLS, the server's certificate is checked, even if an option waives that.
+    /// The same URL, but it checks the server's certificate if it has TLS, even if an option turns that check off.
     pub(crate) fn checking_certificate(&self) -> Result<Endpoint, UrlError> {
         match self.hosts[0].tls_mode {
             DatabaseTlsMode::Disable => Ok(self.clone()),
@@ -38,7 +40,7 @@ impl Endpoint {
         }
     }
 
-    /// With TLS, and a check of the certificate and its name that printed URLs keep.
+    /// The same URL with TLS, and with a check of the certificate and its name. Printed URLs keep that check.
     pub(crate) fn checking_name(&self) -> Result<Endpoint, UrlError> {
         self.with_tls(&UrlTlsOptions {
             waives_name: false,
@@ -47,7 +49,7 @@ impl Endpoint {
         })
     }
 
-    /// With TLS, as for the key `upstream.tls` with this `ca_file`.
+    /// The same URL with verified TLS, as the key `upstream.tls` gives it with this `ca_file`.
     pub(crate) fn with_checked_tls(
         &self,
         authority: Option<PathBuf>,
@@ -61,7 +63,7 @@ impl Endpoint {
         })
     }
 
-    /// For a gate that this process has started itself. Its authority may be unknown on this host.
+    /// The same URL without a certificate check, for a gate that this process has started. This host may not know its CA.
     pub(crate) fn trusting_any_certificate(&self) -> Result<Endpoint, UrlError> {
         self.with_tls(&UrlTlsOptions {
             checks_certificate: false,
@@ -69,7 +71,7 @@ impl Endpoint {
         })
     }
 
-    /// Without the client's certificate.
+    /// The same URL without the client's certificate.
     pub(crate) fn without_certificate(&self) -> Result<Endpoint, UrlError> {
         let mut options = self.hosts[0].tls_options.clone();
         match options.pair.take() {

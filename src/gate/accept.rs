@@ -1,4 +1,6 @@
-//! The TLS handshake with a client, and the PROXY header before it.
+//! The first steps on a new client connection, before its protocol begins: reading the PROXY header of a trusted
+//! proxy, and the TLS handshake. Both have a timeout. The connection counts as idle meanwhile, so a graceful
+//! shutdown doesn't wait for it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -33,7 +35,8 @@ impl<P: Protocol> Gate<P> {
         idle.begin_request().then_some(stream)?
     }
 
-    /// Like [`Gate::accept`], for a connection that begins with a PROXY header. `timeout` is for both together.
+    /// Reads the PROXY header of a connection, and then makes the TLS handshake if the listener has TLS. `timeout`
+    /// covers both steps. Returns `None` if a step fails, or if the listener closes first.
     pub(crate) async fn accept_from_proxy(
         &self,
         socket: TcpStream,
@@ -104,8 +107,8 @@ impl<P: Protocol> Gate<P> {
         None
     }
 
-    /// Counts and logs a TLS handshake that failed. `client` is the client's address, if it is known and not
-    /// the peer's.
+    /// Counts and logs a failed TLS handshake. `client` is the client's address, if it is known and differs from the
+    /// peer's.
     pub fn record_failed_handshake(&self, peer: SocketAddr, client: Option<IpAddr>, why: &str) {
         self.handshake_failures.inc();
         let (listener, client) = (&*self.listener.name, client.map(tracing::field::display));

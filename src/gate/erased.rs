@@ -1,4 +1,10 @@
-//! Settings and gates of any protocol, for the server, which knows no protocol.
+//! Type-erased views of a listener's settings, of its gate, and of its part on each core.
+//!
+//! [`Gate`](super::Gate) is generic over its protocol, but the server keeps listeners of all protocols in one list.
+//! It uses them through these traits, which `typed.rs` implements for every [`Protocol`].
+//!
+//! Many methods serve a *rename*: a reload after which the rules give a request another resource name. The gate
+//! then also fences under the earlier name, because an old holder's mark is stored there.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -25,7 +31,7 @@ use crate::observe::{DecisionCounters, UpstreamLevels};
 
 /// A listener's settings, of any protocol.
 pub trait AnySettings: Debug + Send + Sync {
-    /// The gate of a listener with these settings. `before` is the gate that it replaces.
+    /// Creates the gate of a listener with these settings. `before` is the gate that it replaces.
     fn gate(
         &self,
         listener: &Arc<ListenerConfig>,
@@ -33,8 +39,8 @@ pub trait AnySettings: Debug + Send + Sync {
         before: Option<&dyn AnyGate>,
     ) -> Arc<dyn AnyGate>;
 
-    /// [`AnySettings::gate`] for a listener that takes the clients of several gates. The one that it replaces
-    /// comes first.
+    /// [`AnySettings::gate`] for a listener that takes over the clients of several gates. The gate that it replaces comes
+    /// first in `before`.
     fn merged_gate(
         &self,
         listener: &Arc<ListenerConfig>,
@@ -47,7 +53,7 @@ pub trait AnySettings: Debug + Send + Sync {
     /// See [`Protocol::explain`].
     ///
     /// # Errors
-    /// What is wrong with the question.
+    /// The query is invalid. The text says why.
     fn explain(&self, listener: &ListenerConfig, query: &ExplainQuery) -> Result<String, String>;
 
     /// See [`Protocol::explain_with_body`].
@@ -66,30 +72,31 @@ pub trait AnySettings: Debug + Send + Sync {
         None
     }
 
-    /// Whether some requests get other names than under `before`. False if `before` is of another protocol.
+    /// Whether some requests get other resource names than under `before`. False if `before` has another protocol.
     fn renames(&self, before: &dyn AnySettings) -> bool;
 
-    /// What the rules do with the requests that those of `before` fence. `None` if `before` is of another protocol.
+    /// How these rules name the requests that the rules of `before` fence. `None` if `before` has another protocol.
     #[doc(hidden)]
     fn renaming(&self, _before: &dyn AnySettings) -> Option<RenameEffect> {
         None
     }
 
-    /// The fences whose names differ from those of `before`, or without it from those of all earlier rules.
+    /// The fences whose names differ from those of `before`. With `None`, all earlier rules are compared.
     #[doc(hidden)]
     fn renamed_fences(&self, _before: Option<&dyn AnySettings>) -> Vec<FenceRename> {
         Vec::new()
     }
 
-    /// Takes over the names of these earlier settings now, and not only when the gate is made.
+    /// Takes over the resource names of these earlier settings now, before the gate is created.
     #[doc(hidden)]
     fn inherit(&self, _before: &[&dyn AnySettings]) {}
 
-    /// Takes over the names of settings that an earlier run or another gate had. The gate may exist already.
+    /// Takes over the resource names of settings that an earlier run or another gate had. The gate may exist already.
     #[doc(hidden)]
     fn recall(&self, _earlier: &dyn AnySettings) {}
 
-    /// Makes each request for one of these resources count under its other names too, until the rename ends.
+    /// Sets other spellings of resource names, such as `order/007` for `order/7`. Until the rename ends, a request for
+    /// one of these resources is also fenced under its other spellings.
     #[doc(hidden)]
     fn set_spellings(&self, _by_resource: HashMap<String, Vec<String>>) {}
 
@@ -105,14 +112,14 @@ pub trait AnySettings: Debug + Send + Sync {
         None
     }
 
-    /// The description of the rules, and then those of the earlier rules whose names they keep. `describe` makes the
-    /// first one, once.
+    /// The description of the present rules, followed by those of the earlier rules whose names are kept. `describe`
+    /// builds the first description, and is called only once.
     #[doc(hidden)]
     fn descriptions(&self, describe: &dyn Fn() -> String) -> Vec<Arc<str>> {
         vec![describe().into()]
     }
 
-    /// What reads other settings of the same protocol.
+    /// A function that parses other settings of the same protocol.
     #[doc(hidden)]
     fn reader(&self) -> fn(&str) -> Option<Box<dyn AnySettings>> {
         |_| None
@@ -138,25 +145,25 @@ pub trait AnySettings: Debug + Send + Sync {
         false
     }
 
-    /// The protocol's own type of settings.
+    /// The settings, for a downcast to the protocol's own type.
     fn as_any(&self) -> &dyn Any;
 }
 
-/// Reads the text of a configuration with one listener, without environment variables. `None` if it is not valid.
+/// Parses a configuration with one listener, without environment variables. Returns `None` if it is invalid.
 pub(crate) type SettingsParser = fn(&str) -> Option<Box<dyn AnySettings>>;
 
 /// A gate of any protocol.
 pub trait AnyGate: Any + Debug + Send + Sync {
-    /// Makes one core's part.
+    /// Creates the listener's part for one core.
     fn part(self: Arc<Self>) -> Box<dyn CoreListener>;
-    /// Whether requests are also fenced under names of earlier configurations.
+    /// Whether requests are also fenced under the resource names of earlier configurations.
     fn keeps_old_names(&self) -> bool;
     /// Each rule with its counters. `None` stands for the requests that no rule matches.
     fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &DecisionCounters)>;
     /// See [`Protocol::explain`]. It may block the thread while it asks the backend.
     ///
     /// # Errors
-    /// What is wrong with the question.
+    /// The query is invalid. The text says why.
     fn explain(&self, query: &ExplainQuery) -> Result<String, String>;
     /// See [`Protocol::explain_with_body`].
     #[doc(hidden)]
@@ -165,17 +172,17 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     }
     /// See [`Protocol::probe`].
     fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), UpstreamProbeError>> + Send>>;
-    /// See [`Protocol::try_login`]. A fault stays in [`AnyGate::finding`] until a later trial succeeds.
+    /// See [`Protocol::try_login`]. [`AnyGate::finding`] reports a failure until a later attempt succeeds.
     #[doc(hidden)]
     fn try_login(&self) -> Pin<Box<dyn Future<Output = OwnLoginStatus> + Send + '_>> {
         Box::pin(async { OwnLoginStatus::Absent })
     }
-    /// What the gate knows about the roles of its servers. `None` if it doesn't ask them.
+    /// Which of the gate's servers is the primary, as far as it knows. `None` if it doesn't poll them.
     #[doc(hidden)]
     fn finding(&self) -> Option<UpstreamStatus> {
         None
     }
-    /// The state of its connections to the backend, for the metrics.
+    /// The state of the gate's connections to the backend, for the metrics.
     #[doc(hidden)]
     fn upstream_levels(&self) -> Option<UpstreamLevels> {
         None
@@ -185,11 +192,11 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn traffic(&self) -> Option<ListenerTraffic> {
         None
     }
-    /// Forgets these requests.
+    /// Clears the record that [`AnyGate::traffic`] returns.
     #[doc(hidden)]
     fn reset_traffic(&self) {}
-    /// Drops what all gates know about older and newer primaries. It blocks the thread. `None` if the listener has a
-    /// single server.
+    /// Makes all gates forget which servers were older and newer primaries. It blocks the thread. `None` if the
+    /// listener has a single server.
     #[doc(hidden)]
     fn forget_primary(&self) -> Option<Result<(), String>> {
         None
@@ -199,27 +206,29 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn prove<'a>(&'a self, _orphans: &'a [Arc<OrphanedSession>]) -> ProofFuture<'a> {
         Box::pin(std::future::ready(Vec::new()))
     }
-    /// For a gate that a reload has replaced or removed: ends its sessions that could write past the rules
-    /// of `others`, and returns their number. `latest` is its listener's gate of this moment, if there is one.
+    /// Is called on a gate that a reload has replaced or removed. Ends its sessions that could bypass the rules of
+    /// `others`, and returns their number. `latest` is the current gate of its listener, if there is one.
     fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _others: &[&dyn AnyGate]) -> usize {
         0
     }
-    /// Compares the rules with those of an earlier gate in advance. Its sessions ask for the result, and must not
-    /// stop their core to work it out.
+    /// Compares the rules with those of an earlier gate in advance. That gate's sessions will need the result, and
+    /// computing it then would block their core.
     fn prepare_for_sessions_of(&self, _earlier: &dyn AnyGate) {}
-    /// Tells a new gate where it finds the gates of the other listeners.
+    /// Gives a new gate access to the gates of the other listeners.
     fn join(&self, _siblings: &Arc<SiblingGates>) {}
     /// Ends the sessions that can't move to `latest`, because it leads to another server. Returns their number.
     #[doc(hidden)]
     fn end_stranded_sessions(&self, _latest: &dyn AnyGate) -> usize {
         0
     }
-    /// Whether a write may be under way that began under these rules, and the last `others` have stricter ones.
+    /// Whether a write may still be under way that began under this gate's rules, although the gates last passed to
+    /// [`AnyGate::end_outdated_sessions`] have stricter ones.
     #[doc(hidden)]
     fn has_overruled_work(&self) -> bool {
         false
     }
-    /// How many sessions have commands at the store that could write past the rules of the last `others`.
+    /// How many sessions have unfenced commands running at the store that could bypass the rules of the gates last
+    /// passed to [`AnyGate::end_outdated_sessions`].
     fn loose_sessions(&self) -> usize {
         0
     }
@@ -227,7 +236,7 @@ pub trait AnyGate: Any + Debug + Send + Sync {
 
 pub(super) type ProofFuture<'a> = Pin<Box<dyn Future<Output = Vec<proof::ProbeFinding>> + Send + 'a>>;
 
-/// One core's part of a listener of any protocol. It stays when the listener gets a new gate.
+/// The part of a listener that lives on one core, for any protocol. It stays when the listener gets a new gate.
 pub trait CoreListener: Debug + Send {
     /// See [`Protocol::serve`].
     fn serve(
@@ -236,7 +245,7 @@ pub trait CoreListener: Debug + Send {
         peer: SocketAddr,
         idle: Arc<IdleFlag>,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
-    /// From now on requests begin under this gate. It must be of the same protocol.
+    /// Makes new requests begin under `gate`, which must have the same protocol.
     fn replace(&self, gate: Arc<dyn AnyGate>);
     /// See [`Protocol::sweep`].
     fn sweep(&self);

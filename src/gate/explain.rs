@@ -1,4 +1,6 @@
-//! What `fencegate explain` asks a gate, and how the answer is written.
+//! The input and the output of `fencegate explain`, which says what a gate would do with a request without
+//! sending it. [`ExplainQuery`] describes the request. Each protocol runs it through its rules, and writes the result
+//! into [`ExplainOutput`]. The texts that all protocols share are here.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -15,7 +17,7 @@ pub struct ExplainQuery {
     pub words: Vec<String>,
     /// The resource, where it is not named in the words.
     pub resource: Option<String>,
-    /// The token, where it does not stand in the words.
+    /// The token, where it is not part of the words.
     pub token: Option<String>,
     /// Header fields, as `Name: value`. Protocols without fields take `Fencing-Lock` and `Fencing-Tokens` from here.
     pub fields: Vec<String>,
@@ -24,7 +26,8 @@ pub struct ExplainQuery {
 }
 
 impl ExplainQuery {
-    /// The client's locks, for a protocol without header fields. `None` if there are other fields.
+    /// Reads the client's locks from the `Fencing-` fields, for a protocol that has no header fields. `None` if there
+    /// are other fields.
     pub(crate) fn labels(&self) -> Option<TokenLabels> {
         let mut words = Vec::new();
         for field in &self.fields {
@@ -37,12 +40,12 @@ impl ExplainQuery {
     }
 }
 
-/// An answer, with one line for each finding. A line begins with its label.
+/// The output of `explain`. Each finding is one line that begins with a label.
 #[derive(Clone, Debug, Default)]
 pub struct ExplainOutput(pub String);
 
 impl ExplainOutput {
-    /// An answer about this listener.
+    /// Begins the output with the lines that describe this listener.
     #[must_use]
     pub fn about(listener: &ListenerConfig) -> ExplainOutput {
         let mut lines = ExplainOutput::default();
@@ -72,8 +75,8 @@ impl ExplainOutput {
         }
     }
 
-    /// Adds the verdict on a request or a session that this rule takes. `passes` is the text for one that
-    /// goes through without a comparison.
+    /// Adds the verdict on a request or a session that matches `rule`. `passes` is the text to show if it goes through
+    /// without a comparison.
     pub(crate) fn add_verdict(
         &mut self,
         unit: VerdictUnit,
@@ -97,8 +100,8 @@ impl ExplainOutput {
         self.add("decision", &decision);
     }
 
-    /// Adds whether the client may use the gate's credentials. False if it is refused for its address. A
-    /// question has no certificate, so the need for one is only noted.
+    /// Adds whether the client may use the gate's credentials. Returns false if its address is refused. A query has no
+    /// client certificate, so the output only mentions that one is needed.
     pub fn add_client(&mut self, allow: Option<&ClientAllowlist>, from: IpAddr) -> bool {
         let Some(allow) = allow else { return true };
         let is_allowed = allow.fits_address(from);
@@ -114,8 +117,8 @@ impl ExplainOutput {
         is_allowed
     }
 
-    /// Adds the locks that guard the resources among the findings, also if no service is asked about them.
-    /// `lock_of` names any resource's lock.
+    /// Adds the lock that guards each resource in the output so far, even if no lock service is queried about it.
+    /// `lock_of` returns the name of a resource's lock.
     pub(crate) fn add_all_locks(
         &mut self,
         services: &[LockServiceConfig],
@@ -162,13 +165,13 @@ impl ExplainOutput {
     }
 }
 
-/// Follows the refusal that an enforcing listener would give.
+/// Is appended to the refusal that the listener would give if it were enforcing.
 const OBSERVED_BY_LISTENER: &str =
     "; the listener only observes: this is counted and logged, and it goes through";
 
 pub(super) const NO_BODY: &str = "a body is only for a listener that speaks HTTP; leave it out";
 
-/// What a verdict is about.
+/// The unit of work that a verdict is about. It selects the wording.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum VerdictUnit {
     Read,
@@ -179,7 +182,7 @@ pub(crate) enum VerdictUnit {
 }
 
 impl VerdictUnit {
-    /// What happens to a read with the tokens of other locks.
+    /// The text for a read whose client has only tokens of other locks than this resource's.
     pub(crate) fn foreign_read_text(self) -> &'static str {
         match self {
             VerdictUnit::Read | VerdictUnit::Write | VerdictUnit::Transaction => {

@@ -1,5 +1,7 @@
-//! Decides who gets in, by a listener's `allow` and `clients`. This comes before the admission, so a stranger's token
-//! does nothing. A protocol only extracts the login, and writes the refusal in its own form.
+//! Authenticates clients by a listener's `allow` (addresses) and `clients` (logins).
+//!
+//! This check runs before the admission, so the token of an unknown client can't raise a mark. A protocol only
+//! extracts the login from its request, and writes the refusal in its own format.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,15 +13,15 @@ use crate::observe::paced;
 use crate::report::LoginKind;
 use crate::wire::login::{HttpLogin, HttpLoginError};
 
-/// Why a client doesn't get in.
+/// Why a client is not let in.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LoginFailure<'g> {
-    /// Its address is not in `allow`.
+    /// The client's address is not in `allow`.
     HostNotAllowed,
     Invalid(HttpLoginError),
     /// No client has this user, access key or token.
     Unknown,
-    /// The user or the access key is that of this client.
+    /// The user or the access key belongs to this client, but the secret is wrong.
     WrongSecret(&'g AllowedClient),
 }
 
@@ -64,14 +66,16 @@ impl<P: Protocol> Gate<P> {
         hosts.is_none_or(|hosts| hosts.fits_address(ip))
     }
 
-    /// Counts and logs a failure. The log has no text of the client, because even a user's name may be a password.
+    /// Counts and logs a failed login. The log gets no text that the client has sent, because even a user name may be
+    /// a password.
     #[cold]
     pub(crate) fn record_failed_login(&self, failure: LoginFailure<'_>, client: IpAddr) {
         let listener = &*self.listener.name;
         let reason = failure.label();
         let detail = failure.detail();
         self.metrics.count_failed_login(listener, reason);
-        // Each line has a pace of its own. Many clients first try without a login, and must not hide the others.
+        // Each call site has its own rate limit. Many clients first try without a login, and those lines must not crowd
+        // out the other failures.
         match failure {
             LoginFailure::HostNotAllowed => paced!(warn, listener, %client, reason, detail, "{FAILED}"),
             LoginFailure::Invalid(HttpLoginError::Missing) => {
@@ -88,7 +92,7 @@ impl<P: Protocol> Gate<P> {
 }
 
 impl LoginFailure<'_> {
-    /// For the metric, the log and `Fencegate-Login`.
+    /// The short name of the failure, for the metric, the log and `Fencegate-Login`.
     pub(crate) fn label(self) -> &'static str {
         match self {
             LoginFailure::HostNotAllowed => "host",
@@ -125,6 +129,6 @@ impl From<HttpLoginError> for LoginFailure<'_> {
     }
 }
 
-/// Why a reader's request is refused.
+/// The refusal's text for a write by a client that may only read.
 pub(crate) const ONLY_READS: &str = "this login may only read";
 const FAILED: &str = "a login has failed";

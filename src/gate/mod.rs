@@ -2,10 +2,12 @@
 //! own folder and gets a line in the table of `protocols/mod.rs`. No other module knows which protocols there
 //! are.
 //!
-//! A gate belongs to one listener of one configuration. When the configuration is replaced, the listener gets
-//! a new gate, and its connections stay. A connection asks [`CurrentGate::get`] before each request, and a
-//! request ends under the gate that it began with. A session that can't move to the new gate stays under the
-//! old one, unless it could write past the new settings (`sessions.rs`, `successors.rs`).
+//! A [`Gate`] is the state that all connections of one listener share under one configuration. A reload gives the
+//! listener a new gate, and its connections stay open. A connection calls [`CurrentGate::get`] before each request,
+//! and a request ends under the gate that it began with. A session that can't move to the new gate stays under the
+//! old one, unless it could bypass the new settings (`sessions.rs`, `successors.rs`).
+//!
+//! A *core* is a worker thread with its own runtime. The *keeper* is the object that holds the fences and marks.
 
 mod accept;
 pub mod admission;
@@ -67,21 +69,21 @@ use crate::observe::{DecisionCounters, Metrics, UpstreamFailures};
 #[doc(hidden)]
 pub use crate::released::names::gate::*;
 
-/// A configuration from whose listeners gates can be made.
+/// A checked configuration, from whose listeners gates can be created.
 pub type GateConfig = config::Config<Box<dyn AnySettings>>;
 
 /// A configuration with its warnings, or all its problems.
 pub type LoadedGateConfig = config::LoadResult<Box<dyn AnySettings>>;
 
-/// A protocol of the table.
+/// One protocol's entry in the table of protocols.
 pub type ProtocolTableEntry = ProtocolEntry<Box<dyn AnySettings>>;
 
-/// What the server gives to each gate.
+/// The parts of the server that each new gate gets.
 #[derive(Clone, Debug)]
 pub struct GateContext {
     /// Whether the listener still takes requests.
     pub phase: Arc<ListenerPhase>,
-    /// The keeper of this moment.
+    /// The current keeper of the marks. It is replaced when the ownership changes.
     pub current_keeper: Arc<CurrentKeeper>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
@@ -94,9 +96,9 @@ pub struct GateContext {
 
 /// A protocol that listeners can speak.
 pub trait Protocol: Debug + Send + Sync + Sized + 'static {
-    /// The protocol's word in the configuration.
+    /// The protocol's name in the configuration.
     const WORD: &'static str;
-    /// What the protocol is, for the reference.
+    /// A short description of the protocol, for the configuration reference.
     const ABOUT: &'static str;
     /// Whether a listener's backend can be several servers, of which [`Protocol::search`] finds the primary.
     #[doc(hidden)]
@@ -104,13 +106,13 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// Whether the rules see a session only when it begins, and not its requests.
     #[doc(hidden)]
     const JUDGES_SESSIONS_ONCE: bool = false;
-    /// The keys of a listener.
+    /// The configuration keys of a listener, as they are read from the file.
     type Keys: ConfigSection;
-    /// What is made of the keys.
+    /// The checked settings that [`Protocol::check`] builds from the keys.
     type Settings: Debug + Send + Sync + 'static;
     /// The rules of a listener.
     type Rules: RuleList;
-    /// What each core keeps for a gate, for example idle connections.
+    /// The state that each core keeps for a gate, for example idle connections.
     type Core: Debug + Send + Sync + 'static;
 
     /// Checks the keys of a listener. `None` means that a problem was reported.
@@ -127,10 +129,10 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         None
     }
 
-    /// Says for people what the gate would do with a request.
+    /// Describes for people what the gate would do with a request.
     ///
     /// # Errors
-    /// What is wrong with the question.
+    /// The query is invalid. The text says why.
     fn explain(
         listener: &ListenerConfig,
         settings: &Self::Settings,
@@ -140,7 +142,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// [`Protocol::explain`] for a request with a body.
     ///
     /// # Errors
-    /// What is wrong with the question.
+    /// The query is invalid. The text says why.
     #[doc(hidden)]
     fn explain_with_body(
         _: &ListenerConfig,
@@ -151,7 +153,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         Err(explain::NO_BODY.into())
     }
 
-    /// Makes one core's part of a gate.
+    /// Creates one core's state for a gate.
     fn core(gate: &Gate<Self>) -> Self::Core;
 
     /// Serves one client connection until it ends.
@@ -174,27 +176,29 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         async { OwnLoginStatus::Absent }
     }
 
-    /// The task that asks the listener's servers for their roles. `None` if the gate can't ask them.
+    /// The task that polls the listener's servers to find the primary. `None` if the gate can't poll them.
     #[doc(hidden)]
     fn search(_search_handle: SearchHandle, _settings: &Self::Settings) -> Option<PrimarySearch> {
         None
     }
 
-    /// Whether each connection of such a listener is recorded before its first fenced write.
+    /// Whether the gate records each backend session before its first fenced write, so that it can be found later.
     #[doc(hidden)]
     fn records_sessions(_settings: &Self::Settings) -> bool {
         false
     }
 
-    /// Whether [`Protocol::prove`] is worth a call: the gate can look for sessions without a client's login.
+    /// Whether the gate can probe the store for sessions without a client's login, as [`Protocol::prove`] must.
     #[doc(hidden)]
     fn proves_alone(_settings: &Self::Settings) -> bool {
         false
     }
 
-    /// Ends the sessions of these cases that are at the gate's servers, and gives one finding for each case, in
-    /// their order. It need not wait for a session to go: it is called again while one is alive. It runs on a
-    /// thread that serves no clients, and is dropped after `PROOF_MAX`.
+    /// Ends these orphaned sessions at the gate's servers, and returns one finding for each, in the same order. An
+    /// orphaned session awaits proof: the store's confirmation that it is gone, and that its writes have settled.
+    ///
+    /// The call need not wait for a session to end, because it is repeated while one is alive. It runs on a thread that
+    /// serves no clients, and is dropped after `PROOF_MAX`.
     #[doc(hidden)]
     fn prove(
         _gate: &Gate<Self>,
@@ -204,8 +208,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         std::future::ready(vec![finding; orphans.len()])
     }
 
-    /// Whether the open connections of `gate` fall under `new`, the listener's next gate, with their next
-    /// request.
+    /// Whether the open connections of `gate` move to `new`, the listener's next gate, with their next request.
     fn follows(_gate: &Gate<Self>, _new: &Gate<Self>) -> bool {
         true
     }
@@ -220,10 +223,10 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     fn end(_core: &Self::Core) {}
 }
 
-/// How long one call of [`Protocol::prove`] may take. After that its cases count as unprovable.
+/// The timeout of one call of [`Protocol::prove`]. After it, the sessions of that call count as unprovable.
 pub(crate) const PROOF_MAX: Duration = Duration::from_secs(10);
 
-/// The line of a protocol in the table.
+/// Builds a protocol's entry for the table of protocols.
 #[must_use]
 pub const fn entry<P: Protocol>() -> ProtocolTableEntry {
     fn read<P: Protocol>(
@@ -252,14 +255,14 @@ pub const fn entry<P: Protocol>() -> ProtocolTableEntry {
     }
 }
 
-/// What all connections of one listener share.
+/// The state that all connections of one listener share under one configuration.
 #[derive(Debug)]
 pub struct Gate<P: Protocol> {
     /// The listener.
     pub listener: Arc<ListenerConfig>,
     /// The settings of its protocol.
     pub settings: Arc<P::Settings>,
-    /// The keeper of this moment.
+    /// The current keeper of the marks. It is replaced when the ownership changes.
     pub current_keeper: Arc<CurrentKeeper>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
@@ -271,13 +274,13 @@ pub struct Gate<P: Protocol> {
     pub wait_limit: WaitLimit,
     /// The sessions that are open under this gate.
     pub(crate) sessions: Arc<OpenSessions<P::Settings>>,
-    /// Empty until a reload has replaced or removed this gate.
+    /// The settings of later gates for the same data. Empty until a reload has replaced or removed this gate.
     successors: ArcSwap<Vec<Arc<SuccessorSettings<P::Settings>>>>,
     /// See [`AnyGate::join`].
     siblings: OnceLock<Arc<SiblingGates>>,
-    /// How many connections to the backend there may be.
+    /// Counts and limits the connections to the backend.
     slots: Arc<ConnSlots>,
-    /// Which server the connections go to, if the protocol can have several.
+    /// Tracks the server that gets the connections, if the protocol can have several.
     primary_tracker: Option<PrimaryTracker>,
     /// TLS handshakes of clients that failed.
     handshake_failures: Counter,
@@ -289,8 +292,8 @@ pub struct Gate<P: Protocol> {
 }
 
 impl<P: Protocol> Gate<P> {
-    /// The gate of a listener. `before` are those whose clients may come to it now. It keeps to
-    /// `max_connections` together with the first of them.
+    /// Creates the gate of a listener. `before` are the earlier gates whose clients may come to this one. The new gate
+    /// shares `max_connections` with the first of them.
     fn new(
         listener: Arc<ListenerConfig>,
         settings: Arc<P::Settings>,
@@ -308,7 +311,7 @@ impl<P: Protocol> Gate<P> {
         let slots_before = before
             .first()
             .map(|before| (&before.listener.upstream, &before.slots));
-        // Only the gate that this one replaces has the same phase.
+        // Among the earlier gates, only the replaced one shares its phase with this gate.
         let replaced = before
             .first()
             .filter(|before| Arc::ptr_eq(&before.phase, &context.phase));
@@ -351,19 +354,19 @@ impl<P: Protocol> Gate<P> {
         self.phase.grace_period_left(grace_period)
     }
 
-    /// One core's connections to the backend.
+    /// Creates one core's pool of connections to the backend.
     #[must_use]
     pub fn pool(&self) -> UpstreamPool {
         UpstreamPool::new(&self.listener, Arc::clone(&self.slots)).with_route(self.route())
     }
 
-    /// The way to the backend's primary, if the protocol can have several servers.
+    /// The route to the backend's primary, if the protocol can have several servers.
     pub(crate) fn route(&self) -> Option<&Arc<UpstreamRoute>> {
         self.primary_tracker.as_ref().map(PrimaryTracker::route)
     }
 
-    /// The backend for a request about a session that this gate doesn't know. Soon after a failover that is no
-    /// server: the session may have been on the old primary.
+    /// The backend for a request about a session that this gate doesn't know. Soon after a failover the result names no
+    /// single server, because the session may have been on the old primary.
     pub(crate) fn stable_upstream(&self) -> config::UpstreamConfig {
         let (upstream, server) = (
             &self.listener.upstream,
@@ -372,7 +375,7 @@ impl<P: Protocol> Gate<P> {
         upstream.at(server.as_ref().unwrap_or(&upstream.url))
     }
 
-    /// The one server that the backend has, or its primary. It waits for a search that has just begun.
+    /// The backend's only server, or its primary. If the search for the primary has just begun, this waits for it.
     ///
     /// # Errors
     /// There is no primary.
@@ -383,18 +386,19 @@ impl<P: Protocol> Gate<P> {
         }
     }
 
-    /// The counters of the rule with this index, or of the requests that no rule takes.
+    /// The counters of the rule with this index. `None` selects those of the requests that no rule matches.
     #[must_use]
     pub fn decisions(&self, rule: Option<usize>) -> &DecisionCounters {
         &self.decisions[rule.unwrap_or(self.decisions.len() - 1)]
     }
 
-    /// For the failures of the store that end in no refusal. [`DecisionCounters::count_refused`] counts the others.
+    /// Counts the failures of the store that cause no refusal. [`DecisionCounters::count_refused`] counts the others.
     pub(crate) fn upstream_failures(&self) -> &UpstreamFailures {
         &self.decisions(None).upstream_failures
     }
 
-    /// The store has worked on so many fenced writes for this time, and could not give proof for them.
+    /// Warns if fenced writes took longer than `settle_after`. The store has worked on `writes` of them for the time
+    /// `took`, and could not give proof for them.
     #[inline]
     pub(crate) fn check_duration(&self, writes: u64, took: Duration, client: IpAddr) {
         let settle_after = self.listener.upstream.settle_after;
@@ -412,9 +416,9 @@ impl<P: Protocol> Gate<P> {
 /// A gate, and one core's part of it.
 #[derive(Debug)]
 pub struct GateOnCore<P: Protocol> {
-    /// The gate.
+    /// The gate, which all cores share.
     pub gate: Arc<Gate<P>>,
-    /// The core's part.
+    /// This core's state for the gate.
     pub core: Arc<P::Core>,
     /// Only the core's own thread reads and writes this.
     is_replaced: AtomicBool,
@@ -438,13 +442,13 @@ impl<P: Protocol> GateOnCore<P> {
         self.is_replaced.load(Ordering::Relaxed)
     }
 
-    /// Ends when a new configuration replaces this gate, if that has not happened yet.
+    /// Completes when a reload replaces this gate. It never completes if that has happened already.
     pub fn replacing(&self) -> impl Future<Output = ()> {
         self.replacing.notified()
     }
 }
 
-/// Where one core's connections find the current gate of their listener.
+/// The handle through which one core's connections get the current gate of their listener.
 #[derive(Debug)]
 pub struct CurrentGate<P: Protocol>(Arc<ArcSwap<GateOnCore<P>>>);
 
@@ -455,7 +459,7 @@ impl<P: Protocol> Clone for CurrentGate<P> {
 }
 
 impl<P: Protocol> CurrentGate<P> {
-    /// Starts with this gate.
+    /// Creates a handle whose first gate is `gate`.
     #[must_use]
     pub fn new(gate: Arc<Gate<P>>) -> CurrentGate<P> {
         CurrentGate(Arc::new(ArcSwap::new(GateOnCore::new(gate))))

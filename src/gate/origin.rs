@@ -1,4 +1,5 @@
-//! Where a session comes from: the peer, and the client that a PROXY header names.
+//! The addresses of a client connection. The *peer* is the other end of the TCP connection. If the peer is a proxy,
+//! it can announce the real client in a header of HAProxy's PROXY protocol, which this module reads.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -7,7 +8,7 @@ use tokio::net::TcpStream;
 
 use crate::wire::proxy::{self, ProxyAddresses, ProxyHeader};
 
-/// The client of a session.
+/// Where a session comes from.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientOrigin {
     /// The address from which the connection comes.
@@ -46,7 +47,8 @@ impl ClientOrigin {
     }
 }
 
-/// Reads exactly the header, because the bytes behind it may be TLS's. `Err(None)`: the client has left.
+/// Reads the PROXY header and no byte more, because the following bytes may belong to the TLS handshake.
+/// `Err(None)` means that the client has disconnected.
 pub async fn read_proxy_header(
     socket: &TcpStream,
     max: usize,

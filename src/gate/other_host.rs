@@ -1,7 +1,8 @@
-//! Tells a host outside `allow` why it doesn't get in, in its client's protocol.
+//! Refuses a connection from an address that the listener's `allow` doesn't include. The client gets an error in
+//! its own protocol, so that its user sees the reason and not just a closed connection.
 //!
-//! The answer depends only on the client's address and its first bytes. No rule, mark or store is involved, and no TLS
-//! handshake is made. The time, the bytes and the number of these connections are bounded.
+//! The response depends only on the client's address and its first bytes. No rule, mark or store is involved, and
+//! no TLS handshake is made. The time, the bytes and the number of these connections are bounded.
 
 use std::future::{Future, ready};
 use std::net::IpAddr;
@@ -22,7 +23,7 @@ use crate::wire::postgres::{self, FirstPacket};
 use crate::wire::refusal::OTHER_HOST;
 use crate::wire::{mysql, preface};
 
-/// All that a refusal knows of its listener and its client.
+/// The facts about the listener and the client that the refusal needs.
 struct HostRefusal {
     protocol: &'static str,
     has_tls: bool,
@@ -60,7 +61,7 @@ impl<P: Protocol> Gate<P> {
 impl HostRefusal {
     async fn send(&self, socket: &mut TcpStream) -> std::io::Result<()> {
         let response = match self.protocol {
-            // The server speaks first, and before TLS.
+            // In MySQL the server sends the first packet, before any TLS.
             "mysql" => Some(mysql::error(0, &format!("fencegate: {}", self.text()))),
             "postgres" => Some(self.for_postgres(socket).await?),
             _ => self.for_first_bytes(&receive(socket).await?),
@@ -70,13 +71,14 @@ impl HostRefusal {
         };
         socket.write_all(&response).await?;
         socket.shutdown().await?;
-        // Unread bytes would turn the close into a reset, which can overtake the answer.
+        // Unread bytes would turn the close into a reset, which can overtake the response.
         copy(&mut socket.take(DISCARDED_BYTES_MAX), &mut sink())
             .await
             .map(drop)
     }
 
-    /// libpq shows no error that comes in place of the answer to a request for encryption. So those get their answers first.
+    /// Answers the client's requests for encryption first, and then returns the error. libpq doesn't show an error that
+    /// arrives in place of the response to such a request.
     async fn for_postgres(&self, socket: &mut TcpStream) -> std::io::Result<Vec<u8>> {
         // A client may ask for GSSAPI, and then for TLS.
         for _ in 0..2 {
@@ -98,7 +100,7 @@ impl HostRefusal {
         Ok(self.postgres_error())
     }
 
-    /// With the code of this reason, a client tries its next host, and `pg_isready` fails.
+    /// The reason is chosen for its error code: with it, a client tries its next host, and `pg_isready` fails.
     fn postgres_error(&self) -> Vec<u8> {
         postgres::fatal(
             Reason::UpstreamUnreachable,
@@ -106,7 +108,8 @@ impl HostRefusal {
         )
     }
 
-    /// `None` if the client would take any answer for the store's.
+    /// The response to a client that began with the bytes `start`. `None` if the client would mistake any response for
+    /// the store's.
     fn for_first_bytes(&self, start: &[u8]) -> Option<Vec<u8>> {
         match self.protocol {
             _ if self.has_tls => Some(ACCESS_DENIED.into()),
@@ -114,7 +117,7 @@ impl HostRefusal {
             "http" => Some(self.for_http1(start.starts_with(b"HEAD ")).into()),
             "redis" => Some(format!("-FENCED {}: {}\r\n", OTHER_HOST.replace('-', " "), self.detail).into()),
             _ => {
-                // Only a first line with a destination waits for an answer.
+                // A TCP client waits for a response only if its first line names a destination.
                 preface::parse_with_extras(start, START_BYTES)
                     .ok()?
                     .1
@@ -156,7 +159,7 @@ impl HostRefusal {
         format!("{problem}\n")
     }
 
-    /// Empty settings, and a GOAWAY with the text.
+    /// An empty SETTINGS frame, and a GOAWAY frame with the text.
     fn for_http2(&self) -> Vec<u8> {
         let frame = |kind: u8, payload: &[u8]| {
             let len = (payload.len() as u32).to_be_bytes();
@@ -171,7 +174,7 @@ impl HostRefusal {
     }
 }
 
-/// The client's next bytes. There are none if it waits for the server.
+/// Reads the client's next bytes. The result is empty if the client waits for the server to speak first.
 async fn receive(socket: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(START_BYTES);
     timeout(TIME_MAX / 2, socket.read_buf(&mut bytes))
@@ -180,7 +183,8 @@ async fn receive(socket: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Further connections are closed at once, so that other hosts can't use up the open files of the process.
+/// Limits how many refusals run at once. Further connections are closed immediately, so that denied hosts can't use
+/// up the open files of the process.
 static PERMITS: Semaphore = Semaphore::const_new(16);
 const TIME_MAX: Duration = Duration::from_secs(2);
 const START_BYTES: usize = 2048;

@@ -1,5 +1,8 @@
-//! Whether a listener still takes requests. It stops with the process, or when a new configuration leaves it
-//! out.
+//! The shutdown state of one listener, which its connections watch. A listener shuts down with the process, or when
+//! a reload removes it.
+//!
+//! There are two steps. While the listener is *draining*, it still takes requests, but closes each connection after
+//! its next response. Once it is *closed*, no new request begins, and sessions get a limited grace period.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -9,18 +12,18 @@ use tokio::sync::futures::Notified;
 
 use super::session_state::SessionStates;
 
-/// How far a listener's stop has come. A listener keeps it when it gets a new gate.
+/// How far a listener's shutdown has come. A listener keeps this state when it gets a new gate.
 #[derive(Debug)]
 pub struct ListenerPhase {
     draining: AtomicBool,
-    /// Whether the sessions have had their time already, before the listener closed.
+    /// The sessions have had their grace period before the listener closed.
     is_grace_shortened: AtomicBool,
     created: Instant,
     /// When the listener closed: milliseconds after `created`, plus one. Zero until then.
     closed_ms: AtomicU64,
-    /// Wakes tasks at each step.
+    /// Wakes tasks when the drain begins or is undone, and at the close.
     changed: Notify,
-    /// Wakes tasks at the last step only.
+    /// Wakes tasks only at the close.
     closing: Notify,
     /// The sessions that a stop may have to wait for.
     pub(crate) sessions: SessionStates,
@@ -41,17 +44,17 @@ impl Default for ListenerPhase {
 }
 
 impl ListenerPhase {
-    /// How long sessions go on after a hurried close.
+    /// How long sessions may go on after the close, if [`ListenerPhase::shorten_grace`] was called.
     pub(crate) const SHORT_GRACE: Duration = Duration::from_millis(500);
 
-    /// From now on each connection is closed with its next answer, where the protocol can announce that.
+    /// From now on each connection is closed with its next response, where the protocol can announce that.
     /// Requests are still taken.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
         self.changed.notify_waiters();
     }
 
-    /// Begins the drain, or takes it back.
+    /// Begins the drain, or undoes it.
     pub(crate) fn set_draining(&self, is_draining: bool) {
         if self.draining.swap(is_draining, Ordering::SeqCst) != is_draining {
             self.changed.notify_waiters();
@@ -66,12 +69,12 @@ impl ListenerPhase {
         self.closing.notify_waiters();
     }
 
-    /// The sessions have had their time to finish, so they get only a moment after [`ListenerPhase::close`].
+    /// Shortens the grace period after [`ListenerPhase::close`], because the sessions have had their time to finish already.
     pub(crate) fn shorten_grace(&self) {
         self.is_grace_shortened.store(true, Ordering::SeqCst);
     }
 
-    /// How long sessions may go on after [`ListenerPhase::close`], if a stop gives them `grace_period` in all.
+    /// How long sessions may go on after [`ListenerPhase::close`], if their whole grace period is `grace_period`.
     pub(crate) fn grace_period_left(&self, grace_period: Duration) -> Duration {
         match self.is_grace_shortened.load(Ordering::Relaxed) {
             true => grace_period.min(ListenerPhase::SHORT_GRACE),
@@ -79,8 +82,8 @@ impl ListenerPhase {
         }
     }
 
-    /// How long sessions may go on when the process stops: half of `shutdown_timeout`, or less if the doubt
-    /// of a lost session would not end in the rest of it.
+    /// The grace period of sessions when the process stops. It is half of `shutdown_timeout`, or less if necessary: a
+    /// session that is cut can stay in doubt for `settle_after`, and that time should fit into the rest.
     pub(crate) fn session_grace_period(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
         match shutdown_timeout.saturating_sub(settle_after) {
             Duration::ZERO => shutdown_timeout / 2,
@@ -88,7 +91,7 @@ impl ListenerPhase {
         }
     }
 
-    /// Whether connections are closed with their next answer.
+    /// Whether connections are closed with their next response.
     #[must_use]
     pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::SeqCst)
@@ -100,7 +103,7 @@ impl ListenerPhase {
         self.closed_ms.load(Ordering::SeqCst) != 0
     }
 
-    /// Since when no new request is begun.
+    /// When the listener closed. `None` while it is open.
     #[must_use]
     pub fn closed_at(&self) -> Option<Instant> {
         match self.closed_ms.load(Ordering::SeqCst) {
@@ -109,12 +112,12 @@ impl ListenerPhase {
         }
     }
 
-    /// Ends at the next step. Call it before looking at the state, or a step in between is missed.
+    /// Completes at the next change. Call it before reading the state, or a change in between is missed.
     fn next_change(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
-    /// Ends at [`ListenerPhase::close`]. Call it before looking at the state, or a close in between is missed.
+    /// Completes at [`ListenerPhase::close`]. Call it before reading the state, or a close in between is missed.
     pub fn closing(&self) -> Notified<'_> {
         self.closing.notified()
     }

@@ -1,4 +1,5 @@
-//! Tries an unreachable backend again, so that its alert ends without a client.
+//! Probes an unreachable backend in the background. Otherwise only a client's request could show that the backend
+//! is back, and the metric and its alert would stay on until a client comes. Each core's periodic sweep calls this.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ impl RecheckTask {
 async fn recheck<P: Protocol>(gate: Arc<Gate<P>>) {
     let backend = &gate.listener.upstream;
     let is_reachable = match backend.url.target {
-        // A probe only looks for the socket's file, which a crashed server leaves behind.
+        // For a Unix socket, a probe only checks that its file exists. A crashed server leaves that file behind.
         UpstreamTarget::Unix { .. } => upstream::connect(backend).await.is_ok(),
         UpstreamTarget::Tcp { .. } => P::probe(&gate).await.is_ok(),
     };

@@ -1,4 +1,7 @@
-//! Answers the questions of `wire/report.rs` from the claims of a write. No token is compared.
+//! Builds the report that `fencegate hold` and `fencegate verify` request from a gate: would a given write be
+//! fenced, under which resources and locks, and what would it wait for? `wire/report.rs` has the format.
+//!
+//! The report comes from the *claims* that the rules find in the write (its resources). No token is compared.
 
 use super::{Gate, Protocol};
 use crate::config::UpstreamUrl;
@@ -10,7 +13,7 @@ use crate::marks::keeper::{Keeper, RaiseBlocker};
 use crate::report::{GateReport, PerTransaction, ProofStatus, ReportedResource, ReportedWait, server_id};
 use crate::wire::report::FencingStatus;
 
-/// Whether the token of a write with these claims is compared for all that it changes.
+/// Whether a write with these claims has its token compared for every resource that it changes.
 pub(crate) fn fencing(claims: &RequestClaims) -> FencingStatus {
     // A resource is protected if one rule enforces its fence, even if another only observes it.
     let is_enforced = |name: &str| claims.enforced().any(|claim| claim.resource == name);
@@ -30,7 +33,8 @@ pub(crate) fn fencing(claims: &RequestClaims) -> FencingStatus {
     }
 }
 
-/// What a finding about the asking client's own session says about the rights for proof. `rights` is the cure.
+/// Tells whether the gate can get proof that sessions are gone. `finding` is the result of a test on the requesting
+/// client's own session. `works` is the text for a success, and `rights` is the hint for missing rights.
 pub(crate) fn proof_of(finding: Option<ProbeFinding>, works: &str, rights: &str) -> ProofStatus {
     match finding {
         Some(ProbeFinding::Gone) => ProofStatus::Works(works.into()),
@@ -43,7 +47,7 @@ pub(crate) fn proof_of(finding: Option<ProbeFinding>, works: &str, rights: &str)
 }
 
 impl<P: Protocol> Gate<P> {
-    /// The report on a question's write. `miss` is called if no rule matches.
+    /// Builds the report on a write with these claims. `miss` is called if no rule matches, to find the nearest one.
     pub(crate) fn report_on(&self, claims: &RequestClaims, miss: impl FnOnce() -> NearMiss) -> GateReport {
         let rules = P::rules(&self.settings);
         let keeper = self.current_keeper.get();
@@ -61,7 +65,7 @@ impl<P: Protocol> Gate<P> {
                 && !rules.former().guards.is_required_for(claim.resource),
         };
         let guards = &rules.former().guards;
-        // A question has no token, and names no lock.
+        // A query has no token and names no lock. The faults that follow from this say nothing about the write.
         let is_caused_by_query = |fault| match fault {
             ObjectionKind::WrongLock => guards.requires_names(),
             other => matches!(other, ObjectionKind::Missing | ObjectionKind::Malformed(_)),
@@ -117,7 +121,7 @@ impl<P: Protocol> Gate<P> {
     }
 }
 
-/// What requests wait for at the resources of these claims.
+/// What requests are waiting for at the resources of these claims, if any are waiting.
 fn wait(claims: &RequestClaims, keeper: &Keeper) -> Option<ReportedWait> {
     claims.enforced().find_map(|claim| {
         let step = keeper.step_with_waiters(claim.resource)?;

@@ -1,8 +1,9 @@
-//! The sessions of a listener, as a stop sees them: who they are, and whether they could be closed
-//! without harm. No fence depends on this, and a stop looks again and again, so the flags need no ordering.
+//! Tracks a listener's sessions for the graceful shutdown: who each client is, which token it holds, and whether
+//! its session is idle and so could be closed without harm. `server/session_wait.rs` decides from this how long to
+//! wait. No fence depends on these flags, and the shutdown polls them repeatedly, so they need no memory ordering.
 //!
-//! A transaction of Redis that waits for its client counts as a session that is never at rest. A request of HTTP
-//! with a token counts as a holder's session, and so does a Redis connection under `stop_waits_for_sessions`.
+//! A Redis transaction that waits for its client counts as a session that is never idle. An HTTP request with a
+//! token counts as a lock holder's session, and so does a Redis connection under `stop_waits_for_sessions`.
 
 use std::net::IpAddr;
 use std::ops::Deref;
@@ -29,19 +30,19 @@ pub(crate) struct SessionStates(AssertUnwindSafe<Mutex<Vec<Weak<SessionState>>>>
 #[derive(Debug)]
 pub(crate) struct TrackedSession(Arc<SessionState>);
 
-/// What one session is doing.
+/// The activity of one session.
 #[derive(Debug, Default)]
 pub(crate) struct SessionState {
     listener: Arc<str>,
-    /// How long the doubt can last if the session is cut.
+    /// How long the session's writes can stay in doubt if it is cut.
     pub(crate) settle_after: Duration,
     /// `None` until the client has sent its login or preface.
     client: Mutex<Option<SessionClient>>,
     is_idle: AtomicBool,
-    /// It was at rest since [`SessionState::watch_transaction`].
+    /// The session has been idle at some moment since [`SessionState::watch_transaction`].
     has_been_idle: AtomicBool,
     closes_when_idle: AtomicBool,
-    /// It stands for the requests of one connection or stream, one after the other.
+    /// This entry stands for the consecutive requests of one connection or stream, and not for a real session.
     tracks_requests: bool,
     is_between_requests: AtomicBool,
     /// The session was open when the present report of the listener's traffic began.
@@ -60,23 +61,23 @@ struct SessionClient {
 /// A token that counts for a whole session or request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HeldToken<'a> {
-    /// One of its resources. A Redis connection has none before its first key.
+    /// One of the token's resources. A Redis connection has none before its first key.
     pub(crate) resource: Option<&'a str>,
     pub(crate) token: Token,
     pub(crate) format: TokenFormat,
 }
 
-/// A copy of a [`HeldToken`].
+/// An owned copy of a [`HeldToken`].
 #[derive(Clone, Debug)]
 pub(crate) struct OwnedHeldToken {
-    /// Empty if it is not known.
+    /// Empty if the resource is not known.
     resource: String,
     pub(crate) token: Token,
     format: TokenFormat,
 }
 
-/// Different locks can give the same number. So two sessions have the same holder only if they have one of these in
-/// common, beside their token.
+/// Identifies a lock holder, together with its token. Different locks can issue the same token. So two sessions
+/// have the same holder only if they also have one of these keys in common.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum HolderKey {
     Resource(String),
@@ -85,7 +86,7 @@ pub(crate) enum HolderKey {
 }
 
 impl<'a> HeldToken<'a> {
-    /// The first claim with a token.
+    /// The token of the first claim that has one.
     #[inline]
     pub(crate) fn in_claims(claims: &'a RequestClaims) -> Option<HeldToken<'a>> {
         claims.all().find_map(|claim| {
@@ -111,7 +112,7 @@ impl OwnedHeldToken {
         Some(&*self.resource).filter(|name| !name.is_empty())
     }
 
-    /// Whether a newer holder has come.
+    /// Whether a higher token has been seen for the resource.
     pub(crate) fn is_stale(&self, keeper: &Keeper) -> bool {
         let ask = |name| {
             FenceClaim::new(
@@ -128,19 +129,20 @@ impl OwnedHeldToken {
 }
 
 impl SessionStates {
-    /// Adds a new session. It is busy until it says otherwise.
+    /// Adds a new session. It counts as busy until [`TrackedSession::set_idle`] is called.
     pub(crate) fn track(&self, listener: &ListenerConfig) -> TrackedSession {
         self.add(listener, SessionState::default())
     }
 
-    /// Adds a session that counts only for its token.
+    /// Adds a session that starts idle, so that the shutdown waits for it only because of its token.
     pub(crate) fn track_holder(&self, listener: &ListenerConfig) -> TrackedSession {
         let tracked = self.track(listener);
         tracked.set_idle(true);
         tracked
     }
 
-    /// The same for requests. Each lasts from [`TrackedSession::describe_holder`] to [`TrackedSession::end_request`].
+    /// Adds an entry for consecutive requests, which the shutdown waits for only because of their tokens. Each request
+    /// lasts from [`TrackedSession::describe_holder`] to [`TrackedSession::end_request`].
     #[cold]
     pub(crate) fn track_requests(&self, listener: &ListenerConfig) -> TrackedSession {
         let state = SessionState {
@@ -173,7 +175,7 @@ impl SessionStates {
 }
 
 impl TrackedSession {
-    /// Says who the client is. `claims` are those of the whole session, and not of one transaction.
+    /// Records who the client is. `claims` are those of the whole session, and not of one transaction.
     pub(crate) fn describe(&self, address: IpAddr, stated: Arc<RawStatement>, claims: &RequestClaims) {
         *self.client.lock() = Some(SessionClient {
             address,
@@ -182,7 +184,7 @@ impl TrackedSession {
         });
     }
 
-    /// The same for a client that may do this with each request. Usually it needs no new memory.
+    /// Records who the client is and which token it holds. It may run for each request, so it usually reuses its memory.
     #[inline]
     pub(crate) fn describe_holder(&self, address: IpAddr, stated: &RawStatement, held: HeldToken<'_>) {
         self.is_between_requests.store(false, Ordering::Relaxed);
@@ -208,7 +210,7 @@ impl TrackedSession {
         self.is_between_requests.store(true, Ordering::Relaxed);
     }
 
-    /// Whether this would tell nothing new.
+    /// Whether this token and its resource are recorded already.
     pub(crate) fn has_token(&self, held: HeldToken<'_>) -> bool {
         let client = self.client.lock();
         let holding = client.as_ref().and_then(|client| client.held_token.as_deref());
@@ -217,7 +219,7 @@ impl TrackedSession {
         })
     }
 
-    /// A session is at rest if it has no open statement or transaction, or if no bytes have moved lately.
+    /// A session is idle if it has no open statement or transaction, or if no bytes have moved lately.
     #[inline]
     pub(crate) fn set_idle(&self, is_idle: bool) {
         self.is_idle.store(is_idle, Ordering::Relaxed);
@@ -226,7 +228,7 @@ impl TrackedSession {
         }
     }
 
-    /// Whether the session has to end when it is at rest.
+    /// Whether the session has to end as soon as it is idle.
     #[inline]
     pub(crate) fn must_close_when_idle(&self) -> bool {
         self.closes_when_idle.load(Ordering::Relaxed) && !self.is_holder()
@@ -234,24 +236,24 @@ impl TrackedSession {
 }
 
 impl SessionState {
-    /// From now on [`SessionState::is_busy`] is about the present transaction, or else the next one.
+    /// Makes [`SessionState::is_busy`] refer to the present transaction, or to the next one if none is open.
     pub(crate) fn watch_transaction(&self) {
         self.has_been_idle.store(false, Ordering::Relaxed);
     }
 
-    /// Lets the session end after its present or next transaction, unless it is a holder's.
+    /// Makes the session end after its present or next transaction, unless its client holds a token.
     pub(crate) fn close_when_idle(&self) {
         self.closes_when_idle.store(true, Ordering::Relaxed);
         self.watch_transaction();
     }
 
-    /// Whether it is in the watched transaction.
+    /// Whether the session is still in the transaction that [`SessionState::watch_transaction`] has selected.
     pub(crate) fn is_busy(&self) -> bool {
         let flags = [&self.is_idle, &self.has_been_idle, &self.has_ended];
         !flags.iter().any(|flag| flag.load(Ordering::Relaxed))
     }
 
-    /// Its token, while the session or request lasts.
+    /// The client's token, while the session or request lasts.
     pub(crate) fn held_token(&self) -> Option<OwnedHeldToken> {
         if self.has_ended.load(Ordering::Relaxed) || self.is_between_requests.load(Ordering::Relaxed) {
             return None;
@@ -259,7 +261,7 @@ impl SessionState {
         self.client.lock().as_ref()?.held_token.as_deref().cloned()
     }
 
-    /// Empty unless this is the session's latest token.
+    /// The keys that identify the session's holder. Empty unless `token` is the session's latest token.
     pub(crate) fn holder_keys(&self, token: Token) -> Vec<HolderKey> {
         let client = self.client.lock();
         let Some(SessionClient {
@@ -304,7 +306,7 @@ impl SessionState {
         self.ending.notified().await;
     }
 
-    /// Names the session in the log.
+    /// Logs `message` with the session's client, resource and token.
     pub(crate) fn log(&self, message: &str) {
         let Some(client) = &*self.client.lock() else {
             return;

@@ -1,9 +1,11 @@
-//! The sessions that are open under one gate. A session is *outdated* if it stays under this gate after a
-//! reload, and could write past the rules that enforce from then on. The reload finds such sessions here, and
-//! each of them then ends in the way of its protocol.
+//! The open sessions of one gate, as a reload sees them. A long session can stay under its old gate after a reload.
+//! It must not be able to bypass stricter new rules in that way.
 //!
-//! A session is *loose* while the store works for it on something that no fence binds. If the rules get stricter,
-//! the session has that work ended or fenced, and the reload waits for it.
+//! Such a session is *outdated* if it could write something that the new rules would stop. The reload flags these
+//! sessions here, and each of them then ends in the way of its protocol.
+//!
+//! A session is *loose* while the store runs commands for it that no fence covers. If the rules get stricter, the
+//! session ends or fences those commands, and the reload waits for that.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -22,37 +24,37 @@ pub(crate) struct OpenSessions<S> {
     list: Mutex<SessionList<S>>,
     writes: PerThread<AtomicUsize>,
     has_changes: AtomicBool,
-    /// The present rules are stricter than this gate's, whether its sessions follow them or not.
+    /// The latest rules are stricter than this gate's, whether or not its sessions move to them.
     is_overruled: AtomicBool,
 }
 
-/// Something in the present configuration that could stop a write which this gate lets through.
+/// A part of the latest configuration that could stop a write which this gate lets through.
 pub(super) enum StricterSetting<S> {
     /// The settings with stricter rules.
     Rules(Arc<S>),
     /// The hosts that may connect.
     Hosts(ClientAllowlist),
-    /// Something that no session can follow, such as the rules of another protocol.
+    /// A change that no session can comply with, such as rules of another protocol.
     Other,
 }
 
 /// A write without a session. It counts in [`OpenSessions::has_overruled_work`] until this is dropped.
 pub(crate) struct OpenWrite<'a>(&'a AtomicUsize);
 
-/// One session's place in [`OpenSessions`]. It leaves the list when this is dropped.
+/// One session's entry in [`OpenSessions`]. Dropping it removes the entry.
 pub(crate) struct OpenSession<S> {
     all: Arc<OpenSessions<S>>,
     number: u64,
     flags: Arc<SessionFlags>,
 }
 
-/// Whether a session may go on after this change.
+/// Decides whether a session may go on after a change.
 type ObeysCheck<S> = Box<dyn Fn(&StricterSetting<S>) -> bool + Send>;
 
 struct SessionList<S> {
     open: HashMap<u64, (Arc<SessionFlags>, ObeysCheck<S>)>,
     next: u64,
-    /// They stay here for sessions that open after the reload: a client may have connected just before it.
+    /// The changes are kept for sessions that open after the reload, because a client may have connected just before it.
     changes: Vec<StricterSetting<S>>,
 }
 
@@ -63,18 +65,18 @@ struct SessionFlags {
     is_loose: AtomicBool,
     /// See [`OpenSession::set_current`].
     is_current: AtomicBool,
-    /// A session sets this before it looks at `is_outdated`, and a reload takes it after setting that. The
-    /// lock orders both, so one of them sees the other.
+    /// The session's waker. A session stores it before it reads `is_outdated`, and a reload takes it after setting that
+    /// flag. The mutex orders the two, so no wake-up is lost.
     task: Mutex<Option<Waker>>,
 }
 
 impl<S> OpenSessions<S> {
-    /// Adds a session that can still change what it writes, or with which token. All stricter rules end it.
+    /// Adds a session that can still change what it writes, or with which token. Any stricter rules end it.
     pub(crate) fn open(self: &Arc<Self>, ip: IpAddr) -> OpenSession<S> {
         self.open_unless(ip, |_| false)
     }
 
-    /// Adds a session. Stricter rules end it, unless it `obeys` them already.
+    /// Adds a session. Stricter rules end it, unless `obeys` says that it complies with them already.
     pub(crate) fn open_unless(
         self: &Arc<Self>,
         ip: IpAddr,
@@ -104,7 +106,7 @@ impl<S> OpenSessions<S> {
         OpenWrite(count)
     }
 
-    /// Whether a request of this client that begins under this gate could write past the present settings.
+    /// Whether a request of this client could bypass the latest settings if it began under this gate.
     #[inline]
     pub(crate) fn is_outdated_for(&self, ip: IpAddr) -> bool {
         self.has_changes.load(Ordering::Relaxed)
@@ -116,12 +118,12 @@ impl<S> OpenSessions<S> {
                 .all(|change| change.allows_session(ip, |_| false))
     }
 
-    /// Whether the present rules are stricter than this gate's.
+    /// Whether the latest rules are stricter than this gate's.
     pub(crate) fn is_overruled(&self) -> bool {
         self.is_overruled.load(Ordering::Relaxed)
     }
 
-    /// Whether a write may be under way that the present rules would put under other fences.
+    /// Whether a write may be under way that the latest rules would put under other fences.
     pub(super) fn has_overruled_work(&self) -> bool {
         let works = |(flags, _): &(Arc<SessionFlags>, ObeysCheck<S>)| {
             flags.is_outdated.load(Ordering::Relaxed) || !flags.is_current.load(Ordering::Acquire)
@@ -131,7 +133,7 @@ impl<S> OpenSessions<S> {
                 || self.list.lock().open.values().any(works))
     }
 
-    /// How many loose sessions could write past the present rules.
+    /// How many loose sessions could bypass the latest rules.
     pub(super) fn loose_count(&self) -> usize {
         if !self.is_overruled.load(Ordering::Relaxed) {
             return 0;
@@ -142,8 +144,8 @@ impl<S> OpenSessions<S> {
         list.open.values().filter(is_loose).count()
     }
 
-    /// Tells the sessions to end that could write past these changes, unless they `follow` the reload. Returns their
-    /// number.
+    /// Flags the sessions that could bypass these changes as outdated, and returns their number. With `follow`, the
+    /// sessions move to the new gate by themselves, so none is flagged.
     pub(super) fn end_outdated(&self, changes: Vec<StricterSetting<S>>, follow: bool) -> usize {
         let is_overruled = changes
             .iter()
@@ -170,7 +172,7 @@ impl<S> OpenSession<S> {
         self.flags.is_outdated.load(Ordering::Relaxed)
     }
 
-    /// Whether the store works for the session on something that no fence binds.
+    /// Whether the store runs commands for the session that no fence covers.
     pub(crate) fn is_loose(&self) -> bool {
         self.flags.is_loose.load(Ordering::Relaxed)
     }
@@ -180,7 +182,8 @@ impl<S> OpenSession<S> {
         self.flags.is_loose.store(is_loose, Ordering::Relaxed);
     }
 
-    /// Says that the session has no write under other fences than those of the latest rules, unless it is outdated.
+    /// Sets whether all writes of the session are under the fences of the latest rules. The flag is ignored once the
+    /// session is outdated.
     #[inline]
     pub(crate) fn set_current(&self, is_current: bool) {
         self.flags.is_current.store(is_current, Ordering::Release);
@@ -206,7 +209,7 @@ impl<S> OpenSession<S> {
 }
 
 impl SessionFlags {
-    /// False if the session was told before.
+    /// Flags the session as outdated and wakes it. Returns false if it was flagged already.
     fn mark_outdated(&self) -> bool {
         let was_outdated = self.is_outdated.swap(true, Ordering::Relaxed);
         if let Some(task) = self.task.lock().take() {

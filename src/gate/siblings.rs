@@ -1,4 +1,5 @@
-//! The gates of the latest configuration, for a protocol in which a reply can name the backend of another listener.
+//! Lets a gate find the gates of the other listeners. A protocol needs this if a response can name the backend of
+//! another listener, as a redirect of a Redis Cluster does.
 
 use std::any::Any;
 use std::sync::{Arc, Weak};
@@ -11,9 +12,9 @@ pub struct SiblingGates(Mutex<LatestGates>);
 
 #[derive(Debug, Default)]
 struct LatestGates {
-    /// They are weak because each gate refers to its siblings.
+    /// The references are weak, because each gate refers to this list.
     gates: Vec<Weak<dyn Any + Send + Sync>>,
-    /// What protocols have made of the gates.
+    /// Values that protocols have derived from the gates, one for each type.
     derived: Vec<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -25,7 +26,7 @@ impl SiblingGates {
         };
     }
 
-    /// What `make` makes of the gates of the type `G`. It is made once for each configuration.
+    /// Returns the value that `make` derives from all gates of the type `G`. It is cached until the next reload.
     pub(crate) fn shared<G: Any + Send + Sync, T: Any + Send + Sync>(
         &self,
         make: impl FnOnce(Vec<Arc<G>>) -> T,

@@ -1,5 +1,8 @@
-//! What a reload means for the connections of an earlier gate, apart from the rules: which of them may go on, and how
-//! their writes settle.
+//! Compares a gate with the gate of an earlier configuration, for the connections that outlive a reload.
+//!
+//! The comparison decides which of those connections may go on. Besides the rules, it covers `allow`, TLS and the
+//! other keys that affect a session. A gate also remembers its *successors*, the later gates for the same data,
+//! because their settings can lengthen the time for which its writes stay in doubt.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +13,7 @@ use super::{Gate, Protocol};
 use crate::config::{ListenerConfig, ReloadKeys};
 use crate::decide::rules::RuleList;
 
-/// A later listener that may guard, or has guarded, the data of an earlier one.
+/// The settings of a later listener that may guard, or has guarded, the data of an earlier one.
 #[derive(Debug)]
 pub(super) struct SuccessorSettings<S> {
     listener: Arc<ListenerConfig>,
@@ -18,17 +21,18 @@ pub(super) struct SuccessorSettings<S> {
 }
 
 impl<P: Protocol> Gate<P> {
-    /// Whether a client that has connected to `earlier` would get in here in the same way.
+    /// Whether this gate would accept a client in the same way as `earlier` did.
     pub(crate) fn accepts_client_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
         self.allows_host(ip) && self.accepts_like(earlier)
     }
 
-    /// The same for a client that keeps its connection to the store.
+    /// [`Gate::accepts_client_of`] for a client that keeps its connection to the store, so the backend's TLS counts too.
     pub(crate) fn accepts_session_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
         self.allows_host(ip) && self.connects_like(earlier)
     }
 
-    /// What the sessions of `earlier` must not write past. Those that `follow` the reload compare the keys themselves.
+    /// The settings of this gate that the sessions of `earlier` must not bypass. With `follow`, those sessions move to
+    /// this gate and compare the other keys themselves, so only stricter rules are listed.
     pub(super) fn changes_from(&self, earlier: &Gate<P>, follow: bool) -> Vec<StricterSetting<P::Settings>> {
         let mut changes = Vec::new();
         let is_stricter = P::rules(&self.settings).is_stricter_than(P::rules(&earlier.settings));
@@ -42,17 +46,17 @@ impl<P: Protocol> Gate<P> {
         changes
     }
 
-    /// Whether this client may go on under `earlier` for a while, unless the rules are stricter.
+    /// Whether this client may stay under `earlier` for a while. The caller must also check for stricter rules.
     pub(crate) fn has_settings_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
         self.allows_host(ip) && self.serves_like(earlier) && self.reads_like(earlier)
     }
 
-    /// Whether a session that stays under `earlier` misses no setting of this gate, apart from the rules.
+    /// Whether a session that stays under `earlier` is subject to every setting of this gate, apart from the rules.
     fn serves_like(&self, earlier: &Gate<P>) -> bool {
         self.connects_like(earlier) && self.keys().of_requests == earlier.keys().of_requests
     }
 
-    /// Whether each rule reads tokens as one of `earlier` does.
+    /// Whether each rule of this gate reads tokens in the same way as some rule of `earlier`.
     fn reads_like(&self, earlier: &Gate<P>) -> bool {
         self.keys().of_rules.is_subset(&earlier.keys().of_rules)
     }
@@ -71,7 +75,8 @@ impl<P: Protocol> Gate<P> {
         self.listener.reload_keys.get_or_init(ReloadKeys::default)
     }
 
-    /// A write may have begun under any of the successors, so each stays, unless an earlier one settles in the same way.
+    /// Remembers a later gate, unless writes settle in the same way under a successor that is known already. Earlier
+    /// successors are kept, because a write may have begun while any of them was the latest.
     pub(super) fn add_successor(&self, later: &Gate<P>) {
         let known = self.successors.load();
         let mut keys = known.iter().filter_map(|known| known.listener.reload_keys.get());
@@ -84,15 +89,15 @@ impl<P: Protocol> Gate<P> {
         }
     }
 
-    /// How long a write is in doubt if its answer is lost now. A reload since its admission can make that longer.
+    /// How long a write is in doubt if its response is lost now. A reload since its admission can make that longer.
     pub(crate) fn settle_after(&self) -> Duration {
         let successors = self.successors.load();
         let later = successors.iter().map(|next| next.listener.upstream.settle_after);
         later.fold(self.listener.upstream.settle_after, Duration::max)
     }
 
-    /// Whether this is true of the gate's own settings, and of those that a reload has brought since. It may read
-    /// only [`ReloadKeys::of_settling`].
+    /// Whether the predicate holds for the gate's own settings, and for those of all its successors. The predicate may
+    /// depend only on [`ReloadKeys::of_settling`].
     pub(crate) fn holds_across_reloads(&self, predicate: impl Fn(&P::Settings) -> bool) -> bool {
         predicate(&self.settings)
             && self

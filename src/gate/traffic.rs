@@ -1,4 +1,6 @@
-//! A gate's record of its traffic. Each refusal comes here on its way to the log.
+//! Connects a gate to its record for `fencegate traffic`. That record counts the requests that the listener has
+//! observed, refused or left unmatched, so that an operator can see what enforcing would do. Each refusal is counted
+//! here before it is logged.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,8 +12,8 @@ use crate::observe::RequestDecision;
 use crate::observe::events::RefusalDetails;
 use crate::observe::recent::traffic::{ListenerTraffic, RequestSubject, ShapedText, TrafficRecorder};
 
-/// The record for a new gate. That of the gate which it replaces goes on, unless a reload has changed the listener or the
-/// locks: then its counts would not say what enforcing does now.
+/// Returns the record for a new gate. The record of the replaced gate is kept, unless the reload has changed the
+/// listener or the locks. Its counts would then no longer say what enforcing does.
 pub(super) fn record_for<P: Protocol>(
     listener: &ListenerConfig,
     rules: &P::Rules,
@@ -49,7 +51,8 @@ impl<P: Protocol> Gate<P> {
         self.record_start_of_report();
     }
 
-    /// A report misses the open sessions, if the rules see a session only when it begins.
+    /// Flags the open sessions as older than the report. If the rules see a session only when it begins, the new report
+    /// doesn't cover them.
     fn record_start_of_report(&self) {
         if P::JUDGES_SESSIONS_ONCE {
             for session in self.phase.sessions.open() {

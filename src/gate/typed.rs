@@ -1,4 +1,5 @@
-//! Implements the traits of `erased.rs` for the settings and the gates of each [`Protocol`].
+//! Implements the type-erased traits of `erased.rs` for the settings and the gate of every [`Protocol`]. The server
+//! calls these traits, because it knows no protocol. Most methods forward to the protocol or to its rules.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -271,7 +272,7 @@ impl<P: Protocol> AnyGate for Gate<P> {
     }
 }
 
-/// The gate with its own type, if it speaks `P`.
+/// Downcasts the gate. `None` if it doesn't speak `P`.
 fn downcast_gate<P: Protocol>(gate: &dyn AnyGate) -> Option<&Gate<P>> {
     (gate as &dyn Any).downcast_ref()
 }
@@ -280,13 +281,13 @@ fn downcast_gate<P: Protocol>(gate: &dyn AnyGate) -> Option<&Gate<P>> {
 #[derive(Debug)]
 struct TypedCoreListener<P: Protocol> {
     current_gate: CurrentGate<P>,
-    /// Requests that began under an earlier gate give their connections back to it.
+    /// The earlier gates are tracked, because requests that began under one return their connections to its pool.
     replaced: Mutex<Vec<Weak<GateOnCore<P>>>>,
     recheck: RecheckTask,
 }
 
 impl<P: Protocol> TypedCoreListener<P> {
-    /// Does this for the core's part of the current gate, and of the earlier ones that are still in use.
+    /// Calls `act` with this core's state for the current gate, and for each earlier gate that is still in use.
     fn for_each_core_state(&self, act: fn(&P::Core)) {
         act(&self.current_gate.get().core);
         self.replaced.lock().retain(|earlier| {

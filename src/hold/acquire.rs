@@ -1,4 +1,7 @@
-//! Takes a lock, and gives locks back.
+//! Acquires one lock for `hold`, with retries while its service is unreachable, and releases locks.
+//!
+//! It also explains a failure. "Another process has the lock" (exit code 75) is kept apart from a failure of the
+//! service, because users often ignore the former.
 
 use std::future::pending;
 use std::time::Duration;
@@ -15,16 +18,16 @@ use crate::locks::{
     WaitReason,
 };
 
-/// Why `hold` has not got a lock.
+/// Why `hold` has not acquired a lock.
 pub(super) enum AcquireError {
-    /// The service has just shown another holder.
+    /// The service has just reported another holder.
     Busy,
-    /// The time of `--wait` is over, and this was in the way last.
+    /// The time of `--wait` is over. The value is the last reason for waiting.
     TimedOut(WaitReason),
     Failed(HoldError),
 }
 
-/// Takes a lock, unless another process has it for too long. `--wait` counts from `waits_since`.
+/// Acquires a lock, or fails if another process has it for too long. `--wait` counts from `waits_since`.
 pub(super) async fn acquire(
     prepared: &mut PreparedLock,
     options: &HoldOptions,
@@ -62,7 +65,8 @@ pub(super) async fn acquire(
                     progress.record(WaitReason::Error(LockError::Away(reason)));
                     sleep(RETRY).await;
                 }
-                // The service may be electing a leader. Else all machines would skip this run of a job.
+                // Retry briefly even with `--try`. The service may be electing a leader, and all machines would
+                // skip this run.
                 Err(LockError::Away(_) | LockError::Lost(_)) if began.elapsed() < RETRY_FOR => {
                     sleep(RETRY / 4).await
                 }
@@ -77,11 +81,11 @@ pub(super) async fn acquire(
     let over = async {
         sleep(left).await;
         if options.parties.is_none() {
-            // The next answer may give the lock, or show its holder.
+            // Wait for the service's next response, which may grant the lock or show its holder.
             let _or_stuck = timeout(RESPONSE_MAX, progress.until_blocked()).await;
         }
     };
-    // If the call is dropped, `give_up` returns what it has got.
+    // If another branch wins, a request may still have acquired the lock. `give_up` releases it.
     tokio::select! {
         taken = acquiring => match taken {
             Ok(taken) => taken.ok_or(AcquireError::Busy),
@@ -98,7 +102,7 @@ pub(super) async fn acquire(
     }
 }
 
-/// Names the holder once, if the wait is not over in a moment. It never returns.
+/// Prints the current holder once, if the wait lasts longer than a moment. It never returns.
 async fn report_wait<T>(
     spec: &LockSpec,
     shown: &str,
@@ -107,7 +111,7 @@ async fn report_wait<T>(
 ) -> T {
     sleep(SILENT_MAX).await;
     progress.until_holder_seen().await;
-    // The first client is busy with the wait.
+    // Use a second client, because the first is busy with the wait.
     let holder = match spec.open_named(options) {
         Ok(mut second) => read_holder(&mut *second.lock, RESPONSE_MAX).await,
         Err(_) => None,
@@ -117,7 +121,7 @@ async fn report_wait<T>(
     pending().await
 }
 
-/// The holder is only for a message.
+/// Reads the lock's current holder. Errors are ignored, because the holder is only for a message.
 async fn read_holder(lock: &mut dyn LockContender, limit: Duration) -> Option<LockHolder> {
     timeout(limit, LockStatus::read(lock)).await.ok()?.ok()?.holder
 }
@@ -135,8 +139,8 @@ fn busy_text(shown: &str, token: Option<LockToken>, holder: Option<LockHolder>) 
     )
 }
 
-/// Gives back the locks that were taken, and the place in the queue of the last one. Other holders would wait
-/// behind them.
+/// Releases the acquired locks, and leaves the wait queue of the last lock in the list. Otherwise other processes would
+/// wait behind them.
 pub(super) async fn give_up(asked: &mut [PreparedLock]) {
     let Some((last, taken)) = asked.split_last_mut() else {
         return;
@@ -148,7 +152,8 @@ pub(super) async fn give_up(asked: &mut [PreparedLock]) {
 }
 
 impl AcquireError {
-    /// Users ignore the exit code for a busy lock, so it needs the service's word that another process has it.
+    /// Turns the failure into the error of `hold`. Users ignore the exit code for a busy lock, so it is used only
+    /// if the service has confirmed another holder.
     pub(super) async fn explain(self, prepared: &mut PreparedLock, options: &HoldOptions) -> HoldError {
         let PreparedLock { lock, shown, .. } = prepared;
         let began = Instant::now();
@@ -158,13 +163,13 @@ impl AcquireError {
             _ if options.parties.is_some() => {
                 return HoldError::new(BUSY, "not all parties have reached the barrier");
             }
-            // The number is only for the message.
+            // The holder's token is only for the message, so an error doesn't matter.
             AcquireError::Busy => Ok(within(RESPONSE_MAX, lock.holder()).await.unwrap_or(None)),
-            // A waiter that has heard of no change may have lost the service.
+            // The last report of a holder is old. The connection to the service may have broken since, so query again.
             AcquireError::TimedOut(WaitReason::Holder) => within(RESPONSE_MAX, lock.holder())
                 .await
                 .map_err(WaitReason::Error),
-            // A service that takes no writes may still show a holder.
+            // A service that accepts no writes may still be able to report a holder.
             AcquireError::TimedOut(cause @ (WaitReason::NoResponse | WaitReason::Error(_)))
                 if lock.is_holder_proof() =>
             {
@@ -190,7 +195,7 @@ impl AcquireError {
     }
 }
 
-/// A request that seemed to fail may have taken the lock. So only after a release is the holder another process.
+/// The token of another holder. It releases first, because a request that seemed to fail may have acquired the lock.
 async fn other_holder(lock: &mut dyn Lock) -> Result<Option<LockToken>, LockError> {
     lock.release().await?;
     lock.holder().await
@@ -251,11 +256,12 @@ pub(super) async fn wait_for_others(
     }
 }
 
-/// For so long after a wait behind a holder, a refusal may pass.
+/// For this long after it has seen another holder, `hold` retries if the service refuses it, as in a certificate
+/// renewal.
 const CERT_RENEWAL_MAX: Duration = Duration::from_secs(60);
 const RETRY_FOR: Duration = Duration::from_secs(3);
-/// A release may need a new connection with TLS and a login: four round trips, of a second each if it is far.
+/// A release may need a new connection with TLS and a login: four round trips, of a second each to a distant service.
 const RELEASE_MAX: Duration = Duration::from_secs(6);
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
-/// For so long, an answer that has shown a holder needs no second question.
+/// A report of another holder that is younger than this needs no second query.
 const FRESH_MAX: Duration = Duration::from_secs(2);

@@ -1,4 +1,5 @@
-//! What can be wrong with `--header`, `--via`, `--claim` and `--may-skip`.
+//! Usage errors in the options `--header`, `--via`, `--claim` and `--may-skip` of `fencegate hold`. They are found
+//! before `hold` acquires a lock.
 
 use super::HoldError;
 use crate::endpoint::UrlError;
@@ -13,7 +14,7 @@ pub(super) enum HoldArgumentError {
     HeaderOfGate(String),
     #[error("--via is not NAME=URL, as STORE=http://gate:8080")]
     ViaWithoutName,
-    /// The text is not shown: it may be a part of a login.
+    /// The message doesn't quote the text, because it may be a part of a login.
     #[error("--via: the text before the = is not the name of a variable")]
     ViaIsNoVariable,
     #[error("--via {0}: hold sets this variable itself; choose another name")]
@@ -34,7 +35,7 @@ pub(super) enum HoldArgumentError {
         "--claim needs the URL of an HTTP resource, as http://gate:8080/reports/today, or tcp://HOST:PORT/RESOURCE"
     )]
     ClaimWithoutResource,
-    /// The text is not shown: it may be a URL.
+    /// The message lists the valid names. It doesn't quote the given one, which may be a URL with a password.
     #[error("--may-skip names none of the job's stores; give {}", skippable(.0))]
     SkipsUnknownRoute(Vec<String>),
 }

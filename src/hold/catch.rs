@@ -1,10 +1,11 @@
-//! `hold --catch`: leads the job's connections for certain addresses to local ports, so that the job keeps its own
-//! addresses. It guards against mistakes, and not against a job that wants to get past it.
+//! `hold --catch`: redirects the job's connections for certain addresses to local ports of `hold`, which add the token
+//! and forward to a gate. So the job can keep the store's own addresses. This guards against mistakes, and not against
+//! a job that tries to get past it.
 //!
-//! A seccomp filter (`filter.rs`) stops each `connect` of the job, and the kernel reports it (`notifications.rs`). A thread
-//! (`supervisor.rs`) looks the address up (`table.rs`). If it is caught, the thread connects the job's own socket
-//! (`sockets.rs`) to a local port. All other calls go on unchanged, unless `--direct` refuses them (`direct.rs`).
-//! A job that asks such a socket for its peer gets the caught address (`peer_name.rs`).
+//! A seccomp filter (`filter.rs`) suspends each `connect` of the job, and the kernel reports it (`notifications.rs`). A thread
+//! (`supervisor.rs`) looks the address up (`table.rs`). If the address is caught, the thread connects the job's own
+//! socket (`sockets.rs`) to a local port. All other calls continue unchanged, unless `--direct` refuses them
+//! (`direct.rs`). For a redirected socket, `getpeername` returns the caught address (`peer_name.rs`).
 
 mod direct;
 mod error;
@@ -38,14 +39,16 @@ use super::via::CaughtPorts;
 use crate::base::addresses::AddressSet;
 use crate::endpoint::{Endpoint, UrlProtocol};
 
-/// `ADDRESS[,ADDRESS…]=URL`
+/// One parsed `--catch ADDRESS[,ADDRESS…]=URL`: the addresses to intercept, and the gate that gets their traffic.
 pub(super) struct CatchSpec {
     pub(super) addresses: Vec<AddressSet>,
     pub(super) gate: Endpoint,
 }
 
-/// Starts the command under the filter. A process gets the filter of the thread that starts it, so one thread of
-/// `hold` has it. The kernel kills the command when that thread ends, which it does when this is dropped.
+/// Starts the command under the seccomp filter.
+///
+/// A process inherits the filter of the thread that starts it, so one dedicated thread of `hold` has the filter. That
+/// thread ends when this value is dropped, and the kernel then kills the command.
 pub(super) struct CatchRuntime {
     commands: Sender<Command>,
     children: Receiver<io::Result<Child>>,
@@ -71,7 +74,7 @@ impl CatchSpec {
         }
     }
 
-    /// Its name in messages.
+    /// The name of this `--catch` in messages.
     pub(super) fn label(&self) -> String {
         let more = if self.addresses.len() > 1 { ",…" } else { "" };
         format!("--catch {}{more}", self.addresses[0])
@@ -79,7 +82,8 @@ impl CatchSpec {
 }
 
 impl CatchRuntime {
-    /// Does everything that this system could refuse, so that `hold` fails before it takes a lock.
+    /// Installs the filter and starts the threads. Every step that the system could refuse runs here, before any lock
+    /// is acquired.
     pub(super) fn new(
         catches: &[CatchSpec],
         direct: Option<&DirectAddresses>,
@@ -97,7 +101,7 @@ impl CatchRuntime {
         let sockets = JobSockets::new()?;
         let reports = InterceptedCalls {
             new_sockets: sockets.are_created_here(),
-            // The clients of the protocols that a gate knows don't need it.
+            // Only plain TCP needs `getpeername`. The clients of the other protocols don't depend on it.
             peer_names: catches
                 .iter()
                 .any(|catch| catch.gate.protocol == UrlProtocol::Tcp),
@@ -118,7 +122,7 @@ impl CatchRuntime {
             old_addresses: OldAddressChecker::start()?,
         };
         let shared = findings.clone();
-        // It serves until the process ends, because a job that is being ended still makes other connections.
+        // This thread serves until `hold` exits, because a job that is being terminated may still open connections.
         thread::Builder::new().spawn(move || {
             if let Ok(ports) = opened.recv() {
                 SeccompSupervisor::new(table, allowed, sockets, ports, shared).serve(&calls);
@@ -138,25 +142,26 @@ impl CatchRuntime {
         self.ports.send(ports).map_err(|_| ended())?;
         self.commands.send(command).map_err(|_| ended())?;
         let child = self.children.recv().map_err(|_| ended())?;
-        // Each node needs a port, and each connection two sockets. The command has kept the lower limit.
+        // Raise the limit of open files, because each node needs a port, and each connection two sockets. This
+        // comes after the start, so that the command inherits the lower limit.
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum;
         let _best_effort = setrlimit(Resource::Nofile, limit);
         child
     }
 
-    /// Why `--direct` has refused the first connection that it has refused.
+    /// The message about the first connection that `--direct` has refused, if there is one.
     pub(super) fn refused_connection(&self) -> Option<String> {
         self.findings.unlisted.get().map(ToString::to_string)
     }
 
-    /// This may block for a resolver, so it is called when no lease is left to renew.
+    /// Finishes the checks for outdated addresses. This may block on DNS, so call it only when no lease needs renewing.
     pub(super) fn after_job(&self) {
         self.findings.old_addresses.finish();
     }
 }
 
-/// The parts of `ADDRESS[,ADDRESS…]`.
+/// Splits `ADDRESS[,ADDRESS…]`.
 fn items(list: &str) -> impl Iterator<Item = &str> {
     list.trim_end_matches([',', ' ']).split(',').map(str::trim)
 }

@@ -1,4 +1,5 @@
-//! The checks that `hold` makes before it connects, one by one. With them, a job's file can report each problem at its line.
+//! The checks of `hold`'s options, with one function for each option. They need no connection. The reader of a job's
+//! file (`fencegate hold -f`) calls them one by one, so that it can report each problem at its own line.
 
 use super::catch::{CatchSpec, DirectAddresses};
 use super::claim::ResourceClaim;
@@ -29,7 +30,7 @@ pub(crate) fn header(text: &str) -> Result<(), HoldError> {
     Ok(check_header(text)?)
 }
 
-/// The URLs and the names of the locks, or of the election.
+/// Checks the URLs and the names of the locks, or of the election.
 pub(crate) fn locks(options: &HoldOptions) -> Result<(), HoldError> {
     say::begin(&options.locks);
     Ok(match &options.identity {
@@ -38,7 +39,7 @@ pub(crate) fn locks(options: &HoldOptions) -> Result<(), HoldError> {
     }?)
 }
 
-/// The ttl and the grace.
+/// Checks `--ttl` and `--grace`.
 pub(crate) fn times(options: &HoldOptions) -> Result<(), HoldError> {
     let grace = options.grace.filter(|_| options.identity.is_none());
     Lease::new(options.ttl, grace)
@@ -46,7 +47,7 @@ pub(crate) fn times(options: &HoldOptions) -> Result<(), HoldError> {
         .map_err(HoldError::failed)
 }
 
-/// Whether each `--may-skip` names a way.
+/// Checks that each `--may-skip` names a `--via` or a `--catch`.
 pub(crate) fn skippable(options: &HoldOptions) -> Result<(), HoldError> {
     let vias = Vec::from_iter(options.via.iter().flat_map(|text| ViaSpec::read(text)));
     let catches = Vec::from_iter(options.catch.iter().flat_map(|text| CatchSpec::read(text)));

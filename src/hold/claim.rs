@@ -1,5 +1,7 @@
-//! Shuts older holders out of a resource before the command starts. A claim is a HEAD request with the field
-//! `Fencegate-Claim`, or a first line in plain TCP. The gate answers it itself, once the older writes have settled.
+//! `hold --claim`: raises the mark of a resource before the command starts, so that older holders are shut out.
+//!
+//! The claim is a HEAD request with the field `Fencegate-Claim`, or a first line in plain TCP. The gate doesn't forward
+//! it, but answers it itself once the older writes have settled.
 
 use std::borrow::Cow;
 use std::pin::pin;
@@ -23,7 +25,7 @@ use crate::report::{GateRefusal, RefusalKind};
 use crate::wire::destination::PrefaceResponse;
 use crate::wire::report::LOGIN_FIELD;
 
-/// A URL whose resource is claimed.
+/// One `--claim`: a URL at a gate, whose resource is claimed.
 pub(super) struct ResourceClaim {
     /// The URL as messages show it: without its login and its query, which may be secret.
     shown: String,
@@ -142,10 +144,10 @@ impl ResourceClaim {
         ];
         fields.extend(presented.name().map(|name| (NAME_FIELD, name)));
         fields.extend(presented.list().map(|list| (LIST_FIELD, list)));
-        // The job's secret goes only to a gate that asks for one.
+        // Query the gate first, so that the job's secret goes only to a gate that asks for a login.
         let kinds = match ReportQuery::about(target).send(&self.gate).await {
             Ok(report) => report.logins,
-            // If the gate came back now, it would get a claim without a login.
+            // Retry from the start. If the gate came back right now, it would get a claim without a login.
             Err(ReportQueryError::Unreachable { cause, .. }) if is_retryable(&cause) => {
                 return Err(Arc::into_inner(cause).expect("the error was not cloned"));
             }

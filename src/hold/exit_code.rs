@@ -1,4 +1,8 @@
-//! After the job: gets the answers that the verdict needs from the gates, and turns it into an exit code.
+//! Decides the exit code of `hold` after the job has ended.
+//!
+//! The local ports have recorded what became of the job's writes. This file sends the gates any queries that the
+//! verdict (`verdict/`) still needs, and prints its warnings. Exit code 0 becomes 76 if a write was refused, or under
+//! `--strict` if success can't be shown.
 
 use std::time::Duration;
 
@@ -11,7 +15,7 @@ use super::via::{GateOutage, LocalPorts, ReportQuery};
 use super::{HoldError, HoldPlan, LOST, strict};
 use crate::endpoint::Endpoint;
 
-/// `outcome` has the command's own exit code, if it has run to its end.
+/// Returns the final exit code. `outcome` has the command's own exit code, if it has run to its end.
 pub(super) async fn judge(
     outcome: Result<u8, HoldError>,
     ports: &LocalPorts,
@@ -32,10 +36,11 @@ pub(super) async fn judge(
     {
         review.record_refused_connection(why);
     }
-    // A write stays missing if no gate can tell in time.
+    // If no gate answers in time, a failed write keeps counting as not repeated.
     let _late = timeout(SEARCH_MAX, run_queries(&mut review, plan)).await;
     if code != 0 {
-        // A job that has failed for its own reasons has said so itself.
+        // Add a message only if `hold` has seen a cause. A job that has failed for its own reasons has reported
+        // them itself.
         return match review.cause_of_failure() {
             Some(cause) => Err(HoldError::new(
                 code,
@@ -73,7 +78,7 @@ async fn run_queries(review: &mut JobReview, plan: &HoldPlan<'_>) {
     }
 }
 
-/// Empty if no gate answers.
+/// Asks the gates which resources a path or key belongs to. The list is empty if no gate answers.
 async fn resources_of(target: &JobRequestTarget, gates: &[Endpoint], outage: &GateOutage) -> Vec<String> {
     loop {
         let queries = gates

@@ -1,4 +1,5 @@
-//! Warns if a lock lies in the Redis database that the job writes to, where a flush would delete it.
+//! Warns before the job starts if a lock is kept in the same Redis database that the job writes to. A `FLUSHDB` of the
+//! job would delete the lock. To find that out, `hold` asks each Redis gate which servers it leads to.
 
 use tokio::time::timeout;
 

@@ -1,5 +1,8 @@
-//! `hold --follow`: the command runs its own election, and `hold` reads the result. The command starts without a
-//! number, gets that of its first term, and is ended with that term.
+//! `hold --follow`: for a command that runs its own leader election. `hold` acquires no lock, and only observes the
+//! election.
+//!
+//! The command starts without a token. When it becomes the leader, the local ports begin to add the token of that
+//! term. When the term ends, `hold` terminates the command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +19,7 @@ use super::term::HolderTerm;
 use super::{HoldError, HoldOptions, HoldPlan, LOST, RETRY};
 use crate::locks::{Candidacy, ElectionFollower, LockError};
 
-/// Runs the command until it ends, or until its term does. `pattern` is that of `--identity`.
+/// Runs the command until it exits, or until its term ends. `pattern` is the value of `--identity`.
 pub(super) async fn follow(
     pattern: &str,
     plan: &HoldPlan<'_>,
@@ -62,7 +65,7 @@ async fn run(
         return Err(HoldError::new(LOST, why));
     };
     if job.got_term_or_int() {
-        // It gives up its term on its way out. A second TERM would cut its clean-up short.
+        // The command has resigned while it shuts down. A second TERM would cut its clean-up short.
         if let Ok(code) = timeout(grace, job.ended()).await {
             return judge(job.outcome(code), &ports, plan).await;
         }
@@ -79,7 +82,8 @@ async fn run(
     ))
 }
 
-/// Reads the election's state before the command starts. Without it, no record could be known as the command's own.
+/// Reads the election's state before the command starts. Without that, no later record could be attributed to the
+/// command.
 async fn begin(election: &mut dyn ElectionFollower, wait: Option<Duration>) -> Result<(), HoldError> {
     let mut last = LockError::Away("no answer".into());
     let trying = async {
@@ -102,7 +106,8 @@ async fn begin(election: &mut dyn ElectionFollower, wait: Option<Duration>) -> R
     }
 }
 
-/// Answers the ports' questions, and begins the term. Returns why the command can have no number any more.
+/// Keeps querying the election for the requests that wait at the local ports, and begins the term when the command
+/// leads. Returns the reason when the command can no longer have a token.
 async fn track_election(followed: &mut FollowedElection, term: &HolderTerm, options: &HoldOptions) -> String {
     let FollowedElection { election, name } = followed;
     let mut last_leader = None;

@@ -1,4 +1,7 @@
-//! All locks of a job together: takes them in their order, and releases them.
+//! Acquires and releases all locks of a job together.
+//!
+//! The locks are acquired one after the other in a fixed order, and the earlier ones are renewed during the wait for
+//! the next. If one is lost meanwhile, `hold` releases all of them and starts again.
 
 use tokio::time::Instant;
 
@@ -12,18 +15,18 @@ use super::signals::SignalStream;
 use super::{HoldError, HoldOptions, HoldPlan, LOST};
 use crate::base::clock::boot_now;
 
-/// The locks that were taken. The lists have the same order.
+/// The acquired locks. The three lists have the same order.
 pub(super) struct HeldLocks {
     pub(super) locks: Vec<PreparedLock>,
     pub(super) leases: Vec<SharedLease>,
     pub(super) held: Vec<HeldLock>,
 }
 
-/// Why one attempt to take all locks has failed.
+/// Why one attempt to acquire all locks has failed.
 enum AcquireAllError {
-    /// It has not got the lock with this index.
+    /// The lock with this index could not be acquired.
     NotAcquired(usize, AcquireError),
-    /// It has lost a lock while it waited for the one with this index.
+    /// An earlier lock was lost during the wait for the one with this index.
     Lost(usize, LostLock),
 }
 
@@ -49,7 +52,7 @@ impl HeldLocks {
                     return Err(why.explain(&mut locks[at], options).await);
                 }
                 Err(AcquireAllError::Lost(at, loss)) => {
-                    // To take only this lock again would break the order.
+                    // Release all locks, because acquiring only the lost one again would break the order.
                     release_all(&mut locks[..=at], |index| index == loss.index || index == at).await;
                     if options.once {
                         return Err(HoldError::new(
@@ -64,7 +67,7 @@ impl HeldLocks {
         }
     }
 
-    /// The locks are renewed only while the result is awaited.
+    /// Prepares the renewal of all locks. They are renewed only while a method of the [`LockRenewals`] is awaited.
     pub(super) fn renewals(&mut self) -> (LockRenewals<'_>, &[HeldLock]) {
         let mut renewals = LockRenewals::default();
         for (prepared, lease) in self.locks.iter_mut().zip(&self.leases) {
@@ -73,7 +76,7 @@ impl HeldLocks {
         (renewals, &self.held)
     }
 
-    /// `outcome` is that of the work under the locks.
+    /// Releases the locks. `outcome` is the result of the work under them; an error may get more details here.
     pub(super) async fn release<T>(
         mut self,
         mut outcome: Result<T, HoldError>,
@@ -103,7 +106,7 @@ impl HeldLocks {
     }
 }
 
-/// Takes the locks in their order. It releases none.
+/// Acquires the locks in their order. After a failure, the caller has to release them.
 async fn try_acquire_all(
     locks: &mut [PreparedLock],
     plan: &HoldPlan<'_>,

@@ -1,9 +1,9 @@
-//! The job that runs under the lock: the command, and every process that it has started.
+//! Starts, signals and waits for the *job*: the command that `hold` runs under the lock, and every process that it
+//! has started.
 //!
-//! The command leads a process group of its own. At a terminal it stays in the group of this process, so that
-//! Ctrl-C, Ctrl-Z, prompts and pipelines work as without a lock. `job_processes.rs` finds the job's processes and signals
-//! them. `reaper.rs` keeps them apart from children that `hold` has inherited, and `kill_on_exit.rs` lets them die
-//! with `hold`.
+//! The command gets a process group of its own. At a terminal it stays in the group of `hold`, so that Ctrl-C, Ctrl-Z,
+//! prompts and pipelines work as without a lock. `job_processes.rs` finds the job's processes and signals them. `reaper.rs`
+//! keeps them apart from children that `hold` has inherited, and `kill_on_exit.rs` has them killed when `hold` dies.
 
 mod job_processes;
 mod kill_on_exit;
@@ -36,15 +36,15 @@ use crate::base::clock::boot_now;
 /// The command and the processes that it has started.
 pub(super) struct RunningJob {
     processes: JobProcesses,
-    /// How the command has ended.
+    /// The command's exit status, once it has exited.
     status: Option<ExitStatus>,
     receivers: SignalReceivers,
-    /// The command alone has got this signal. The processes that outlive it get it then.
+    /// A signal that only the command has got so far. The processes that outlive the command get it when it exits.
     signal_for_leftovers: Option<JobSignal>,
     limit: Option<TimeLimit>,
     was_asked_to_end: bool,
     got_term_or_int: bool,
-    /// Why `hold` still waits.
+    /// The message that `hold` still waits for processes that the command has left behind.
     leftover_notice: DelayedNotice,
     survivor_notice: DelayedNotice,
     terminal: Option<ControllingTerminal>,
@@ -54,11 +54,12 @@ pub(super) struct RunningJob {
     reaper: Reaper,
 }
 
-/// The processes that outlive the command.
+/// How `hold` treats the processes that outlive the command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LeftoverPolicy {
     KeepsLock,
-    /// They are not waited for after a crash: they could keep the term of a dead service for ever.
+    /// If the command has failed, `hold` doesn't wait for them. They could keep the leadership of a crashed service for
+    /// ever.
     FailsToo,
 }
 
@@ -121,11 +122,12 @@ impl RunningJob {
         self.terminal.is_some()
     }
 
-    /// Passes on a signal that `hold` has got.
+    /// Passes a signal that `hold` has received on to the job.
     pub(super) fn signal(&mut self, signal: JobSignal) {
         let is_for_all = self.receivers == SignalReceivers::All;
-        // A shell ignores INT and QUIT for each program in its background, but that program may set its own handler.
-        // The HUP of a logout must not reach a job under `nohup`, not even one that has a handler.
+        // Some signals are passed on although the caller of `hold` ignores them. A shell ignores INT and QUIT for
+        // background programs, but these may set their own handlers. The HUP of a logout must not reach a job
+        // under `nohup` at all.
         let may_be_handled =
             !is_for_all || matches!(signal.number, libc::SIGINT | libc::SIGQUIT | libc::SIGTERM);
         if signal.is_ignored && (signal.has_reached_group || !may_be_handled) {
@@ -147,7 +149,8 @@ impl RunningJob {
         self.processes.signal_command(signal);
     }
 
-    /// Whether the signal is going to stop the job. gunicorn, for one, takes TTIN and TTOU as orders.
+    /// Whether the signal is going to suspend the job. Some programs, such as gunicorn, handle TTIN and TTOU as
+    /// commands.
     pub(super) fn is_stopped_by(&self, signal: JobSignal) -> bool {
         let may_be_order = self.receivers == SignalReceivers::Command
             && signal.number != libc::SIGTSTP
@@ -155,8 +158,8 @@ impl RunningJob {
         signal.stops() && !(may_be_order && processes::catches(self.processes.command(), signal.number))
     }
 
-    /// Stops the whole job, and then this process. Returns when this process goes on; the job is still
-    /// stopped then.
+    /// Suspends the whole job, and then `hold` itself. It returns when `hold` continues; the job is still
+    /// suspended then.
     pub(super) fn pause(&mut self, signal: JobSignal) {
         signals::raise_with_default_action(signal.number, || self.processes.stop(signal));
     }
@@ -166,22 +169,22 @@ impl RunningJob {
         job_processes::resume();
     }
 
-    /// A process that has left the job's sessions, and still runs.
+    /// The id of a running process that has left the job's sessions, if there is one.
     pub(super) fn daemon(&self) -> Option<i32> {
         self.processes.daemon()
     }
 
-    /// Whether somebody has sent the job TERM, or a similar signal.
+    /// Whether `hold` has passed TERM or a similar signal on to the job.
     pub(super) fn was_asked_to_end(&self) -> bool {
         self.was_asked_to_end
     }
 
-    /// Whether the job has got TERM or INT. A service outlives HUP, and some outlive QUIT.
+    /// Whether the job has got TERM or INT. HUP and QUIT don't count, because services often survive them.
     pub(super) fn got_term_or_int(&self) -> bool {
         self.got_term_or_int
     }
 
-    /// The command's exit code counts only if the job has ended within `--at-most`.
+    /// Returns the command's exit code, or an error if the job was terminated because of `--at-most`.
     pub(super) fn outcome(&self, code: u8) -> Result<u8, HoldError> {
         match self.limit.as_ref().and_then(TimeLimit::exceeded) {
             Some(why) => Err(HoldError::new(TIMED_OUT, why)),
@@ -194,7 +197,7 @@ impl RunningJob {
         self.wait(LeftoverPolicy::KeepsLock).await
     }
 
-    /// As [`RunningJob::ended`], but `leftovers` says what the processes mean that the command leaves behind.
+    /// Waits for the job, and returns the command's exit code. `leftovers` says whether to wait for leftover processes.
     pub(super) async fn wait(&mut self, leftovers: LeftoverPolicy) -> u8 {
         loop {
             let children = self.reap();
@@ -202,8 +205,8 @@ impl RunningJob {
             self.processes.send_deferred(&running);
             self.kill_on_exit.cover(running.iter().chain(&workers));
             match (self.status, running.first()) {
-                // A process may have started another one and ended while the lists were read. The other one
-                // is a new child then.
+                // The scan can miss a process whose parent forked it and exited meanwhile. That process is a new
+                // child of the reaper, which `has_only` detects.
                 (Some(status), None) if self.reaper.has_only(&children) => {
                     if self.limit.as_ref().and_then(TimeLimit::exceeded).is_some() {
                         self.restore_terminal();
@@ -251,7 +254,7 @@ impl RunningJob {
 
     fn enforce_limit(&mut self) {
         match self.limit.as_mut().and_then(|limit| limit.due(boot_now())) {
-            // For many workers, a second request to end means: drop the running task.
+            // Don't send a second TERM. Many workers would take it as the order to drop their running task.
             Some(time_limit::TimeLimitAction::Terminate) if self.got_term_or_int => {}
             Some(time_limit::TimeLimitAction::Terminate) => {
                 self.got_term_or_int = true;
@@ -262,7 +265,7 @@ impl RunningJob {
         }
     }
 
-    /// This must be repeated, because a process may have started another one before it was killed.
+    /// Sends KILL to all processes. Call it repeatedly, because a process may have forked just before it was killed.
     fn kill(&mut self) {
         self.processes.signal_all(JobSignal::own(libc::SIGKILL));
         if self.survivor_notice.is_due(SILENT_MAX)
@@ -275,14 +278,14 @@ impl RunningJob {
         }
     }
 
-    /// A command that was killed could not restore its settings itself.
+    /// Restores the terminal's settings, which a killed command could not do itself.
     fn restore_terminal(&self) {
         if let Some(terminal) = &self.terminal {
             terminal.restore();
         }
     }
 
-    /// Says once that the command has ended and others of its processes still run.
+    /// Prints once that the command has exited, but other processes of the job still run.
     fn report_leftover(&mut self, process: &ProcessInfo, leftovers: LeftoverPolicy) {
         let wait_max = match self.was_asked_to_end || self.got_term_or_int {
             true => SILENT_MAX,
@@ -301,7 +304,7 @@ impl RunningJob {
         );
     }
 
-    /// Learns whether the command has ended. Returns the reaper's children.
+    /// Reaps exited children, and records the command's exit status. Returns the children that the reaper had before.
     fn reap(&mut self) -> Vec<u32> {
         let reaped = self.reaper.reap(self.processes.command());
         self.status = self.status.or(reaped.status);
@@ -318,7 +321,7 @@ impl RunningJob {
 }
 
 impl DelayedNotice {
-    /// Call this as long as the cause lasts.
+    /// Returns true once, when the cause has lasted for `wait_max`. Call this repeatedly while the cause lasts.
     fn is_due(&mut self, wait_max: Duration) -> bool {
         let has_lasted = self.since.get_or_insert_with(Instant::now).elapsed() >= wait_max;
         has_lasted && !std::mem::replace(&mut self.is_shown, true)
@@ -337,7 +340,8 @@ fn process_of(command: &[OsString], variables: Vec<(String, Option<String>)>) ->
     process
 }
 
-/// An assignment or a whole command line in the place of the program may have a password, so only its start is shown.
+/// The error for a command that could not be started. If the program's name looks like an assignment or a whole
+/// command line, it may contain a password, so only its start is shown.
 fn start_error(program: &OsStr, error: &io::Error) -> HoldError {
     let program = program.to_string_lossy();
     let message = match program.split_once(|sign: char| sign == '=' || sign.is_whitespace()) {

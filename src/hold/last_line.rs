@@ -1,5 +1,5 @@
-//! The last line of a failed run. It may be all that somebody reads, as in a mail from cron. So it has the time, the
-//! lock and the token before its cause.
+//! Builds the last line that `hold` prints after a failed run. That line may be all that an operator reads, as in a
+//! mail from cron. So it has the time, the lock and the token before the cause.
 
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ pub(super) fn last_line(error: &HoldError, options: &HoldOptions) -> String {
     )
 }
 
-/// Adds to the cause which of the locks another process has. This must come before their release, which would let a
-/// waiting process take them.
+/// Adds to the error message which of the locks another process holds now. Call this before the locks are released,
+/// because a release lets a waiting process acquire them.
 pub(super) async fn add_other_holders(error: &mut HoldError, locks: &mut [PreparedLock], held: &[HeldLock]) {
     let queries = locks
         .iter_mut()
@@ -54,7 +54,7 @@ async fn other_holder(prepared: &mut PreparedLock, own: &HeldLock) -> Option<Str
     }
     let asking = async {
         match prepared.lock.holder().await {
-            // The connection may have ended with the lock. The next question opens a new one.
+            // The connection may have ended together with the lock. The second query opens a new one.
             Err(_) => prepared.lock.holder().await,
             response => response,
         }
@@ -67,7 +67,7 @@ async fn other_holder(prepared: &mut PreparedLock, own: &HeldLock) -> Option<Str
     ))
 }
 
-/// Of a lock without a name, only the scheme is shown. The rest of its URL or command may be secret.
+/// The lock's name for the message. Without a name, only the scheme is shown, because the URL or command may be secret.
 fn name_of(lock: &LockSpec, options: &HoldOptions) -> String {
     if let Some(name) = lock.display_name(options).filter(|name| !may_be_secret(name)) {
         return format!("\"{}\"", printable(&name));
@@ -80,10 +80,10 @@ fn name_of(lock: &LockSpec, options: &HoldOptions) -> String {
     }
 }
 
-/// A URL in the place of a name can have a password.
+/// Whether a lock's name looks like a misplaced URL, which can have a password.
 pub(super) fn may_be_secret(name: &str) -> bool {
     name.contains("://") || has_secret_inside(name)
 }
 
-/// The holder is only for the message, so a lock service that is away delays the end by little.
+/// The timeout for the query of the holder. It is short, because the holder is only needed for the message.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);

@@ -1,12 +1,16 @@
-//! `fencegate hold`: runs a command while it holds a lock, and adds the lock's token to every write of the
-//! command. The command needs no change.
+//! `fencegate hold`: runs a command while it holds a distributed lock, and adds the lock's token to every write of the
+//! command. The command needs no change. The *job* is the command with all processes that it starts.
 //!
-//! [`hold`] takes the locks one after the other (`prepared_locks.rs`, `held_locks.rs`, `acquire.rs`), and renews them from then on
-//! (`renewal.rs`). With all of them (`running.rs`), it opens the local ports (`via.rs`), makes the claims
-//! (`claim.rs`) and runs the command (`job.rs`). If a lock is lost, it closes the ports first, and then ends the
-//! command. If the command ends by itself, `verdict/` decides whether its exit code 0 stays.
-//! `recording.rs` notes the run beside the locks, and `status.rs` reads that.
-//! With `--follow` it takes no lock, and reads the command's own election (`follow.rs`, `term.rs`).
+//! 1. [`hold`] acquires the locks one after the other (`prepared_locks.rs`, `held_locks.rs`, `acquire.rs`), and renews them from
+//!    then on (`renewal.rs`).
+//! 2. It opens local proxy ports, which add the token and forward to a gate (`via.rs`). Each `--via` or `--catch` is
+//!    one such *route*.
+//! 3. It makes the claims (`claim.rs`) and runs the command (`running.rs`, `job.rs`).
+//! 4. If a lock is lost, it closes the ports first, and then terminates the command. If the command exits by itself,
+//!    `verdict/` decides whether its exit code 0 stays.
+//!
+//! `recording.rs` records the run in the lock service, and `status.rs` reads that record. With `--follow`, `hold`
+//! acquires no lock, and observes the command's own election (`follow.rs`, `term.rs`).
 
 mod acquire;
 mod arguments;
@@ -66,23 +70,23 @@ use crate::locks::Lease;
 use crate::net::task;
 use crate::report::WritingRead;
 
-/// Why the command was not run, or not to its end.
+/// The reason why `hold` fails or did not run the command to its end, with the exit code.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", say::redacted(message.clone()))]
 pub(crate) struct HoldError {
     pub(crate) exit_code: u8,
     message: String,
-    /// The gate may not have got all writes yet. So the lock is not released, and ends with its ttl.
+    /// The gate may not have received all writes yet. So the lock is not released, and expires with its ttl.
     keeps_lock: bool,
     /// Another process has the lock, and the user has asked to skip such a run.
     is_skip: bool,
     /// The index of the lock that was lost.
     lost: Option<usize>,
-    /// The token, or the list of tokens, that `hold` had by then.
+    /// The token, or the list of tokens, that `hold` had at the time of the failure.
     token: Option<String>,
 }
 
-/// The options, checked before `hold` takes the lock.
+/// The parsed and checked options. They are ready before `hold` acquires a lock.
 struct HoldPlan<'a> {
     options: &'a HoldOptions,
     lease: Lease,
@@ -91,9 +95,9 @@ struct HoldPlan<'a> {
     direct: Option<DirectAddresses>,
     catcher: Option<CatchRuntime>,
     claims: Vec<ResourceClaim>,
-    /// The indices of the ways that the job may leave unused.
+    /// The indices of the routes that the job may leave unused (`--may-skip`).
     skippable: Vec<usize>,
-    /// What the gates have said before the job, each entry with the index of its way.
+    /// The HTTP read methods that the gates count as writes on some paths, each with the index of its route.
     writing_reads: Vec<(usize, WritingRead)>,
 }
 
@@ -104,8 +108,8 @@ pub(crate) fn run(options: &HoldOptions) -> ExitCode {
         say::defer();
     }
     let mut was_group_interrupted = false;
-    // The runtime has only this thread. The kernel kills the command when this thread ends, because the
-    // thread has started it.
+    // The runtime has only this thread, so this thread starts the command. That matters, because the kernel kills the
+    // command when the thread that has started it ends.
     let code = match task::runtime() {
         Ok(runtime) => runtime.block_on(async {
             let holding = async {
@@ -131,7 +135,7 @@ pub(crate) fn run(options: &HoldOptions) -> ExitCode {
     };
     say::finish();
     if code == exit_code_of(libc::SIGINT) && was_group_interrupted {
-        // After Ctrl-C, a shell ends its script only if SIGINT has ended this process too.
+        // After Ctrl-C, a shell aborts its script only if this process has died from SIGINT too.
         signals::raise_with_default_action(libc::SIGINT, || {});
     }
     ExitCode::from(code)
@@ -188,7 +192,7 @@ impl HoldPlan<'_> {
         proxies::warn(&catches);
         Ok(HoldPlan {
             options,
-            // An election has no lease of `hold` that the grace has to fit.
+            // With `--follow`, `hold` has no lease of its own, so the grace period need not fit into one.
             lease: Lease::new(options.ttl, options.grace.filter(|_| options.identity.is_none()))
                 .map_err(HoldError::failed)?,
             skippable: skippable::routes(&options.skippable, &vias, &catches)?,
@@ -204,7 +208,7 @@ impl HoldPlan<'_> {
 
     /// The time between TERM and KILL.
     fn grace(&self) -> Duration {
-        // An election has the default ttl, and so its default grace.
+        // With `--follow`, the lease has the default ttl, and so the default grace period.
         self.options.grace.unwrap_or(self.lease.grace())
     }
 
@@ -216,7 +220,7 @@ impl HoldPlan<'_> {
         }
     }
 
-    /// The job's ways to gates, with their names in messages. The judge has them in this order.
+    /// The gate of each route, with the route's name in messages. A route's index is its position here.
     fn gates(&self) -> impl Iterator<Item = (String, &Endpoint)> {
         let vias = self
             .vias
@@ -252,7 +256,7 @@ impl HoldError {
         }
     }
 
-    /// `hold` itself failed.
+    /// An error of `hold` itself, with the exit code [`FAILED`].
     fn failed(message: impl Into<String>) -> HoldError {
         HoldError::new(FAILED, message)
     }
@@ -280,14 +284,14 @@ const RESERVED: [&str; 7] = [
     "Expect",
     "Authorization",
 ];
-/// Another process has the lock.
+/// The exit code if another process has the lock.
 const BUSY: u8 = 75;
-/// The lock was lost.
+/// The exit code if the lock was lost, or if the job's success is not accepted.
 const LOST: u8 = 76;
-/// The job was ended because of `--at-most`. `timeout` has the same code.
+/// The exit code if the job was terminated because of `--at-most`. timeout(1) has the same code.
 const TIMED_OUT: u8 = 124;
-/// `hold` itself failed, or its arguments are wrong.
+/// The exit code if `hold` itself failed, or its arguments are wrong.
 pub(crate) const FAILED: u8 = 125;
 const RETRY: Duration = Duration::from_secs(1);
-/// After this time, a message gives the reason for a wait.
+/// When a wait has lasted this long, `hold` prints its reason.
 const SILENT_MAX: Duration = Duration::from_secs(2);

@@ -1,22 +1,22 @@
-//! What the user asks of `hold`, before anything is checked.
+//! The options of `fencegate hold`, from the command line or from a job's file. Nothing is checked yet.
 
 use std::ffi::OsString;
 use std::time::Duration;
 
-/// What the user asks for. `cli/job/definition.rs` describes each option.
+/// The unchecked options. `cli/job/definition.rs` has the help text of each.
 pub(crate) struct HoldOptions {
-    /// At least one.
+    /// The locks. There is at least one.
     pub(crate) locks: Vec<LockSpec>,
     pub(crate) no_lock_name: bool,
     /// `--lease`
     pub(crate) uses_leases: bool,
-    /// With it, the only entry of `locks` is the election that is followed.
+    /// `--identity`. If it is set, `hold` follows an election, which is the only entry of `locks`.
     pub(crate) identity: Option<String>,
-    /// Only a barrier has parties.
+    /// The number of parties, if the "lock" is a barrier.
     pub(crate) parties: Option<usize>,
     /// `--try`
     pub(crate) once: bool,
-    /// `--if-busy skip`. It comes with `once`.
+    /// `--if-busy skip`. It implies `once`.
     pub(crate) skips_if_busy: bool,
     pub(crate) wait: Option<Duration>,
     pub(crate) at_least: Option<Duration>,
@@ -24,7 +24,7 @@ pub(crate) struct HoldOptions {
     /// `--signals`
     pub(crate) receivers: SignalReceivers,
     pub(crate) ttl: Duration,
-    /// What the ttl of an `exec:` grows to if its command is slow.
+    /// The most to which the ttl of an `exec:` lock grows if its command is slow.
     pub(crate) command_ttl_max: Duration,
     pub(crate) grace: Option<Duration>,
     pub(crate) via: Vec<String>,
@@ -45,7 +45,7 @@ pub(crate) struct HoldOptions {
 pub(crate) struct LockSpec {
     /// The URL of the lock, or of the barrier.
     pub(crate) url: String,
-    /// The URL stands in the arguments of the process, where other users can read it.
+    /// Whether the URL was given on the command line, where other users can read it.
     pub(crate) is_in_arguments: bool,
     /// `--name`
     pub(crate) name: Option<String>,

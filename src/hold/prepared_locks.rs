@@ -1,5 +1,6 @@
-//! The locks that the user has chosen: their clients, the names that the gate gets, and the order in which they
-//! are taken.
+//! Turns the lock options of `hold` (`--lock`, `--name`, `--lock-name`) into clients of the lock services, without
+//! connecting yet. It also decides the name under which each lock is presented to the gate, and sorts the locks into
+//! the order in which they are acquired.
 
 use std::collections::HashSet;
 
@@ -11,10 +12,10 @@ use crate::locks::{
     OpenLockError, OpenedLock,
 };
 
-/// One lock, ready to be taken.
+/// One lock with its client, ready to be acquired.
 pub(super) struct PreparedLock {
     pub(super) lock: Box<dyn LockContender>,
-    /// The name that the gate gets.
+    /// The lock's name, as it is sent to the gate.
     pub(super) name: Option<String>,
     /// For messages: `the lock`, and its name if there are several.
     pub(super) shown: String,
@@ -22,14 +23,14 @@ pub(super) struct PreparedLock {
     rank: Option<LockRank>,
 }
 
-/// The election of `--follow`.
+/// The leader election that `--follow` observes.
 pub(super) struct FollowedElection {
     pub(super) election: Box<dyn ElectionFollower>,
-    /// The name that the gate gets.
+    /// The election's name, as it is sent to the gate.
     pub(super) name: Option<String>,
 }
 
-/// What can be wrong with the arguments that name the locks.
+/// An error in the arguments that name the locks.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LockSpecError {
     #[error(transparent)]
@@ -84,7 +85,7 @@ impl From<LockSpecError> for HoldError {
     }
 }
 
-/// The election in which the command takes part under this pattern, and warnings. Nothing is connected yet.
+/// Prepares the election of `--follow`, and returns it with any warnings. `pattern` is the value of `--identity`.
 pub(super) fn follow(
     options: &HoldOptions,
     pattern: &str,
@@ -103,7 +104,7 @@ pub(super) fn follow(
     Ok((FollowedElection { election, name }, warnings))
 }
 
-/// The locks in the order in which they are taken, and warnings. Nothing is connected yet.
+/// Prepares all locks, and returns them in the order of acquisition, with any warnings. Nothing is connected yet.
 pub(super) fn open(options: &HoldOptions) -> Result<(Vec<PreparedLock>, Vec<String>), LockSpecError> {
     let count = options.locks.len();
     if count > LOCKS_MAX {
@@ -135,7 +136,8 @@ pub(super) fn open(options: &HoldOptions) -> Result<(Vec<PreparedLock>, Vec<Stri
     {
         return Err(LockSpecError::LeaseWithoutDatabase);
     }
-    // An election has no rank, and comes first: a machine that doesn't lead must not keep a lock from the leader.
+    // An `exec:` election has no rank, and comes first. A machine that doesn't lead must not keep a lock from the
+    // leader.
     all.sort_by(|one, other| (&one.rank, &one.name).cmp(&(&other.rank, &other.name)));
     check_together(&all)?;
     let mut seen = HashSet::new();
@@ -144,14 +146,14 @@ pub(super) fn open(options: &HoldOptions) -> Result<(Vec<PreparedLock>, Vec<Stri
 }
 
 impl PreparedLock {
-    /// Whether it is an `exec:`.
+    /// Whether this is an `exec:` lock, where a command says whether this machine leads.
     pub(super) fn is_command(&self) -> bool {
         self.rank.is_none()
     }
 }
 
 impl LockSpec {
-    /// The name in its service, or else that of `--lock-name`. `None` if it has none that can be shown.
+    /// The lock's name for messages: its name in the service, or else the `--lock-name`. `None` if it has neither.
     pub(super) fn display_name(&self, options: &HoldOptions) -> Option<String> {
         let own = match &options.identity {
             Some(pattern) => follow(options, pattern)
@@ -172,7 +174,7 @@ impl LockSpec {
             Some(name) if fits(name) => Ok(Some(name.clone())),
             Some(_) => Err(LockSpecError::NameLength),
             None if options.no_lock_name => Ok(None),
-            // A gate has no lock with a longer name.
+            // A name that is too long is not sent, because no gate can have a lock with that name.
             None => Ok(own.filter(fits)),
         }
     }
@@ -197,7 +199,7 @@ impl LockSpec {
         })
     }
 
-    /// A new client.
+    /// Creates a new client for this lock.
     pub(super) fn open_named(&self, options: &HoldOptions) -> Result<OpenedLock, OpenLockError> {
         locks::open_named(&self.request(options))
     }
@@ -215,7 +217,7 @@ impl LockSpec {
     }
 }
 
-/// The locks are in their order.
+/// Checks that the locks and their names differ, and that their token list fits a gate's limit. `all` must be sorted.
 fn check_together(all: &[PreparedLock]) -> Result<(), LockSpecError> {
     let mut names = HashSet::new();
     let mut list_len = 0;
@@ -246,5 +248,5 @@ fn check_together(all: &[PreparedLock]) -> Result<(), LockSpecError> {
     Ok(())
 }
 
-/// `=`, the longest integer, and a comma.
+/// The bytes of a token list's entry besides the name: `=`, the longest integer, and a comma.
 const ENTRY_OVERHEAD_BYTES: usize = 22;

@@ -1,5 +1,8 @@
-//! All that `hold` presents to a gate, and its texts on the wire. They are the same in every protocol, and have
-//! no white space, quote or backslash.
+//! The values that `hold` adds to the job's requests for the gate: the token, the name of its lock, and a description
+//! of the holder. With several locks, a list of names and tokens replaces the first two.
+//!
+//! The texts are the same in every protocol. They have no white space, quote or backslash, so no protocol has to
+//! escape them.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +15,7 @@ use crate::base::percent;
 use crate::decide::rules::BY_LOCK;
 use crate::locks::LockToken;
 
-/// The locks that `hold` has, and who has them.
+/// The tokens of the held locks and the description of their holder, encoded as they are sent to a gate.
 #[derive(Debug)]
 pub(super) struct PresentedTokens {
     token: String,
@@ -22,10 +25,10 @@ pub(super) struct PresentedTokens {
     is_name_asked_for: bool,
 }
 
-/// One lock that `hold` has.
+/// One acquired lock, with its token.
 #[derive(Clone, Debug)]
 pub(super) struct HeldLock {
-    /// The name by which a gate knows the lock. Only a single lock can lack it.
+    /// The name by which a gate knows the lock. It can be `None` only if the job has a single lock.
     pub(super) name: Option<String>,
     pub(super) token: LockToken,
 }
@@ -51,7 +54,7 @@ impl PresentedTokens {
         }
     }
 
-    /// The lowest token of a lock that nobody has taken.
+    /// Presents the token 1, without any acquired lock.
     pub(super) fn made_up(lock: Option<&str>, program: &OsStr) -> PresentedTokens {
         PresentedTokens {
             token: "1".into(),
@@ -62,12 +65,12 @@ impl PresentedTokens {
         }
     }
 
-    /// What stands in the token's usual place: the number of a single lock, else `by-lock`.
+    /// The text for the token's usual field: the token of a single lock, or `by-lock` if there are several.
     pub(super) fn token(&self) -> &str {
         &self.token
     }
 
-    /// The number of a single lock, or the list.
+    /// The token of a single lock, or the list of several, for messages.
     pub(super) fn shown(&self) -> &str {
         self.list().unwrap_or(self.token())
     }
@@ -92,7 +95,7 @@ impl PresentedTokens {
         [Some(self.token.clone()), self.name.clone(), self.list.clone()]
     }
 
-    /// The words behind the token, in the command `FENCE` and in the first line of plain TCP.
+    /// The words that follow the token in the Redis command `FENCE`, and in the first line of plain TCP.
     pub(super) fn labels(&self) -> String {
         let labels = [
             ("LOCK", self.name()),
@@ -105,8 +108,8 @@ impl PresentedTokens {
         words.collect::<Vec<_>>().join(" ")
     }
 
-    /// Whether the user has given `--lock-name` or several locks. Only then are names sent in a protocol in
-    /// which an older gate would refuse them.
+    /// Whether the user has given `--lock-name` or several locks. In a protocol where an older gate would refuse lock
+    /// names, they are sent only if this is true.
     pub(super) fn is_name_asked_for(&self) -> bool {
         self.is_name_asked_for
     }
@@ -120,7 +123,7 @@ pub(super) fn is_holder(text: &str) -> bool {
     keys.take(3).eq(["host", "pid", "program"])
 }
 
-/// `program` is the command without its arguments.
+/// Describes this process as `host=HOST,pid=PID,program=NAME`. `program` is the command without its arguments.
 pub(super) fn holder(program: &OsStr) -> String {
     let host = std::fs::read("/proc/sys/kernel/hostname").unwrap_or_default();
     let program = Path::new(program).file_name().unwrap_or(program);
@@ -140,5 +143,5 @@ pub(super) fn encoded(bytes: &[u8]) -> String {
 pub(super) const NAME_FIELD: &str = "Fencing-Lock";
 pub(super) const LIST_FIELD: &str = "Fencing-Tokens";
 pub(super) const HOLDER_FIELD: &str = "Fencing-Holder";
-/// The job's variables for the token, the name and the list.
+/// The job's environment variables for the token, the lock's name, and the list of tokens.
 pub(super) const VARIABLES: [&str; 3] = ["FENCING_TOKEN", "FENCING_LOCK", "FENCING_TOKENS"];

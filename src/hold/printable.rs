@@ -1,6 +1,6 @@
-//! Makes a text of a client or a server safe for a message.
+//! Escapes and shortens untrusted text from a client or a server, before `hold` prints it in a message.
 
-/// The start of a text, without characters that a terminal would obey.
+/// The start of a text, with control characters escaped so that a terminal doesn't interpret them.
 pub(super) fn printable(text: &str) -> String {
     let mut shown = String::new();
     for sign in text.chars().take(SHOWN_MAX) {

@@ -1,4 +1,5 @@
-//! The processes of the job and its daemons, as the kernel lists them in `/proc`.
+//! Reads process information from `/proc`; see proc(5). `hold` uses it to list the descendants of the job that it runs,
+//! so that it can signal them and wait for all of them.
 
 use std::collections::HashSet;
 use std::fs::{self, DirEntry, File};
@@ -10,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::system_calls::is_fatal;
 
-/// A process that runs.
+/// A running process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ProcessInfo {
     pub(super) id: i32,
@@ -24,9 +25,9 @@ pub(super) struct ProcessInfo {
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct SignalSet(u64);
 
-/// The process that the job is below, or 0 for this one.
+/// The id of the subreaper, the process below which the job runs. It is 0 if that is `hold` itself.
 static REAPER: AtomicU32 = AtomicU32::new(0);
-/// A child that `hold` has started for itself, or 0.
+/// The id of a helper child of `hold` that doesn't belong to the job, or 0.
 static LEFT_OUT: AtomicU32 = AtomicU32::new(0);
 
 /// From now on, only the processes below this reaper are listed. `None` stands for this process.
@@ -34,12 +35,12 @@ pub(super) fn set_reaper(reaper: Option<u32>) {
     REAPER.store(reaper.unwrap_or(0), Relaxed);
 }
 
-/// From now on, no list has this child.
+/// Excludes this child from all later lists. `None` ends the exclusion.
 pub(super) fn leave_out(child: Option<u32>) {
     LEFT_OUT.store(child.unwrap_or(0), Relaxed);
 }
 
-/// The children of the process that the job is below, also zombies.
+/// The direct children of the job's subreaper, including zombies.
 pub(super) fn top_level() -> Vec<u32> {
     match REAPER.load(Relaxed) {
         0 => own_children(),
@@ -47,19 +48,19 @@ pub(super) fn top_level() -> Vec<u32> {
     }
 }
 
-/// The children of this process, also zombies.
+/// The children of this process, including zombies.
 pub(super) fn own_children() -> Vec<u32> {
     let mut all = children(std::process::id());
     all.retain(|id| *id != LEFT_OUT.load(Relaxed));
     all
 }
 
-/// All processes that still run, each after its parent.
+/// All running processes below the subreaper, each after its parent.
 pub(super) fn descendants() -> Vec<ProcessInfo> {
     descendants_through(|_| true)
 }
 
-/// The same without the job of an inner `hold`, which passes signals on itself.
+/// Like [`descendants`], but without the job of a nested `hold`, which passes signals on itself.
 pub(super) fn descendants_without_inner_jobs() -> Vec<ProcessInfo> {
     let name = fs::read("/proc/self/comm").ok();
     descendants_through(|id| {
@@ -69,12 +70,12 @@ pub(super) fn descendants_without_inner_jobs() -> Vec<ProcessInfo> {
     })
 }
 
-/// Only the children of processes that pass `is_open` are listed.
+/// Lists the descendants, but doesn't descend below a process for which `is_open` is false.
 fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<ProcessInfo> {
     let mut ids = Vec::new();
     let mut seen = HashSet::new();
     let mut at = 0;
-    // A process whose parent ends during the first round has moved to the top.
+    // Walk twice. If a parent exits during the first walk, its child has moved up to the subreaper.
     for _ in 0..2 {
         ids.extend(top_level().into_iter().filter(|id| seen.insert(*id)));
         while let Some(&id) = ids.get(at) {
@@ -89,12 +90,12 @@ fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<ProcessInfo> {
 
 /// The process with this id, unless it has ended.
 pub(super) fn find(id: i32) -> Option<ProcessInfo> {
-    // The name in this file is bytes. The kernel cuts it after 15 of them, also inside a letter.
+    // The process name in this file need not be UTF-8. The kernel cuts it after 15 bytes, even inside a character.
     let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
     parse(&String::from_utf8_lossy(&stat))
 }
 
-/// The signals that wait for a process, because it blocks them.
+/// The signals that are pending for a process, because it blocks them.
 pub(super) fn pending(id: i32) -> SignalSet {
     SignalSet::read(id, "ShdPnd:").unwrap_or_default()
 }
@@ -116,7 +117,7 @@ impl SignalSet {
         self.0 |= more.0;
     }
 
-    /// Returns whether the set had the signal.
+    /// Removes the signal, and returns whether the set had it.
     pub(super) fn remove(&mut self, signal: i32) -> bool {
         let bit = 1 << (signal - 1);
         let had = self.0 & bit != 0;
@@ -125,8 +126,8 @@ impl SignalSet {
     }
 }
 
-/// In a container, a group or session whose leader is outside has the id 0. rustix's ids can't be 0, so all
-/// questions for groups and sessions use libc.
+/// The process group of `hold`. This uses libc, because rustix's ids can't be 0. In a container, a group or session
+/// whose leader is outside has the id 0.
 pub(super) fn own_group() -> i32 {
     // SAFETY: no memory is involved.
     unsafe { libc::getpgrp() }
@@ -137,7 +138,7 @@ pub(super) fn own_session() -> i32 {
     unsafe { libc::getsid(0) }
 }
 
-/// The children of a process, also zombies.
+/// The children of a process, including zombies.
 fn children(id: u32) -> Vec<u32> {
     let lists: Vec<String> = entries(&format!("/proc/{id}/task"))
         .filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok())
@@ -155,7 +156,7 @@ pub(super) fn has_own_proc() -> bool {
         && fs::exists(format!("/proc/{id}/task/{id}/children")).unwrap_or(false)
 }
 
-/// Whether this process can open the two files that [`children`] needs. Without them, each list looks empty.
+/// Whether two more files can be opened, as [`children`] needs. At the limit of open files, each list looks empty.
 pub(super) fn can_list() -> bool {
     let files = [File::open("/proc/self/stat"), File::open("/proc/self/stat")];
     let mut errors = files.iter().filter_map(|file| file.as_ref().err());
@@ -167,8 +168,8 @@ pub(super) fn entries(folder: &str) -> impl Iterator<Item = DirEntry> {
     fs::read_dir(folder).into_iter().flatten().flatten()
 }
 
-/// Looks into the `/proc` folder of a process of the job. Root in a container lacks the right to that once the process
-/// has changed its user, but may act as that user.
+/// Runs `read`, which reads from the `/proc` folder of the process `id`. If that is denied, it runs again with the file
+/// system ids of the process's owner. Root in a container needs this for a process that has changed its user.
 pub(super) fn inspect<T>(id: i32, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     static MAY_ACT: LazyLock<bool> = LazyLock::new(|| {
         let mut calls = [libc::SYS_setfsuid, libc::SYS_setfsgid].into_iter();

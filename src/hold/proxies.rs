@@ -1,4 +1,5 @@
-//! The proxies in the job's environment. A request that goes to one reaches neither a local port nor a caught address.
+//! Handles proxy variables such as `http_proxy` in the job's environment. A request that goes to such a proxy bypasses
+//! `hold`, and so gets no token. For `--via`, this adds 127.0.0.1 to `no_proxy`. For `--catch`, it warns.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -9,7 +10,7 @@ use super::via::ViaSpec;
 use crate::base::addresses::{AddressSet, HostSet};
 use crate::endpoint::{variable, variable_os};
 
-/// The variables that keep requests for the local ports away from a proxy. Clients read one of the two, or both.
+/// The values of `no_proxy` and `NO_PROXY` that keep the local ports away from a proxy. Clients read either or both.
 pub(super) fn exemptions(vias: &[ViaSpec]) -> Vec<(&'static str, OsString)> {
     // With `--via http_proxy=URL`, the local port is the proxy, and must get the requests for a gate on this machine.
     let is_proxy = |via: &ViaSpec| via.variable.to_ascii_lowercase().ends_with("_proxy");
@@ -18,14 +19,14 @@ pub(super) fn exemptions(vias: &[ViaSpec]) -> Vec<(&'static str, OsString)> {
     }
     let extended = |name: &str| match exempt_by(name).trim_ascii() {
         b"" => "127.0.0.1".into(),
-        // This has its meaning only if it stands alone.
+        // The wildcard works only if it stands alone.
         b"*" => "*".into(),
         list => OsString::from_vec([list, b",127.0.0.1"].concat()),
     };
     EXEMPTIONS.map(|name| (name, extended(name))).into()
 }
 
-/// Warns of each `--catch` whose traffic a proxy could take.
+/// Warns of each `--catch` whose traffic could go to a proxy instead.
 pub(super) fn warn(catches: &[CatchSpec]) {
     let for_java = |name: &&str| variable(name).is_some_and(|options| options.contains("roxyHost="));
     for catch in catches {
@@ -46,13 +47,13 @@ fn proxy() -> Option<&'static str> {
     PROXIES.split(' ').find(|name| variable(name).is_some())
 }
 
-/// The list that a client gets which looks at this variable first.
+/// The exemption list of a client that reads the variable `name` first, and the other spelling as a fallback.
 fn exempt_by(name: &str) -> Vec<u8> {
     let list = variable_os(name).or_else(|| EXEMPTIONS.into_iter().find_map(variable_os));
     list.unwrap_or_default().into_vec()
 }
 
-/// Only entries count that all usual clients understand: no networks, and no ports.
+/// Whether `no_proxy` covers these addresses. Networks and ports don't count, because not all clients understand them.
 fn is_exempt(addresses: &AddressSet) -> bool {
     let covers = |entry: &str| match &addresses.hosts {
         HostSet::Ip(ip) => entry.parse() == Ok(*ip),

@@ -1,4 +1,5 @@
-//! Records the start and the end of a run beside each of its locks, for `fencegate status`. A run never fails for that.
+//! Records the start and the end of a run in the service of each lock, so that `fencegate status` can show them. This
+//! is best effort: a run never fails because its record could not be written.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use super::{HoldError, RETRY};
 use crate::base::clock::boot_now;
 use crate::locks::{LockError, RunRecorder, RunsError};
 
-/// One recorder for each lock, unless its service keeps no record for this user.
+/// One recorder for each lock. It is `None` if the service keeps no records, or denies this user the right.
 pub(super) struct RunRecording(Vec<Option<RunRecorder>>);
 
 impl RunRecording {
@@ -44,7 +45,8 @@ impl RunRecording {
         }
         let deadline = Instant::now() + (time_left(locks) / 2).clamp(RECORD_MAX, END_MAX);
         let trying = async {
-            // The first try may meet a dead connection. A later one needs time for a login.
+            // The first try is short, because it may use a dead connection. A later one gets more time, for a new
+            // login.
             let mut limit = RECORD_MAX;
             loop {
                 match self.record(locks, exit_code, limit).await.pop()? {
@@ -82,7 +84,7 @@ impl RunRecording {
             .map(|(recorder, prepared)| async move {
                 match timeout(limit, recorder.as_mut()?.record(&mut *prepared.lock, exit_code)).await {
                     Ok(Ok(())) => None,
-                    // A user who has the rights for the lock alone must not get a mail from cron for each run.
+                    // Stay silent. A user who has rights only for the lock must not get a mail from cron for each run.
                     Ok(Err(RunsError::NotKept | RunsError::Denied(_))) => {
                         *recorder = None;
                         None
@@ -95,14 +97,14 @@ impl RunRecording {
     }
 }
 
-/// No lock is renewed during a record.
+/// The time until the first lease ends. No lock is renewed while a record is written.
 fn time_left(locks: &HeldLocks) -> Duration {
     let ends = locks.leases.iter().map(|lease| lease.get().end_at());
     ends.min().unwrap_or_default().since(boot_now())
 }
 
-/// A first record needs six round trips.
+/// The timeout for one record. The first one needs six round trips.
 const RECORD_MAX: Duration = Duration::from_secs(3);
 const END_MAX: Duration = Duration::from_secs(15);
-/// The service of a lost lock is often away.
+/// The timeout after a lost lock. It is short, because the service is often unreachable then.
 const AFTER_LOSS_MAX: Duration = Duration::from_secs(1);

@@ -1,5 +1,7 @@
-//! Renews each lock from the moment at which it is taken: while `hold` waits for the next one, while the command
-//! runs, and for the time of `--at-least` after it.
+//! Renews the locks of `hold`, and detects when one is lost.
+//!
+//! Each lock is renewed from the moment of its acquisition: while `hold` waits for the next lock, while the command
+//! runs, and for the rest of `--at-least` after it.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -19,26 +21,26 @@ use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::{Lease, LeaseAction, LockContender, LockError};
 
-/// Keeps the locks that were taken. They are renewed only while one of its functions is awaited.
+/// Renews the acquired locks. Renewals happen only while one of its methods is awaited.
 #[derive(Default)]
 pub(super) struct LockRenewals<'a> {
-    /// One future for each lock and for the whole time, so that no renewal is dropped in the middle.
+    /// One long-lived future for each lock, so that a cancelled caller never drops a renewal in the middle.
     renewing: FuturesUnordered<LocalBoxFuture<'a, LostLock>>,
     leases: Vec<SharedLease>,
 }
 
-/// It outlives its [`LockRenewals`].
+/// The timing of one lock's lease. It is shared, because it outlives the [`LockRenewals`] that update it.
 pub(super) type SharedLease = Rc<Cell<Lease>>;
 
-/// A lock can't be kept.
+/// A lock is lost, or could not be renewed in time.
 #[derive(Debug, thiserror::Error)]
 #[error("{shown} is lost: {why}")]
 pub(super) struct LostLock {
-    /// The lock's place in the order.
+    /// The lock's index in the order of acquisition.
     pub(super) index: usize,
     shown: String,
     why: LockError,
-    /// When all of the job must have ended.
+    /// The time by which all processes of the job must have ended.
     pub(super) kill_at: Moment,
 }
 
@@ -64,13 +66,13 @@ impl<'a> LockRenewals<'a> {
         }));
     }
 
-    /// Renews the locks until that fails for too long for one of them. When it returns, the command has to end.
-    /// It may be dropped and called again.
+    /// Renews the locks until one is lost, or could not be renewed for too long. The command has to end then. This is
+    /// cancel safe: the future may be dropped, and the method called again.
     pub(super) async fn loss(&mut self) -> LostLock {
         let Some(loss) = self.renewing.next().await else {
             return pending().await;
         };
-        // After a pause of this process, the lease of another lock may end sooner.
+        // If `hold` was suspended, the lease of another lock may end even sooner.
         let ends = self.leases.iter().map(|lease| lease.get().kill_at());
         LostLock {
             kill_at: ends.fold(loss.kill_at, Moment::min),
@@ -78,7 +80,7 @@ impl<'a> LockRenewals<'a> {
         }
     }
 
-    /// Renews the locks during a step that a lost lock doesn't stop.
+    /// Runs `step` while it renews the locks. A lost lock doesn't cancel the step.
     pub(super) async fn during<T>(&mut self, step: impl Future<Output = T>) -> T {
         let mut step = pin!(step);
         loop {
@@ -90,7 +92,7 @@ impl<'a> LockRenewals<'a> {
         }
     }
 
-    /// Keeps the locks after the command has ended. A signal or a lost lock cuts that short.
+    /// Renews the locks until `end`, after the command has exited. A signal or a lost lock cuts that short.
     pub(super) async fn renew_until(&mut self, end: Moment, signals: &mut SignalStream) {
         let waiting = async {
             while boot_now() < end {
@@ -117,8 +119,8 @@ async fn renew(lock: &mut dyn LockContender, shared: &Cell<Lease>) -> LockError 
             return LockError::Lost("the connection that holds it has ended".into());
         }
         match lease.next(boot_now()) {
-            // The runtime's clock stops while the machine is suspended. After a long sleep the lease could be
-            // over.
+            // Wake up often, because the runtime's clock stops while the machine is suspended. After one long
+            // sleep, the lease could already be over.
             LeaseAction::Wait(wait) => drop(timeout(wait.min(POLL_INTERVAL), lock.until_cut()).await),
             LeaseAction::Renew => match timeout(lease.renewal_timeout(boot_now()), lock.keep()).await {
                 Ok(Ok(asked_at)) => {
@@ -129,7 +131,7 @@ async fn renew(lock: &mut dyn LockContender, shared: &Cell<Lease>) -> LockError 
                 Ok(Err(lost @ LockError::Lost(_))) => return lost,
                 Ok(Err(other)) => {
                     error = Some(other);
-                    // Little time may be left, for example if this process was stopped meanwhile.
+                    // Little time may be left, for example if this process was suspended meanwhile.
                     let left = lease.end_at().since(boot_now());
                     sleep(POLL_INTERVAL.min(left / 4)).await;
                 }

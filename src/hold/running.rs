@@ -1,4 +1,6 @@
-//! The time in which `hold` has all its locks: it opens the ports, makes the claims and runs the command.
+//! The main sequence of `hold` under locks: acquire them, open the local ports that add the token, make the claims, run
+//! the command, and release the locks. If a lock is lost, the ports are closed before the command is terminated, so
+//! that it can't write any more.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use super::{HoldError, HoldPlan, LOST, TIMED_OUT, proxies, strict};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 
-/// Takes all locks, runs the command, and releases them.
+/// Acquires all locks, runs the command, and releases them.
 pub(super) async fn run_under_locks(
     plan: &HoldPlan<'_>,
     signals: &mut SignalStream,
@@ -47,7 +49,7 @@ pub(super) async fn run_under_locks(
 }
 
 /// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
-/// closed and the command has ended. `kept_until` gets the end of `--at-least`, if that counts for this run.
+/// closed and the command has ended. `kept_until` is set to the end of `--at-least`, if that applies to this run.
 async fn run_in_term(
     mut renewals: LockRenewals<'_>,
     term: &Arc<HolderTerm>,
@@ -69,7 +71,7 @@ async fn run_in_term(
             return renewals.during(judge(outcome, &ports, plan)).await;
         }
     };
-    // The job ends before any of the leases does.
+    // Renewing can stop, because the job is terminated before any of the leases ends.
     drop(renewals);
     ports.close().await;
     say!("{lost}");
@@ -98,9 +100,8 @@ pub(super) fn open_ports(plan: &HoldPlan<'_>, term: &Arc<HolderTerm>) -> Result<
     .map_err(|error| HoldError::failed(format!("no local port can be opened: {error}")))
 }
 
-/// Makes the claims and runs the command. Returns the command's exit code when the whole job has ended and
-/// the gate has got all its writes. `running` gets the job, so that the caller can end it if the lock is
-/// lost.
+/// Makes the claims and runs the command. Returns the command's exit code when the whole job has ended and the gate
+/// has received all its writes. The job is stored in `running`, so that the caller can terminate it if a lock is lost.
 pub(super) async fn run_command(
     plan: &HoldPlan<'_>,
     term: &HolderTerm,
@@ -151,7 +152,7 @@ pub(super) async fn run_command(
     };
     let code = loop {
         tokio::select! {
-            // Ctrl-C may have ended the command already, and its workers still need the signal.
+            // Signals come first. Ctrl-C may have ended the command already, but its workers still need the signal.
             biased;
             signal = signals.next() => pass_on(signal, job).await,
             code = job.wait(leftovers) => break code,
@@ -176,7 +177,8 @@ async fn pass_on(signal: JobSignal, job: &mut RunningJob) {
         return job.signal(signal);
     }
     job.pause(signal);
-    // If the lease has run out meanwhile, its keeper notices that during this sleep, and the job never goes on.
+    // If the lease has expired during the suspension, the renewal notices that in this sleep, and the job never
+    // resumes.
     sleep(Duration::from_millis(10)).await;
     RunningJob::resume();
 }

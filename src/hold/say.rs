@@ -1,5 +1,7 @@
-//! Messages of `hold` on standard error. A separate thread writes them: a write can block if the reader has
-//! stalled, and `hold` must still renew the lock and end the command in time.
+//! The `say!` macro, which prints the messages of `hold` on standard error, with passwords redacted.
+//!
+//! A separate thread does the writing. A write can block if the reader has stalled, and `hold` must still renew the
+//! lock and terminate the command in time.
 
 use std::io::Write;
 use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
@@ -15,16 +17,16 @@ use crate::clients::warnings;
 
 enum WriterMessage {
     Text(String),
-    /// The thread answers when it has written all lines before this one.
+    /// Asks the thread to signal on this channel when it has written all earlier lines.
     End(Sender<()>),
 }
 
 static REDACTORS: OnceLock<Vec<UrlRedactor>> = OnceLock::new();
-/// The messages of a run that may yet be skipped.
+/// The messages that are held back, because the run may yet be skipped (`--if-busy skip`).
 static DEFERRED: Mutex<Option<Vec<String>>> = Mutex::new(None);
 static LINES: LazyLock<SyncSender<WriterMessage>> = LazyLock::new(|| {
     let (lines, to_write) = sync_channel(LINES_MAX);
-    // If the system gives no thread, the messages are lost.
+    // If the thread can't be started, the messages are lost.
     let _thread = thread::Builder::new().spawn(move || {
         for line in to_write {
             match line {
@@ -36,25 +38,25 @@ static LINES: LazyLock<SyncSender<WriterMessage>> = LazyLock::new(|| {
     lines
 });
 
-/// Writes a message, which has the form of a `println!`. It never waits: if too many lines wait already, the
-/// message is dropped.
+/// Prints a message, with the arguments of `println!`. It never blocks: if the queue is full, the message is dropped.
 macro_rules! say {
     ($($text:tt)*) => { $crate::hold::say::write(&format!($($text)*)) };
 }
 pub(super) use say;
 
-/// From now on, the warnings of the locks are shown, and no message shows what may be a password in their URLs.
+/// Starts to show the warnings of the lock clients, and to redact possible passwords of the locks' URLs in all
+/// messages.
 pub(super) fn begin(locks: &[LockSpec]) {
     warnings::show_with(|text| say!("warning: {text}"));
     begin_quietly(locks);
 }
 
-/// The same without the warnings.
+/// Starts to redact possible passwords of the locks' URLs, but shows no warnings of the lock clients.
 pub(super) fn begin_quietly(locks: &[LockSpec]) {
     REDACTORS.get_or_init(|| locks.iter().map(|lock| UrlRedactor::of(&lock.url)).collect());
 }
 
-/// Keeps the next messages back. A run that is skipped prints nothing, not even a warning.
+/// Holds the following messages back. A run that is skipped prints nothing, not even a warning.
 pub(super) fn defer() {
     *DEFERRED.lock() = Some(Vec::new());
 }

@@ -1,5 +1,7 @@
-//! The signals that would end or stop `hold`. None may do that directly: the job would run on, and nobody
-//! would renew its lock. So they are blocked, and read from a descriptor.
+//! Receives the signals that would terminate or suspend `hold`.
+//!
+//! No signal may have its default effect directly, because the job would run on while nothing renews its lock. So the
+//! signals are blocked, and read from a signalfd(2). The caller then passes them on to the job.
 
 pub(super) mod inherited;
 mod witness;
@@ -17,32 +19,33 @@ use tokio::time::sleep;
 
 use self::witness::GroupSignalWitness;
 
-/// Receives the signals.
+/// The stream of signals that `hold` receives.
 pub(super) struct SignalStream {
     file: AsyncFd<File>,
-    /// The last request to end, and when it came.
+    /// The last signal that asked `hold` to end, and when it came. This detects duplicates.
     last: Option<(i32, Instant)>,
     witness: Option<GroupSignalWitness>,
     was_group_interrupted: bool,
 }
 
-/// A signal that has come.
+/// A signal that `hold` has received, or that it sends to the job.
 #[derive(Clone, Copy)]
 pub(super) struct JobSignal {
     pub(super) number: i32,
-    /// It went to the whole process group of `hold`. Without a terminal, `hold` needn't know that, and says false.
+    /// Whether it was sent to the whole process group of `hold`. Without a terminal this isn't needed, and is false.
     pub(super) has_reached_group: bool,
-    /// The caller of `hold` has chosen to ignore it. So it neither ends nor stops anything.
+    /// Whether `hold` was started with this signal ignored. Then it neither terminates nor suspends anything.
     pub(super) is_ignored: bool,
 }
 
 impl SignalStream {
-    /// Must be called while the process has one thread. Later threads inherit which signals are blocked.
+    /// Blocks the signals and opens the signalfd. Call this while the process has one thread; later threads
+    /// inherit the mask.
     pub(super) fn new() -> io::Result<SignalStream> {
         let set = set_of(all_numbers().filter(|number| !NOT_PASSED_ON.contains(number)));
         // SAFETY: the set lives through the calls, and nothing else owns the new descriptor.
         let file = unsafe {
-            // If the caller has ignored it, nobody could learn how a child process has ended.
+            // If SIGCHLD stayed ignored, the exit status of child processes would be lost.
             libc::signal(libc::SIGCHLD, libc::SIG_DFL);
             libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, null_mut());
             match libc::signalfd(-1, &raw const set, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK) {
@@ -60,7 +63,8 @@ impl SignalStream {
         })
     }
 
-    /// From now on, [`JobSignal::has_reached_group`] is also known for signals that no key has sent.
+    /// From now on, [`JobSignal::has_reached_group`] is also known for signals that don't come from the terminal's
+    /// keyboard.
     pub(super) fn watch_group(&mut self) {
         self.witness = Some(GroupSignalWitness::start());
     }
@@ -88,7 +92,8 @@ impl SignalStream {
         }
     }
 
-    /// `None` if no signal has come yet, or only the PIPE or XFSZ of a failed write of this process.
+    /// Reads one signal. `None` if none has come yet, or for the PIPE or XFSZ that a failed write of this process
+    /// causes.
     async fn read(&mut self) -> Option<JobSignal> {
         let mut info = [0; size_of::<libc::signalfd_siginfo>()];
         let reading = self
@@ -122,7 +127,7 @@ impl SignalStream {
         })
     }
 
-    /// While no job runs: waits for a signal that ends a process, and returns its number.
+    /// Waits for a signal that would terminate a process, and returns its number. Use this only while no job runs.
     pub(super) async fn next_terminating(&mut self) -> i32 {
         loop {
             match self.next().await {
@@ -135,7 +140,7 @@ impl SignalStream {
 }
 
 impl JobSignal {
-    /// A signal that `hold` sends of its own accord.
+    /// A signal that `hold` itself sends, and doesn't only pass on.
     pub(super) fn own(number: i32) -> JobSignal {
         JobSignal {
             number,
@@ -144,22 +149,22 @@ impl JobSignal {
         }
     }
 
-    /// Whether it stops a process until that gets CONT.
+    /// Whether it suspends a process until CONT.
     pub(super) fn stops(self) -> bool {
         self.is_one_of(&STOPS)
     }
 
-    /// Whether it ends a process that has no handler.
+    /// Whether it terminates a process that has no handler.
     pub(super) fn may_terminate(self) -> bool {
         !self.is_ignored && !self.stops() && self.number != libc::SIGWINCH
     }
 
-    /// Whether it is one of the usual requests to end.
+    /// Whether it is TERM, INT, QUIT or HUP, the usual requests to end.
     pub(super) fn asks_to_end(self) -> bool {
         self.is_term_or_int() || self.is_one_of(&[libc::SIGQUIT, libc::SIGHUP])
     }
 
-    /// Whether even a service takes it for a request to end.
+    /// Whether it is TERM or INT. Services take these as a request to end, but often survive HUP and QUIT.
     pub(super) fn is_term_or_int(self) -> bool {
         self.is_one_of(&[libc::SIGTERM, libc::SIGINT])
     }
@@ -169,8 +174,8 @@ impl JobSignal {
     }
 }
 
-/// Calls `prepare`, and then lets the signal have its usual effect on this process. A CONT that comes
-/// meanwhile cancels a signal that stops.
+/// Raises the signal, calls `prepare`, and then lets the signal have its default effect on this process. A CONT that
+/// comes during `prepare` cancels a suspending signal.
 pub(super) fn raise_with_default_action(number: i32, prepare: impl FnOnce()) {
     let set = set_of([number]);
     // SAFETY: the set lives through the calls.
@@ -188,7 +193,7 @@ pub(super) fn exit_code_of(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
-/// The numbers between these two ranges belong to the C library.
+/// All standard and real-time signals. The numbers between the two ranges are reserved by the C library.
 fn all_numbers() -> impl Iterator<Item = i32> {
     (1..=libc::SIGSYS).chain(libc::SIGRTMIN()..=libc::SIGRTMAX())
 }
@@ -207,5 +212,5 @@ fn set_of(numbers: impl IntoIterator<Item = i32>) -> libc::sigset_t {
 const DUPLICATE_WINDOW: Duration = Duration::from_millis(100);
 const STRAY_AFTER: Duration = Duration::from_millis(500);
 const STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
-/// These are about `hold` itself, and neither end nor stop it.
+/// Signals that concern only `hold` itself, and neither terminate nor suspend it.
 const NOT_PASSED_ON: [i32; 3] = [libc::SIGCHLD, libc::SIGCONT, libc::SIGURG];

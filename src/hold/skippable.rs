@@ -1,11 +1,12 @@
-//! `--may-skip`: finds the ways that some runs of a job leave unused.
+//! Resolves the names in `hold --may-skip`. That option names routes (a `--via` or a `--catch`) that some runs of a job
+//! don't use. Without it, an unused route causes a warning, or a failure under `--strict`.
 
 use super::arguments::HoldArgumentError;
 use super::catch::CatchSpec;
 use super::via::ViaSpec;
 use crate::base::addresses::AddressSet;
 
-/// The index of the way that each name means, as the judge counts them.
+/// The index of the route that each name means. All `--via` are counted first, and then all `--catch`.
 pub(super) fn routes(
     names: &[String],
     vias: &[ViaSpec],
@@ -22,7 +23,7 @@ pub(super) fn routes(
     names.iter().map(route).collect()
 }
 
-/// If the name is a list of addresses, its first address selects the `--catch`.
+/// The index of the `--catch` that has the first address of this list.
 fn catch_with(list: &str, catches: &[CatchSpec]) -> Option<usize> {
     let address = AddressSet::read(list.split(',').next()?)?;
     catches

@@ -1,4 +1,5 @@
-//! Reads the status of a job's locks for `fencegate status`, and describes a holder for messages.
+//! Reads the status of a job's locks from their services, for `fencegate status`. It also describes a lock's holder for
+//! the messages of `hold`.
 
 use std::time::Duration;
 
@@ -12,14 +13,14 @@ use super::{HoldError, HoldOptions, say};
 use crate::base::time::rfc3339;
 use crate::locks::{HolderSince, LockError, LockHolder, LockStatus};
 
-/// One lock of the job.
+/// The status of one lock of the job.
 pub(crate) struct LockStatusReport {
-    /// `None` if it may be a part of a password.
+    /// The lock's name. `None` if it has none, or if the name may contain a password.
     pub(crate) name: Option<String>,
     pub(crate) status: Result<LockStatus, HoldError>,
 }
 
-/// Fails if the options are wrong.
+/// Reads the status of all locks at once. It fails only if the options are wrong; each report can have its own error.
 pub(crate) async fn read_status(options: &HoldOptions) -> Result<Vec<LockStatusReport>, HoldError> {
     say::begin_quietly(&options.locks);
     if options.identity.is_some() || options.parties.is_some() {
@@ -49,7 +50,7 @@ pub(crate) async fn read_status(options: &HoldOptions) -> Result<Vec<LockStatusR
     Ok(join_all(reports).await)
 }
 
-/// What is known of a holder, without its token. `None` if that is nothing.
+/// Describes a holder for a message, without its token. `None` if nothing is known about it.
 pub(crate) fn holder_text(holder: &LockHolder) -> Option<String> {
     let process = holder.process.as_ref().map(ToString::to_string);
     let who = process

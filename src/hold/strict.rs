@@ -1,5 +1,7 @@
-//! `--strict`: asks each gate before the job whether it can protect it. The answers to the job's own requests tell
-//! the rest (`verdict/`).
+//! The checks of `hold --strict` that query the gates: whether each gate enforces a fence for the job's writes.
+//!
+//! They run before the job, and again after it for SQL and plain TCP. All other evidence comes from the responses to
+//! the job's own requests (`verdict/`).
 
 use super::printable::printable;
 use super::verdict::{JobReview, ProtectionGap};
@@ -8,16 +10,17 @@ use super::{HoldError, HoldPlan};
 use crate::endpoint::{Endpoint, UrlProtocol};
 use crate::report::WritingRead;
 
-/// What the hosts of a URL say about the job's protection. The texts are for the user.
+/// What the gates of one route report about the job's protection. The texts are for the user.
 enum ProtectionStatus {
     Protected(Vec<WritingRead>),
-    /// One host can't protect the job.
+    /// At least one gate can't protect the job.
     Unprotected(String),
-    /// No host is available.
+    /// No gate is available.
     Unknown(String),
 }
 
-/// Fails if the job is known to be unprotected. Returns where reads may write, with the index of each way.
+/// Under `--strict`, fails unless each route has a gate that protects the job. Returns the HTTP read methods that the
+/// gates count as writes, each with the index of its route.
 pub(super) async fn before_job(plan: &HoldPlan<'_>) -> Result<Vec<(usize, WritingRead)>, HoldError> {
     let stop =
         |why: &str| HoldError::failed(format!("the command was not started, because of --strict: {why}"));
@@ -38,7 +41,8 @@ pub(super) async fn before_job(plan: &HoldPlan<'_>) -> Result<Vec<(usize, Writin
     Ok(writing_reads)
 }
 
-/// A session learns only at its start that it is fenced, and a reload may have changed that.
+/// Checks SQL and TCP routes again. Such a session learns only at its start that it is fenced, and a reload may
+/// change that.
 pub(super) async fn after_job(review: &mut JobReview, plan: &HoldPlan<'_>) {
     for (route, (_, gate)) in plan.gates().enumerate() {
         if !matches!(gate.protocol, UrlProtocol::Http | UrlProtocol::Redis)
@@ -51,7 +55,7 @@ pub(super) async fn after_job(review: &mut JobReview, plan: &HoldPlan<'_>) {
 
 async fn query_protection(gate: &Endpoint) -> ProtectionStatus {
     let login = gate.login();
-    // A path or a key is known only when the job writes it.
+    // For HTTP and Redis, the query is only approximate, because a path or a key is known only when the job writes it.
     let (name, is_exact) = match gate.protocol {
         UrlProtocol::Http => (format!("/{}", gate.resource()), false),
         UrlProtocol::Redis => ("key".into(), false),

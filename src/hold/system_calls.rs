@@ -1,4 +1,5 @@
-//! Finds out whether a seccomp filter around `hold` kills it for a system call, as systemd's `SystemCallFilter` does.
+//! Tests whether a system call would kill `hold`. An outer seccomp filter, such as systemd's `SystemCallFilter`, may
+//! kill the process instead of returning an error. So a child process tries the call first.
 
 use std::io;
 
@@ -7,9 +8,11 @@ use rustix::io::{read, retry_on_intr, write};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{DumpableBehavior, Pid, WaitOptions, set_dumpable_behavior, waitpid};
 
-/// Lets a child process make the call. Its first argument is -1, with which it must have no effect.
+/// Whether the call kills a child process. The child passes -1 as the first argument; the call must have no effect
+/// then.
 pub(super) fn is_fatal(call: c_long) -> io::Result<bool> {
-    // The child's exit status would be lost if CHLD is ignored, or if another thread reaps it.
+    // The child reports through a pipe. Its exit status would be lost if CHLD is ignored, or if another thread
+    // reaps it.
     let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
     // SAFETY: the child makes only system calls.
     match unsafe { libc::fork() } {

@@ -1,9 +1,11 @@
-//! What the local ports present. Under a lock that is known from the start. Under `--follow` it comes when the
-//! command leads, and never changes after that.
+//! The job's *term*: the period in which it has its token. The local ports get the token for each request from here.
 //!
-//! Until then, the command may have learnt that it leads before `hold` has. A read that went without the number
-//! could miss a late write of the former leader. So each request waits for the answer to a question that was sent
-//! after the request had come.
+//! Under a lock, the token is known from the start. Under `--follow` it comes when the command wins its own election,
+//! and never changes after that.
+//!
+//! The command may learn that it leads before `hold` does. A read that was sent without the token could then miss a
+//! late write of the former leader. So until the term begins, each request waits for a fresh query of the election:
+//! one that was sent after the request had arrived.
 
 use std::ffi::OsStr;
 use std::sync::OnceLock;
@@ -19,27 +21,27 @@ use crate::base::Reason;
 use crate::locks::random_id;
 use crate::report::GateRefusal;
 
-/// The time in which the command has its number.
+/// The job's token, once it has one, and the queries of the election that requests wait for until then.
 #[derive(Debug)]
 pub(super) struct HolderTerm {
     presented: OnceLock<PresentedTokens>,
     holder: String,
-    /// Under `--follow`: a text that only this command's processes have in [`FOLLOWER`].
+    /// Under `--follow`: a random text that only this command's processes have in the variable [`FOLLOWER`].
     follower: Option<String>,
-    /// How many questions were sent.
+    /// The number of election queries that were sent.
     queries_sent: AtomicU64,
-    /// The last question that was answered, and [`BEGUN`] once there is a number.
+    /// The number of the last query that was answered, or [`BEGUN`] once there is a token.
     last_answered: watch::Sender<u64>,
     query_needed: Notify,
 }
 
-/// Nobody could say whether the command leads.
+/// The lock service has not said in time whether the command leads.
 #[derive(Debug, thiserror::Error)]
 #[error("the lock service has not said within {ELECTION_TIMEOUT:?} whether the command leads")]
 pub(super) struct ElectionTimeoutError;
 
 impl HolderTerm {
-    /// The term of locks that were taken.
+    /// A term that has begun, because the locks are acquired.
     pub(super) fn of(presented: PresentedTokens, program: &OsStr) -> HolderTerm {
         let term = HolderTerm::new(program, None);
         term.begin(presented);
@@ -62,7 +64,7 @@ impl HolderTerm {
         }
     }
 
-    /// The number and its lock, as far as `hold` knows them.
+    /// The token and its lock. `None` until `hold` knows that the term has begun.
     pub(super) fn presented(&self) -> Option<&PresentedTokens> {
         self.presented.get()
     }
@@ -72,7 +74,8 @@ impl HolderTerm {
         &self.holder
     }
 
-    /// What a request that has come must present.
+    /// The token for a request that has just arrived. Before the term, this waits for a fresh query of the
+    /// election, and gives `None` if the command doesn't lead.
     pub(super) async fn resolve_token(&self) -> Result<Option<&PresentedTokens>, ElectionTimeoutError> {
         if self.presented().is_none() {
             let query = self.queries_sent.load(Relaxed) + 1;
@@ -83,7 +86,7 @@ impl HolderTerm {
         Ok(self.presented())
     }
 
-    /// Waits until there is a number.
+    /// Waits until there is a token.
     pub(super) async fn begun(&self) {
         self.reaches(BEGUN).await;
     }
@@ -93,29 +96,29 @@ impl HolderTerm {
         let _the_sender_lives = answered.wait_for(|answered| *answered >= query).await;
     }
 
-    /// Waits until a request needs a new question.
+    /// Waits until a request needs a new query of the election.
     pub(super) async fn query_needed(&self) {
         self.query_needed.notified().await;
     }
 
-    /// Counts a question, before it is sent.
+    /// Returns the number for a new query. Call this before the query is sent.
     pub(super) fn next_query(&self) -> u64 {
         self.queries_sent.fetch_add(1, Relaxed) + 1
     }
 
-    /// The answer to this question was that the command doesn't lead.
+    /// Records the response to the query with this number: the command doesn't lead.
     pub(super) fn record_not_leading(&self, query: u64) {
         self.last_answered
             .send_modify(|answered| *answered = query.max(*answered));
     }
 
-    /// Only the first call counts.
+    /// Begins the term with this token. Later calls have no effect.
     pub(super) fn begin(&self, presented: PresentedTokens) {
         self.presented.get_or_init(|| presented);
         self.last_answered.send_replace(BEGUN);
     }
 
-    /// The variables of the job. One without a value may be left from an outer `hold`, and has to go.
+    /// The job's environment variables. One without a value must be removed, because an outer `hold` may have set it.
     pub(super) fn variables(&self) -> Vec<(String, Option<String>)> {
         let values = self.presented().map(PresentedTokens::values).unwrap_or_default();
         let all = VARIABLES.into_iter().zip(values);
@@ -123,13 +126,13 @@ impl HolderTerm {
         all.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
-    /// The value of the variable by which the job's processes differ from those of an earlier `hold`.
+    /// The value in the job's environment that tells its processes from those of an earlier `hold`.
     pub(super) fn job_marker(&self) -> &str {
         let of_locks = self.presented().map(PresentedTokens::shown);
         self.follower.as_deref().or(of_locks).unwrap_or_default()
     }
 
-    /// What the user can do about a refusal, as the end of a message.
+    /// A hint that says what the user can do about a refusal, as the end of a message.
     pub(super) fn hint(&self, refusal: &GateRefusal) -> &'static str {
         let is = |reason: Reason| refusal.reason == Some(reason);
         match self.presented() {
@@ -157,10 +160,11 @@ impl HolderTerm {
     }
 }
 
-/// The variable that a followed command has in place of a number.
+/// The environment variable that the command gets under `--follow`, in place of a token.
 pub(super) const FOLLOWER: &str = "FENCEGATE_FOLLOWER";
 const BEGUN: u64 = u64::MAX;
-/// A request that waited longer would get a number that its client knew nothing of.
+/// The longest wait of a request for the election. After a longer one, it could get a token that its client knew
+/// nothing of.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Recognises a server among those that a gate reports.
+//! Checks whether a gate forwards to a given server. A gate's report has an id for each of its upstream servers. The
+//! gate may know a server under another name or address, so several spellings are tried.
 
 use std::net::{SocketAddr, UdpSocket};
 
@@ -7,11 +8,11 @@ use tokio::net::lookup_host;
 use crate::endpoint::Endpoint;
 use crate::report::{GateReport, server_id};
 
-/// Whether the gate that has given this report has the server at this `HOST:PORT` as its upstream.
+/// Whether `server`, a `HOST:PORT`, is an upstream of the gate that has sent this report.
 pub(crate) async fn leads_to(gate: &Endpoint, report: &GateReport, server: &str) -> bool {
     let addresses = resolved(server).await;
     let of_gate = resolved(&gate.address()).await;
-    // A loopback address means another machine to a gate that runs elsewhere.
+    // If the gate runs on another machine, its loopback address is not ours.
     if addresses.iter().any(|address| address.ip().is_loopback())
         && !of_gate
             .iter()

@@ -1,4 +1,6 @@
-//! The parts of `hold` for `fencegate verify`: the gates that its arguments name, and two tokens of the real lock.
+//! The parts of `hold` that `fencegate verify` reuses. That command tests a job's setup with two real tokens, an older
+//! and a newer one. This file lists the gates that the job's options name, and acquires the real lock twice to get the
+//! tokens.
 
 use std::io;
 use std::sync::Arc;
@@ -17,21 +19,22 @@ use crate::endpoint::Endpoint;
 use crate::locks::LockToken;
 use crate::wire::destination::PrefaceResponse;
 
-/// The checked arguments.
+/// The checked options of the job that is verified.
 pub(crate) struct VerifyPlan<'o> {
     plan: HoldPlan<'o>,
-    /// The names that the gate gets.
+    /// The names of the locks, as they are sent to the gate.
     pub(crate) lock_names: Vec<String>,
-    /// False for an election or a barrier. Others decide there when the number grows.
+    /// Whether `verify` can get tokens. It can't from an election or a barrier, where other processes cause a new
+    /// token.
     pub(crate) has_tokens: bool,
 }
 
-/// What one holder of the lock presents.
+/// The tokens of one acquisition of the job's locks.
 #[derive(Clone)]
 pub(crate) struct HolderTokens {
     term: Arc<HolderTerm>,
     header: String,
-    /// The number of the only lock, or of the first one.
+    /// The token of the only lock, or of the first one.
     pub(crate) first: LockToken,
 }
 
@@ -55,7 +58,7 @@ impl VerifyPlan<'_> {
         })
     }
 
-    /// The gates of `--via` and `--catch`. The latter come with the name that the job has for the store.
+    /// The gates of `--via` and `--catch`. A gate of `--catch` comes with the address that the job uses for the store.
     pub(crate) fn gates(&self) -> impl Iterator<Item = (&Endpoint, Option<String>)> {
         let vias = self.plan.vias.iter().map(|via| (&via.gate, None));
         vias.chain(
@@ -70,8 +73,8 @@ impl VerifyPlan<'_> {
         self.plan.claims.iter().map(|claim| &claim.gate)
     }
 
-    /// Takes the lock twice, and runs `work` with both tokens while it has the second. `work` must poll its last
-    /// argument, which renews the lock, and which ends at a signal or when the lock is lost.
+    /// Acquires the lock twice, and runs `work` with both tokens during the second time. `work` must poll the
+    /// future that it gets. That future renews the lock, and completes at a signal or when the lock is lost.
     pub(crate) async fn with_two_tokens(
         &self,
         work: impl AsyncFnOnce([HolderTokens; 2], LocalBoxFuture<'_, ()>),
@@ -110,7 +113,7 @@ impl VerifyPlan<'_> {
 }
 
 impl HolderTokens {
-    /// The number, or the list of numbers.
+    /// The token, or the list of tokens.
     pub(crate) fn shown(&self) -> &str {
         self.term.job_marker()
     }
@@ -120,7 +123,7 @@ impl HolderTokens {
         self.term.presented()?.list()
     }
 
-    /// The plain number of the only lock, or of the one with this name.
+    /// The token of the only lock, or of the one with this name, as an integer.
     pub(crate) fn token_of(&self, lock: Option<&str>) -> Option<u128> {
         let is_meant = |name: &str| decoded(name).as_deref() == lock.map(str::as_bytes);
         self.shown()
@@ -131,7 +134,7 @@ impl HolderTokens {
             })
     }
 
-    /// A port that adds this token, as that of `--via` does.
+    /// Opens a local port that adds this token, as a port of `--via` does.
     pub(crate) fn port(&self, gate: &Endpoint) -> io::Result<InternalPort> {
         InternalPort::open(gate, &self.term, &self.header)
     }

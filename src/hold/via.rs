@@ -1,9 +1,10 @@
-//! Local ports that forward to a gate and add the token, as the gate takes it for each protocol. Only
-//! processes of the job or of the same user can use them.
+//! The local proxy ports of `hold`. The job connects to such a port on 127.0.0.1. The port adds the token to each
+//! request, in the form that the protocol needs, and forwards it to a gate. Only processes of the job or of the same
+//! user can use the ports. Each `--via` or `--catch` is one *route*, with one or more ports.
 //!
-//! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the answers.
-//! They decide nothing about the exit code: they report what happens to the judge of `verdict/`, through `session.rs`
-//! and `reporting.rs`. `waits.rs` explains long waits, and `outage.rs` waits for a gate that restarts.
+//! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the responses.
+//! These files decide nothing about the exit code. They report events to the [`JobJudge`] through `session.rs` and
+//! `reporting.rs`. `waits.rs` explains long waits to the user, and `outage.rs` waits for a gate that restarts.
 
 mod accepting;
 mod caught;
@@ -71,16 +72,16 @@ use crate::endpoint::{Endpoint, GATES, UrlProtocol};
 use crate::report::WritingRead;
 use crate::wire::destination::PrefaceDestination;
 
-/// `NAME=URL`: a variable of the command, and the gate to which it leads.
+/// One parsed `--via NAME=URL`: the variable in which the command gets the local port's URL, and the gate behind it.
 pub(super) struct ViaSpec {
     pub(super) variable: String,
     pub(super) gate: Endpoint,
 }
 
-/// The open ports.
+/// All local ports of a run, with their tasks.
 pub(super) struct LocalPorts {
     ports: Vec<Arc<LocalPort>>,
-    /// One for each `--catch`: see [`CaughtPorts`].
+    /// One template port for each `--catch`. See [`CaughtPorts`].
     catch_templates: Vec<Arc<LocalPort>>,
     /// A task for each port, which accepts connections.
     accepting: JoinSet<()>,
@@ -104,20 +105,22 @@ struct LocalPort {
     client_filter: Arc<ClientFilter>,
     is_strict: bool,
     reporter: Arc<EventReporter>,
-    /// The ports of a cluster's nodes share them.
+    /// The warnings that were shown. The ports of a cluster's nodes share them.
     warnings: Arc<PortWarnings>,
-    /// When the gate was last asked about a wait.
+    /// When `hold` last asked the gate why a request waits.
     asked_at: Mutex<Option<Moment>>,
     signed: http::SignedRequests,
     nodes: Arc<NodePorts>,
     purpose: PortPurpose,
-    /// Otherwise its client chooses among several ports, and a wait would keep it from the next one.
+    /// False if the client chooses among several ports. `hold` then doesn't wait for a restart, so that it can try
+    /// the next.
     is_only_gate: bool,
     outage: GateOutage,
     fallbacks: TlsFallbacks,
     /// Why the gate could not be reached the last time.
     connect_error: Mutex<Option<io::Error>>,
-    /// The sockets that `hold` has connected for the job, with their inodes. They need no check.
+    /// The job's sockets that `hold` has connected itself under `--catch`, with their inodes. They need no
+    /// permission check.
     own_clients: Mutex<HashMap<SocketAddr, (u64, Weak<socket2::Socket>)>>,
 }
 
@@ -126,20 +129,20 @@ struct LocalPort {
 enum PortPurpose {
     /// A URL from the user.
     Given,
-    /// An address that has come in a reply.
+    /// A node's address in a reply of a Redis Cluster.
     FromReply,
     Caught(CaughtAddress),
 }
 
-/// An address that the job connects to.
+/// An address that the job connects to, and that a `--catch` covers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct CaughtAddress {
     /// The index of its `--catch`.
     pub(super) catch: usize,
     pub(super) destination: PrefaceDestination,
-    /// The host's one address of the other IP version. The gate may know only that one.
+    /// The host's only address of the other IP version. The gate may know the host only by that one.
     pub(super) fallback: Option<SocketAddr>,
-    /// The port that shows whether the host's server is alive.
+    /// The port at which `hold` checks whether the host's server is alive.
     pub(super) lasting_port: u16,
 }
 
@@ -173,14 +176,15 @@ impl ViaSpec {
 }
 
 impl LocalPorts {
-    /// Notes what the gates have said before the job, each entry with the index of its way.
+    /// Records which HTTP read methods the gates count as writes, each entry with the index of its route.
     pub(super) fn expect_writes(&self, reads: &[(usize, WritingRead)]) {
         for (route, read) in reads {
             self.reporter.writing_reads.add(*route, read.clone());
         }
     }
 
-    /// `catches` has the label and the gate of each `--catch`.
+    /// Opens the ports of all `--via`. `catches` has the label and the gate of each `--catch`, whose ports open on
+    /// demand.
     pub(super) fn open(
         vias: &[ViaSpec],
         catches: Vec<(String, Endpoint)>,
@@ -266,8 +270,8 @@ impl LocalPorts {
         CaughtPorts::new(self.catch_templates.clone())
     }
 
-    /// The variables for the command: the URL of each local port, and the gates behind the ports for a `hold`
-    /// inside the command.
+    /// The command's environment variables: the URL of each local port, and a list of the gates behind the ports.
+    /// A nested `hold` needs that list.
     pub(super) fn variables(&self) -> Vec<(String, String)> {
         let mut variables = Vec::new();
         for ports in self.by_variable() {
@@ -295,7 +299,7 @@ impl LocalPorts {
         has_postgres.then(|| postgres::direct::VARIABLE.into())
     }
 
-    /// What the judge has found. Call this once, when the ports are closed.
+    /// The judge's findings about the job's writes. Call this once, when the ports are closed.
     pub(super) fn review(&self) -> JobReview {
         let has_led = self.term.presented().is_some();
         self.reporter.judge().review(has_led, self.reporter.now())
@@ -341,8 +345,8 @@ async fn join(tasks: &mut JoinSet<()>) {
     while tasks.join_next().await.is_some() {}
 }
 
-/// Waits for the end of the command. Returns only if the client still has its connection then: it is a
-/// daemon, and not waited for.
+/// Waits until the command has ended, and returns only if the client still has its connection open then. Such a client
+/// is a daemon, and `hold` doesn't wait for it.
 async fn left_by_daemon(peer: SocketAddr, port: u16, mut finishing: watch::Receiver<bool>) {
     let has_ended = finishing.wait_for(|finishing| *finishing).await.is_ok();
     if !has_ended || !peer::is_open(peer, port) {
@@ -397,12 +401,12 @@ impl LocalPort {
         }
     }
 
-    /// Whether its clients know the store by its own addresses, so that none is translated.
+    /// Whether this is a port of `--catch`. Its clients use the store's own addresses, so none is translated.
     fn is_caught(&self) -> bool {
         matches!(self.purpose, PortPurpose::Caught(_))
     }
 
-    /// Whether it is an [`InternalPort`]. Its clients need the cause of a failure, and get it as an error.
+    /// Whether this is an [`InternalPort`], whose clients are in this process. They get the cause of a failure as an error.
     fn is_own(&self) -> bool {
         self.warnings.is_silent()
     }
@@ -411,11 +415,12 @@ impl LocalPort {
         self.warnings.once(seen, &format!(": {NO_TLS}"));
     }
 
-    /// A client that writes and leaves at once can't be checked, and never learns that its write is lost.
+    /// Refuses a client. A client that writes and closes at once can't be checked, and never learns that its write
+    /// is lost. So such a write is reported as dropped.
     async fn deny(&self, mut client: RelaySocket, denied: &ClientDeniedError) {
         let is_closed = *denied == ClientDeniedError::Closed;
-        // A client of a database waits for the end of its login before it writes. One that has sent nothing only looked
-        // whether the port is open.
+        // No write is lost in these cases. A database client waits for the end of its login before it writes, and
+        // a client that has sent nothing only checked whether the port is open.
         if is_closed && (self.gate.is_database() || client.peek(1).await.is_err()) {
             return;
         }
@@ -447,7 +452,7 @@ impl LocalPort {
     }
 }
 
-/// The first byte of a client's TLS.
+/// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 const NO_TLS: &str = "the local port has no TLS; turn TLS off in the client, or let its TLS pass with \
     --catch HOST:PORT=tcp://GATE:PORT/RESOURCE, at a listener with `protocol: tcp`";

@@ -1,59 +1,59 @@
-//! A barrier: a number of parties start together, and end together. The services differ only in how they
-//! store it ([`BarrierClient`]).
+//! A barrier for `fencegate hold`: a fixed number of processes, the parties, start together and end together.
+//! This file has the algorithm. Each service only stores the state, through [`BarrierClient`].
 //!
-//! Each party has a place that vanishes with it. Once enough places are there, one of the parties opens a
-//! round and names the oldest places as its members. All members share the number of that step, so a late
-//! party of an earlier round has a lower one. The round is over when no member's place is left. Surplus
-//! parties wait for the next round.
+//! Each party creates an entry that vanishes when its lease ends. Once there are enough entries, one party opens a
+//! round and names the oldest entries as its members. All members share the token of that write, so a late party
+//! of an earlier round has a lower token. The round is over when no member's entry is left. Surplus parties wait
+//! for the next round.
 
 use super::wait_reason::AcquireProgress;
 use super::{Grant, LockClient, LockError, LockToken};
 use crate::base::Moment;
 
-/// A barrier, as one party sees it.
+/// One party's client of a barrier.
 pub(super) struct BarrierLock<C> {
     client: C,
     /// How many parties start together.
     parties: usize,
-    /// The number of the round that this party takes part in.
+    /// The token of the round that this party takes part in.
     round: Option<u64>,
 }
 
-/// A lock service, as a barrier needs it. [`LockClient::renew`] renews the lease of this party's place, and
-/// [`LockClient::release`] gives the place back.
+/// The operations that a barrier needs from a lock service. [`LockClient::renew`] renews the lease of this party's
+/// entry, and [`LockClient::release`] deletes the entry.
 pub(super) trait BarrierClient: LockClient {
-    /// This party's place, made anew if there is none, and the moment from which on its lease lasts. This
-    /// function or [`BarrierClient::wait_for_change`] renews the lease of a party that waits.
+    /// Returns the name of this party's entry and the start of its lease. Creates the entry if there is none.
+    /// While the party waits, this method or [`BarrierClient::wait_for_change`] must renew the lease.
     async fn ensure_entry(&mut self) -> Result<(String, Moment), LockError>;
 
-    /// Forgets a place that is gone.
+    /// Forgets this party's entry, after a read has shown that it is gone.
     fn forget_entry(&mut self);
 
-    /// Reads the places and the round.
+    /// Reads all entries and the open round.
     async fn read_snapshot(&mut self) -> Result<BarrierSnapshot, LockError>;
 
     /// Opens a round with these members, unless something has changed since `snapshot`.
     async fn open_round(&mut self, snapshot: &BarrierSnapshot, members: &[String]) -> Result<(), LockError>;
 
-    /// Makes room for the next round, unless something has changed since `snapshot`.
+    /// Closes the round so that the next one can open, unless something has changed since `snapshot`.
     async fn close_round(&mut self, snapshot: &BarrierSnapshot) -> Result<(), LockError>;
 
-    /// Waits until something has changed since `snapshot`, or for a part of the lease.
+    /// Waits until something has changed since `snapshot`, but only for a fraction of the ttl.
     async fn wait_for_change(&mut self, snapshot: &BarrierSnapshot) -> Result<(), LockError>;
 }
 
-/// The places and the round at one moment.
+/// The entries and the open round of a barrier at one moment.
 pub(super) struct BarrierSnapshot {
-    /// The service's own number of that moment.
+    /// The service's own version number of this state.
     pub(super) revision: i64,
     pub(super) round: Option<BarrierRound>,
-    /// All places, the oldest first.
+    /// The names of all entries, oldest first.
     pub(super) entries: Vec<String>,
 }
 
 pub(super) struct BarrierRound {
     pub(super) token: u64,
-    /// The members' places.
+    /// The names of the members' entries.
     pub(super) members: Vec<String>,
 }
 

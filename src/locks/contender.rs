@@ -1,4 +1,5 @@
-//! What `hold` needs of a lock, beyond the public [`Lock`].
+//! Extends the public [`Lock`] with the methods that only `fencegate hold` needs: why a client is still waiting,
+//! which process holds the lock, and the record of the job's earlier runs.
 
 use futures_util::future::LocalBoxFuture;
 
@@ -7,25 +8,25 @@ use super::runs::{RunsError, StoredRuns};
 use super::wait_reason::AcquireProgress;
 use super::{BoxFuture, Grant, Lock, LockClient};
 
-/// A lock that tells what it waits for, who has it, and how its runs have ended.
+/// A lock client that also reports what it waits for, describes the holder, and stores the results of runs.
 pub(crate) trait LockContender: Lock {
-    /// Like [`Lock::take`]. It notes in `progress` what each answer of the service shows.
+    /// Acquires the lock like [`Lock::take`], and records in `progress` what each response of the service shows.
     fn acquire_with_progress<'a>(
         &'a mut self,
         wait: bool,
         progress: &'a AcquireProgress,
     ) -> BoxFuture<'a, Option<Grant>>;
 
-    /// Whether a number from [`Lock::holder`] proves that the lock is busy.
+    /// Whether a token from [`Lock::holder`] proves that the lock is busy.
     fn is_holder_proof(&self) -> bool;
 
-    /// Returns as soon as the connection that the lock lives in has ended. Otherwise it never returns.
+    /// Returns as soon as the connection to which the lock is tied has ended. Never returns for other locks.
     fn until_cut(&self) -> LocalBoxFuture<'_, ()>;
 
-    /// `None` if the lock is free. It only reads.
+    /// Describes the present holder, or returns `None` if the lock is free. It changes nothing at the service.
     fn describe_holder(&mut self) -> BoxFuture<'_, Option<LockHolder>>;
 
-    /// It only reads.
+    /// Reads the record of the job's runs. It changes nothing at the service.
     fn load_runs(&mut self) -> LocalBoxFuture<'_, Result<StoredRuns, RunsError>>;
 
     /// Replaces the record of the runs, unless a holder with a higher token has written it.

@@ -1,40 +1,43 @@
-//! Reads the result of an election in which another process takes part, for `fencegate hold --follow`.
+//! The interface for `fencegate hold --follow`. There the job takes part in a leader election by itself, and `hold`
+//! only reads the election to learn the job's fencing token.
 //!
-//! That process gets one number, the one of its first term. So an [`ElectionFollower`] has to see each term that began after
-//! [`ElectionFollower::begin`], or say that it may have missed one.
+//! The followed process gets only one token, that of its first term as leader. So an [`ElectionFollower`] has to see each
+//! term that began after [`ElectionFollower::begin`], or report that it may have missed one.
 
 use super::{BoxFuture, LockToken};
 
-/// One election at some service. It only reads. Only one call is under way at a time, and a call may be dropped.
+/// A read-only client of one leader election. Only one call is under way at a time, and a call may be dropped.
 pub(crate) trait ElectionFollower {
-    /// Notes the state before the process starts. No record that exists now makes it the leader.
+    /// Records the state before the process starts. No entry that exists now can make the process the leader.
     fn begin(&mut self) -> BoxFuture<'_, ()>;
 
-    /// Where the process stands. No answer is older than the question.
+    /// Reads the state of the followed process. The result is never older than the call.
     ///
-    /// The answers go from `Waiting` to `Leading` to `Ended` and never back, and `Leading` always has the same number.
+    /// The results go from [`Candidacy::Waiting`] to [`Candidacy::Leading`] to [`Candidacy::Ended`], and never back. The
+    /// token never changes while the process leads.
     fn candidacy(&mut self) -> BoxFuture<'_, Candidacy>;
 
-    /// Returns when the answer may have changed, and after a few seconds at most.
+    /// Returns when the candidacy may have changed, and after a few seconds at most.
     fn changed(&mut self) -> BoxFuture<'_, ()>;
 }
 
-/// Where a process stands in its election.
+/// The state of the followed process in its election.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Candidacy {
-    /// It has never led. `leader` is the identity of the process that leads now.
+    /// The process has never led. `leader` is the identity of the present leader.
     Waiting { leader: Option<String> },
-    /// It is in its first term.
+    /// The process is in its first term as leader.
     Leading { token: LockToken, identity: String },
-    /// It can get no number any more: its term has ended, or it may have had one unseen. The text says why.
+    /// The process can't get a token any more: its term has ended, or `hold` may have missed a term. The text says why.
     Ended(String),
 }
 
-/// The identities under which a process may take part. `*` stands for any text, and `?` for one character.
+/// The pattern of `--identity`, which matches the names that the process may use in the election. `*` stands for
+/// any text, and `?` for one character.
 #[derive(Clone, Debug)]
 pub(crate) struct IdentityPattern(regex::Regex);
 
-/// What can be wrong with `--identity`.
+/// Why the value of `--identity` is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IdentityError {
     #[error(
@@ -72,12 +75,12 @@ impl IdentityPattern {
             .map_err(|error| IdentityError::TooComplex { error })
     }
 
-    /// Whether the whole identity matches. An empty one is nobody's.
+    /// Whether the pattern matches the whole identity. An empty identity never matches.
     pub(crate) fn matches(&self, identity: &str) -> bool {
         !identity.is_empty() && self.0.is_match(identity)
     }
 
-    /// Whether a wildcard stands for a UUID in this identity. No later process would choose the same one.
+    /// Whether a wildcard of the pattern matches a UUID in this identity. No later process would choose that identity.
     pub(crate) fn is_random_in(&self, identity: &str) -> bool {
         let uuid = regex::Regex::new("(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}").expect("it is right");
         let is_given = |uuid: &str| self.0.as_str().contains(&regex::escape(uuid));

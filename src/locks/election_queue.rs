@@ -1,43 +1,44 @@
-//! Where a process stands in an election that is a queue, as in etcd and ZooKeeper. Pure.
+//! Decides whether the process that `hold --follow` runs is the leader, in an election that is a queue (etcd and
+//! ZooKeeper). The caller feeds in the queue's changes, which may have gaps. This file does no I/O.
 //!
-//! Contenders join at the end and may leave from anywhere. The oldest one leads. So a record that is gone has never
-//! led if an older record is still there. Without that proof it may have led, and if it may have been this process's,
-//! the process gets no number any more.
+//! Contenders join at the end and may leave from any position. The oldest contender leads. So a deleted entry has
+//! never led if an older entry is still there. Without that proof it may have led. If it may also have belonged to
+//! the process, the process gets no token any more, because only its first term may have one.
 
 use super::{Candidacy, IdentityPattern, LockToken};
 
-/// A contender's key or node.
+/// One contender's entry in the queue: a key in etcd, or a node in ZooKeeper.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ElectionEntry {
-    /// A later record has a higher place.
+    /// The sort key of the queue. A later entry has a higher position.
     pub(super) position: u64,
     pub(super) name: String,
-    /// A contender may overlook the records of other recipes.
+    /// The id of the client library's algorithm that made the entry. A contender may ignore entries of other recipes.
     pub(super) recipe: usize,
-    /// `None` if the record could not be read. It may have been gone too soon.
+    /// The token of this entry. `None` if the entry could not be read, for example because it was deleted too soon.
     pub(super) token: Option<u64>,
-    /// `None` if the record could not be read.
+    /// The contender's name. `None` if the entry could not be read.
     pub(super) identity: Option<String>,
-    /// It may have had another identity before.
+    /// The entry was written again after its creation, so it may have had another identity before.
     pub(super) is_rewritten: bool,
 }
 
 /// What is known about one election since the process started.
 pub(super) struct ElectionQueue {
     identity: IdentityPattern,
-    /// The oldest record is the first.
+    /// The entries, oldest first.
     queue: Vec<(ElectionEntry, EntryOwner)>,
-    /// The highest number so far.
+    /// The highest token so far.
     highest: u64,
     candidacy: Candidacy,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum EntryOwner {
-    /// The record is older than the process, so its identity doesn't count.
+    /// The entry is older than the process, so its identity doesn't count.
     Earlier,
     Other,
-    /// The record has matched the pattern. A later identity doesn't change that.
+    /// The entry has matched `--identity`. A later change of its identity doesn't undo that.
     Process,
     Unknown,
 }
@@ -52,7 +53,7 @@ impl ElectionQueue {
         }
     }
 
-    /// Notes the queue before the process starts.
+    /// Records the queue as it is before the process starts.
     pub(super) fn begin(&mut self, mut queue: Vec<ElectionEntry>) {
         queue.sort_by(|a, b| a.key().cmp(&b.key()));
         self.highest = queue.iter().filter_map(|entry| entry.token).max().unwrap_or(0);
@@ -67,25 +68,25 @@ impl ElectionQueue {
         &self.candidacy
     }
 
-    /// The oldest record is the first.
+    /// The entries, oldest first.
     pub(super) fn entries(&self) -> impl Iterator<Item = &ElectionEntry> {
         self.queue.iter().map(|(entry, _)| entry)
     }
 
-    /// The next change in the queue's history: a record was made or written.
+    /// Applies the next event of the queue's history: an entry was created or written.
     pub(super) fn put(&mut self, entry: ElectionEntry) {
         let mut queue = self.without(&entry.name);
         queue.push(entry);
         self.update(queue, None);
     }
 
-    /// The next change in the queue's history: a record was deleted.
+    /// Applies the next event of the queue's history: an entry was deleted.
     pub(super) fn remove(&mut self, name: &str) {
         self.update(self.without(name), None);
     }
 
-    /// The whole queue, after any number of changes. If records may have come and gone unseen, `unseen` is the lowest
-    /// place that one of them can have had.
+    /// Replaces the whole queue, after any number of changes. If entries may have come and gone unobserved, `unseen` is
+    /// the lowest position that such an entry can have had.
     pub(super) fn update(&mut self, mut queue: Vec<ElectionEntry>, unseen: Option<u64>) {
         queue.sort_by(|a, b| a.key().cmp(&b.key()));
         let queue = queue.into_iter().map(|entry| {
@@ -106,7 +107,7 @@ impl ElectionQueue {
             Candidacy::Leading { token, .. } if self.own_token() != Some(*token) => self.end_term(),
             Candidacy::Leading { .. } | Candidacy::Ended(_) => {}
         }
-        // Behind a leader, two such records do no harm: the older one usually runs out before its turn.
+        // While another process leads, two matching entries are harmless: the older one usually expires before its turn.
         let own = self
             .queue
             .iter()
@@ -116,12 +117,12 @@ impl ElectionQueue {
         }
     }
 
-    /// The service has lost a part of its history, so it may give numbers a second time.
+    /// Ends the candidacy because the service has lost a part of its history, and may issue tokens a second time.
     pub(super) fn record_rollback(&mut self) {
         self.end(WENT_BACK);
     }
 
-    /// Names the new leader, if the queue shows it.
+    /// Ends the candidacy because the term is over. The reason names the new leader, if the queue shows it.
     fn end_term(&mut self) {
         let first = self.entries().next().and_then(|first| first.identity.as_ref());
         let reason = match first.filter(|identity| !identity.is_empty()) {
@@ -152,7 +153,7 @@ impl ElectionQueue {
         }
     }
 
-    /// Whether a record that is gone now may have given the process a term.
+    /// Whether an entry that is gone now may have made the process the leader.
     fn may_have_led(&self, before: &[(ElectionEntry, EntryOwner)], unseen: Option<u64>) -> bool {
         let has_waited = |gone: &ElectionEntry| {
             let mut older = self.entries().take_while(|entry| entry.position < gone.position);
@@ -198,7 +199,8 @@ impl ElectionEntry {
     }
 }
 
-/// The owner of the same record in this queue. In a ZooKeeper node that was made anew, places and names can repeat.
+/// Looks up the owner of the same entry in `queue`. It also compares the tokens, because positions and names can
+/// repeat after a ZooKeeper node was deleted and created again.
 fn find(queue: &[(ElectionEntry, EntryOwner)], entry: &ElectionEntry) -> Option<EntryOwner> {
     let at = queue.binary_search_by(|(known, _)| known.key().cmp(&entry.key()));
     let (known, owner) = &queue[at.ok()?];

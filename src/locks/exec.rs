@@ -1,6 +1,8 @@
-//! A leadership that another program manages: a Raft term, Kafka's epochs, HDFS's NameNode epoch.
-//! There is nothing to lock, only a number to read. A command prints the number while this
-//! machine leads, exits with 75 if it can't tell, and fails in another way otherwise.
+//! The lock `exec:COMMAND`, for a leadership that another program manages: a Raft term, Kafka's epochs, or the epoch
+//! of HDFS's NameNode. There is nothing to acquire, so this client only runs the command to read the token.
+//!
+//! The command prints the token while this machine leads. It exits with 75 if it can't tell which machine leads, and
+//! fails with another code if this machine doesn't lead.
 
 use std::time::Duration;
 
@@ -14,13 +16,13 @@ use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::net::command::output_of;
 
-/// A leadership whose number a command prints.
+/// A lock that counts as held while a shell command prints the same token.
 pub(super) struct ExecLock {
     command: String,
-    /// The name from `--name`.
+    /// The value of `--name`. The command gets it in `FENCEGATE_LOCK`.
     name: Option<String>,
     ttl: Duration,
-    /// What the ttl grows to if the command is slow.
+    /// The limit to which the ttl may grow if the command is slow.
     ttl_max: Duration,
     token: Option<LockToken>,
 }
@@ -48,7 +50,7 @@ impl ExecLock {
         }
     }
 
-    /// The number, or `None` if this machine does not lead.
+    /// Runs the command once. Returns the token, or `None` if this machine does not lead.
     async fn run_command(&self, lock: Option<&str>) -> Result<Option<LockToken>, LockError> {
         let mut command = Command::new("/bin/sh");
         command
@@ -87,7 +89,7 @@ impl ExecLock {
 }
 
 impl LockClient for ExecLock {
-    /// The command prints a number only if this machine leads.
+    /// The command prints a token only if this machine leads, so a token doesn't show another holder.
     const IS_HOLDER_PROOF: bool = false;
 
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
@@ -126,7 +128,7 @@ impl LockClient for ExecLock {
     }
 }
 
-/// A command that fails proves nothing: the leader may only be out of the gate's reach.
+/// A failing command doesn't prove that the lock is free: the gate may just be unable to reach the leader.
 impl LockObserver for ExecLock {
     fn read<'a>(&'a mut self, locks: &'a [String]) -> BoxFuture<'a, Vec<LockState>> {
         Box::pin(async move {
@@ -145,5 +147,5 @@ impl LockObserver for ExecLock {
 
 /// `EX_TEMPFAIL` of sysexits.h.
 const EXIT_UNKNOWN: i32 = 75;
-/// Longer than any number.
+/// The limit for the command's output. It is longer than any token.
 const OUTPUT_BYTES_MAX: u64 = 4096;

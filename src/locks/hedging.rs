@@ -1,4 +1,5 @@
-//! How a client asks servers: with a time limit, and several of them if one is silent.
+//! Timeouts and hedged requests for the clients of lock services. Hedging means: if one attempt is slow, another one
+//! starts beside it, and the first response counts. So one silent server doesn't use up the time for a renewal.
 
 mod members;
 
@@ -10,10 +11,10 @@ pub(super) use self::members::{HedgePolicy, HedgedMembers, REQUEST_TIMEOUT_MAX};
 use super::LockError;
 use crate::net::race::staggered;
 
-/// How long a client waits for one answer of one server.
+/// How long a client waits for one response of one server.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The answer to a question, or [`LockError::Away`] if it doesn't come in time.
+/// Awaits a request, and fails with [`LockError::Away`] if the response doesn't come in time.
 pub(super) async fn within<T, E: Into<LockError>>(
     limit: Duration,
     request: impl Future<Output = Result<T, E>>,
@@ -24,7 +25,7 @@ pub(super) async fn within<T, E: Into<LockError>>(
     }
 }
 
-/// The first answer or refusal that [`staggered`] attempts bring.
+/// Runs the attempts [`staggered`], and returns the first response or refusal. An unavailable server is skipped.
 pub(super) async fn first_response<T, F>(attempts: Vec<F>, head_start: Duration) -> Result<T, LockError>
 where
     F: Future<Output = Result<T, LockError>>,

@@ -1,4 +1,5 @@
-//! Who has a lock, as far as its service can tell. It is for people: no decision depends on it.
+//! Describes the present holder of a lock, as far as its service knows it: token, host, process and start time.
+//! The description is shown to people. No decision depends on it.
 
 use std::fmt;
 
@@ -8,35 +9,36 @@ use super::LockToken;
 use crate::base::clock::wall_ms;
 use crate::base::time::rfc3339;
 
-/// The present holder of a lock. A holder of another program may have none of these.
+/// The present holder of a lock. All details may be missing if the holder is another program than `hold`.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct LockHolder {
     pub(crate) token: Option<LockToken>,
     pub(crate) process: Option<HolderProcess>,
     pub(crate) start: Option<HolderSince>,
-    /// What the service calls the holder, such as the number of a database's session.
+    /// The service's own name for the holder, such as the id of a database session.
     pub(crate) label: Option<String>,
-    /// The holder has stopped renewing, but the service keeps its name until the next one comes.
+    /// The holder has stopped renewing, but the service keeps its name until the next holder comes.
     pub(crate) seems_abandoned: bool,
 }
 
-/// A process of `hold`. Another machine has written the host's name, so escape it before you show it.
+/// A process of `hold`. The host name may come from another machine, so escape it before you show it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct HolderProcess {
     pub(crate) host: String,
     pub(crate) pid: u32,
 }
 
-/// A time in milliseconds since 1970.
+/// Since when the holder has the lock, in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HolderSince {
     Acquired(u64),
-    /// A queue knows only when the holder has joined it.
+    /// When the holder joined the queue. A service with a queue doesn't know when the lock was acquired.
     Enqueued(u64),
 }
 
 impl LockHolder {
-    /// The holder whose key has this value. The value of another program stays unread, since it may be secret.
+    /// Describes the holder from the value of its key, as [`own_key_value`] writes it. A value in another form is ignored,
+    /// since another program may keep a secret in it.
     pub(super) fn from_key_value(
         token: Option<LockToken>,
         value: &[u8],
@@ -86,12 +88,12 @@ pub(super) fn host_and_pid() -> String {
     format!("{host} {pid}")
 }
 
-/// `HOST PID TIME`, for a service that keeps no times itself. [`LockHolder::from_key_value`] reads it.
+/// The value `HOST PID TIME` for this holder's key, if the service stores no times. [`LockHolder::from_key_value`] parses it.
 pub(super) fn own_key_value() -> String {
     format!("{} {}", host_and_pid(), rfc3339(wall_ms()))
 }
 
-/// Reads a time of RFC 3339.
+/// Parses a time in the format of RFC 3339 into milliseconds since 1970.
 pub(super) fn milliseconds(time: &str) -> Option<u64> {
     let time = chrono::DateTime::parse_from_rfc3339(time).ok()?;
     time.timestamp_millis().try_into().ok()

@@ -1,9 +1,9 @@
-//! The times of a lock's lease: when the client renews it, and when the work under the lock has to end, so
-//! that all work is over before another client can hold the lock.
+//! Computes the deadlines of a lock's lease: when `hold` renews it, and when the job has to end. All work must be
+//! over before another client can acquire the lock.
 //!
-//! This file is pure. Its moments are on the clock that goes on while the machine is suspended. A lease lasts
-//! for its whole time from the moment at which the client *sent* the latest renewal that was answered, since
-//! the service can't have begun to count before that.
+//! The holder counts the ttl from the moment at which it *sent* the latest successful renewal, because the service
+//! can't have begun to count earlier. All moments are on the clock that goes on while the machine is suspended.
+//! This file does no I/O.
 
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ pub struct Lease {
     /// The time from one renewal to the next.
     renewal_interval: Duration,
     asked_at: Moment,
-    /// Only the lease of a command has it.
+    /// Set only for an `exec:` lock.
     command: Option<CommandTtl>,
 }
 
-/// No service counts the ttl of `exec:`. It only limits how long the work goes on without an answer. So unless the user
-/// has chosen it, it grows with the time that the command needs.
+/// The range of the ttl of an `exec:` lock. No service counts this ttl: it only limits how long the job goes on without
+/// a response from the command. So it grows with the command's run time, unless the user has chosen it.
 #[derive(Clone, Copy, Debug)]
 struct CommandTtl {
     least: Duration,
@@ -36,7 +36,7 @@ pub enum LeaseAction {
     Wait(Duration),
     /// The holder renews the lease.
     Renew,
-    /// The holder tells the work to end, and kills at [`Lease::kill_at`] what is left of it.
+    /// The holder tells the job to end, and kills any remaining processes at [`Lease::kill_at`].
     End,
 }
 
@@ -53,8 +53,8 @@ impl Lease {
         let lease = Lease {
             ttl,
             grace: grace.unwrap_or(ttl / 3),
-            // TCP backs off during an outage, so a renewal arrives some time after its end. With the default ttl, this
-            // pause leaves enough time for 5 s without packets.
+            // TCP backs off during an outage, so a renewal arrives some time after the outage has ended. With the
+            // default ttl, this interval leaves enough time for 5 s without packets.
             renewal_interval: (ttl / 8).max(RENEWAL_INTERVAL_MIN).min(ttl / 3),
             asked_at: Moment(0),
             command: None,
@@ -70,13 +70,14 @@ impl Lease {
         Ok(lease)
     }
 
-    /// Makes it the lease of a command, whose ttl can grow to `most`.
+    /// Makes this the lease of an `exec:` lock, whose ttl can grow to `most`.
     pub(crate) fn for_command(&mut self, most: Duration) {
         let least = self.ttl;
         self.command = Some(CommandTtl { least, most });
     }
 
-    /// As [`Lease::renewed`], for an answer that has come `now`.
+    /// Records a successful renewal whose response has come `now`. Unlike [`Lease::renewed`], it also extends the ttl
+    /// of a slow `exec:` command.
     pub(crate) fn record_renewal(&mut self, asked_at: Moment, now: Moment) {
         if let Some(CommandTtl { least, most }) = self.command {
             let wanted = least + Duration::from_secs(6 * now.since(asked_at).as_secs());
@@ -90,13 +91,13 @@ impl Lease {
         self.grace
     }
 
-    /// How long a renewal may take that begins now.
+    /// The timeout for a renewal that begins `now`.
     pub(crate) fn renewal_timeout(&self, now: Moment) -> Duration {
         let left = self.end_at().since(now);
         self.command.map_or(left, |_| left.min(self.ttl / 3))
     }
 
-    /// What to say if no renewal was answered in time.
+    /// The message for the user if no renewal has succeeded in time.
     pub(crate) fn timeout_message(&self) -> &'static str {
         match self.command {
             Some(_) => {
@@ -106,7 +107,7 @@ impl Lease {
         }
     }
 
-    /// Notes that a renewal was answered, which the client had sent at this moment.
+    /// Records a successful renewal, which the client sent at `asked_at`.
     pub fn renewed(&mut self, asked_at: Moment) {
         self.asked_at = self.asked_at.max(asked_at);
     }
@@ -192,8 +193,8 @@ mod tests {
         }
     }
 
-    /// Renewals are answered, late or lost, and the holder is stopped now and then. Whenever the service
-    /// gives the lock to the next holder, the work of the holder before has ended.
+    /// Renewals succeed, are late or are lost, and the holder is paused now and then. Whenever the service gives the
+    /// lock to the next holder, the previous holder's work has ended.
     #[test]
     fn two_jobs_are_never_alive_at_once() {
         let mut random = 7_u64;

@@ -1,10 +1,11 @@
-//! Clients of lock services for `fencegate hold`: they take a lock, renew its lease, give it back, and tell
-//! its number.
+//! Clients of lock services. `fencegate hold` uses a [`Lock`] to acquire a lock, renew its lease and release it.
+//! A gate uses an [`LockObserver`] to read which fencing token the present holder has.
 //!
-//! The number comes out of the transaction that takes the lock, and is never read again: a holder that reads
-//! it later may get the number of its successor.
+//! A holder gets its token from the transaction that acquires the lock, and never reads it again. A later read
+//! could return the token of its successor.
 //!
-//! A new service is one file with a [`LockClient`], an [`LockObserver`] and a [`ServiceDescriptor`], and one line in [`SERVICES`].
+//! To add a service, write a module with a [`LockClient`], an [`LockObserver`] and a [`ServiceDescriptor`], and list it in
+//! [`SERVICES`].
 
 mod barrier;
 mod consul;
@@ -68,46 +69,47 @@ pub(crate) use crate::net::command::is_helper;
 #[doc(hidden)]
 pub use crate::released::names::locks::*;
 
-/// One lock at some service.
+/// The client of one lock at a lock service.
 ///
 /// Only one call is under way at a time. A call that was dropped before its end may be made again.
 pub trait Lock {
-    /// Takes the lock. With `wait` it returns when the lock is held, without it `None` means that another
-    /// holder has it.
+    /// Acquires the lock. With `wait`, it returns when the lock is held. Without `wait`, it returns `None` if
+    /// another holder has the lock.
     ///
-    /// In a service with a queue a waiting lock keeps its place there until [`Lock::release`].
+    /// If the service has a queue, a waiting client keeps its position there until [`Lock::release`].
     fn take(&mut self, wait: bool) -> BoxFuture<'_, Option<Grant>>;
 
-    /// Renews the lease, which then lasts for its whole time from the returned moment.
+    /// Renews the lease. The lease then lasts for its whole ttl from the returned moment.
     fn keep(&mut self) -> BoxFuture<'_, Moment>;
 
-    /// Whether the connection that the lock lives in has ended. The client knows it without a question to the
+    /// Whether the lock was tied to a connection that has ended. The client knows this without a request to the
     /// service.
     fn is_cut(&self) -> bool;
 
-    /// It has no effect: every lock is renewed early enough for a service that is down for seconds.
+    /// Has no effect: every lock is renewed early enough to survive an outage of a few seconds.
     #[doc(hidden)]
     fn restarts_slowly(&self) -> bool {
         false
     }
 
-    /// Gives the lock back, or the place in its queue.
+    /// Releases the lock, or leaves its queue.
     fn release(&mut self) -> BoxFuture<'_, ()>;
 
-    /// Waits until all parties of a barrier have given their number back. A lock has one holder, so there it
-    /// returns at once.
+    /// Waits until all parties of a barrier have released it. A plain lock has only one holder, so the call
+    /// returns at once for it.
     fn released_by_all(&mut self) -> BoxFuture<'_, ()>;
 
-    /// The number of the present holder. `None` if the lock is free, or if its holder has no number.
+    /// The token of the present holder. `None` if the lock is free, or if its holder has no token.
     fn holder(&mut self) -> BoxFuture<'_, Option<LockToken>>;
 }
 
-/// A call to a service.
+/// The boxed future of a call to a lock service.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, LockError>> + 'a>>;
 
-/// What the file of a service implements. Each function does what its namesake in [`Lock`] or [`LockContender`] promises.
+/// The trait that each lock service implements. It has plain async methods, and blanket impls turn it into the
+/// object-safe [`Lock`] and [`LockContender`]. Those two traits document the methods.
 trait LockClient {
-    /// See [`LockContender::is_holder_proof`].
+    /// The value that [`LockContender::is_holder_proof`] returns.
     const IS_HOLDER_PROOF: bool = true;
 
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError>;
@@ -169,13 +171,13 @@ impl<C: LockClient> Lock for C {
     }
 }
 
-/// A lock that was taken.
+/// The result of acquiring a lock: the token, and the start of the lease.
 #[derive(Clone, Copy, Debug)]
 pub struct Grant {
-    /// Its number.
+    /// The lock's token for this holder.
     pub number: LockToken,
-    /// When the request that began the lease was sent, on the clock of [`crate::base::clock::boot_now`]. The
-    /// lease lasts for its whole time from then on.
+    /// When the client sent the request that began the lease, on the clock of [`crate::base::clock::boot_now`].
+    /// The lease lasts for its whole ttl from then on.
     pub asked_at: Moment,
 }
 
@@ -188,7 +190,7 @@ impl Grant {
     }
 }
 
-/// A lock's number. Each holder has a higher one than the holder before.
+/// The fencing token that a lock service gives to a holder. Each holder gets a higher token than the one before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LockToken {
     token: Token,
@@ -196,7 +198,7 @@ pub struct LockToken {
 }
 
 impl LockToken {
-    /// The number as a token of a rule with this format. `None` if the two can't be compared.
+    /// The token for a rule that has this format. `None` if tokens of the two formats can't be compared.
     #[must_use]
     pub fn as_token(self, format: TokenFormat) -> Option<Token> {
         self.format.same_kind(format).then_some(self.token)
@@ -213,7 +215,7 @@ impl LockToken {
         self.as_token(TokenFormat::Integer)?.0.try_into().ok()
     }
 
-    /// Reads `34`, or `3.7` for a pair.
+    /// Parses an integer such as `34`, or a pair such as `3.7`.
     fn read(text: &str) -> Option<LockToken> {
         [TokenFormat::Integer, TokenFormat::Pair]
             .into_iter()
@@ -230,16 +232,16 @@ impl fmt::Display for LockToken {
     }
 }
 
-/// Why a service did not do what the client asked for.
+/// Why a call to a lock service has failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LockError {
     /// The service says that the lock is no longer ours.
     #[error("{0}")]
     Lost(String),
-    /// The service gave no answer. The client may ask again.
+    /// The service is unavailable, or gave no usable response. The client may retry.
     #[error("{0}")]
     Away(String),
-    /// The service refuses, and would refuse again.
+    /// The service refuses the request, and would refuse a retry too.
     #[error("{0}")]
     Refused(String),
 }
@@ -256,36 +258,36 @@ impl From<std::io::Error> for LockError {
     }
 }
 
-/// A lock service, as its file describes it.
+/// Describes one kind of lock service: the form of its URLs, and the constructors of its clients.
 struct ServiceDescriptor {
-    /// How its URLs begin, without `jdbc:` and without what follows a `+`.
+    /// The schemes of its URLs, without `jdbc:` and without the part after a `+`.
     schemes: &'static [&'static str],
-    /// The port where the URL has none.
+    /// The default port.
     port: u16,
     form: LockUrlForm,
     naming: NamingRule,
-    /// A URL, as error messages show it.
+    /// An example URL for error messages.
     example: &'static str,
-    /// The better place for a password, which other users of the machine can't read.
+    /// Where a warning tells the user to put the password, so that other users of the machine can't read it.
     password_hint: &'static str,
     open: OpenLockFn,
-    /// For `--lease`, in a service whose usual lock belongs to a connection.
+    /// The constructor for `--lease`. Only services whose usual lock is tied to a connection have one.
     open_lease: Option<OpenLockFn>,
     observe: OpenObserverFn,
-    /// How its numbers are written.
+    /// The format of the service's tokens.
     format: TokenFormat,
     follow: Option<OpenElectionFn>,
     open_barrier: Option<OpenBarrierFn>,
 }
 
-/// Opens a lock with a lease of this length. It adds warnings that the user should see.
+/// Creates the client of a lock whose lease has this ttl. It appends warnings that the user should see.
 type OpenLockFn = fn(&LockUrl, Duration, &mut Vec<String>) -> Result<Box<dyn LockContender>, OpenLockError>;
 
-/// Makes a client that only reads.
+/// Creates a read-only client.
 type OpenObserverFn = fn(&LockUrl) -> Result<Box<dyn LockObserver>, OpenLockError>;
-/// Makes a client that reads the election of this URL.
+/// Creates a client that follows the election at this URL.
 type OpenElectionFn = fn(&LockUrl, IdentityPattern) -> Result<Box<dyn ElectionFollower>, OpenLockError>;
-/// Opens a barrier for this number of parties.
+/// Creates the client of a barrier for this number of parties.
 type OpenBarrierFn = fn(&LockUrl, usize, Duration) -> Result<Box<dyn LockContender>, OpenLockError>;
 
 /// All lock services that have URLs.
@@ -299,21 +301,22 @@ const SERVICES: [&ServiceDescriptor; 7] = [
     &mysql::SERVICE,
 ];
 
-/// The lock that a URL names, with a lease of `ttl`, and warnings that the user should see.
+/// Creates the client of the lock that a URL names, with a lease of `ttl`. Also returns warnings that the user
+/// should see.
 ///
 /// # Errors
-/// What is wrong with the URL, and what would be right.
+/// The URL is invalid. The text says how to correct it.
 pub fn open(url: &str, ttl: Duration) -> Result<(Box<dyn Lock>, Vec<String>), String> {
     open_named(&LockRequest::of(url, ttl))
         .map(|opened| (opened.lock as Box<dyn Lock>, opened.warnings))
         .map_err(|error| error.to_string())
 }
 
-/// A barrier: `parties` clients start together and end together. All get the same number. The rest is as for
-/// [`open`].
+/// Creates the client of a barrier: `parties` clients start together and end together, and all get the same token.
+/// The other arguments and the result are those of [`open`].
 ///
 /// # Errors
-/// As [`open`].
+/// The URL is invalid, or its service has no barriers.
 pub fn open_barrier(
     url: &str,
     parties: usize,
@@ -338,21 +341,21 @@ fn service_of(text: &str) -> Result<&'static ServiceDescriptor, OpenLockError> {
         .ok_or(OpenLockError::UnknownService)
 }
 
-/// The URL of a lock service, without the name of a lock. It is shown without its password or its command.
+/// The URL of a lock service, without the name of a lock. `Display` and `Debug` hide its password or its command.
 #[derive(Clone, PartialEq)]
 pub struct ServiceUrl {
     text: String,
-    /// Replaces the password in the URL and in the environment.
+    /// A password that overrides those in the URL and in the environment.
     pub password: Option<Secret>,
-    /// How the service's numbers are written; `None` if that depends on a command.
+    /// The format of the service's tokens. `None` for `exec:`, where the command decides it.
     pub format: Option<TokenFormat>,
 }
 
 impl ServiceUrl {
-    /// Reads a URL. Nothing is connected.
+    /// Parses a URL, without connecting.
     ///
     /// # Errors
-    /// What is wrong with the URL, and what would be right.
+    /// The URL is invalid. The text says how to correct it.
     pub fn parse(text: &str) -> Result<ServiceUrl, String> {
         let format = service_of(text).ok().map(|service| service.format);
         let url = ServiceUrl {
@@ -364,7 +367,7 @@ impl ServiceUrl {
         url.observer().map(|_| url).map_err(hide)
     }
 
-    /// A new client. It connects when it is first asked.
+    /// Creates a read-only client, which connects at its first request.
     ///
     /// # Errors
     /// A file that the client needs can't be used.
@@ -381,24 +384,24 @@ impl ServiceUrl {
         (service.observe)(&self.read(service, &mut Vec::new())?)
     }
 
-    /// The spelling of a lock's name that `hold` sends for this service.
+    /// Normalizes a lock's name to the spelling that `hold` sends for this service.
     pub(crate) fn plain_name<'n>(&self, name: &'n str) -> &'n str {
         service_of(&self.text).map_or(name, |service| service.naming.normalize(name))
     }
 
-    /// Whether a lock's keys are below its name and a slash.
+    /// Whether the service stores the keys of a lock under the prefix `NAME/`.
     pub(crate) fn has_keys_below_names(&self) -> bool {
         service_of(&self.text).is_ok_and(|service| service.naming == NamingRule::KeyPrefix)
     }
 
-    /// What is probably not meant as the URL has it.
+    /// Warnings about parts of the URL that probably don't do what the user meant.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Ok(service) = service_of(&self.text)
             && let Ok(url) = self.read(service, &mut warnings)
             && service.form == LockUrlForm::Database
         {
-            // Only the client of a database knows which variables it doesn't obey. It connects to nothing yet.
+            // Only a database's client knows which environment variables it ignores. Creating it doesn't connect.
             let _right_since_parse = (service.open)(&url, OBSERVER_TTL, &mut warnings);
         }
         warnings
@@ -425,10 +428,10 @@ impl fmt::Debug for ServiceUrl {
     }
 }
 
-/// An observer has no lease, but its sessions end after so long a silence.
+/// The ttl for read-only clients. They have no lease, but their sessions end after a silence of this length.
 const OBSERVER_TTL: Duration = Duration::from_secs(15);
 
-/// 32 hex digits that no other holder has.
+/// A random id of 32 hex digits, which tells this holder from all others.
 pub(crate) fn random_id() -> String {
     let random = RandomState::new();
     format!(
@@ -438,5 +441,5 @@ pub(crate) fn random_id() -> String {
     )
 }
 
-/// The pause between two questions about a change.
+/// The pause between two polls for a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

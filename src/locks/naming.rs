@@ -1,27 +1,27 @@
-//! The name by which a gate knows a lock, and the order in which several locks are taken. Pure.
+//! Normalizes the names of locks, so that `hold` and a gate agree on them. Also defines the order in which `hold`
+//! acquires several locks. This file does no I/O.
 //!
-//! Two versions of `hold` that took the same locks in different orders could wait for each other for ever. So
-//! the order never changes.
+//! The order must never change. Two versions of `hold` that acquire the same locks in different orders could deadlock.
 
 use crate::endpoint::lock_url::LockUrl;
 
-/// Which names are the same lock for a service.
+/// The rule by which a service decides whether two names mean the same lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum NamingRule {
-    /// Only equal names.
+    /// The names must be equal.
     Exact,
-    /// Only equal names. A lock's keys are below its name and a slash.
+    /// The names must be equal. The lock's keys are stored under the prefix `NAME/`.
     KeyPrefix,
     /// A name is a path below the URL's path. Slashes at its ends don't count.
     Path,
-    /// Also two spellings of one integer.
+    /// Two spellings of one integer are the same lock.
     Integers,
-    /// On some servers, also names that differ in their letter case.
+    /// On some servers, names that differ only in letter case are the same lock.
     AnyCase,
 }
 
-/// A lock's place in the order. It doesn't depend on the hosts, the login or the options of the URL, which two
-/// holders may spell differently. Locks with the same rank may be the same lock.
+/// The sort key for acquiring several locks. It doesn't depend on the URL's hosts, login or options, because two
+/// holders may spell those differently. Locks with the same rank may be the same lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct LockRank {
     name: String,

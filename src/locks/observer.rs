@@ -1,20 +1,21 @@
-//! Looks at many locks of one service, without taking any. The gate asks it who holds a lock, and follows
-//! the changes.
+//! The read-only interface to a lock service, which never acquires a lock. A gate uses it to confirm that a token
+//! belongs to the present holder (`confirm`), and to learn when a lock changes hands (`watch`).
 
 use std::time::Duration;
 
 use super::{BoxFuture, LockError, LockToken};
 use crate::base::Token;
 
-/// A client that only reads. Only one call is under way at a time, and a call may be dropped.
+/// A read-only client for many locks of one service. Only one call is under way at a time, and a call may be dropped.
 pub trait LockObserver {
-    /// The state of each of these locks, in their order. No answer is older than the question.
+    /// Reads the states of these locks, in the same order. No result is older than the call.
     fn read<'a>(&'a mut self, locks: &'a [String]) -> BoxFuture<'a, Vec<LockState>>;
 
     /// How many locks one call of [`LockObserver::read`] may name.
     fn batch_max(&self) -> usize;
 
-    /// Says before the first call that only this lock matters. It may have a key outside of the calls' `prefix`.
+    /// Declares, before the first call, that only this lock matters. The lock may have a key outside of the `prefix`
+    /// that later calls give.
     #[doc(hidden)]
     fn limit_to(&mut self, _lock: &str) {}
 
@@ -23,7 +24,8 @@ pub trait LockObserver {
         Box::pin(async { Ok(LockChanges::Unknown) })
     }
 
-    /// Like [`LockObserver::changes`]. It may ask the service for more about the locks for which `matters` is true.
+    /// Waits for changes like [`LockObserver::changes`]. It may send further requests about the locks for which `matters`
+    /// is true.
     fn changes_of<'a>(
         &'a mut self,
         prefix: &'a str,
@@ -32,25 +34,26 @@ pub trait LockObserver {
         self.changes(prefix)
     }
 
-    /// Whether a change to [`LockState::Held`] has only a lower bound: the holder has that number or a higher one,
-    /// and every earlier holder had a lower one.
+    /// Whether a change to [`LockState::Held`] carries only a lower bound. The holder then has that token or a higher
+    /// one, and every earlier holder had a lower one.
     fn tells_floors(&self) -> bool {
         false
     }
 
-    /// For a service with one counter for all locks: no right mark is above this token, and no later take gets a
-    /// lower one.
+    /// An upper bound for all marks, if the service has one counter for all locks. No correct mark is above this token,
+    /// and no later holder gets a lower token.
     fn ceiling<'a>(&'a mut self, _prefix: &'a str) -> BoxFuture<'a, Option<Token>> {
         Box::pin(async { Ok(None) })
     }
 
-    /// The same for each of these locks, as far as the service can tell. `None` if it never can.
+    /// An upper bound like [`LockObserver::ceiling`] for each of these locks, where the service can tell. `None` if the
+    /// service never can.
     fn ceilings<'a>(&'a mut self, _locks: &'a [String]) -> Option<BoxFuture<'a, Vec<Option<Token>>>> {
         None
     }
 
-    /// Whether each token is the present holder's. `None` if [`LockObserver::read`] tells that. The list is empty if
-    /// the answer proves nothing.
+    /// Checks for each token whether it belongs to the present holder. The list is empty if the response proves
+    /// nothing. `None` if [`LockObserver::read`] is enough to check tokens at this service.
     fn judge<'a>(&'a mut self, _lock: &'a str, _tokens: &'a [Token]) -> Option<BoxFuture<'a, Vec<bool>>> {
         None
     }
@@ -59,16 +62,16 @@ pub trait LockObserver {
 /// What a service says about a lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockState {
-    /// The holder of this number has it.
+    /// The lock is held with this token.
     Held(LockToken),
-    /// No holder with a number has it. If the service remembers the last number, it is here.
+    /// No holder with a token has the lock. The value is the last token, if the service remembers it.
     Free(Option<LockToken>),
-    /// The answer proves neither.
+    /// The response proves neither that the lock is held nor that it is free.
     Unclear,
 }
 
 impl LockState {
-    /// For a service that remembers the last number.
+    /// The state of a lock whose service remembers the `last` token that it has issued.
     pub(super) fn of(last: Option<LockToken>, is_held: bool) -> LockState {
         last.filter(|_| is_held)
             .map_or(LockState::Free(last), LockState::Held)
@@ -80,13 +83,13 @@ impl LockState {
 pub enum LockChanges {
     /// These locks had these states, in this order.
     Some(Vec<(String, LockState)>),
-    /// These are all locks now. Every other lock is free.
+    /// A full list of the present states. Every lock that is not in it is free.
     All(Vec<(String, LockState)>),
-    /// The service can't tell. The caller has to read the locks.
+    /// The service can't report changes. The caller has to read the locks.
     Unknown,
 }
 
-/// A replica doesn't know the locks of its primary, and would call them free.
+/// The error for a read at a replica. A replica doesn't know its primary's locks, and would report them as free.
 pub(super) fn replica_error() -> LockError {
     LockError::Away("this server is a replica; the gate has to ask the primary".into())
 }

@@ -1,4 +1,4 @@
-//! Why a URL gives no client of a lock service.
+//! The error for a URL from which no lock client can be created. It wraps the URL errors of all lock services.
 
 use super::SERVICES;
 use super::consul::ConsulUrlError;
@@ -11,10 +11,10 @@ use super::redis::RedisUrlError;
 use super::zookeeper::ZookeeperUrlError;
 use crate::endpoint::lock_url::LockUrlError;
 
-/// What is wrong with the URL, and what would be right.
+/// Why a lock's URL is invalid. Each message also says how to correct the URL.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenLockError {
-    /// It leaves the URL out, which may have a password in it.
+    /// The message doesn't repeat the URL, which may contain a password.
     #[error(
         "this is not the URL of a lock service that is known here; there are {} and exec:COMMAND",
         SERVICES.map(|service| service.example).join(", ")

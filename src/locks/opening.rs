@@ -1,4 +1,5 @@
-//! Makes the client of a lock, a barrier or an election from its URL. Nothing is connected yet.
+//! Creates the client of a lock, a barrier or an election from the URL that `fencegate hold` was given. The scheme
+//! selects the service. No client connects before its first call.
 
 use std::time::Duration;
 
@@ -9,30 +10,30 @@ use super::{
 use crate::base::url::{UrlRedactor, is_secret};
 use crate::endpoint::lock_url::{LockUrl, LockUrlError, LockUrlForm};
 
-/// A lock or a barrier that is not taken yet.
+/// The client of a lock or a barrier that is not acquired yet.
 pub(crate) struct OpenedLock {
     pub(crate) lock: Box<dyn LockContender>,
     pub(crate) warnings: Vec<String>,
-    /// The name under which an [`LockObserver`] of the same service finds the holder. It finds no barrier.
+    /// The name under which an [`LockObserver`] of the same service finds the holder. `None` for a barrier.
     pub(crate) name: Option<String>,
-    /// An election has none.
+    /// The sort key for acquiring several locks. An election has none.
     pub(crate) rank: Option<LockRank>,
 }
 
-/// Which lock, barrier or election a client is for.
+/// Says which lock, barrier or election to open, and with which options.
 #[derive(Clone, Copy)]
 pub(crate) struct LockRequest<'a> {
     pub(crate) url: &'a str,
-    /// Other users of the machine can read the URL.
+    /// The URL is on the command line, where other users of the machine can read it.
     pub(crate) is_in_arguments: bool,
-    /// With it, the URL is that of the service alone.
+    /// The value of `--name`. If it is given, the URL names only the service.
     pub(crate) name: Option<&'a str>,
-    /// Only a barrier has parties.
+    /// The number of parties of a barrier. `None` for a lock.
     pub(crate) parties: Option<usize>,
-    /// A lock in a database is a row that expires. Other services ignore it.
+    /// `--lease`: a lock in a database is a row that expires, and not a session lock. Other services ignore this.
     pub(crate) wants_lease: bool,
     pub(crate) ttl: Duration,
-    /// What the ttl of an `exec:` may grow to.
+    /// The limit to which the ttl of an `exec:` lock may grow.
     pub(crate) command_ttl_max: Duration,
 }
 
@@ -49,13 +50,13 @@ impl LockRequest<'_> {
         }
     }
 
-    /// Whether `wants_lease` has an effect in its service.
+    /// Whether `wants_lease` has an effect at the URL's service.
     pub(crate) fn can_be_lease(&self) -> bool {
         service_of(self.url).is_ok_and(|service| service.open_lease.is_some())
     }
 }
 
-/// A lock, or a barrier.
+/// Creates the client of a lock, or of a barrier if the request has `parties`.
 pub(crate) fn open_named(request: &LockRequest<'_>) -> Result<OpenedLock, OpenLockError> {
     let LockRequest {
         url: text,
@@ -95,7 +96,7 @@ pub(crate) fn open_named(request: &LockRequest<'_>) -> Result<OpenedLock, OpenLo
     })
 }
 
-/// The election that a URL names, and the name under which an [`LockObserver`] finds its leader.
+/// Creates the client of the election that a URL names. Also returns the name by which an [`LockObserver`] finds the leader.
 pub(crate) fn follow(
     request: &LockRequest<'_>,
     identity: IdentityPattern,
@@ -128,7 +129,7 @@ impl ServiceDescriptor {
     }
 
     fn name_for_gate(&self, text: &str, url: &LockUrl) -> Option<String> {
-        // A wrongly written URL can have a part of its password where the name stands.
+        // In a malformed URL, a part of the password can end up in the lock's name.
         let is_in_path = self.form == LockUrlForm::Name && !url.has_separate_name;
         let may_be_secret = is_in_path && UrlRedactor::of(text).redact(&url.name) != url.name;
         (!may_be_secret).then(|| self.naming.normalize(&url.name).to_owned())

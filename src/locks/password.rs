@@ -1,5 +1,5 @@
-//! Passwords from the files of the databases' own clients: `~/.pgpass` and `~/.my.cnf`. No message ever shows
-//! a password.
+//! Reads passwords from `~/.pgpass` and `~/.my.cnf`, as the databases' own clients do, so that a URL needn't contain
+//! one. No message ever shows a password.
 
 use std::ffi::CStr;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::sql::options::VariableLookup;
 pub(crate) use crate::endpoint::named_file;
 
-/// The account of this process. cron and systemd may not set `USER` or `HOME`.
+/// The system account of this process. It is looked up because cron and systemd may not set `USER` or `HOME`.
 pub(super) struct OsAccount {
     pub(super) name: String,
     home: String,
@@ -38,13 +38,13 @@ impl OsAccount {
     }
 }
 
-/// The user of a login that names none.
+/// The default user name, for a login that names no user.
 pub(crate) fn own_user() -> Option<String> {
     super::variable("USER").or_else(|| Some(OsAccount::own()?.name))
 }
 
-/// The text of a file that only its owner may read. `None` if there is no such file, or if other users can
-/// read it: the databases' own clients don't use such a file either. A warning says so.
+/// Reads a file that only its owner may access. Returns `None` if there is no such file. It also returns `None`, with
+/// a warning, if other users can read the file: the databases' own clients ignore such a file too.
 pub(crate) fn read_private(path: &Path, warnings: &mut Vec<String>) -> Option<String> {
     let about = std::fs::metadata(path).ok()?;
     if about.permissions().mode() & 0o077 != 0 {
@@ -66,8 +66,8 @@ pub(crate) fn at_home(name: &str, variables: VariableLookup<'_>) -> PathBuf {
     PathBuf::from(home.unwrap_or_default()).join(name)
 }
 
-/// The password in a `.pgpass` for `wanted`: host, port, database and user. The lines are
-/// `HOST:PORT:DATABASE:USER:PASSWORD`, and `*` fits everything.
+/// Looks up the password in a `.pgpass` for `wanted`: host, port, database and user. The lines are
+/// `HOST:PORT:DATABASE:USER:PASSWORD`, and `*` matches everything.
 pub(crate) fn in_pgpass(text: &str, wanted: [&str; 4]) -> Option<String> {
     text.lines()
         .filter(|line| !line.starts_with('#'))
@@ -79,8 +79,7 @@ pub(crate) fn in_pgpass(text: &str, wanted: [&str; 4]) -> Option<String> {
         .map(|[.., password]| password)
 }
 
-/// The five fields of a line. A backslash takes the next character as it is, and the password may have
-/// colons.
+/// Splits a line into its five fields. A backslash escapes the next character, and the password may contain colons.
 fn pgpass_fields(line: &str) -> Option<[String; 5]> {
     let mut fields: [String; 5] = Default::default();
     let mut at = 0;

@@ -1,4 +1,5 @@
-//! Reads the record of a lock's runs once, and writes it at the start and at the end of this process's run.
+//! Records this process's run of the job at the lock service: token, host, times and exit code. The stored record
+//! is read once, and is written at the start and at the end of the run.
 
 use super::holder::HolderProcess;
 use super::runs::{JobRun, JobRunEnd, RunHistoryRecord, RunsError};
@@ -9,12 +10,12 @@ use crate::base::clock::boot_now;
 pub(crate) struct RunRecorder {
     token: u64,
     began: Moment,
-    /// The record as it was found, and the start of the run on the server's clock.
+    /// The record, once it has been read, and the start of this run on the server's clock.
     found: Option<(RunHistoryRecord, u64)>,
 }
 
 impl RunRecorder {
-    /// For a run that begins now. `None` for a pair, whose service keeps no record.
+    /// Creates the recorder of a run that begins now. `None` if the token is a pair: such services keep no record.
     pub(crate) fn new(token: LockToken) -> Option<RunRecorder> {
         Some(RunRecorder {
             token: token.as_integer()?,
@@ -23,7 +24,8 @@ impl RunRecorder {
         })
     }
 
-    /// Records the start, or with an exit code the end. The end needs no recorded start. The call may be dropped.
+    /// Records the start of the run, or its end if there is an exit code. The end can be recorded without the start.
+    /// The call may be dropped.
     pub(crate) async fn record(
         &mut self,
         lock: &mut dyn LockContender,

@@ -1,17 +1,17 @@
-//! The record of a lock's runs: one JSON text beside the lock.
-//! The service keeps the text with the highest token, so a late write changes nothing.
+//! The record of the recent runs of a lock's job: one JSON text that PostgreSQL, MySQL or Redis stores beside the lock.
+//! The service keeps the text of the writer with the highest token, so a stale holder's late write changes nothing.
 //!
-//! All its times are on the server's clock. It has nothing of the job's command.
+//! All times are on the server's clock. The record contains nothing of the job's command.
 
 use serde::{Deserialize, Serialize};
 
 use super::LockError;
 use super::holder::HolderProcess;
 
-/// The stored record. A later version may add members.
+/// The stored record. A later version may add fields.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct RunHistoryRecord {
-    /// It may still go on.
+    /// The newest run, which may still be going on.
     pub(super) latest: Option<JobRun>,
     pub(super) previous: Option<JobRun>,
     pub(super) success: Option<JobRun>,
@@ -23,21 +23,21 @@ pub(crate) struct JobRun {
     pub(crate) token: u64,
     pub(crate) process: HolderProcess,
     pub(crate) started_ms: u64,
-    /// `None` while it goes on, and for ever if `hold` was killed or could not reach the service.
+    /// `None` while the run goes on. It stays `None` if `hold` was killed or could not reach the service.
     pub(crate) end: Option<JobRunEnd>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct JobRunEnd {
     pub(crate) ended_ms: u64,
-    /// That of `hold`.
+    /// The exit code of `hold`.
     pub(crate) exit_code: u8,
 }
 
-/// The record as a service has it.
+/// The unparsed record, as a service has returned it.
 pub(crate) struct StoredRuns {
     pub(super) text: Option<String>,
-    /// The server's clock.
+    /// The server's time at the read.
     pub(super) now_ms: u64,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct StoredRuns {
 pub(crate) enum RunsError {
     #[error("only PostgreSQL, MySQL and Redis keep a record of the runs")]
     NotKept,
-    /// The text has the cure.
+    /// The user lacks a permission. The text says how to grant it.
     #[error("{0}")]
     Denied(String),
     #[error(transparent)]
@@ -54,7 +54,7 @@ pub(crate) enum RunsError {
 }
 
 impl StoredRuns {
-    /// A text that no `hold` has written counts as none, and the next run replaces it.
+    /// Parses the record. An invalid text counts as an empty record, and the next run replaces it.
     pub(super) fn runs(&self) -> RunHistoryRecord {
         let text = self.text.as_deref().unwrap_or_default();
         serde_json::from_str(text).unwrap_or_default()

@@ -1,4 +1,5 @@
-//! A lock's holder and its recorded runs, put together. It only reads.
+//! Reads the status of a lock without changing it. It combines the present holder with the record of the job's runs,
+//! which the service stores beside the lock.
 
 use std::time::Duration;
 
@@ -6,18 +7,18 @@ use super::holder::{HolderSince, LockHolder};
 use super::runs::{JobRun, RunHistoryRecord, RunsError};
 use super::{LockContender, LockError, LockToken};
 
-/// What a service says about one lock.
+/// The holder of one lock, and the history of its job.
 pub(crate) struct LockStatus {
     /// `None` if the lock is free.
     pub(crate) holder: Option<LockHolder>,
     pub(crate) history: Result<RunHistory, RunsError>,
 }
 
-/// The runs that are over.
+/// The job's last finished run, and its last successful one.
 pub(crate) struct RunHistory {
     pub(crate) last_run: Option<JobRun>,
     pub(crate) last_success: Option<JobRun>,
-    /// The server's clock.
+    /// The server's time at the read.
     now_ms: u64,
 }
 
@@ -25,7 +26,7 @@ impl LockStatus {
     pub(crate) async fn read(lock: &mut dyn LockContender) -> Result<LockStatus, LockError> {
         let mut holder = lock.describe_holder().await?;
         let mut stored = lock.load_runs().await;
-        // A run that began between the two answers would look like one that has never ended.
+        // A run that began between the two reads would look like a run that never ended, so both are read again.
         for _ in 0..READS_MAX {
             let runs = stored.as_ref().map(|stored| stored.runs()).unwrap_or_default();
             if runs
@@ -47,7 +48,7 @@ impl LockStatus {
 }
 
 impl RunHistory {
-    /// The holder gets what the record knows of it.
+    /// Builds the history. If the latest run belongs to `holder`, its process and start time are copied there.
     fn of(runs: RunHistoryRecord, now_ms: u64, holder: Option<&mut LockHolder>) -> RunHistory {
         let mut last_run = runs.latest;
         if let (Some(run), Some(holder)) = (&last_run, holder)
@@ -66,7 +67,7 @@ impl RunHistory {
         }
     }
 
-    /// Whether this holder only keeps the lock after its job, as for `--at-least`.
+    /// Whether this holder's job has ended, so that it only keeps the lock, as with `--at-least`.
     pub(crate) fn has_ended(&self, holder: &LockHolder) -> bool {
         self.last_run
             .as_ref()

@@ -1,4 +1,5 @@
-//! The URL of a store, read like that of a lock. Only older callers of the library use it: the commands have `Endpoint`.
+//! Parses the URL of a store by the rules for a lock's URL. This public type remains only for older callers of the
+//! library. The commands use `Endpoint` instead.
 
 use std::fmt;
 
@@ -6,7 +7,7 @@ use super::{mysql, postgres};
 use crate::base::url::UrlParts;
 use crate::endpoint::lock_url::{LockUrl, LockUrlForm};
 
-/// The URL of one server. It is shown without its login and its options.
+/// The URL of one server. `Display` leaves out the login and the options.
 pub struct StoreUrl<'u> {
     scheme: &'u str,
     port: u16,
@@ -14,16 +15,16 @@ pub struct StoreUrl<'u> {
 }
 
 impl<'u> StoreUrl<'u> {
-    /// Reads a URL whose host has this port unless it names one.
+    /// Parses a URL. `port` is the default port.
     ///
     /// # Errors
-    /// What is wrong with the URL. The text shows no part of it.
+    /// The URL is invalid. The text shows no part of it.
     pub fn read(text: &'u str, port: u16) -> Result<StoreUrl<'u>, String> {
         let parts = UrlParts::split(text).ok_or(WRONG)?;
         let mut url = LockUrl::with_options(parts, port, LockUrlForm::Database).map_err(|_| WRONG)?;
         url.is_of_store = true;
         let is_one_server = matches!(&url.written_hosts[..], [host] if !host.name.is_empty() && host.port.unwrap_or(port) != 0);
-        // After a password with a plain `/`, the rest of the password would be shown as the path.
+        // If a password has an unescaped `/`, the rest of the password would be shown as the path.
         if !is_one_server || parts.has_late_login() {
             return Err(WRONG.into());
         }
@@ -36,7 +37,7 @@ impl<'u> StoreUrl<'u> {
         self.scheme
     }
 
-    /// `HOST:PORT`, or `HOST` if the port is the usual one.
+    /// `HOST:PORT`, or `HOST` if the port is the default.
     pub fn host(&self) -> &str {
         let host = &self.url.hosts[0];
         host.strip_suffix(&format!(":{}", self.port)).unwrap_or(host)
@@ -67,7 +68,7 @@ impl<'u> StoreUrl<'u> {
         self.url.password()
     }
 
-    /// The login to a PostgreSQL server, with or without TLS.
+    /// The settings for a login to this PostgreSQL server, with or without TLS.
     ///
     /// # Errors
     /// The user is missing, or an option is wrong.
@@ -80,7 +81,7 @@ impl<'u> StoreUrl<'u> {
         postgres::server(&self.with_option(mode)?, warnings).map_err(|error| error.to_string())
     }
 
-    /// The login to a MySQL server, with or without TLS.
+    /// The settings for a login to this MySQL server, with or without TLS.
     ///
     /// # Errors
     /// An option is wrong.

@@ -1,5 +1,7 @@
-//! What keeps a client from its lock. A lock can be free and still out of reach, and `hold` must not call that
-//! busy: nobody would run the job, and nobody would be told.
+//! Tracks why a client has not acquired its lock yet, so that `hold` can report the right cause when it gives up.
+//!
+//! A lock can be free and still impossible to acquire, for example while its table is blocked. `hold` must not report
+//! that as "busy": no machine would run the job, and no operator would be alerted.
 
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use tokio::time::Instant;
 
 use super::LockError;
 
-/// Why a client has no lock yet. Only the first one means that the lock is busy.
+/// Why a client has no lock yet. Only [`WaitReason::Holder`] means that the lock is busy.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum WaitReason {
     #[error("another process has it")]
@@ -50,7 +52,8 @@ pub(crate) enum WaitReason {
     NoMajority,
 }
 
-/// The last obstacle of one attempt to take a lock, and when it was noted. It outlives a call that is dropped.
+/// The latest wait reason of one attempt to acquire a lock, and when it was recorded. The caller owns this value, so
+/// it can still read the reason after it has dropped the call.
 pub(crate) struct AcquireProgress(watch::Sender<(WaitReason, Instant)>);
 
 impl AcquireProgress {
@@ -62,18 +65,18 @@ impl AcquireProgress {
         self.0.borrow().0.clone()
     }
 
-    /// The time since the last note.
+    /// The time since the latest reason was recorded.
     pub(crate) fn age(&self) -> Duration {
         self.0.borrow().1.elapsed()
     }
 
-    /// Returns when the obstacle is no step that a healthy service ends within a moment.
+    /// Returns when the wait reason is a lasting one, and not a step that a healthy service finishes in a moment.
     pub(crate) async fn until_blocked(&self) {
         let mut changes = self.0.subscribe();
         let _sender_lives = changes.wait_for(|(reason, _)| !reason.is_transient()).await;
     }
 
-    /// Returns when the service has shown a holder.
+    /// Returns when the service has shown that another process holds the lock.
     pub(crate) async fn until_holder_seen(&self) {
         let mut changes = self.0.subscribe();
         let _sender_lives = changes
@@ -81,7 +84,7 @@ impl AcquireProgress {
             .await;
     }
 
-    /// The trouble of a client that gives up now.
+    /// The error for a client that gives up now.
     pub(super) fn to_error(&self) -> LockError {
         LockError::Away(self.wait_reason().to_string())
     }

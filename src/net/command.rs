@@ -1,4 +1,8 @@
-//! Runs a command that answers a question, such as a leader's token or a role's keys. It is never a part of a job.
+//! Runs a *helper command*: a program of the user whose output fencegate needs, such as a leader's token or a
+//! role's keys.
+//!
+//! `hold` reaps and signals the processes of its job. A helper is never a part of that job, so this module tracks
+//! which child processes are helpers.
 
 use std::io;
 use std::pin::pin;
@@ -11,26 +15,26 @@ use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// The processes of the commands that run now. Only this module waits for these child processes.
+/// The process ids of the helpers that run now. Only this module waits for these child processes.
 static HELPER_PIDS: Mutex<Vec<u32>> = Mutex::new(Vec::new());
 
-/// The id of the command's process while the command runs, else 0. Of several, it is the last one that was
-/// started.
+/// The process id of the running helper, or 0 if none runs. If there are several, it is that of the one that was
+/// started last.
 #[must_use]
 pub fn helper_pid() -> u32 {
     HELPER_PIDS.lock().last().copied().unwrap_or(0)
 }
 
-/// Whether this child process is one that only this module may wait for.
+/// Whether this child process is a helper, which only this module may wait for.
 pub(crate) fn is_helper(id: u32) -> bool {
     HELPER_PIDS.lock().contains(&id)
 }
 
-/// Notes the process for as long as this value lives. A guard, since a question that takes too long is
-/// dropped in the middle.
+/// Keeps a process in [`HELPER_PIDS`] for as long as this value lives. It is a guard, because a helper's future is
+/// dropped if the helper takes too long.
 struct HelperProcess {
     process: Option<u32>,
-    /// The process, until it has ended. It leads a group.
+    /// The process id, until the process has ended. It is also the id of the helper's process group.
     running: Option<u32>,
 }
 
@@ -48,14 +52,14 @@ impl Drop for HelperProcess {
     fn drop(&mut self) {
         HELPER_PIDS.lock().retain(|id| Some(*id) != self.process);
         if let Some(group) = self.running.and_then(|id| Pid::from_raw(id.cast_signed())) {
-            // Else each question that hangs would leave its programs behind. The id is still taken, because
-            // nobody has waited for the process.
+            // Otherwise each helper that hangs would leave its child processes behind. The id can't have been reused,
+            // because the process has not been reaped.
             let _may_have_ended = kill_process_group(group, Signal::KILL);
         }
     }
 }
 
-/// Runs a command that is no part of the job. It is killed if this call is dropped.
+/// Runs a helper, and returns its exit status and its output. The helper is killed if this future is dropped.
 ///
 /// Unless the caller has set it, standard error is inherited, so the user sees the command's own messages.
 pub(crate) async fn output_of(mut command: Command, bytes_max: u64) -> io::Result<(ExitStatus, Vec<u8>)> {
@@ -91,8 +95,8 @@ pub(crate) async fn output_of(mut command: Command, bytes_max: u64) -> io::Resul
     status.map(|status| (status, text))
 }
 
-/// `hold` blocks signals, and a process that it starts would inherit that. This may be called between fork and
-/// exec.
+/// Unblocks all signals. `hold` blocks signals, and a process that it starts would inherit that. This may be called
+/// between fork and exec.
 fn unblock_signals() {
     // SAFETY: all zeros is the empty set, and it lives through the call.
     unsafe {

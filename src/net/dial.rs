@@ -1,6 +1,6 @@
-//! Connects by name. A name can have several addresses, and a silent one must not use up the time of the
-//! others. So the attempts overlap, as in RFC 8305: the next one starts after a short delay, and the first
-//! one that succeeds counts.
+//! Opens a TCP connection to a host name. A name can have several addresses, and one that doesn't answer must not
+//! use up the whole timeout. So the attempts overlap, as in RFC 8305 (Happy Eyeballs): the next one starts after a
+//! short delay, and the first one that succeeds wins.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use super::race::staggered;
 
-/// How long an address is tried alone.
+/// The longest time for which an address is tried before the next attempt starts.
 const HEAD_START_MAX: Duration = Duration::from_millis(250);
-/// Callers of [`dial`] wait at least so long.
+/// The shortest timeout that callers of [`dial`] have.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// Connects to one of the addresses of a name. The caller has to limit the time.
@@ -22,8 +22,8 @@ pub(crate) async fn dial(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
     dial_with(name, TIMEOUT_MIN, TcpStream::connect).await
 }
 
-/// As [`dial`], for a caller that sends at once. The last packet of TCP's handshake waits for these bytes, so the peer
-/// has them when it accepts the connection.
+/// Like [`dial`], for a caller that sends at once. The last ACK of the TCP handshake is delayed until these first
+/// bytes, so the peer has them when it accepts the connection.
 pub(crate) async fn dial_to_send(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let attempt = |address: SocketAddr| async move {
         let socket = match address {
@@ -36,8 +36,8 @@ pub(crate) async fn dial_to_send(name: impl ToSocketAddrs) -> io::Result<TcpStre
     dial_with(name, TIMEOUT_MIN, attempt).await
 }
 
-/// Does `attempt` with the addresses of a name, in their order, until one succeeds. The other attempts are
-/// then dropped. If all fail, the result is the last error.
+/// Runs `attempt` with the addresses of a name, in their order, until one succeeds. The other attempts are then
+/// dropped. If all fail, the result is the last error.
 ///
 /// All attempts start within the first half of `timeout`. The caller has to limit the time.
 pub(crate) async fn dial_with<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(

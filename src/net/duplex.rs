@@ -1,5 +1,7 @@
-//! A stream for libraries that use tokio's `AsyncRead` and `AsyncWrite`. It must not carry requests to a
-//! backend, because written bytes may wait here for the next flush.
+//! Adapts a [`NetStream`] to tokio's `AsyncRead` and `AsyncWrite`, for libraries such as hyper.
+//!
+//! It must not carry clients' requests to a backend. Written bytes may wait here for the next flush, so the gate
+//! could not tell when a write reaches its commit point.
 
 use std::io;
 use std::pin::Pin;
@@ -29,7 +31,7 @@ impl AsyncIoAdapter {
         self.stream.tcp_info()
     }
 
-    /// The stream alone. Bytes that were read and not taken are thrown away.
+    /// Returns the stream. Buffered bytes that the reader has not taken are discarded.
     #[must_use]
     pub fn into_stream(self) -> NetStream {
         self.stream
@@ -47,7 +49,7 @@ impl AsyncRead for AsyncIoAdapter {
                 return Poll::Ready(Ok(()));
             }
             if let StreamTransport::Tcp(socket) = &mut stream.io {
-                // Without a copy in between.
+                // Plain TCP reads straight into the caller's buffer, without a copy.
                 return Pin::new(socket).poll_read(cx, out);
             }
             inbox.take_spare();
@@ -92,7 +94,7 @@ impl AsyncWrite for AsyncIoAdapter {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.as_mut().poll_flush(cx))?;
         Poll::Ready(match self.get_mut().stream.end_writes() {
-            // The peer was faster.
+            // The peer has closed the connection first.
             Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(()),
             ended => ended,
         })

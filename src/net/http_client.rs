@@ -1,4 +1,4 @@
-//! A client of HTTP/1.1 for our own requests.
+//! A small HTTP/1.1 client for fencegate's own requests, such as those to an admin address. It proxies nothing.
 
 use std::error::Error;
 use std::io;
@@ -14,10 +14,10 @@ use tokio::task::JoinSet;
 use super::{AsyncIoAdapter, FailureSlot, NetStream};
 use crate::base::ByteBuf;
 
-/// Sends the request and reads the answer. The caller has to limit the time.
+/// Sends the request and reads the response. The caller has to limit the time.
 ///
 /// # Errors
-/// The connection broke, what came is not HTTP, or the answer has more than `bytes_max` bytes.
+/// The connection broke, the response is not HTTP, or it has more than `bytes_max` bytes.
 pub async fn send_request(
     stream: NetStream,
     request: Request<Full<Bytes>>,
@@ -26,11 +26,11 @@ pub async fn send_request(
     HttpClient::new(stream).await?.request(request, bytes_max).await
 }
 
-/// One connection, which ends when this is dropped.
+/// One HTTP/1.1 connection. It is closed when this is dropped.
 pub(crate) struct HttpClient {
     sender: SendRequest<Full<Bytes>>,
     failure: FailureSlot,
-    /// Its errors come out of the sender too.
+    /// The task that drives the connection. Its result is not read, because `sender` reports the same errors.
     _task: JoinSet<hyper::Result<()>>,
 }
 
@@ -48,12 +48,12 @@ impl HttpClient {
         })
     }
 
-    /// Waits until the connection takes another request.
+    /// Waits until the connection can take another request.
     pub(crate) async fn ready(&mut self) -> io::Result<()> {
         self.sender.ready().await.map_err(|error| self.cause_of(error))
     }
 
-    /// Waits only for the head of the answer.
+    /// Sends a request, and waits only for the head of the response.
     pub(crate) async fn send(&mut self, request: Request<Full<Bytes>>) -> io::Result<Response<Incoming>> {
         self.sender
             .send_request(request)
@@ -80,7 +80,7 @@ impl HttpClient {
     }
 }
 
-/// The library's own text is short. The cause, a refused certificate for example, is in the error's source.
+/// Adds the error's source to its text. hyper's own text is short, and lacks a cause such as a refused certificate.
 fn with_cause(error: impl Error) -> io::Error {
     io::Error::other(match error.source() {
         Some(cause) => format!("{error}: {cause}"),

@@ -1,5 +1,6 @@
-//! Closes a client connection so that the client can read its last answer: ends our side, throws away for a
-//! while what the client still sends, and closes.
+//! The lingering close of a client connection. A plain close with unread input would reset the connection, and the
+//! client could lose its last response. So this shuts down our side, discards the client's input for a while, and
+//! then closes.
 
 use std::future::poll_fn;
 use std::io;
@@ -11,7 +12,7 @@ use crate::base::buf::BUF_MAX;
 
 /// How long a client may go on sending.
 const TOTAL: Duration = Duration::from_secs(30);
-/// How long it may pause meanwhile.
+/// How long the client may pause between its bytes.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// Closes the connection once the client has ended its side too, or after 30 s.
@@ -19,7 +20,7 @@ pub async fn close(stream: NetStream, alarm: &mut DeadlineTimer) {
     close_within(stream, alarm, TOTAL).await;
 }
 
-/// The same, for no longer than `total`.
+/// Like [`close`], but waits no longer than `total`.
 pub async fn close_within(mut stream: NetStream, alarm: &mut DeadlineTimer, total: Duration) {
     if stream.end_writes().is_err() {
         return;

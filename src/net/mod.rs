@@ -1,6 +1,8 @@
-//! One type for all connections: TCP, a Unix socket, and TLS over TCP. Callers ask for readiness, and then
-//! read or write without waiting. No written byte is buffered here, because the caller would take it for
-//! sent.
+//! [`NetStream`] is the one type for all connections: TCP, a Unix socket, and TLS over TCP. Callers wait for readiness,
+//! and then read or write without blocking.
+//!
+//! A write is never buffered here: the gate must know exactly which bytes have reached the kernel, and so may take
+//! effect.
 
 pub(crate) mod command;
 mod dial;
@@ -58,12 +60,12 @@ pub use crate::released::names::net::*;
 #[derive(Debug)]
 pub struct NetStream {
     io: StreamTransport,
-    /// Set while writes keep to the peer's receive window.
+    /// Set while writes are limited to the peer's receive window.
     window: Option<Box<ReceiveWindow>>,
 }
 
-/// How long a half-closed client may still wait for its turn. It is long enough for a new holder's first
-/// write.
+/// How long a waiting client still counts as present after it has half-closed its connection. That is long enough for
+/// a new holder's first write.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -113,8 +115,8 @@ impl NetStream {
         chain.first().map(tls::names)
     }
 
-    /// Waits until something has come, and reads it to the end of `buf`. Zero bytes: the peer has ended its
-    /// side. If the caller gives up the wait, no byte is lost.
+    /// Waits for input, and appends it to `buf`. Zero bytes mean that the peer has ended its side. If the caller
+    /// cancels the wait, no byte is lost.
     ///
     /// # Errors
     /// As [`NetStream::try_read`], without `WouldBlock`.
@@ -146,7 +148,7 @@ impl NetStream {
         Ok(&buf.filled()[..len])
     }
 
-    /// Writes all of `bytes`. It must not carry a fenced request, because it asks no flight.
+    /// Writes all of `bytes`. It must not carry a fenced request, because it never checks whether a flight was cut.
     ///
     /// # Errors
     /// Those of the socket.
@@ -170,7 +172,7 @@ impl NetStream {
         }
     }
 
-    /// The place where a later failure of TLS to a server is noted.
+    /// The slot in which a later TLS failure of this connection to a server is recorded.
     pub(crate) fn failure_slot(&mut self) -> FailureSlot {
         match &mut self.io {
             StreamTransport::Tls(session) => session.failure_slot(),
@@ -186,7 +188,7 @@ impl NetStream {
         socket.peek(&mut first).await.is_ok() && first == [0x16]
     }
 
-    /// Whether the kernel has a byte of the peer. The byte is not read.
+    /// Whether the kernel has an unread byte from the peer. The byte is not consumed.
     pub(crate) fn has_next_byte(&self) -> bool {
         self.socket()
             .peek(&mut [MaybeUninit::uninit()])
@@ -219,11 +221,11 @@ impl NetStream {
         self.tcp_socket()?.local_addr().ok()
     }
 
-    /// One read of at most `max` bytes to the end of `buf`. Zero bytes: the peer has ended its side.
+    /// Appends at most `max` bytes to `buf`, with one read. Zero bytes mean that the peer has ended its side.
     ///
     /// # Errors
-    /// Those of the socket, `WouldBlock` among them; `UnexpectedEof` where the connection ended without TLS's
-    /// own end: somebody on the way may have cut it off.
+    /// Those of the socket, `WouldBlock` among them. `UnexpectedEof` if TLS ends without `close_notify`, because an
+    /// attacker may have truncated the stream.
     pub fn try_read(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
         match &mut self.io {
             StreamTransport::Tcp(socket) => {
@@ -238,9 +240,9 @@ impl NetStream {
         }
     }
 
-    /// One write from the front of `bytes`, which is not empty: at most one system call. The bytes that it
-    /// says were taken are in the kernel, and none of them waits here. `Ok(0)`: with TLS, a part of a record
-    /// was taken. The next call has to begin with the same bytes.
+    /// Writes from the front of `bytes`, which must not be empty, with at most one system call. The returned
+    /// number of bytes is in the kernel, and none of them waits here. With TLS, `Ok(0)` means that only a part of
+    /// a record was sent. The next call must then begin with the same bytes.
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
@@ -264,14 +266,14 @@ impl NetStream {
         }
     }
 
-    /// Waits until the client has left, without reading what it has sent. After a reset that is clear at
-    /// once. If the client has only ended its side, it may still wait for an answer, so this takes
-    /// [`HALF_CLOSED_MAX`] longer.
+    /// Waits until the client has left, without reading what it has sent. A reset shows that at once. A client
+    /// that has only half-closed may still wait for a response, so it counts as gone only after
+    /// [`HALF_CLOSED_MAX`].
     pub async fn left(&self) {
         let Some(socket) = self.tcp_socket() else {
             return pending().await;
         };
-        // Unlike READABLE, these two are not ready where only data has come.
+        // Unlike READABLE, these two interests don't become ready if only data has arrived.
         let ready = socket.ready(Interest::PRIORITY | Interest::ERROR).await;
         if ready.is_ok_and(|ready| !ready.is_error()) {
             let _reset_meanwhile = tokio::time::timeout(HALF_CLOSED_MAX, self.broken()).await;
@@ -290,7 +292,7 @@ impl NetStream {
         let Some(socket) = self.tcp_socket() else {
             return pending().await;
         };
-        // It fails only where the runtime ends.
+        // This fails only if the runtime shuts down.
         let _is_broken = socket.ready(Interest::ERROR).await;
     }
 
@@ -317,7 +319,8 @@ impl NetStream {
         }
     }
 
-    /// Shortens a write, so that the peer can read none of its bytes that [`NetStream::try_write`] has not reported as taken.
+    /// Limits the length of a write, so that the peer can read only the bytes that [`NetStream::try_write`] reports
+    /// as taken.
     #[inline]
     pub(crate) fn exact_len(&self, len: usize) -> usize {
         match &self.io {
@@ -339,7 +342,7 @@ impl NetStream {
         blocks(read) && (!ask_kernel || blocks(self.socket().peek(&mut [MaybeUninit::uninit()])))
     }
 
-    /// Ends our side in order: the peer reads an end, and can still send.
+    /// Half-closes the connection gracefully: the peer reads an end of stream, and can still send.
     ///
     /// # Errors
     /// Those of the socket: then the peer sees a reset.
@@ -371,33 +374,33 @@ impl NetStream {
         }
     }
 
-    /// With `resting`, dropping it from now on is an end in order, and with TLS the peer is told. Between two
-    /// requests that is right.
+    /// Marks the connection as idle between two requests, or as busy. Dropping an idle connection closes it
+    /// gracefully, with `close_notify` under TLS.
     pub fn rest(&mut self, resting: bool) {
         if let StreamTransport::Tls(session) = &mut self.io {
             session.rest(resting);
         }
     }
 
-    /// Closes in order. With TLS the peer is told that it has got everything.
+    /// Closes gracefully. Under TLS, `close_notify` tells the peer that it has got everything.
     pub fn close(mut self) {
         if let StreamTransport::Tls(session) = &mut self.io {
             session.send_close_notify();
         }
     }
 
-    /// From now on dropping it closes it in order, also if it was set up to be reset.
+    /// Undoes [`NetStream::reset_on_drop`]: from now on, dropping the stream closes it gracefully.
     pub fn forgive(&self) {
         self.set_linger(None);
     }
 
-    /// From now on dropping it resets it, also where the process is killed.
+    /// From now on, dropping the stream resets the connection. So does the death of the process.
     pub fn reset_on_drop(&mut self) {
         self.set_linger(Some(Duration::ZERO));
     }
 
-    /// Closes it at once. The peer sees that what it has got may not be whole, and the kernel sends nothing
-    /// more.
+    /// Resets the connection at once. The peer sees that its data may be incomplete, and the kernel sends no
+    /// queued bytes.
     pub fn reset(mut self) {
         self.reset_on_drop();
     }
@@ -408,13 +411,12 @@ impl NetStream {
         }
     }
 
-    /// Has the kernel find out whether the peer is still there: one that is gone without a word is known to
-    /// be after two minutes.
+    /// Turns TCP keepalive on. A peer that has vanished without closing is then detected after two minutes.
     pub fn keep_alive(&self) {
         self.probe_when_idle(Duration::from_secs(60), Duration::from_secs(15));
     }
 
-    /// The same within `limit`, or within five seconds if that is longer.
+    /// Like [`NetStream::keep_alive`], but detects that within `limit`, or within five seconds if that is longer.
     pub(crate) fn keep_alive_within(&self, limit: Duration) {
         let pause = (limit / 6).max(Duration::from_secs(1));
         self.probe_when_idle(pause, pause);
@@ -447,7 +449,7 @@ impl NetStream {
     }
 
     /// From now on the kernel ends the connection if the peer takes no bytes for `timeout`, whatever the reason.
-    /// That also holds after the connection was closed in order.
+    /// That also applies after a graceful close.
     pub(crate) fn give_up_after(&self, timeout: Duration) {
         if let Some(socket) = self.tcp_socket() {
             let _best_effort = SockRef::from(socket).set_tcp_user_timeout(Some(timeout));
@@ -459,7 +461,7 @@ impl NetStream {
         TcpInfo::of(self.tcp_socket()?.as_fd()).ok()
     }
 
-    /// The socket of TCP, also under TLS.
+    /// The TCP socket, also under TLS.
     pub(crate) fn tcp_socket(&self) -> Option<&TcpStream> {
         match &self.io {
             StreamTransport::Tcp(socket) => Some(socket),

@@ -1,5 +1,5 @@
-//! Attempts that overlap. The next one starts while those before it go on, because a slow server looks like one
-//! that hangs.
+//! Runs several attempts, such as connections to different servers, so that they overlap. A slow server can't be
+//! told from one that hangs. So the next attempt starts after a delay, while the earlier ones keep running.
 
 use std::future::poll_fn;
 use std::pin::Pin;

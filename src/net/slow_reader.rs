@@ -1,14 +1,14 @@
-//! Tells a peer that reads slowly from one that has stopped. It is asked only when a timeout is over, so it costs
-//! other connections nothing.
+//! Tells a peer that reads slowly from one that has stopped reading, so that a write timeout ends only the latter.
+//! It is consulted only after such a timeout has passed, so it costs other connections nothing.
 //!
 //! A socket that takes no bytes proves little, for two reasons:
 //!
 //! - Our kernel takes more only when a third of its buffer is free, which can be a megabyte. So the timeout counts
 //!   from the last bytes that the peer has acknowledged.
-//! - The peer shows its reading in steps. Linux opens a full window when a sixteenth of its buffer is free, which
-//!   can be 2 MiB. `curl --limit-rate` reads 1.6 MB and then sleeps, and many clients of HTTP/2 ask for more when
-//!   half of their window is read. Between two steps, such a client looks like one that has stopped. No step is
-//!   larger than all that the client has taken, so it gets time for that.
+//! - The peer's progress shows only in steps. Linux opens a full window when a sixteenth of its buffer is free, which
+//!   can be 2 MiB. `curl --limit-rate` reads 1.6 MB and then sleeps, and many HTTP/2 clients ask for more when half
+//!   of their window is read. Between two steps, such a client looks as if it had stopped. No step is larger than
+//!   all the bytes that the client has taken, so it gets the time to read that many.
 
 use std::time::{Duration, Instant};
 
@@ -19,16 +19,16 @@ const BYTES_PER_TIMEOUT: f64 = 512.0 * 1024.0;
 /// A client that has stopped is found after at most so many timeouts.
 const TIMEOUTS_MAX: f64 = 10.0;
 
-/// The extension of one timeout. Wait until [`SlowReader::deadline`], and then ask whether the peer still reads. If
-/// so, the deadline has moved. Without a [`TcpInfo`], as for a Unix socket, it never moves.
+/// Extends one timeout while the peer still reads. Wait until [`SlowReader::deadline`], and then check the peer.
+/// If it reads, the deadline has moved. Without a [`TcpInfo`], as for a Unix socket, the deadline never moves.
 #[derive(Debug, Default)]
 pub(crate) struct SlowReader(Option<Box<ReadProgress>>);
 
 #[derive(Debug)]
 struct ReadProgress {
-    /// How many bytes the peer had acknowledged at the last question.
+    /// How many bytes the peer had acknowledged at the last check.
     acknowledged: u64,
-    /// When it had got the last of them.
+    /// When the peer took the last of these bytes.
     taken_at: Instant,
     deadline: Instant,
 }
@@ -40,8 +40,8 @@ impl SlowReader {
         self.0.as_ref().map_or(own, |seen| own.max(seen.deadline))
     }
 
-    /// Whether a store has taken bytes within `timeout`. It gets no time for its buffers, because a new holder may
-    /// be waiting for it.
+    /// Whether a store has taken bytes within `timeout`. Unlike a client, it gets no extra time to empty its buffers,
+    /// because a new holder may be waiting for it.
     pub(crate) fn store_reads(&mut self, info: Option<TcpInfo>, timeout: Duration) -> bool {
         info.is_some_and(|info| self.extend(&info, None, timeout))
     }
@@ -54,8 +54,8 @@ impl SlowReader {
         })
     }
 
-    /// The same for bytes that wait for a window of HTTP/2 since `moved_at`. Other streams count only while the
-    /// connection itself is full.
+    /// Like [`SlowReader::client_reads`], for an HTTP/2 stream that has waited for flow control since `moved_at`. The
+    /// progress of other streams counts only while the connection itself is full.
     pub(crate) fn stream_reads(
         &mut self,
         info: Option<TcpInfo>,
@@ -68,12 +68,14 @@ impl SlowReader {
         })
     }
 
-    /// `limit` counts from `since`, or else from the last bytes that the peer has taken.
+    /// Sets the deadline, and returns whether it is still ahead. It counts from `since`, or else from the peer's
+    /// last progress.
     #[cold]
     fn extend(&mut self, info: &TcpInfo, since: Option<Instant>, limit: Duration) -> bool {
         let now = Instant::now();
         let taken_at = match &self.0 {
-            // The kernel's times alone would also count repetitions and probes.
+            // No new bytes were acknowledged. The kernel's times would also count retransmissions and probes as
+            // progress.
             Some(seen) if seen.acknowledged == info.acknowledged => Some(seen.taken_at),
             _ => now.checked_sub(info.since_sent.max(info.since_acknowledged)),
         };

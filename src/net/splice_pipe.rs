@@ -1,6 +1,8 @@
-//! A pipe of the kernel's between two sockets of plain TCP. The bytes of a long stream go through it without
-//! being copied into this process. Only [`SplicePipe::pour`] sends bytes that are in it, and they are thrown
-//! away when it is dropped.
+//! Zero-copy forwarding between two plain TCP sockets, with splice(2) through a kernel pipe. The bytes of a long
+//! stream are then never copied into this process.
+//!
+//! Only [`SplicePipe::pour`] sends the bytes in the pipe. Dropping the pipe discards them, so a write can still be
+//! cut.
 
 use std::cell::RefCell;
 use std::io;
@@ -21,7 +23,7 @@ const PIPE_BYTES: usize = 256 * 1024;
 static PIPES_MAX: AtomicUsize = AtomicUsize::new(128);
 static PIPES: AtomicUsize = AtomicUsize::new(0);
 
-/// How many empty pipes a core keeps. Making a pipe costs more than moving a piece through it.
+/// How many empty pipes each thread keeps for reuse. Creating a pipe costs more than moving one chunk through it.
 const SPARE_MAX: usize = 16;
 
 thread_local! {
@@ -65,7 +67,7 @@ impl SplicePipe {
         })
     }
 
-    /// Keeps the pipe for another stream of this core, if nothing is in it.
+    /// Keeps the pipe for another stream of this thread, if it is empty.
     pub fn give_back(self) {
         SPARE.with_borrow_mut(|spare| {
             if self.is_empty() && spare.len() < SPARE_MAX {
@@ -74,7 +76,7 @@ impl SplicePipe {
         });
     }
 
-    /// Closes the pipes that this core keeps.
+    /// Closes the spare pipes of this thread.
     pub fn close_spare() {
         SPARE.with_borrow_mut(Vec::clear);
     }
@@ -125,7 +127,7 @@ impl SplicePipe {
     }
 }
 
-/// The place of one pipe among the counted ones.
+/// A permit for one pipe. It counts towards [`PIPES_MAX`] until it is dropped.
 #[derive(Debug)]
 struct PipePermit;
 
@@ -147,7 +149,7 @@ impl Drop for PipePermit {
     }
 }
 
-/// One system call on a socket, if the runtime takes it for ready.
+/// Makes one system call on the socket, if the runtime considers the socket ready.
 fn try_splice(
     stream: &NetStream,
     interest: Interest,

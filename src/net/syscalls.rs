@@ -17,9 +17,9 @@ pub fn recv(socket: &TcpStream, bytes: &mut Vec<u8>, max: usize) -> io::Result<u
     // SAFETY: the kernel has filled so many bytes at the start of the spare capacity.
     unsafe { bytes.set_len(bytes.len() + len) };
     if len < max {
-        // The kernel has no more. The runtime is told so, and the next read costs no system call. Bytes that
-        // arrive from here on are a new event of the kernel's, and the end of the peer's side is never
-        // forgotten.
+        // A short read means that the kernel has no more. Clearing the runtime's readiness saves the next read its
+        // system call. No input is missed: later bytes cause a new event, and the runtime never forgets that the peer
+        // has ended its side.
         let _cleared = socket.try_io(Interest::READABLE, super::would_block);
     }
     Ok(len)

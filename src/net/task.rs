@@ -1,4 +1,4 @@
-//! The runtime of a command, or of a thread that does its own async work.
+//! Builds the single-threaded tokio runtime for a command, or for a thread that does its own async work.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! What the kernel knows about the sending side of a TCP connection.
+//! Reads the kernel's state of the sending side of a TCP connection (`TCP_INFO` and `TIOCOUTQ` on Linux).
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -15,11 +15,11 @@ pub(crate) struct TcpInfo {
     pub acknowledged: u64,
     /// Bytes that the kernel has taken and has not sent.
     pub unsent: u32,
-    /// How many probes in a row have got no answer.
+    /// How many probes in a row have got no response.
     pub probes: u8,
     pub since_sent: Duration,
     pub since_acknowledged: Duration,
-    /// How many bytes the peer has room for behind those that it has acknowledged. `None` before Linux 5.4.
+    /// The peer's receive window, which begins after the acknowledged bytes. `None` before Linux 5.4.
     pub window: Option<u32>,
 }
 

@@ -1,5 +1,5 @@
-//! One timer for a connection. It is set again only where a new deadline comes earlier, so a request that
-//! ends in time costs nothing.
+//! One timer for all deadlines of a connection. Resetting a timer for each request would cost time. So this timer
+//! is reset only if a new deadline is earlier than its present one, and a request that ends in time costs nothing.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,16 +12,16 @@ use tokio::time::Sleep;
 /// A timer that many deadlines share, one after the other.
 #[derive(Debug, Default)]
 pub struct DeadlineTimer {
-    /// Many connections never need it.
+    /// It is created on first use, because many connections never need it.
     sleep: Option<Pin<Box<Sleep>>>,
-    /// The addresses of the waker that `sleep` holds until it ends. No other waker can have them meanwhile.
+    /// The addresses that identify the waker in `sleep`. No other waker can have them while `sleep` holds that one.
     wakes: Option<(usize, usize)>,
 }
 
 const FAR_FUTURE: Duration = Duration::from_secs(24 * 3600);
 
 impl DeadlineTimer {
-    /// Ready once `deadline` is over.
+    /// Ready once `deadline` has passed.
     pub fn poll(&mut self, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         let waker = (
             cx.waker().data().addr(),
@@ -36,14 +36,14 @@ impl DeadlineTimer {
         }
         self.wakes = None;
         while sleep.as_mut().poll(cx).is_ready() {
-            // It may have been set for an earlier deadline that is of no interest any more.
+            // The timer may have fired for an earlier deadline that no longer matters.
             if Instant::now() >= deadline {
                 sleep.as_mut().reset((Instant::now() + FAR_FUTURE).into());
                 return Poll::Ready(());
             }
             sleep.as_mut().reset(deadline.into());
         }
-        // Without a budget, `sleep` has not taken the waker.
+        // If the task has used up tokio's cooperative budget, `sleep` has not stored the waker.
         self.wakes = has_budget_remaining().then_some(waker);
         Poll::Pending
     }

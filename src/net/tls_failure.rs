@@ -1,4 +1,5 @@
-//! Why TLS to a server has failed, and what to do about it. The callers add the names of their own options.
+//! Explains why a TLS connection to a server has failed, with a hint on how to fix it. The callers add the names
+//! of their own options.
 
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
@@ -9,11 +10,11 @@ use rustls::{AlertDescription as Alert, CertificateError, Error};
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) struct TlsFailure(pub(crate) Error);
 
-/// With TLS 1.3, a server refuses our certificate after the handshake. By then a library has the connection, and it
-/// may only say that the connection has closed. The cause is kept here.
+/// Keeps the cause of a late TLS failure. With TLS 1.3, a server refuses our certificate only after the handshake. By
+/// then a library has the connection, and it may only report that the connection has closed.
 pub(crate) type FailureSlot = Arc<OnceLock<TlsFailure>>;
 
-/// The cause and the cure for a certificate that one of our own checks has refused.
+/// The cause and a hint for a certificate that one of our own checks has refused.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct CertificateRefusal(pub(super) String);

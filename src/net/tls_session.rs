@@ -1,8 +1,10 @@
-//! TLS over a socket. rustls implements the protocol, and this file moves its bytes.
+//! A TLS connection over a TCP socket. rustls implements the protocol, and this file moves its bytes.
 //!
-//! When [`TlsSession::try_write`] says that bytes were taken, the kernel has their records whole. So a write can
-//! commit before the system call that could carry the record with its last byte (S5). The peer can't decrypt
-//! a record that it has only in part. But it can read the first records of a write that was not taken whole.
+//! The gate must know when the last byte of a write can reach the backend: that is the write's *commit point*. So
+//! when [`TlsSession::try_write`] reports bytes as taken, the kernel has all of their records. A write can then
+//! commit before the system call that could carry the record with its last byte (S5).
+//!
+//! The peer can't decrypt a partial record. But it can read the first records of a write that was taken only in part.
 
 use std::cell::RefCell;
 use std::io::{self, BufRead, Write as _};
@@ -16,14 +18,14 @@ use super::{FailureSlot, ReceiveWindow, TlsFailure, syscalls, would_block};
 use crate::base::ByteBuf;
 use crate::base::buf::BUF_MAX;
 
-/// How many bytes are made into records at once, and leave by one system call.
+/// How many bytes are encrypted into records at once, and sent with one system call.
 const SEAL_MAX: usize = 64 * 1024;
 /// How many bytes fit into one record.
 pub(super) const RECORD_MAX: usize = 16 * 1024;
 /// How many bytes are read at once.
 const READ_MAX: usize = 64 * 1024;
-/// After so many reads with nothing for the reader (tickets, new keys, empty records), other tasks get their
-/// turn.
+/// After this many reads without application data (only tickets, key updates or empty records), the task yields to
+/// other tasks.
 const EMPTY_READS_MAX: u32 = 16;
 
 /// A TLS connection after its handshake.
@@ -31,28 +33,28 @@ const EMPTY_READS_MAX: u32 = 16;
 pub struct TlsSession {
     socket: TcpStream,
     tls: Connection,
-    /// Encrypted bytes that have come and for which rustls had no room yet.
+    /// Received ciphertext for which rustls had no room yet.
     raw: ByteBuf,
     /// How many decrypted bytes rustls has ready.
     plaintext_len: usize,
-    /// The peer has sent TLS's own end, `close_notify`. Without it, the end of the socket is an error: an answer
-    /// may be incomplete, so its write is in doubt.
+    /// Whether the peer has sent `close_notify`. Without it, the end of the socket is an error: a response may be
+    /// incomplete, so its write is in doubt.
     ended: bool,
-    /// Encrypted bytes that the socket has not taken yet. While it holds records of ours, what rustls makes
-    /// stays in rustls. So our records have left whole exactly when this is empty.
+    /// Ciphertext that the socket has not taken yet. While it has records with the caller's data, further output
+    /// stays in rustls. So those records have been sent completely exactly when this is empty.
     out: ByteBuf,
     /// How many of the caller's bytes are in the records in `out`.
     sealed: usize,
-    /// Dropping it is an end in order, because no request is under way.
+    /// Whether no request is under way, so that dropping the session closes it gracefully.
     is_idle: bool,
     failure: Option<FailureSlot>,
 }
 
 thread_local! {
-    /// The buffer into which a core reads. What rustls doesn't take at once is copied to the session.
+    /// This thread's read buffer. Bytes that rustls doesn't take at once are copied to the session.
     static READ: RefCell<Vec<u8>> = RefCell::new(Vec::with_capacity(READ_MAX));
-    /// The buffer in which a core's records are made. If the socket doesn't take all of them at once, the
-    /// session keeps it.
+    /// This thread's buffer for new records. If the socket doesn't take all of them at once, the session keeps the
+    /// buffer.
     static WRITE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -117,7 +119,7 @@ impl TlsSession {
             if !self.raw.is_empty() {
                 self.decrypt_buffered()?;
             } else if self.fill(ReadinessSource::Runtime)? == 0 {
-                // This is `Ok` only after TLS's own end.
+                // This is `Ok` only after `close_notify`.
                 return self.tls.reader().fill_buf().map(<[u8]>::len);
             }
             self.send_tls_responses()?;
@@ -161,7 +163,7 @@ impl TlsSession {
             self.sealed <= bytes.len(),
             "a write begins with what the last one began with"
         );
-        // One system call and no more, because the caller has to ask the flight before each one.
+        // Make only one system call, because the caller must check before each one whether its flight was cut.
         self.send_once(window)?;
         Ok(if self.out.is_empty() {
             std::mem::take(&mut self.sealed)
@@ -229,7 +231,7 @@ impl TlsSession {
         self.is_idle = resting;
     }
 
-    /// Sends TLS's own end, if the socket takes it at once. After a part of a record it can't be sent.
+    /// Sends `close_notify`, if the socket takes it at once. It can't be sent after a partial record.
     pub fn send_close_notify(&mut self) {
         self.is_idle = false;
         if self.sealed == 0 {
@@ -238,8 +240,8 @@ impl TlsSession {
         }
     }
 
-    /// One read from the socket for rustls. Bytes for which rustls has no room go to `raw`. Zero bytes: the
-    /// socket has ended, which is not TLS's own end.
+    /// Reads from the socket once, and feeds rustls. Bytes for which rustls has no room go to `raw`. Zero bytes mean
+    /// the end of the socket, which is not the same as `close_notify`.
     fn fill(&mut self, source: ReadinessSource) -> io::Result<usize> {
         READ.with_borrow_mut(|buf| {
             buf.clear();
@@ -248,7 +250,7 @@ impl TlsSession {
                 ReadinessSource::Kernel => rustix::io::read(&self.socket, spare_capacity(buf))?,
             };
             if read == 0 {
-                // So that rustls can tell an end in order from one that was cut off.
+                // Report the end to rustls, so that it can tell a graceful close from a truncation.
                 self.tls.read_tls(&mut io::empty())?;
                 return Ok(0);
             }
@@ -258,7 +260,7 @@ impl TlsSession {
         })
     }
 
-    /// Gives rustls what came earlier, as far as it has room.
+    /// Feeds the ciphertext in `raw` to rustls, as far as rustls has room.
     fn decrypt_buffered(&mut self) -> io::Result<()> {
         let mut raw = std::mem::take(&mut self.raw);
         let taken = self.decrypt(raw.filled())?;
@@ -314,8 +316,8 @@ impl TlsSession {
             .unwrap_or(error)
     }
 
-    /// Sends TLS's own answers. If there are records of ours before them, they wait: only the caller may send
-    /// those, because it has the flight.
+    /// Sends the responses of the TLS protocol itself, such as alerts. They wait if records with the caller's data
+    /// are queued before them. Only the caller may send those records, because it must check its flight first.
     fn send_tls_responses(&mut self) -> io::Result<()> {
         if self.sealed > 0 || (self.out.is_empty() && !self.tls.wants_write()) {
             return Ok(());
@@ -334,7 +336,7 @@ impl TlsSession {
         Ok(())
     }
 
-    /// Takes from rustls what it has made.
+    /// Moves the records that rustls has produced to `out`.
     fn collect_records(&mut self) -> io::Result<()> {
         while self.tls.wants_write() {
             if self.out.capacity() == 0 {
@@ -345,7 +347,7 @@ impl TlsSession {
         Ok(())
     }
 
-    /// One system call.
+    /// Sends from `out` with one system call.
     fn send_once(&mut self, window: Option<&ReceiveWindow>) -> io::Result<()> {
         let (socket, out) = (&self.socket, self.out.filled());
         let taken = ReceiveWindow::send(window, socket, out.len(), |len| {
@@ -367,7 +369,7 @@ impl Drop for TlsSession {
     }
 }
 
-/// Who says whether there is something to read.
+/// The source that says whether the socket has something to read.
 #[derive(Clone, Copy)]
 enum ReadinessSource {
     /// The runtime, which mostly knows it without a system call.

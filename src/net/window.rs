@@ -1,8 +1,9 @@
-//! Gives the kernel only the bytes for which the peer has room.
+//! Limits each write to the free space in the peer's TCP receive window, so that no stale bytes wait in the kernel.
 //!
-//! The kernel goes on sending while this process is stopped. Only `TCP_USER_TIMEOUT` limits how late that can
-//! be, but it also ends a connection whose peer merely keeps its receive window closed. Here no byte waits in
-//! the kernel for the window to open. So the timeout only ends a connection whose peer acknowledges nothing.
+//! The kernel keeps sending queued bytes while this process is paused, so a write could reach the store late. Only
+//! `TCP_USER_TIMEOUT` bounds that delay. But that timeout also ends a healthy connection whose peer keeps its
+//! receive window closed. If no byte ever waits for the window, the timeout ends only a connection whose peer
+//! acknowledges nothing.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -16,8 +17,8 @@ use tokio::net::TcpStream;
 use super::DeadlineTimer;
 use super::tcp_info::{TcpInfo, queued};
 
-/// The kernel has no event for a window that opens, so a writer that waits asks again and again. The pause
-/// between two questions grows with the wait.
+/// The kernel has no event for a window that opens, so a waiting writer polls. The pause between two polls grows with
+/// the wait.
 const PAUSE_MIN: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// After this wait the kernel begins to probe the peer.
@@ -33,10 +34,10 @@ struct WindowState {
     timeout: Duration,
     has_timeout: bool,
     has_probes: bool,
-    /// The peer has room for at least so many more bytes. It may not take room back (RFC 9293, 3.8.6), so
-    /// most writes need no question to the kernel.
+    /// The peer has room for at least this many more bytes. It may not shrink its window (RFC 9293, 3.8.6), so most
+    /// writes need no query to the kernel.
     room: usize,
-    /// Since when a writer waits for room.
+    /// When the writer began to wait for room.
     waits_since: Option<Instant>,
     alarm: Option<DeadlineTimer>,
 }
@@ -100,7 +101,7 @@ impl WindowState {
         }
         if self.room > 0 {
             self.waits_since = None;
-            // Not earlier, because bytes from before this `ReceiveWindow` may have been waiting for room until now.
+            // Set the timeout only now. Bytes from before this `ReceiveWindow` may have been waiting for room until now.
             if !self.has_timeout {
                 SockRef::from(socket).set_tcp_user_timeout(Some(self.timeout))?;
                 self.has_timeout = true;
@@ -109,8 +110,8 @@ impl WindowState {
         Ok(self.room.min(len))
     }
 
-    /// The kernel has nothing to send, so it would not ask the peer by itself. It would then notice neither
-    /// that the peer is gone, nor that the packet which opens the window was lost.
+    /// Turns TCP keepalive on. The kernel has nothing to send, so it would not probe the peer by itself. It would
+    /// then notice neither a vanished peer nor a lost window update.
     fn start_probes(&mut self, socket: &TcpStream) {
         if !std::mem::replace(&mut self.has_probes, true) {
             let pause = (self.timeout / 6).clamp(Duration::from_secs(1), Duration::from_secs(15));
@@ -122,13 +123,13 @@ impl WindowState {
 
 /// For how many more bytes the peer has room.
 fn room(socket: &TcpStream) -> io::Result<usize> {
-    // The queue before the window: an acknowledgement between the two calls then makes the result smaller.
+    // Read the queue before the window. An acknowledgement between the two calls then only makes the result smaller.
     let queued = queued(socket.as_fd())?;
     let info = TcpInfo::of(socket.as_fd())?;
     Ok(match info.window {
         Some(window) if info.is_alive => (window as usize).saturating_sub(queued),
-        // The write fails if the connection is broken. If the kernel is too old to tell the window, the
-        // timeout alone limits the bytes, and also ends a connection whose peer only pauses.
+        // On a broken connection, let the write fail. If the kernel is too old to report the window, only the timeout
+        // applies, and it also ends a connection whose peer merely pauses.
         Some(_) | None => usize::MAX,
     })
 }

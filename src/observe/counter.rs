@@ -1,4 +1,5 @@
-//! A counter for things that happen with each request. Each thread counts by itself, and a reader adds up.
+//! A counter for things that happen with each request. Each thread has its own cell, so that threads don't contend
+//! for one cache line. Reading the counter adds the cells up.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,7 +7,7 @@ use prometheus_client::metrics::counter::{Atomic, Counter};
 
 use crate::base::per_thread::PerThread;
 
-/// The counter.
+/// A Prometheus counter with one cell for each thread.
 pub type RequestCounter = Counter<u64, PerThread<AtomicU64>>;
 
 impl Atomic<u64> for PerThread<AtomicU64> {

@@ -1,5 +1,5 @@
-//! Logs why the gate has cut a client that gets no refusal. Refusals have their own lines (`refusals.rs`). An idle
-//! connection that is closed between two requests is no cut.
+//! Logs why the gate has *cut* a client: ended its connection or stream without a refusal, for example after a
+//! timeout. Refusals have their own lines (`refusals.rs`). Closing an idle connection between two requests is no cut.
 
 use std::net::IpAddr;
 use std::time::Instant;

@@ -1,10 +1,10 @@
-//! Events for the clients that listen: raises, resets, refusals, doubts, ownership. The metrics count the
-//! same things.
+//! The live stream of a gate's events: raises, resets, refusals, writes in doubt and changes of ownership. Clients
+//! subscribe to it at the admin address. The metrics count the same things.
 //!
-//! Events are only built while a client listens, and for [`LINGER`] after the last client has left, so that a
-//! client that comes back has missed nothing. All listeners read one ring of [`KEPT_MAX`] events at their own
-//! pace. So the code that reports an event never waits for a listener, and a slow listener costs no memory:
-//! it misses the events that the ring has dropped, and learns their number.
+//! Events are only built while there is a subscriber, and for [`LINGER`] after the last one has left, so that a
+//! client that reconnects has missed nothing. All subscribers read one ring buffer of [`KEPT_MAX`] events at their own
+//! pace. So the code that reports an event never waits, and a slow subscriber costs no memory. It misses the events
+//! that the ring has dropped, and learns their number.
 
 mod follow;
 mod kinds;
@@ -34,11 +34,11 @@ pub use crate::released::names::observe::events::*;
 
 /// How many of the latest events are kept.
 pub const KEPT_MAX: usize = 1024;
-/// How many refusals become events in a second. Of the others listeners only learn the number.
+/// How many refusals become events in a second. Subscribers only learn the number of the others.
 pub const REFUSALS_PER_SECOND_MAX: u32 = 100;
-/// How many may listen at once.
+/// How many subscribers there may be at once.
 pub const FOLLOWERS_MAX: usize = 32;
-/// How long events are kept for a listener that comes back, if no other client listens.
+/// How long events are still kept after the last subscriber has left.
 pub const LINGER: Duration = Duration::from_secs(60);
 
 /// The events of this process. A handle: all clones share the same events.
@@ -47,10 +47,10 @@ pub struct EventBus(Arc<EventBusShared>);
 
 #[derive(Debug)]
 struct EventBusShared {
-    /// Orders nothing: a thread that reads an old value builds one event too many or reports one too few,
-    /// around the moment at which a client begins to listen.
+    /// Whether events are built. This needs no memory ordering: a thread that reads an old value only builds one event
+    /// too many or too few, around the moment at which a client subscribes.
     wanted: AtomicBool,
-    /// Tells the numbers of this process from those of an earlier process.
+    /// Identifies this process, so that its event numbers aren't mistaken for those of an earlier one.
     run: u64,
     state: Mutex<EventRing>,
 }
@@ -65,13 +65,13 @@ struct EventRing {
     counted_from: u64,
     followers: usize,
     next_follower: u64,
-    /// When the last listener left.
+    /// When the last subscriber left.
     left_at: Instant,
-    /// The wakers of the listeners that wait for the next event.
+    /// The wakers of the subscribers that wait for the next event.
     waiting: Vec<(u64, Waker)>,
     /// The refusals of the present second.
     refusals: RateWindow,
-    /// The latest change of ownership and its time, for clients that begin to listen.
+    /// The latest change of ownership and its time, for new subscribers.
     ownership: Option<(u64, GateEventKind)>,
 }
 
@@ -96,13 +96,13 @@ impl Default for EventBus {
 }
 
 impl EventBus {
-    /// Whether a client listens. Ask before you build anything that only an event needs.
+    /// Whether events are wanted. Check this before you build anything that only an event needs.
     #[must_use]
     pub fn wanted(&self) -> bool {
         self.0.wanted.load(Ordering::Relaxed)
     }
 
-    /// Reports what `kind` builds, if a client listens.
+    /// Publishes the event that `kind` builds, if events are wanted.
     pub fn publish(&self, kind: impl FnOnce() -> GateEventKind) {
         self.publish_with(&EventRemarks::default(), kind);
     }
@@ -111,20 +111,20 @@ impl EventBus {
         if self.wanted() {
             let mut wakers = Vec::new();
             self.append(&mut self.0.state.lock(), kind(), remarks, &mut wakers);
-            // Without the lock: a waker may run code of its own.
+            // Wake after the mutex is released, because a waker may run code of its own.
             wakers.into_iter().for_each(Waker::wake);
         }
     }
 
-    /// Reports a refusal. Of more than [`REFUSALS_PER_SECOND_MAX`] listeners only learn the number. A failure
-    /// of the backend is no refusal.
+    /// Publishes a refusal. Beyond [`REFUSALS_PER_SECOND_MAX`], subscribers only learn the number. A failure of the
+    /// backend is no refusal.
     pub(super) fn refusal(&self, refusal: RefusalDetails<'_>, remarks: &EventRemarks) {
         if !self.wanted() || RequestDecision::of(refusal.reason).is_none() {
             return;
         }
         let mut wakers = Vec::new();
         let mut state = self.0.state.lock();
-        // Before the next second begins: the number belongs to the last second.
+        // Report the last second's surplus before `has_room` begins a new second.
         self.append_left_out(&mut state, &mut wakers);
         if state.refusals.has_room(Instant::now(), REFUSALS_PER_SECOND_MAX) {
             let kind = GateEventKind::Refused(Box::new(RefusedEvent::of(refusal)));
@@ -134,8 +134,7 @@ impl EventBus {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Reports what this instance is from now on, and why. Clients that begin to listen later get the latest
-    /// such event.
+    /// Publishes this instance's new role, and why it has changed. Later subscribers get the latest such event too.
     pub fn ownership(&self, role: InstanceRole, why: &str) {
         let kind = GateEventKind::Ownership {
             role,
@@ -154,7 +153,7 @@ impl EventBus {
         }
     }
 
-    /// Numbers an event and keeps it. Adds the wakers of the listeners that wait for it to `wakers`.
+    /// Numbers an event and appends it to the ring. Adds the wakers of the waiting subscribers to `wakers`.
     fn append(
         &self,
         state: &mut EventRing,
@@ -183,10 +182,10 @@ impl EventBus {
     }
 }
 
-/// A place in the events of one run: the listener has seen everything up to it.
+/// A position in the events of one run. The subscriber has seen everything up to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EventPosition {
-    /// Which run of which process.
+    /// Identifies the run of the process.
     pub run: u64,
     /// The number of the last event seen.
     pub sequence: u64,
@@ -242,7 +241,7 @@ mod tests {
         );
     }
 
-    /// All that a follower can be told now: numbers of events, and gaps.
+    /// All that a subscriber can receive now: numbers of events, and gaps.
     fn received(follower: &mut super::EventSubscriber) -> Vec<Result<u64, EventGap>> {
         let mut cx = Context::from_waker(Waker::noop());
         let mut told = Vec::new();

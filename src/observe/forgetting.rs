@@ -1,4 +1,5 @@
-//! The metrics of forgetting.
+//! The metrics of `forget_after`, which deletes old marks. A *floor* takes their place: the lowest token that is
+//! accepted for the resources whose marks were deleted.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -6,7 +7,7 @@ use prometheus_client::registry::Registry;
 
 use super::register;
 
-/// How many marks have gone, and how many floors there are.
+/// How many marks were deleted, and how many floors there are.
 #[derive(Debug)]
 pub(crate) struct ForgettingMetrics {
     pub(crate) marks: Counter,

@@ -1,5 +1,5 @@
-//! A histogram of durations. Counting a duration takes two atomic additions, while the library's own
-//! histogram takes a lock.
+//! A histogram of durations for the metrics. Counting a duration takes two atomic additions in the thread's own cells.
+//! The histogram of `prometheus_client` would take a lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! Whether the lock services of the configuration answer, and whether their tokens went back.
+//! The health of the configured lock services, for the metrics, the log and the status. It tracks whether each service
+//! answers, and whether its tokens *went back*: they are below the marks now, for example after a restore.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,10 @@ use super::{MetricLabels, register};
 #[derive(Debug)]
 pub struct LockHealth {
     up: Family<MetricLabels<1>, Gauge>,
-    /// For each service that was asked: why its last answer failed, if it did.
+    /// For each service that was queried: why the last query failed, if it did.
     errors: Mutex<BTreeMap<String, Option<String>>>,
     went_back: Family<MetricLabels<1>, Gauge>,
-    /// For each service whose tokens went back: what shows that.
+    /// For each service whose tokens went back: the evidence, as a text.
     signs: Mutex<BTreeMap<String, String>>,
 }
 
@@ -39,7 +40,7 @@ impl LockHealth {
         }
     }
 
-    /// Notes the outcome of a question, and logs a change.
+    /// Records the outcome of a query, and logs a change.
     pub fn record_result(&self, service: &str, error: Option<String>) {
         self.up
             .get_or_create(&[("service", service.to_owned())])
@@ -60,13 +61,13 @@ impl LockHealth {
         }
     }
 
-    /// Each service that was asked, and why its last answer failed, if it did.
+    /// Each service that was queried, and why the last query failed, if it did.
     #[must_use]
     pub fn all(&self) -> BTreeMap<String, Option<String>> {
         self.errors.lock().clone()
     }
 
-    /// Notes what shows that the service's tokens went back, if anything does, and logs a change.
+    /// Records the evidence that the service's tokens went back, or with `None` that there is none. Logs a change.
     pub(crate) fn record_went_back(&self, service: &str, sign: Option<String>) {
         let is_on = sign.is_some();
         if let Some(sign) = sign {
@@ -98,7 +99,7 @@ impl LockHealth {
             .set(is_on.into());
     }
 
-    /// What shows that the service's tokens went back.
+    /// The evidence that the service's tokens went back, if there is any.
     pub(crate) fn went_back(&self, service: &str) -> Option<String> {
         self.signs.lock().get(service).cloned()
     }

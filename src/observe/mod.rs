@@ -1,7 +1,7 @@
-//! Metrics, log and events. This file has the metrics: their names, labels and counters.
+//! Observability: metrics, the log and the event stream. This file has the metrics' names, labels and counters.
 //!
-//! A resource's name is never a label, and each label has a closed set of values. Counting is an atomic
-//! addition. The text is made when a client asks for the metrics.
+//! A resource's name is never a label, and each label has a closed set of values. Counting is one atomic
+//! addition. The text is only built when a client scrapes the metrics.
 
 mod counter;
 mod cuts;
@@ -119,9 +119,9 @@ const DECISIONS: [(RequestDecision, &str); 8] = [
 #[derive(Clone, Debug)]
 pub struct DecisionCounters {
     counts: RuleCounts,
-    /// A listener uses only those of its last counters.
+    /// The listener's warnings. It uses only those in its last set of counters.
     pub(crate) warnings: Arc<ListenerWarnings>,
-    /// All rules of a listener share them.
+    /// The failures of the store. All rules of a listener share these counters.
     pub(crate) upstream_failures: UpstreamFailures,
 }
 
@@ -204,7 +204,7 @@ pub struct Metrics {
     pub drain_seconds: DurationHistogram,
     /// The time of one commit of the ledger, whatever the number of marks in it.
     pub commit_seconds: DurationHistogram,
-    /// The time from the commit point to the end of the backend's answer.
+    /// The time from the commit point to the end of the backend's response.
     pub upstream_seconds: DurationHistogram,
     /// The metrics of TLS.
     pub tls: TlsMetrics,
@@ -214,7 +214,7 @@ pub struct Metrics {
     pub locks: LockHealth,
     upstreams: UpstreamMetrics,
     upstream_health: UpstreamHealth,
-    /// The single events, for clients that listen.
+    /// The event stream, for its subscribers.
     pub events: EventBus,
     /// The latest refusals and hand-overs.
     pub recent: RecentActivity,
@@ -232,7 +232,7 @@ pub struct Metrics {
 pub struct GaugeLevels {
     /// Admitted writes that have not ended.
     pub in_flight: i64,
-    /// Writes whose answer is lost.
+    /// Writes whose response is lost.
     pub in_doubt: i64,
     /// Fences in memory.
     pub fences: i64,
@@ -368,7 +368,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a finding that is news.
+    /// Counts a new result of a probe for an old session.
     pub(crate) fn count_finding(&self, finding: &ProbeFinding) {
         self.findings_of(finding.label()).inc();
     }
@@ -377,7 +377,7 @@ impl Metrics {
         self.findings.get_or_create_owned(&[("finding", word.to_owned())])
     }
 
-    /// Notes whether the latest configuration was accepted.
+    /// Records whether the latest configuration was accepted.
     pub fn reloaded(&self, successful: bool) {
         self.last_reload_successful.set(i64::from(successful));
     }

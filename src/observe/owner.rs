@@ -1,4 +1,5 @@
-//! The metrics of ownership and of etcd, for instances that share a store.
+//! The metrics for instances that share their marks in etcd: whether this instance is the *owner* (it may admit
+//! writes), how often that has changed, the states of the other gates, and etcd's size.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -14,14 +15,14 @@ pub(crate) fn instance() -> String {
     format!("{} pid {}", host.trim(), std::process::id())
 }
 
-/// What happens to an instance's ownership.
+/// A change of an instance's ownership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OwnershipChange {
     /// The instance became the owner.
     Elected,
     /// The instance could not be sure of its lease any more, and reset the requests under way.
     Lapsed,
-    /// The instance was sure again, with the same lease.
+    /// The instance is sure of its lease again, and it is still the same lease.
     Regained,
     /// The instance is not the owner any more.
     Ended,
@@ -84,8 +85,8 @@ impl OwnerMetrics {
         self.of(change).inc();
     }
 
-    /// Adds all counters to the metrics, at zero, so that the first change is visible as a change. Only for a
-    /// store that several instances can own.
+    /// Adds all counters to the metrics, at zero, so that the first change is visible as an increase. Call it only if
+    /// several instances can own the marks.
     pub fn show(&self) {
         for change in [
             OwnershipChange::Elected,

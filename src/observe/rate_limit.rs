@@ -1,16 +1,17 @@
-//! Limits on log lines and events that clients or a broken backend can cause again and again.
+//! Rate limits for log lines and events that clients or a broken backend can cause again and again. Each limit has a
+//! window of one second, and counts what it leaves out, so that the next line can report the number.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Counts what happens in one second, up to a limit.
+/// Counts the events in a window of one second, up to a limit.
 #[derive(Debug, Default)]
 pub(super) struct RateWindow {
     /// When the second began; `None` before the first event.
     pub(super) since: Option<Instant>,
     used: u32,
-    /// How many more events there were, until the caller takes the number.
+    /// How many events were over the limit, until the caller takes the number.
     pub(super) left_out: u64,
 }
 
@@ -42,7 +43,7 @@ impl RateWindow {
         room
     }
 
-    /// Counts a log line. `None` if it is to be left out, and else the number of lines left out before it.
+    /// Counts a log line. Returns `None` if it is to be left out, or else the number of lines left out before it.
     pub(super) fn pass(&mut self, now: Instant, max: u32) -> Option<u64> {
         let room = self.has_room(now, max);
         room.then(|| std::mem::take(&mut self.left_out))
@@ -55,7 +56,7 @@ impl RateWindow {
 pub struct LogRateLimiter(Mutex<RateWindow>);
 
 impl LogRateLimiter {
-    /// A place that has logged no line yet.
+    /// A limiter that has let no line through yet.
     #[must_use]
     pub const fn new() -> LogRateLimiter {
         LogRateLimiter(Mutex::new(RateWindow::new()))

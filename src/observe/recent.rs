@@ -1,6 +1,6 @@
-//! The latest refusals and hand-overs, for an operator who looks after an incident. They are kept also while
-//! no client listens to the events: in memory only, and in bounded numbers. No decision depends on them.
-//! `recent/traffic/` counts the same refusals by their kinds, together with the requests that are observed or unmatched.
+//! The latest refusals and *hand-overs* (changes of a mark), for an operator who investigates an incident. Unlike
+//! events, they are kept even while nobody subscribes: in memory only, and in bounded numbers. No decision depends on
+//! them. `recent/traffic/` counts the same refusals by kind, together with the observed and unmatched requests.
 //!
 //! A reader holds a lock only to copy pointers. It searches and sorts after that, so requests don't wait for
 //! a search.
@@ -25,7 +25,7 @@ pub use crate::released::names::observe::recent::*;
 
 /// How many different refusals are kept.
 const REFUSALS_MAX: usize = 2048;
-/// How many resources have a time line.
+/// How many resources have a timeline.
 const TIMELINES_MAX: usize = 4096;
 
 /// The latest refusals and hand-overs of this process.
@@ -33,13 +33,13 @@ const TIMELINES_MAX: usize = 4096;
 pub struct RecentActivity {
     /// When the process began, in milliseconds since 1970.
     pub since_ms: u64,
-    /// Its key is secret, so a client can't make two entries collide.
+    /// The hasher's key is secret, so a client can't make two entries collide.
     hasher: RandomState,
     refusals: Mutex<FairMap<(RepeatedRefusal, EventRemarks)>>,
     timelines: Mutex<FairMap<TimelineWithRaisers>>,
 }
 
-/// A time line, and the raiser of each of its hand-overs.
+/// A timeline, and for each of its hand-overs the details of the client that has raised the mark.
 #[derive(Clone, Debug)]
 pub(crate) struct TimelineWithRaisers {
     pub(crate) timeline: Arc<MarkTimeline>,
@@ -98,7 +98,7 @@ impl RecentActivity {
         self.refusals.lock().values().cloned().collect()
     }
 
-    /// All time lines that are kept, in no order.
+    /// All timelines that are kept, in no order.
     #[must_use]
     pub fn timelines(&self) -> Vec<Arc<MarkTimeline>> {
         self.timelines_with_raisers()
@@ -111,7 +111,7 @@ impl RecentActivity {
         self.timelines.lock().values().cloned().collect()
     }
 
-    /// The time line of a resource, if it is kept.
+    /// The timeline of a resource, if it is kept.
     #[must_use]
     pub fn timeline(&self, resource: &str) -> Option<Arc<MarkTimeline>> {
         self.timeline_with_raisers(resource).map(|one| one.timeline)
@@ -149,7 +149,7 @@ impl RecentActivity {
             example: RefusalExample::of(refusal),
         };
         let (kept, kept_remarks) = refusals.touch(id, share, || (new(), EventRemarks::default()));
-        // The latest ones, because the advice ends when the reader writes.
+        // Keep the latest remarks, because the advice about a raise by a read ends when that reader writes.
         kept_remarks.clone_from(remarks);
         kept.count += 1;
         kept.last_ms = kept.last_ms.max(now_ms);
@@ -188,7 +188,7 @@ impl RecentActivity {
         cause: HandOverCause,
         raiser: RaiserInfo,
     ) {
-        // First marks have their own share, so that a flood of new names spares the real hand-overs.
+        // First marks have their own share, so that a flood of new names doesn't evict the real hand-overs.
         let share = ShareId(self.hasher.hash_one((cause.client(), before.is_some())));
         let key = self.hasher.hash_one(resource);
         let hand_over = HandOver {

@@ -6,7 +6,7 @@ pub use crate::released::names::observe::record::*;
 
 /// A higher mark is durable.
 pub const RAISED: &str = "raised: a new holder has taken over";
-/// The same, because a lock service said that the holder is gone.
+/// A higher mark is durable, because a lock service said that the holder is gone.
 pub const SHUT_OUT: &str = "raised: the holder has lost its lock";
 /// The number of raises that have no line of their own.
 pub(crate) const RAISED_AGAIN: &str =
@@ -31,16 +31,16 @@ pub const STOPPED: &str = "stopped cleanly";
 pub const RELOADED: &str = "the configuration was read again: new requests use it";
 /// A new configuration is wrong.
 pub const NOT_RELOADED: &str = "the new configuration is refused: the earlier one stays in use";
-/// A tenure begins.
+/// A term of ownership begins.
 pub const ELECTED: &str = "this instance is the owner now";
-/// A tenure begins with the wait after a crash.
+/// A term of ownership begins with the wait after a crash.
 pub const ELECTED_AFTER_CRASH: &str = "this instance is the owner now; the owner before did not stop cleanly: raises wait until its last writes can no longer take effect";
 /// The lease was not renewed in time.
 pub const LEASE_EXPIRED: &str =
     "this instance may no longer be the owner: all connections to the stores are reset";
 /// The lease was renewed after all.
 pub const REGAINED: &str = "this instance is still the owner, and goes on";
-/// A tenure ends.
+/// A term of ownership ends.
 pub const STANDBY: &str = "this instance is no longer the owner: it is on standby";
 /// The process starts with the wait after a crash.
 pub const STARTED_AFTER_CRASH: &str =

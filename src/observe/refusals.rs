@@ -1,6 +1,8 @@
-//! Refusals and raises in the log. The first refusals of a client are written in full. The others are
-//! counted, and every [`WINDOW`] the log gives their number for each resource. So a client can't fill the log
-//! with its refusals. Raises are only summed up above a rate that the configuration sets.
+//! Reports refusals and raises: in the log, in the recent activity, and as events.
+//!
+//! The log is rate-limited, so that a client can't fill it. The first refusals of a client are written in full. The
+//! others are counted, and every [`WINDOW`] the log gives their number for each resource. Raises are only summed up
+//! above a rate that the configuration sets.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
-//! The counters of each rule. A file can have thousands of rules, so all counters of a rule share their labels, and
-//! each thread's part of them shares its cache lines.
+//! The request counters of each rule, and their encoding as metrics. A configuration can have thousands of rules, so
+//! the counters are compact: those of one rule share their labels, and each thread keeps its cells for a rule together.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -43,7 +43,7 @@ pub(super) struct RequestsMetric(pub(super) RuleCounters);
 pub(super) struct UnfencedWritesMetric(pub(super) RuleCounters);
 
 impl RuleCounters {
-    /// A rule keeps its counters through a reload.
+    /// Returns a rule's counters, and creates them if they are new. A rule keeps its counters through a reload.
     pub(super) fn of(&self, listener: &str, rule: &str, mode: &'static str) -> RuleCounts {
         let rule = RuleLabels {
             listener: listener.into(),

@@ -1,5 +1,6 @@
-//! What a client says about itself: who it is, and which lock its token comes from. The gate can't check a
-//! statement. It shows it, and no fence depends on it. The name of the client's login is kept beside it.
+//! A client's *statement*: who it says it is, and which lock its token comes from. The name of its login is kept with
+//! that. Logs and events show statements, so that an operator can see who has shut out whom. The gate can't check a
+//! statement, so no fence depends on it.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -7,25 +8,25 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode;
 
-/// Each part of a statement is cut there, and then ends with `…`.
+/// The longest part of a statement. A longer part is cut, and then ends with `…`.
 const PART_BYTES_MAX: usize = 256;
 /// So many encoded bytes are enough to see that a part is too long.
 const ENCODED_BYTES_MAX: usize = 3 * (PART_BYTES_MAX + 1);
 /// How many different statements of raises are kept at most. The latest half is always kept.
 const KEPT_MAX: usize = 16_384;
 
-/// The cure for a write that a read has shut out.
+/// The hint for a write that is stale because a read has raised the mark.
 pub(crate) const READ_ADVICE: &str = "a read had raised the mark, and the reader had not written here. If \
     it holds another lock, name this resource's lock under `locks:`, and let clients send their lock's name \
     with the token, as `fencegate hold` does";
 
-/// A statement as it came, still percent-encoded. The room is used again for the next statement, and only a
-/// raise or a refusal decodes it.
+/// A statement as it came, still percent-encoded. The buffers are reused for the next statement, and only a raise or
+/// a refusal decodes it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct RawStatement {
     holder: Vec<u8>,
     lock: Vec<u8>,
-    /// Not encoded.
+    /// The login's name, which is not encoded.
     login: Vec<u8>,
 }
 
@@ -45,19 +46,19 @@ impl RawStatement {
         stated
     }
 
-    /// Notes who the client says it is. Any bytes are accepted.
+    /// Sets who the client says it is. Any bytes are accepted.
     #[inline]
     pub(crate) fn set_holder(&mut self, encoded: &[u8]) {
         keep_start(&mut self.holder, encoded);
     }
 
-    /// Notes the lock that the client names. Any bytes are accepted.
+    /// Sets the lock that the client names. Any bytes are accepted.
     #[inline]
     pub(crate) fn set_lock(&mut self, encoded: &[u8]) {
         keep_start(&mut self.lock, encoded);
     }
 
-    /// Notes the name in `clients`, or the database's account.
+    /// Sets the login: the name in `clients`, or the database's account.
     #[inline]
     pub(crate) fn set_login(&mut self, name: &str) {
         keep_start(&mut self.login, name.as_bytes());
@@ -91,7 +92,7 @@ fn keep_start(room: &mut Vec<u8>, encoded: &[u8]) {
     room.extend_from_slice(&encoded[..encoded.len().min(ENCODED_BYTES_MAX)]);
 }
 
-/// `�` replaces all that controls a terminal, or hides or reorders text.
+/// Makes a text safe to show: cuts it, and puts `�` for characters that control a terminal, or hide or reorder text.
 pub(crate) fn readable(decoded: &str) -> Option<Box<str>> {
     let is_unsafe = |c: char| {
         c.is_control()
@@ -125,7 +126,7 @@ impl ClientStatement {
     }
 }
 
-/// Keeps the statements of the latest raises alive. All who remember a raise have only a weak reference, so
+/// Keeps the statements of the latest raises alive. Every record of a raise has only a weak reference, so
 /// [`KEPT_MAX`] bounds the memory of all their texts. Equal statements are kept once.
 #[derive(Default, Debug)]
 pub(crate) struct StatementCache(Mutex<StatementGenerations>);
@@ -153,7 +154,7 @@ impl StatementCache {
     }
 }
 
-/// What is known of the request that has raised a mark, besides its address.
+/// Details of the request that has raised a mark, besides its address.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct RaiserInfo {
     /// Empty if the client has said nothing, or if [`StatementCache`] has forgotten it.
@@ -162,7 +163,7 @@ pub(crate) struct RaiserInfo {
     pub(crate) read: bool,
 }
 
-/// What is shown beside a raise or a refusal. The public types of events can't take further fields.
+/// Extra details of a raise or a refusal. They are separate because the public event types can't get more fields.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct EventRemarks {
     /// The statement of the client that has raised the mark, or was refused.

@@ -8,7 +8,7 @@ use prometheus_client::registry::Registry;
 
 use super::{MetricLabels, register, register_seconds};
 
-/// The peers of a TLS connection.
+/// Which of the gate's TLS connections a metric is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TlsSide {
     /// The clients of a listener.

@@ -1,4 +1,5 @@
-//! The metrics that show a store that fails, and connections near their limit. They are the same for all protocols.
+//! The metrics of each listener's connections to its store: failed requests, reachability, and how much of
+//! `max_connections` is in use. They are the same for all protocols.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -24,7 +25,7 @@ pub struct UpstreamLevels {
 /// How full a part of `max_connections` is.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotOccupancy {
-    /// Without the gate's own idle connections, which make room on demand.
+    /// The connections in use. Idle pooled connections don't count, because they make room on demand.
     pub(crate) in_use: usize,
     pub(crate) max: usize,
 }
@@ -50,7 +51,7 @@ impl UpstreamFailures {
         }
     }
 
-    /// Counts an answer in which the store reports its own failure.
+    /// Counts a response in which the store reports its own failure.
     pub(crate) fn count_server_error(&self) {
         self.server_errors.inc();
     }
@@ -132,7 +133,7 @@ impl Metrics {
     /// Sets the gauges of these listeners, and removes those of all others.
     pub(crate) fn set_upstream_levels<'n>(&self, all: impl Iterator<Item = (&'n str, UpstreamLevels)>) {
         let health = &self.upstream_health;
-        // A scrape that runs meanwhile must not find them empty.
+        // Lock the registry, so that a concurrent scrape doesn't find the gauges empty.
         let _registry = self.registry.lock();
         health.reachable.clear();
         health.connections.clear();

@@ -1,4 +1,5 @@
-//! What the gate knows about the role of a listener's server: its metrics, log lines and events.
+//! Reports whether each listener's backend has a primary, and each failover: in the metrics, the log and the events.
+//! The polls that find this out are in `gate/upstream/`.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -8,7 +9,7 @@ use prometheus_client::registry::Registry;
 use super::events::{GateEventKind, UpstreamChange, UpstreamState};
 use super::{MetricLabels, Metrics, register};
 
-/// The metrics of the listeners whose servers are asked.
+/// The metrics of the listeners whose servers are polled.
 #[derive(Debug)]
 pub(super) struct UpstreamMetrics {
     has_primary: Family<MetricLabels<1>, Gauge>,
@@ -39,10 +40,10 @@ impl UpstreamMetrics {
 }
 
 impl Metrics {
-    /// Sets the gauges: each listener's name, its state, and whether it has trouble.
+    /// Sets the gauges from each listener's name, its state, and whether it has an error.
     pub(crate) fn set_upstreams<'n>(&self, all: impl Iterator<Item = (&'n str, UpstreamState, bool)>) {
         let metrics = &self.upstreams;
-        // A scrape that runs meanwhile must not find them empty.
+        // Lock the registry, so that a concurrent scrape doesn't find the gauges empty.
         let _registry = self.registry.lock();
         metrics.has_primary.clear();
         metrics.has_error.clear();

@@ -1,5 +1,6 @@
-//! Warnings about requests that pass, although something is wrong with them. Each configuration of a
-//! listener has its own, so a reload clears them.
+//! Warnings about requests that pass although something is wrong with them, such as a write whose token no rule
+//! compares, or a write that takes longer than `settle_after`. They are logged at a limited rate, and kept for the
+//! status. Each configuration of a listener has its own warnings, so a reload clears them.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,13 +21,14 @@ pub(crate) struct ListenerWarnings {
     /// The time of the slowest write so far, rounded up.
     slowest_seconds: AtomicU64,
     began: Instant,
-    /// Each sample uses up one second. This is the first unused one since `began`.
+    /// The rate limit of sampling. Each sample uses up one second, and this is the first unused second since `began`.
     sampled_until: AtomicU64,
     has_seen_s3: AtomicBool,
     kept: Mutex<Vec<ListenerWarning>>,
 }
 
-// The public `Decisions` holds this type, and was released with this trait. A panic leaves no half warning in `kept`.
+// The public `DecisionCounters` holds this type, and was released with this trait. A panic can't leave a partial warning in
+// `kept`.
 impl std::panic::RefUnwindSafe for ListenerWarnings {}
 
 /// One warning, with a request that has caused it.
@@ -40,7 +42,7 @@ pub(crate) struct ListenerWarning {
     logged: Instant,
 }
 
-/// A write whose token no fence compares. Only some are examined, because that looks at all rules.
+/// A write whose token no fence compares. Only some such writes are examined, because that checks all rules.
 #[derive(Debug)]
 pub(crate) struct UncomparedWrite(Option<Box<NearMiss>>);
 
@@ -80,7 +82,7 @@ impl ListenerWarnings {
         }
     }
 
-    /// Whether [`ListenerWarnings::signed_for_s3`] has nothing more to say.
+    /// Whether [`ListenerWarnings::signed_for_s3`] has given its one warning already.
     #[inline]
     pub(crate) fn has_seen_s3(&self) -> bool {
         self.has_seen_s3.load(Ordering::Relaxed)
@@ -98,7 +100,7 @@ impl ListenerWarnings {
         self.warn(UNORDERED, NearMiss::without_rule(subject), client);
     }
 
-    /// Warns that the store has worked on so many writes for longer than `settle_after` (A4).
+    /// Warns that the store has worked on `count` writes for longer than `settle_after` (A4 in `docs/guarantees.md`).
     #[cold]
     pub(crate) fn slow_writes(&self, count: u64, took: Duration, settle_after: Duration, client: IpAddr) {
         self.slow_writes.inc_by(count);
@@ -140,8 +142,8 @@ impl ListenerWarnings {
         }
     }
 
-    /// Returns whether the warning is news. Writes that are far from every rule must not hide one that
-    /// misses a rule by a letter, so these are kept apart.
+    /// Stores a warning, and returns whether it should be logged. Writes that are far from every rule must not hide one
+    /// that misses a rule by a letter, so the two are stored apart.
     fn keep(&self, new: &ListenerWarning) -> bool {
         let mut kept = self.kept.lock();
         let is_alike = |old: &ListenerWarning| {

@@ -1,5 +1,6 @@
-//! The protocols that a listener can speak. A new protocol is a folder with its
-//! [`Protocol`](crate::gate::Protocol), and a line here.
+//! The table of protocols that a listener can speak, and the functions that load a configuration with this table.
+//!
+//! To add a protocol, implement [`Protocol`](crate::gate::Protocol) in a new folder, and add a line to [`PROTOCOLS`].
 
 pub mod http;
 pub mod redis;

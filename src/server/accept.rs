@@ -1,4 +1,5 @@
-//! Takes connections from a listening socket, and hands each one to the core with the fewest connections.
+//! The accept loop of a listening socket. It hands each new connection to the *core* (worker thread) that has the
+//! fewest connections. A semaphore limits the number of clients, so that the process doesn't run out of files.
 //!
 //! The sockets don't use SO_REUSEPORT. With it, a second process could listen on the same port, and half of
 //! the writes would miss the fence.
@@ -14,13 +15,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use super::core::{CoreMessage, ListenerId, WorkerCores};
 use crate::observe::paced;
 
-/// Connections that the kernel keeps for us.
+/// How many connections the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
 
-/// A listening socket.
+/// Opens a non-blocking listening socket.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // Without it, a restart would have to wait until old connections have timed out.
+    // Without this option, a restart would have to wait until old connections have timed out.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
@@ -28,9 +29,9 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// Takes connections for the listener that owns the socket. When no listener owns it any more, the
-/// connections that the kernel has already taken are still served, and then the socket is closed. Each
-/// connection needs one of `permits` until it ends. If none is free, clients wait.
+/// Accepts connections for the listener that `owner` names. When that becomes `None`, the connections in the
+/// kernel's queue are still served, and then the socket is closed. Each connection holds a permit of `permits` until
+/// it ends. If none is free, new clients wait.
 pub async fn accept(
     socket: TcpListener,
     mut owner: watch::Receiver<Option<ListenerId>>,
@@ -58,7 +59,7 @@ pub async fn accept(
             _ = owner.wait_for(Option::is_none) => return,
         };
         listener = owner.borrow().unwrap_or(listener);
-        // The socket leaves this runtime, and goes to that of its core.
+        // Deregister the socket from this runtime, so that its core's runtime can take it.
         match accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
             Ok((stream, peer)) => {
                 if stream.set_nodelay(true).is_ok() {
@@ -80,7 +81,7 @@ pub async fn accept(
     }
 }
 
-/// Waits for a free place. `None` if the socket has lost its owner before that.
+/// Waits for a permit for one more client. Returns `None` if the socket loses its listener first.
 async fn acquire_permit(
     permits: &Arc<Semaphore>,
     owner: &mut watch::Receiver<Option<ListenerId>>,

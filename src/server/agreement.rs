@@ -1,9 +1,12 @@
-//! Decides whether this gate can run beside another active one. If both enforce tokens for a request, they must
-//! have a name for its resource in common. Otherwise a new holder at one gate would not shut out an old holder at
-//! the other.
+//! Decides whether this gate can run beside another active one (`store.active: all`). Each gate publishes a
+//! *declaration* of its rules in etcd, and this module compares two of them.
 //!
-//! Two lists of rules are compared as a reload compares them. So a reload that renames resources always keeps the
-//! earlier names with which its gate still agrees with the others. The key `s3` counts as a part of the rules.
+//! If both gates enforce tokens for a request, they must have a name for its resource in common. Otherwise a new
+//! holder at one gate would not shut out an old holder at the other. An *objection* is a difference that keeps this
+//! gate from serving, or from reloading.
+//!
+//! Two lists of rules are compared in the same way as in a reload. So a reload that renames resources always keeps
+//! the earlier names with which its gate still agrees with the others. The key `s3` counts as a part of the rules.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -14,11 +17,11 @@ use crate::base::TokenFormat;
 use crate::decide::rules::{LockNames, RenameEffect, TokenKinds};
 use crate::gate::{AnySettings, GateConfig, SettingsParser};
 
-/// Why this gate asks. It decides what the operator has to do.
+/// When the comparison is made. It selects some of the checks, and the hint for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AgreementOccasion {
     Start,
-    /// A gate goes on with rules that have served before.
+    /// The gate goes on with rules that have served before.
     Resume,
     Reload,
     ForgetOldNames,
@@ -26,7 +29,8 @@ pub(super) enum AgreementOccasion {
 
 /// The rules that this gate runs, or is about to.
 pub(super) struct RulesProposal {
-    /// Its first state counts. The other one only brings lists that other gates may have left out.
+    /// This gate's declaration. Only its first state is compared. A second state just supplies lists of rules that other
+    /// gates may have left out of their declarations.
     own: GateDeclaration,
     readers: HashMap<&'static str, SettingsParser>,
     occasion: AgreementOccasion,
@@ -47,7 +51,7 @@ impl RulesProposal {
         }
     }
 
-    /// What speaks against running beside the gate that has declared `text`, with the cure.
+    /// The objection to running beside the gate that has declared `text`, with a hint. `None` if the gates agree.
     pub(super) fn objection(&self, text: &str) -> Option<String> {
         let Some(other) = GateDeclaration::read(text) else {
             return Some(UNREADABLE.to_owned());
@@ -68,7 +72,7 @@ impl RulesProposal {
         other.states.iter().try_for_each(check).err()
     }
 
-    /// The differences from that gate that don't keep this one from serving.
+    /// Warnings about differences from the gate that has declared `text`. They don't keep this gate from serving.
     pub(super) fn warnings(&self, text: &str) -> BTreeSet<String> {
         let Some(other) = GateDeclaration::read(text) else {
             return BTreeSet::new();
@@ -109,7 +113,7 @@ impl RulesProposal {
     }
 }
 
-/// The other gate may also be paused or dead, with writes under way.
+/// A warning if the other gate still has the earlier names. It may also be paused or dead, with writes under way.
 fn rename_warning(mine: &DeclaredListener, its: &DeclaredListener) -> Option<String> {
     (mine.rules != its.rules && mine.earlier.contains(&its.rules)).then(|| {
         format!(
@@ -123,7 +127,8 @@ fn rename_warning(mine: &DeclaredListener, its: &DeclaredListener) -> Option<Str
 /// The digest of a list of rules, and the `s3.domains` of its listener.
 type RulesVersion = (String, Option<Vec<String>>);
 
-/// The present rules of a listener, and then its earlier ones. Without both listeners' `s3`, neither one's counts.
+/// The present rules of a listener, followed by its earlier ones. `s3.domains` is included only if both `listener`
+/// and `beside` have declared that key, which older versions don't.
 fn versions(listener: &DeclaredListener, beside: &DeclaredListener) -> Vec<RulesVersion> {
     let reading = beside.reading.as_ref().and(listener.reading.as_ref());
     let digests = [&listener.rules].into_iter().chain(&listener.earlier).enumerate();
@@ -137,7 +142,7 @@ fn versions(listener: &DeclaredListener, beside: &DeclaredListener) -> Vec<Rules
 struct GateComparison<'c> {
     proposal: &'c RulesProposal,
     lists: [&'c BTreeMap<String, DeclaredRules>; 2],
-    /// The lists that were read so far.
+    /// A cache of the rules that have been parsed so far.
     read: RefCell<HashMap<RulesVersion, Rc<dyn AnySettings>>>,
 }
 
@@ -172,7 +177,7 @@ impl GateComparison<'_> {
         ))
     }
 
-    /// Compares the listeners that may get the same requests: counterparts, and those with the same backend.
+    /// Compares the listeners that may get the same requests: each [`counterpart`], and those with the same backend.
     fn check_names(&self, own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), String> {
         for mine in own {
             let its_counterpart = counterpart(mine, own, theirs);
@@ -188,7 +193,7 @@ impl GateComparison<'_> {
                 if !are_counterparts && its.upstream != mine.upstream || self.share_names(mine, its)? {
                     continue;
                 }
-                // If one configuration has both kinds of names by itself, then its author wants both.
+                // If one configuration has both ways of naming by itself, then the difference is intended.
                 let is_meant = !are_counterparts
                     && (self.differ(its_counterpart, its)?
                         || self.differ(counterpart(its, theirs, own), mine)?);
@@ -200,15 +205,16 @@ impl GateComparison<'_> {
         Ok(())
     }
 
-    /// Whether the other listener keeps earlier names that a start doesn't have. A holder from before their change is
-    /// known only under them. A start gets them from the memo, unless the other gate has none or they may not fit into it.
+    /// Whether the other listener keeps earlier names that this gate would lack at its start. A holder from before the
+    /// rename is known only under those names. A starting gate reads them from the stored metadata list, unless the other
+    /// gate doesn't save that list, or the rules may be too large for it.
     fn lacks_names_of(&self, mine: &DeclaredListener, its: &DeclaredListener) -> bool {
         let are_stored =
             its.reading.is_some() && its.earlier.iter().all(|digest| self.list(its, digest).is_ok());
         !its.earlier.is_empty() && mine.earlier.is_empty() && !are_stored && !self.keeps_names_of(its, mine)
     }
 
-    /// Whether each request that both listeners fence has a name at both.
+    /// Whether each request that both listeners fence has a resource name that both use.
     fn share_names(&self, one: &DeclaredListener, other: &DeclaredListener) -> Result<bool, String> {
         Ok(!self.differ(Some(one), other)?
             || self.keeps_names_of(one, other)
@@ -225,7 +231,7 @@ impl GateComparison<'_> {
         Ok(renaming == Some(RenameEffect::Renamed))
     }
 
-    /// What one of a listener's [`versions`] does with the requests that the present rules of `other` fence.
+    /// How the entry `at` of a listener's [`versions`] names the requests that the present rules of `other` fence.
     fn renaming(
         &self,
         (one, at): (&DeclaredListener, usize),
@@ -272,8 +278,8 @@ impl GateComparison<'_> {
     }
 }
 
-/// Two gates with different locks for a resource would compare the numbers of both with one mark. No gate can serve
-/// both locks, so a reload only warns: otherwise no gate could be the first to change.
+/// Objects if the gates have different locks for a resource, because the tokens of both locks would be compared with
+/// one mark. A reload only warns of this. No gate can serve both locks, so no gate could be the first to change.
 fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), String> {
     let entries = |listeners: &[DeclaredListener]| -> Vec<LockNames> {
         let reading = listeners.first().and_then(|listener| listener.reading.as_ref());
@@ -283,7 +289,7 @@ fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<
             .collect()
     };
     let conflict = |one: &LockNames, other: &LockNames| {
-        // The narrower template stands for the resources that both guard.
+        // The templates serve as sample names. The narrower one stands for the resources that both entries guard.
         let mut samples = [one, other].into_iter().map(|names| names.shape.as_str());
         one.shape.overlaps(&other.shape, false)
             && !samples.any(|sample| one.lock_of(sample) == other.lock_of(sample))
@@ -302,8 +308,8 @@ fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<
     }
 }
 
-/// The listener among `others` that stands for one of `all`. It has the same name, or else the same port and a name
-/// that `all` doesn't have.
+/// The listener among `others` that corresponds to `listener`, which is one of `all`. It has the same name, or else
+/// the same port and a name that `all` doesn't have.
 fn counterpart<'d>(
     listener: &DeclaredListener,
     all: &[DeclaredListener],

@@ -1,5 +1,8 @@
-//! Looks at the files of TLS, of the gate's logins and of `clients` about once a second. Changed files are
-//! used if they are valid. Invalid files are logged, and the old ones stay in use, except for those of a client.
+//! Picks up changed certificates and secrets without a reload. About once a second, it reads the files of TLS, of
+//! the gate's own logins, and of the logins in `clients`.
+//!
+//! A changed file is used if it is valid. An invalid file is logged, and the old contents stay in use. The exception
+//! is a client's file: that client is refused until the file is corrected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +15,11 @@ use crate::gate::GateConfig;
 use crate::net::{RefreshOutcome, WatchedFiles};
 use crate::observe::{Metrics, NO_LISTENER, TlsFileMetrics, TlsSide};
 
-/// The files are read again each time. Notifications of the system would miss changes on network file systems
+/// The time between two reads of the files. Notifications from the kernel would miss changes on network file systems
 /// and in folders that are replaced as a whole.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// All files of a configuration.
+/// All watched files of a configuration.
 #[derive(Debug)]
 pub struct SecretFileWatcher {
     tls: Vec<CertificateFiles>,
@@ -40,7 +43,7 @@ struct CertificateFiles {
 }
 
 impl SecretFileWatcher {
-    /// The files that the configuration names.
+    /// Collects the files that the configuration names.
     pub fn of(config: &GateConfig, metrics: &Metrics) -> SecretFileWatcher {
         let mut all = Vec::new();
         let mut add = |listener: &str, side, watched: Arc<dyn WatchedFiles>| {
@@ -99,7 +102,7 @@ impl SecretFileWatcher {
         }
     }
 
-    /// Looks at them until the task is aborted.
+    /// Polls the files until the task is aborted.
     pub async fn watch(mut self) {
         if self.tls.is_empty() && self.credentials.is_empty() && self.with_clients.is_empty() {
             return;
@@ -125,7 +128,7 @@ impl SecretFileWatcher {
     }
 }
 
-/// The files with which the gate logs in. A role has a task of its own.
+/// The files with which a listener logs in to its backend. The keys of a role are left to `roles.rs`.
 fn secrets_of(configured: &ConfiguredListener) -> impl Iterator<Item = Arc<dyn WatchedFiles>> {
     let listener = &configured.listener;
     let of_sentinels = listener.sentinels.iter().flat_map(|access| &access.login);

@@ -1,5 +1,5 @@
-//! The cores: a thread with its own runtime for each core of the machine. A connection stays on its core
-//! until it ends.
+//! The worker threads that serve clients, called *cores*: one thread with its own runtime for each CPU core. A
+//! connection stays on its core until it ends. Other threads control a core only by sending it a [`CoreMessage`].
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -16,16 +16,16 @@ use crate::base::IdleFlag;
 use crate::gate::{AnyGate, CoreListener};
 use crate::net::SplicePipe;
 
-/// The number of a listener. It is never used for another listener.
+/// Identifies a listener, also across reloads. A number is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ListenerId(pub usize);
 
-/// What a core is told.
+/// A command for a core.
 #[derive(Debug)]
 pub enum CoreMessage {
     /// There is a new listener, with this gate.
     Open(ListenerId, Arc<dyn AnyGate>),
-    /// New requests to this listener are for this gate.
+    /// New requests to this listener go to this gate.
     Replace(ListenerId, Arc<dyn AnyGate>),
     /// This listener takes no more connections.
     StopAccepting(ListenerId),
@@ -33,20 +33,20 @@ pub enum CoreMessage {
     Serve {
         /// The client's socket, non-blocking.
         stream: std::net::TcpStream,
-        /// Where the client is.
+        /// The client's address.
         peer: SocketAddr,
-        /// The listener that has taken it.
+        /// The listener that has accepted the connection.
         listener: ListenerId,
-        /// Its place among the clients, given back when the connection ends.
+        /// The connection's permit under the limit on clients. It is released when the connection ends.
         permit: OwnedSemaphorePermit,
     },
     /// Close idle connections at once, and the others after their present request.
     Close,
     /// Reset idle connections to the backends, because this instance is no longer the owner.
     OwnershipLost,
-    /// Answer, to show that this core still works.
+    /// Reply, to show that this core still works.
     Ping(oneshot::Sender<()>),
-    /// Drop this value, to show that this core is between two turns of its tasks.
+    /// Drop this value. That tells the sender that this core is between two polls of its tasks.
     Release(Arc<dyn Any + Send + Sync>),
     /// End all connections now, and the core with them.
     Abort,
@@ -59,7 +59,7 @@ pub struct WorkerCores(Arc<[Arc<WorkerCore>]>);
 #[derive(Debug)]
 struct WorkerCore {
     sender: mpsc::UnboundedSender<CoreMessage>,
-    /// Connections that this core has and that have not ended.
+    /// The number of open connections on this core.
     connections: AtomicUsize,
     ended: tokio::sync::Semaphore,
 }
@@ -71,7 +71,7 @@ impl WorkerCores {
         let mut cores = Vec::new();
         for index in 0..count {
             let runtime = tokio::runtime::Builder::new_current_thread()
-                // The default of 61 tasks between two looks at the sockets splits the batches of a busy core.
+                // By default tokio polls the sockets after every 61 tasks, which splits the batches of a busy core.
                 .event_interval(256)
                 .enable_all()
                 .build()?;
@@ -93,7 +93,7 @@ impl WorkerCores {
         Ok(WorkerCores(cores.into()))
     }
 
-    /// Hands a connection to the core with the fewest.
+    /// Hands a connection to the core with the fewest connections.
     pub fn send_to_least_busy(&self, message: CoreMessage) {
         let core = self
             .0
@@ -107,14 +107,14 @@ impl WorkerCores {
         }
     }
 
-    /// Tells every core.
+    /// Sends a message to every core.
     pub fn broadcast(&self, message: impl Fn() -> CoreMessage) {
         for core in self.0.iter() {
             let _ended_already = core.sender.send(message());
         }
     }
 
-    /// Waits for an answer of every core. False if a core has ended. While a core hangs, this doesn't return.
+    /// Waits for a response of every core. False if a core has ended. While a core hangs, this doesn't return.
     pub async fn are_alive(&self) -> bool {
         for core in self.0.iter() {
             let (ping, response) = oneshot::channel();
@@ -125,7 +125,7 @@ impl WorkerCores {
         true
     }
 
-    /// Connections that have not ended.
+    /// The number of open connections on all cores.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.0
@@ -158,12 +158,11 @@ struct ServedConnection {
 struct LocalListener {
     part: Box<dyn CoreListener>,
     clients: usize,
-    /// Since when it takes no more connections.
+    /// When the listener stopped taking connections.
     left_at: Option<Instant>,
 }
 
-/// How long after [`CoreMessage::StopAccepting`] a core may still get connections that the listener's socket has taken
-/// before.
+/// How long after [`CoreMessage::StopAccepting`] a core may still get connections that were accepted before.
 const LAST_CLIENTS_MAX: Duration = Duration::from_secs(10);
 
 impl LocalListener {
@@ -172,7 +171,7 @@ impl LocalListener {
     }
 }
 
-/// One core's life.
+/// The main loop of one core.
 async fn run(mut messages: mpsc::UnboundedReceiver<CoreMessage>, connections: &AtomicUsize) {
     let mut listeners: HashMap<ListenerId, LocalListener> = HashMap::new();
     let mut tasks = JoinSet::new();

@@ -1,8 +1,9 @@
-//! The *declaration* of a gate: what decides the names of its resources and the kinds of its tokens. With
-//! `store.active: all`, each gate keeps it in etcd as JSON, for the other gates to compare.
+//! The *declaration* of a gate: the part of its configuration that decides the names of its resources and the kinds
+//! of its tokens. With `store.active: all`, each gate publishes it in etcd as JSON. The other gates compare it with
+//! their own (`agreement.rs`), because a fence only works if all gates use the same resource names.
 //!
-//! It has each listener's name, port, backend and [`RequestParsing`], and of each rule the keys in [`RULE_KEYS`]. These hold no
-//! password and no file's content.
+//! A declaration has each listener's name, port, backend and [`RequestParsing`], and the keys in [`RULE_KEYS`] of each rule.
+//! These hold no password and no file's content.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -16,17 +17,17 @@ use crate::base::TokenFormat;
 use crate::decide::rules::{FenceSummary, NameShape, RuleMode, ShapePart};
 use crate::gate::GateConfig;
 
-/// What one gate declares.
+/// The declaration of one gate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct GateDeclaration {
     format: u64,
-    /// The listeners. During a reload there are two states: the one before it, and the one after it.
+    /// The listeners. During a reload there are two states: those before it, and those after it.
     pub(super) states: Vec<Vec<DeclaredListener>>,
-    /// The lists of rules by their digests. A text leaves out those that don't fit into it.
+    /// The lists of rules by their digests. The published text leaves out those that don't fit into it.
     pub(super) lists: BTreeMap<String, DeclaredRules>,
 }
 
-/// One listener.
+/// One listener in a declaration.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct DeclaredListener {
     pub(super) name: String,
@@ -35,9 +36,9 @@ pub(super) struct DeclaredListener {
     pub(super) upstream: String,
     /// The digest of its rules.
     pub(super) rules: String,
-    /// The digests of the earlier rules under whose names it fences too.
+    /// The digests of the earlier rules under whose resource names the listener also fences.
     pub(super) earlier: Vec<String>,
-    /// Versions up to 0.6.0 neither write nor read it. It is no part of a list, so all versions have the same digests.
+    /// Versions up to 0.6.0 neither write nor read this field. It is in no digest, so all versions get the same digests.
     pub(super) reading: Option<RequestParsing>,
 }
 
@@ -48,11 +49,11 @@ pub(super) struct RequestParsing {
     pub(super) s3: Vec<Option<Vec<String>>>,
     /// The `resource` and the `lock` of each entry of `locks`.
     pub(super) locks: Vec<[String; 2]>,
-    /// Keys that give no request another name, but should be the same at all gates.
+    /// Keys that don't affect resource names, but should be the same at all gates.
     pub(super) others: BTreeMap<String, Value>,
 }
 
-/// All that is needed to name a listener's requests again.
+/// The settings that are needed to compute a listener's resource names again later.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct RulesDescription {
     pub(super) list: DeclaredRules,
@@ -63,9 +64,9 @@ pub(super) struct RulesDescription {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct DeclaredRules {
     pub(super) protocol: String,
-    /// As a configuration has them.
+    /// The rules in the syntax of a configuration, reduced to [`RULE_KEYS`].
     pub(super) rules: Vec<Value>,
-    /// For gates that have no listener of this protocol, and so can't read the rules.
+    /// The enforced resources, for gates that have no listener of this protocol and so can't parse the rules.
     names: Vec<DeclaredResource>,
 }
 
@@ -87,7 +88,8 @@ enum DeclaredNamePart {
 }
 
 impl GateDeclaration {
-    /// Of a configuration whose rules have taken over the earlier ones. `shown` is the configuration as JSON.
+    /// The declaration of a configuration. Its rules must have taken over the earlier names already. `shown` is the
+    /// configuration as JSON.
     pub(super) fn of(config: &GateConfig, shown: &Value) -> GateDeclaration {
         let (mut lists, locks) = (BTreeMap::new(), locks_of(config, shown));
         let entries = shown["locks"].as_array().into_iter().flatten();
@@ -124,7 +126,7 @@ impl GateDeclaration {
         }
     }
 
-    /// Of a gate that reloads from `before` to this.
+    /// The declaration during a reload from `before` to `self`. It has both states.
     pub(super) fn after(&self, before: &GateDeclaration) -> GateDeclaration {
         let mut both = self.clone();
         both.states.extend(before.states.iter().cloned());
@@ -133,7 +135,7 @@ impl GateDeclaration {
         both
     }
 
-    /// The text for other gates. The present rules come first, as long as there is room.
+    /// The JSON for the other gates. Its lists have a size limit, and the present rules get room first.
     pub(super) fn text(&self) -> String {
         let listeners = self.states.iter().flatten();
         let present = listeners.clone().map(|listener| &listener.rules);
@@ -149,7 +151,7 @@ impl GateDeclaration {
         json!({ "format": self.format, "states": self.states, "lists": lists }).to_string()
     }
 
-    /// Reads another gate's text. `None` if this version doesn't write such a text.
+    /// Parses another gate's JSON. `None` if it is not in the format of this version.
     pub(super) fn read(text: &str) -> Option<GateDeclaration> {
         let read = serde_json::from_str::<GateDeclaration>(text).ok()?;
         (read.format == FORMAT && !read.states.is_empty()).then_some(read)
@@ -157,7 +159,8 @@ impl GateDeclaration {
 }
 
 impl RulesDescription {
-    /// Of the listener's rules, and then of the earlier ones whose names it keeps. `shown` is the listener as JSON.
+    /// Describes the listener's present rules, and then the earlier ones whose names it keeps. `shown` is the listener
+    /// as JSON.
     pub(super) fn all_of(configured: &ConfiguredListener, shown: &Value) -> Vec<RulesDescription> {
         let present = || {
             let (list, s3) = (
@@ -181,7 +184,8 @@ pub(super) fn locks_of(config: &GateConfig, shown: &Value) -> Vec<[String; 2]> {
         .flatten()
         .filter_map(|entry| {
             let resource = entry["resource"].as_str()?;
-            // The template fits itself, and so gives that of its lock in the service's plain spelling.
+            // A resource's template matches itself as a name. So this gives the lock's template, in the service's
+            // plain spelling.
             Some([
                 resource.to_owned(),
                 config.listeners.first()?.settings.lock_of(resource)?,
@@ -190,7 +194,7 @@ pub(super) fn locks_of(config: &GateConfig, shown: &Value) -> Vec<[String; 2]> {
     entries.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// `required` has the resources of the entries of `locks` with that key.
+/// The values for [`RequestParsing::others`]. `required` has the resources of the entries of `locks` with `required: true`.
 fn other_keys(
     configured: &ConfiguredListener,
     shown: &Value,
@@ -209,7 +213,7 @@ fn other_keys(
         ("safe_methods", json!(methods)),
         ("format: hex", json!(hex)),
     ];
-    // The oldest gate forgets marks for all.
+    // The gates should agree on this, because the oldest gate forgets marks for all of them.
     let durations: BTreeSet<_> = configured
         .fences
         .iter()
@@ -245,7 +249,8 @@ impl DeclaredRules {
         }
     }
 
-    /// The text of a configuration with one listener that has these rules. It names no file.
+    /// Builds the text of a configuration with one listener that has these rules, so that they can be parsed. The
+    /// text names no file.
     pub(super) fn configuration(&self, s3: Option<&[String]>) -> String {
         let named = |(index, rule): (usize, &Value)| {
             let mut rule = rule.as_object().cloned().unwrap_or_default();
@@ -264,14 +269,14 @@ impl DeclaredRules {
         if !self.rules.is_empty() {
             listener["rules"] = self.rules.iter().enumerate().map(named).collect();
         } else if matches!(&*self.protocol, "postgres" | "mysql") {
-            // Only then may these listeners lack rules.
+            // A listener for these databases may lack rules only if it observes.
             listener["mode"] = RuleMode::Observe.as_str().into();
         }
         let whole = json!({ "version": 1, "store": { "kind": "memory" }, "listeners": [listener] });
         format!("{whole:#}")
     }
 
-    /// The format for each template of a resource. `None` stands for the names that clients give.
+    /// The token format for each resource template. The key `None` stands for resources that the client names itself.
     fn formats(&self) -> HashMap<Option<&str>, TokenFormat> {
         let listed = self.rules.iter().filter_map(|rule| rule["fences"].as_array());
         let fences = self.rules.iter().chain(listed.flatten());
@@ -284,7 +289,7 @@ impl DeclaredRules {
             .collect()
     }
 
-    /// The fences that enforce. Their rule is `listener`.
+    /// The fences that the rules enforce. Each gets `listener` as the name of its rule.
     pub(super) fn fences(&self, listener: &str) -> impl Iterator<Item = FenceSummary> {
         let rule = Arc::<str>::from(listener);
         let formats = self.formats();
@@ -349,7 +354,7 @@ fn drop_defaults(keys: &mut Value) {
         !is_default && *value != false && key != "max_step"
     });
     for key in ["match", "token", "resource"] {
-        // Not deeper: the keys of `match.headers` are the user's own.
+        // Recurse only into these keys, because the keys inside `match.headers` are the user's own.
         if let Some(below) = keys.get_mut(key) {
             drop_defaults(below);
         }
@@ -387,5 +392,5 @@ const RULE_KEYS: [&str; 9] = [
     "token",
     "fences",
 ];
-/// Room for about a thousand rules.
+/// The size limit of the lists in a declaration. It has room for about a thousand rules.
 pub(super) const LISTS_BYTES_MAX: usize = 256 << 10;

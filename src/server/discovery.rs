@@ -1,8 +1,9 @@
-//! A gate's note: its configuration file, and how to reach its admin address. Commands with `-c FILE` read the
-//! note, because the file may have changed since the gate has started.
+//! Lets commands find a running gate on the same machine. Each gate publishes a *discovery record*: the path of its
+//! configuration file, and how to reach its admin address. Commands with `-c FILE` read the record, because the file
+//! may have changed since the gate has started.
 //!
-//! The note is a file in memory that the gate keeps open. Others read it through `/proc/PID/fd`. So it needs no
-//! folder, it ends with the process, and the kernel shows it only to the gate's user and to root.
+//! The record is a file in memory (`memfd_create(2)`) that the gate keeps open. Others read it through `/proc/PID/fd`.
+//! So it needs no folder, it ends with the process, and the kernel shows it only to the gate's user and to root.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -17,12 +18,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{self, AdminConfig};
 
-/// What a gate has started with. No reload changes it. Other versions read it too, so members may only be added.
+/// The settings that a gate has started with. No reload changes them. Other versions read this, so only add fields.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DiscoveryRecord {
     /// The absolute path of the configuration.
     file: OsString,
-    /// The variables in `admin.bind`. Gates that share a file differ in them.
+    /// The environment variables in `admin.bind`. They tell apart gates that share a configuration file.
     variables: BTreeMap<String, Option<String>>,
     pub(crate) bind: SocketAddr,
     pub(crate) has_tls: bool,
@@ -36,7 +37,7 @@ pub(crate) struct DiscoveryRecord {
 }
 
 impl DiscoveryRecord {
-    /// Leaves this gate's note, until the result is dropped.
+    /// Publishes this gate's record. It exists until the returned file is dropped.
     pub(super) fn publish(file: &Path, admin: &AdminConfig) -> io::Result<File> {
         let variables = config::variables_of_admin_bind(file).into_iter();
         let record = DiscoveryRecord {
@@ -53,8 +54,8 @@ impl DiscoveryRecord {
         Ok(memory)
     }
 
-    /// The notes that this process may read. Gates in other containers are left out: their paths and addresses
-    /// have another meaning.
+    /// The records that this process may read. Gates in other containers are left out, because their paths and addresses
+    /// mean something else here.
     pub(crate) fn all() -> Vec<DiscoveryRecord> {
         let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
         let processes = processes.filter(|entry| entry.file_name().as_encoded_bytes()[0].is_ascii_digit());
@@ -70,7 +71,7 @@ impl DiscoveryRecord {
         let link = format!("/memfd:{NAME} (deleted)");
         let mut open = fs::read_dir(process.join("fd")).ok()?.flatten();
         let found = open.find(|open| fs::read_link(open.path()).is_ok_and(|to| to == Path::new(&link)))?;
-        // The number may stand for a pipe by now.
+        // The descriptor may have been reused for a pipe by now, so opening it must not block.
         let mut options = File::options();
         let options = options.read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY);
         let memory = options.open(found.path()).ok()?;
@@ -99,13 +100,13 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// Saves a look at the open files of all other processes.
+/// Whether the process has `serve` in its command line. This avoids searching the open files of all other processes.
 fn runs_serve(process: &Path) -> bool {
     let words = fs::read(process.join("cmdline")).unwrap_or_default();
     words.split(|byte| *byte == 0).any(|word| word == b"serve")
 }
 
-/// Identifies the root folder and the network of a process.
+/// Identifies the root folder and the network namespace of a process.
 fn namespaces(process: &Path) -> [Option<(u64, u64)>; 2] {
     ["root", "ns/net"].map(|part| {
         let about = fs::metadata(process.join(part)).ok()?;

@@ -1,8 +1,8 @@
-//! Tells the operator that the marks were empty when a gate began to serve. That is right at a first start, but it
-//! looks the same after a loss, and then old tokens pass.
+//! Warns the operator if there were no marks when a gate began to serve. That is normal at a first start. But it
+//! looks the same after the marks were lost, and then old tokens pass.
 //!
-//! Each start with empty marks counts, so a start that fails uses nothing up. A memo keeps the time for later starts, and
-//! for the other gates.
+//! Every start with empty marks warns, so a start that fails doesn't use the warning up. The time is saved in a
+//! metadata list beside the marks, for later starts and for the other gates.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,16 +18,17 @@ struct EmptyStart {
     at_ms: u64,
 }
 
-/// What this run has followed.
+/// The last user of these marks before this run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum PreviousRun {
     Gate,
-    /// No gate has served from these marks. If they aren't clean, `store create` has made them after a loss.
+    /// No gate has served from these marks. If they aren't flagged as clean, `store create` has made them after a loss.
     Nobody,
 }
 
 impl PreviousRun {
-    /// The log's line for a keeper that has to wait. Its refusals give the same cause.
+    /// Returns the log message for a keeper whose raises have to wait at the start. After a loss of the marks, it also
+    /// makes the keeper's refusals name that cause.
     pub(super) fn explain_wait(self, keeper: &Keeper, after_crash: &'static str) -> &'static str {
         match self {
             PreviousRun::Gate => after_crash,
@@ -39,17 +40,17 @@ impl PreviousRun {
     }
 }
 
-/// Call it before the first request. It blocks the thread.
+/// Checks whether the marks are empty, and if so warns and saves the time. Call it before the first request. It blocks.
 pub(super) fn detect(
     store: &LedgerConfig,
     ledger: &dyn Ledger,
     metadata_lists: &MetadataStore,
     metrics: &Metrics,
 ) -> Result<PreviousRun, LedgerError> {
-    // No promise rests on the memo, so a full disk or a damaged memo doesn't stop a start.
+    // No guarantee depends on this list, so a full disk or a damaged list doesn't stop a start.
     let earlier: Option<EmptyStart> = metadata_lists.read(MetadataList::Start).unwrap_or_default().pop();
     let is_empty = ledger.floors().is_empty() && ledger.scan("", None, 1)?.is_empty();
-    // Versions before the id didn't note their starts.
+    // Versions that wrote no id didn't record their starts either. So without an id, a missing entry proves nothing.
     let has_id = || {
         metadata_lists
             .read::<MarksId>(MetadataList::Id)
@@ -83,7 +84,7 @@ fn warn(store: &LedgerConfig) {
             tracing::warn!(folder = %folder.display(), "{}", record::NEW_STORE);
         }
         LedgerConfig::Etcd(etcd) => tracing::warn!(prefix = etcd.prefix, "{}", record::NEW_STORE),
-        // The configuration has a warning.
+        // The check of the configuration warns of this already.
         LedgerConfig::Memory => {}
     }
 }

@@ -1,4 +1,4 @@
-//! The limits of the system on files: how many may be open, and how large a file may be.
+//! The system's limits on files: how many may be open, and how large a file may be.
 //!
 //! Each connection is an open file. If the process reached the limit, requests under way could fail. So the
 //! limit is divided at the start between clients, backends and the admin address. When the share of the
@@ -58,7 +58,7 @@ impl FileBudget {
 
 /// How many files are open now.
 pub fn open_now() -> usize {
-    // Without /proc, a number that is higher than what a start opens.
+    // Without /proc, assume more files than a start opens.
     std::fs::read_dir("/proc/self/fd").map_or(64, Iterator::count)
 }
 

@@ -1,5 +1,7 @@
-//! Finds resources whose tokens change between `integer` and `hex`. Both give numbers that can be compared, but one text
-//! has two values: an old holder's `33` would count as 51, and pass the mark 34.
+//! Keeps a start or a reload from changing a resource's token format between `integer` and `hex`.
+//!
+//! Both formats give numbers that can be compared, but the same text has two values. After a change to `hex`, an old
+//! holder's token `33` would count as 51, and would pass the mark 34.
 
 use crate::base::TokenFormat;
 use crate::decide::rules::{FenceIndex, FenceSummary, RuleMode};
@@ -19,7 +21,8 @@ pub(super) struct FormatChangeError {
     after: TokenFormat,
 }
 
-/// `earlier` has the latest fences first. A fence is compared only with those before its own last use.
+/// Checks the present fences against the earlier ones, which come with the latest first. The search stops at an
+/// earlier fence with the same template and format, so changes from before that one don't count.
 pub(super) fn check_formats(
     earlier: impl Iterator<Item = FenceSummary>,
     present: impl Iterator<Item = FenceSummary>,

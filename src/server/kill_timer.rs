@@ -1,7 +1,10 @@
-//! A timer of the kernel that kills this process if it is paused past its lease (S16). [`KillDeadline`] says when.
+//! A kernel timer that kills this process if it is paused past its lease in etcd (S16 in `contributing/design.md`).
+//! Otherwise the process could wake up after another instance has taken over, and send a write that it had already
+//! checked. [`KillDeadline`] computes when the timer fires.
 //!
-//! Only the cores send fenced bytes, and no task awaits anything between its check of the ownership and its send. So a
-//! core confirms a stop by taking its next message. A request does nothing for this.
+//! When the gate stops sending, the timer is disarmed only after each core (worker thread) has confirmed that it is
+//! not between a check of the ownership and a send. Only the cores send fenced bytes, and no task awaits anything
+//! between those two steps. So a core confirms by handling its next message, and requests need no extra work.
 
 use std::io;
 use std::ptr::null_mut;
@@ -16,14 +19,14 @@ use crate::base::clock::boot_now;
 use crate::decide::owner::KillDeadline;
 use crate::marks::ledger::etcd::ValidityWatchdog;
 
-/// The timer of one tenure.
+/// The kill timer for one term of ownership.
 #[derive(Debug)]
 pub(super) struct KillTimer {
     timer: Arc<KernelTimer>,
     cores: WorkerCores,
 }
 
-/// All cores share one for each stop. The stop is confirmed when the last core has dropped it.
+/// All cores get a reference to one such value for each stop. The stop is confirmed when the last core has dropped it.
 #[derive(Debug)]
 struct StopConfirmation(Arc<KernelTimer>);
 
@@ -35,7 +38,7 @@ struct KernelTimer {
 }
 
 impl KillTimer {
-    /// A timer that is not armed.
+    /// Creates a timer that is not armed.
     pub(super) fn new(cores: WorkerCores) -> io::Result<KillTimer> {
         let timer = Arc::new(KernelTimer::new()?);
         Ok(KillTimer { timer, cores })
@@ -104,7 +107,7 @@ impl Drop for KernelTimer {
 
 // SAFETY: the id has the type of a pointer, but only names a timer of the whole process.
 unsafe impl Send for KernelTimer {}
-// SAFETY: as above.
+// SAFETY: the id only names a timer of the whole process, so any thread may use it.
 unsafe impl Sync for KernelTimer {}
 
 fn timespec(moment: Moment) -> libc::timespec {

@@ -1,5 +1,8 @@
-//! The first step of a start and the last one of a stop: opens the configured store and makes the keeper with
-//! its marks, and closes the store.
+//! Opens and closes the *ledger*: the durable storage of the marks, in a folder, in etcd or in memory. The
+//! configuration calls it `store`. Opening is the first step of a start, and closing is the last step of a stop.
+//!
+//! Opening also creates the *keeper*, which holds the fences. Closing records whether all writes were settled. If they
+//! were not, or if the process crashed, raises have to wait after the next start.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,17 +26,17 @@ use crate::marks::ledger::{FoundId, Ledger, MarksId, MetadataStore, RunMarker, S
 use crate::observe::events::InstanceRole;
 use crate::observe::{Metrics, ProgressLine, instance, record};
 
-/// A store that is open.
+/// An open ledger.
 pub struct OpenedLedger {
-    /// Has the keeper. With a shared store, it is vacant until this instance is the owner.
+    /// Holds the keeper. With etcd, that is a placeholder until this instance becomes the owner.
     pub current_keeper: Arc<CurrentKeeper>,
-    /// With a shared store: the agent that watches the ownership, and its events.
+    /// With etcd: the agent that manages the ownership, and its events.
     pub shared: Option<(Arc<EtcdAgent>, UnboundedReceiver<OwnershipEvent>)>,
     /// How long the next run has to wait after a crash of this one.
     pub settle_after: SettleAfter,
 }
 
-/// Closes the store once: at the end of the process, or earlier to hand a shared store over.
+/// Closes the ledger once: at the end of the process, or earlier to hand shared marks over.
 pub struct LedgerCloser {
     current_keeper: Arc<CurrentKeeper>,
     agent: Option<Arc<EtcdAgent>>,
@@ -46,18 +49,18 @@ impl LedgerCloser {
         self.agent.is_some()
     }
 
-    /// Closes a shared store, so that another instance takes over while this one still finishes its reads.
-    /// The keeper must be sealed. `clean` says that it was settled after that.
+    /// Closes a shared ledger, so that another instance takes over while this one still finishes its reads. The keeper
+    /// must be sealed, so that no more writes commit. `clean` says that all writes were settled after that.
     pub fn hand_over(&mut self, clean: bool) {
         if self.is_shared() && self.outcome.is_none() {
             self.outcome = Some(self.close(clean));
         }
     }
 
-    /// Closes the store if that has not happened yet, and notes there whether all was settled.
+    /// Closes the ledger if that has not happened yet, and records there whether all writes were settled.
     ///
     /// # Errors
-    /// The store could not be closed, or the stop was unclean.
+    /// The ledger could not be closed, or the stop was unclean.
     pub fn finish(mut self) -> Result<(), ServerError> {
         let clean = self.current_keeper.get().is_settled();
         self.outcome.take().unwrap_or_else(|| self.close(clean))
@@ -82,7 +85,7 @@ impl LedgerCloser {
 }
 
 impl OpenedLedger {
-    /// What closes this store.
+    /// Creates the handle that closes this ledger.
     pub fn closer(&self) -> LedgerCloser {
         LedgerCloser {
             current_keeper: Arc::clone(&self.current_keeper),
@@ -91,22 +94,22 @@ impl OpenedLedger {
         }
     }
 
-    /// The agent that watches the ownership of a shared store.
+    /// The agent that manages the ownership, if the marks are in etcd.
     pub fn agent(&self) -> Option<Arc<EtcdAgent>> {
         self.shared.as_ref().map(|(agent, _)| Arc::clone(agent))
     }
 }
 
 /// How long raises have to wait at the start, because the earlier run may have left writes that still take
-/// effect (S10).
+/// effect (S10 in `contributing/design.md`).
 pub fn crash_wait_of(found: RunMarker, settle_after: Duration) -> Duration {
     take_over(Some(found), settle_after).hold
 }
 
-/// Opens the configured store.
+/// Opens the configured ledger, and creates the keeper.
 ///
 /// # Errors
-/// The store is damaged, another process uses it, or its marks can't be compared with the tokens of the
+/// The ledger is damaged, another process uses it, or its marks can't be compared with the tokens of the
 /// rules. It is no error if etcd can't be reached.
 pub fn open(
     config: &GateConfig,
@@ -132,7 +135,7 @@ pub fn open(
         LedgerConfig::Etcd(_) | LedgerConfig::Memory => MetadataStore::in_memory(),
     };
     if let Err(error) = metadata_lists.all() {
-        // This run has sent nothing, so the store keeps the note of the earlier run.
+        // This run has sent nothing, so the ledger keeps the earlier run's flag of a clean or unclean stop.
         ledger.close(found.clean)?;
         return Err(metadata_error(&error));
     }
@@ -149,7 +152,7 @@ pub fn open(
         let why = predecessor.explain_wait(&keeper, record::STARTED_AFTER_CRASH);
         tracing::warn!(?hold, "{why}");
         if !waits {
-            // That run used nothing, so its `settle_after` doesn't count any more.
+            // The earlier run used no resource, so its `settle_after` doesn't count any more.
             let _only_a_longer_wait = keeper.record_settle_after(settle_after);
         }
     }
@@ -163,7 +166,7 @@ pub fn open(
     })
 }
 
-/// Refuses a folder without the marks of `store.id`, and changes nothing in it.
+/// Refuses a folder that doesn't have the marks of `store.id`. It changes nothing in the folder.
 pub(crate) fn check_folder(config: &GateConfig) -> Result<(), ServerError> {
     let (LedgerConfig::File { path }, Some(id)) = (&config.store, config.marks_id()) else {
         return Ok(());
@@ -174,7 +177,8 @@ pub(crate) fn check_folder(config: &GateConfig) -> Result<(), ServerError> {
     checked.map_err(|wrong| ServerError::OtherKinds(format!("{}: {wrong}", folder.display())))
 }
 
-/// A gate that can't read its memos, or whose rules don't fit them, doesn't serve (S14).
+/// The error for a gate that can't read its metadata lists, or whose rules don't fit them. Such a gate doesn't serve
+/// (S14 in `contributing/design.md`).
 pub(super) fn metadata_error(error: &impl std::error::Error) -> ServerError {
     ServerError::OtherKinds(error.to_string())
 }
@@ -197,7 +201,7 @@ fn open_file(
     })?;
     drop(progress);
     if let Some(complaint) = misfits.complaint() {
-        // This run has sent nothing, so the store keeps the note of the earlier run.
+        // This run has sent nothing, so the ledger keeps the earlier run's flag of a clean or unclean stop.
         ledger.close(found.clean)?;
         return Err(ServerError::OtherKinds(complaint));
     }

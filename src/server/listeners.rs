@@ -1,5 +1,8 @@
-//! The listeners: their sockets, and the gates behind them. A reload replaces them here. If an address stays
-//! the same, its socket is kept, so that no client finds a closed port.
+//! The running listeners: their sockets, and the gates behind them. The start, each reload and the stop change them
+//! through [`ListenerSet`].
+//!
+//! A reload gives each listener a new gate. If an address stays the same, its socket is kept, so that no client finds
+//! a closed port. The replaced gates are *retired*: they are tracked while sessions still run under them.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -24,15 +27,15 @@ pub struct ListenerSet {
     current_keeper: Arc<CurrentKeeper>,
     metrics: Arc<Metrics>,
     cores: WorkerCores,
-    /// One place for each client.
+    /// Limits the number of client connections, with one permit for each.
     permits: Arc<Semaphore>,
     sockets: Vec<ListeningSocket>,
     open: Vec<OpenListener>,
-    /// Listeners that a new configuration left out, and that still have connections.
+    /// Listeners that a reload has removed, and that still have connections.
     left_out: Vec<Weak<ListenerPhase>>,
     /// Gates that a reload has replaced or removed, and that may still have sessions.
     retired: Vec<RetiredGate>,
-    /// The gates of `open`, for each other.
+    /// The gates of `open`, in the form in which they find each other.
     siblings: Arc<SiblingGates>,
     next: usize,
 }
@@ -71,7 +74,7 @@ struct RetiredGate {
 }
 
 impl ListenerSet {
-    /// None yet.
+    /// Creates an empty set.
     pub fn new(
         current_keeper: Arc<CurrentKeeper>,
         metrics: Arc<Metrics>,
@@ -137,12 +140,13 @@ impl ListenerSet {
         keeps.map(|open| open.listener.name.to_string()).collect()
     }
 
-    /// Ends the sessions under earlier configurations that could write past the rules of `all`, the listeners
-    /// that were given to [`ListenerSet::replace`] last. Returns their number.
+    /// Ends the sessions under earlier configurations that could bypass the rules of `all`, and returns their number.
+    /// `all` are the listeners that were last given to [`ListenerSet::replace`].
     pub fn end_outdated_sessions(&self, all: &[ConfiguredListener]) -> usize {
         let end = |retired: &RetiredGate| {
             let latest = self.open.iter().find(|open| open.id == retired.id);
-            // While a listener stays with its backend, its new sessions can pass other listeners' rules too.
+            // Other listeners' rules count only if this listener is gone or has another backend now. Otherwise its new
+            // sessions can bypass those rules too, so ending the old ones would gain nothing.
             let has_left = latest.is_none_or(|latest| {
                 !latest
                     .listener
@@ -164,7 +168,8 @@ impl ListenerSet {
         self.retired.iter().filter_map(end).sum()
     }
 
-    /// Gives a test for whether a write may be under way that the present rules would put under other fences.
+    /// Returns a function that tells whether a write may be under way that the present rules would put under
+    /// other fences.
     pub fn overruled_work(&self) -> impl Fn() -> bool + Send + use<> {
         let gates: Vec<_> = self
             .retired
@@ -179,8 +184,8 @@ impl ListenerSet {
         }
     }
 
-    /// Waits until the stores have no more work that earlier rules let pass and the present ones would fence. Gives a
-    /// warning if that takes longer than `timeout`.
+    /// Waits until the stores run no more commands that earlier rules let pass and the present ones would fence. Returns
+    /// a warning if that takes longer than `timeout`.
     pub async fn wait_for_loose_sessions(&self, timeout: Duration) -> Option<String> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -200,7 +205,7 @@ impl ListenerSet {
         }
     }
 
-    /// Listens on addresses that are new, for [`ListenerSet::replace`].
+    /// Opens a socket for each address that has none yet. The result is for [`ListenerSet::replace`].
     ///
     /// # Errors
     /// The process can't listen on an address. Then nothing has changed.
@@ -222,7 +227,7 @@ impl ListenerSet {
         Ok(new_sockets)
     }
 
-    /// Makes the gate of a listener, and tells the cores.
+    /// Creates the gate of a listener, and sends it to the cores.
     fn open(
         &mut self,
         configured: &ConfiguredListener,
@@ -301,17 +306,17 @@ impl ListenerSet {
             .map(|open| (Arc::clone(&open.listener), Arc::clone(&open.gate)))
     }
 
-    /// Begins a stop: each connection is closed after its answer. New connections are still taken.
+    /// Begins a stop: each connection is closed after its response. New connections are still taken.
     pub fn drain(&self) {
         self.phases().for_each(|phase| phase.drain());
     }
 
-    /// The sessions have had their time to finish: they get only a moment after the listeners have closed.
+    /// Shortens the sessions' grace period after the listeners close, because they have had their time to finish.
     pub fn shorten_grace(&self) {
         self.phases().for_each(|phase| phase.shorten_grace());
     }
 
-    /// Takes the drain back while a long stop serves all clients, or begins it again.
+    /// Undoes the drain while a long stop serves all clients, or begins it again.
     pub fn set_draining(&self, is_draining: bool) {
         for open in &self.open {
             open.phase.set_draining(is_draining);
@@ -345,7 +350,7 @@ impl ListenerSet {
         Ok(())
     }
 
-    /// Takes no more connections. Then no connection begins another request.
+    /// Stops accepting connections, and then keeps the open ones from beginning another request.
     pub async fn close(&mut self) {
         self.stop_accepting().await;
         self.phases().for_each(|phase| phase.close());

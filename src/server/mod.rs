@@ -1,14 +1,20 @@
 //! The process around the gates: start, reload and stop.
 //!
-//! The start has this order: open the ledger, and mark it as in use → read the marks → start the keeper →
-//! start the cores → fetch the keys of roles → open the listeners → say "ready". The ledger comes first, so that a crash after the
-//! first request is always noticed.
+//! The start has these steps. The ledger, which stores the marks, comes first, so that a crash after the first
+//! request is always noticed.
 //!
-//! The stop has this order: say "not ready", and close each connection after its answer → wait for
-//! `drain_delay` → with `version: 2`, wait for sessions → go on serving while long writes or doubts last → close the
-//! listeners → close idle connections → wait for requests in flight or in doubt → close the ledger, and note whether all was settled.
-//! After `drain_delay`, all this takes at most `shutdown_timeout`. While another active gate serves, this one takes
-//! no connection after `drain_delay`.
+//! 1. Open the ledger, flag it as in use, and read the marks.
+//! 2. Start the keeper, which holds the fences, and the cores, which are the worker threads.
+//! 3. Fetch the keys of roles, open the listeners, and report "ready".
+//!
+//! The stop has these steps. Those after `drain_delay` take at most `shutdown_timeout` together.
+//!
+//! 1. Report "not ready", close each connection after its response, and wait for `drain_delay`. If another active
+//!    gate serves, take no connection after that.
+//! 2. With `version: 2`, wait for sessions.
+//! 3. Go on serving while long writes are in flight or in doubt.
+//! 4. Close the listeners and the idle connections, and wait for requests in flight or in doubt.
+//! 5. Close the ledger, and record there whether all writes were settled.
 
 mod accept;
 pub mod admin;
@@ -73,21 +79,21 @@ pub use crate::released::names::server::*;
 pub struct Source {
     /// The file.
     pub path: PathBuf,
-    /// What reads and checks it.
+    /// The function that reads and checks the file.
     pub load: fn(&Path) -> LoadedGateConfig,
 }
 
-/// What becomes of a process that is paused past its lease in etcd.
+/// What happens to a process that is paused past its lease in etcd.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OnPause {
-    /// It goes on, and still sends what it was just about to send.
+    /// The process goes on, and still sends what it was just about to send.
     GoOn,
-    /// The kernel kills it. That doesn't work for process 1.
+    /// The kernel kills the process. That doesn't work for process 1.
     Die,
 }
 
 impl OnPause {
-    /// What the configuration asks of `fencegate serve`.
+    /// The behaviour that the configuration selects for `fencegate serve`.
     pub(crate) fn of(config: &GateConfig) -> OnPause {
         match config.behaviour().dies_when_paused && matches!(config.store, LedgerConfig::Etcd(_)) {
             true => OnPause::Die,
@@ -107,30 +113,31 @@ impl OnPause {
 /// Why a gate could not start, or did not end cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The store is damaged, taken by another instance, or out of reach.
+    /// The marks are damaged, in use by another instance, or inaccessible.
     #[error(transparent)]
     Open(#[from] file::FileOpenError),
-    /// The store in etcd can't be read, or what is configured for it can't be used.
+    /// The marks in etcd can't be read, or the settings for etcd can't be used.
     #[error(transparent)]
     OpenEtcd(#[from] etcd::EtcdOpenError),
-    /// The store has marks that can't be compared with the tokens of the rules, or memos that can't be read. Or it
-    /// has no marks, while there are some beside the configuration. Or it lacks those of `store.id`.
+    /// The marks don't fit the configuration. There are four causes: they can't be compared with the tokens of the rules;
+    /// their metadata lists can't be read; the folder has no marks, while there are some beside the configuration; or
+    /// they are not the marks of `store.id`.
     #[error("{0}")]
     OtherKinds(String),
     /// An address can't be listened on.
     #[error("{what} can't listen on {address}: {source}")]
     Bind {
-        /// Which listener.
+        /// The listener, or the admin address.
         what: String,
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The system's error.
         source: std::io::Error,
     },
     /// The system refuses a thread, a runtime or a signal handler.
     #[error("the system refuses something that fencegate needs to start: {0}")]
     System(#[from] std::io::Error),
-    /// The store could not be closed cleanly.
+    /// The ledger could not be closed cleanly.
     #[error("the marks could not be closed: {0}")]
     Close(#[from] LedgerError),
     /// Writes were still in flight or in doubt. The next start treats this as a crash.
@@ -141,9 +148,9 @@ pub enum ServerError {
     Unclean {
         /// Writes that were in flight.
         in_flight: i64,
-        /// Writes whose answer was lost.
+        /// Writes whose response was lost.
         in_doubt: usize,
-        /// What was left of the wait after a crash, in milliseconds.
+        /// The rest of the wait after a crash, in milliseconds.
         hold_ms: u128,
     },
 }
@@ -152,12 +159,12 @@ pub enum ServerError {
 /// Unlike `fencegate serve`, it never has the process killed, so a paused gate can send late in any `version`.
 ///
 /// # Errors
-/// [`ServerError`]: it could not start, or its stop was unclean.
+/// [`ServerError`]: the gate could not start, or its stop was unclean.
 pub fn run(config: GateConfig, source: Source, log: LogHandle) -> Result<(), ServerError> {
     run_with(OnPause::GoOn, config, source, log)
 }
 
-/// The same for a program that may be killed.
+/// Like [`run`], but `on_pause` decides whether a paused process is killed.
 pub(crate) fn run_with(
     on_pause: OnPause,
     config: GateConfig,
@@ -170,7 +177,7 @@ pub(crate) fn run_with(
     task::runtime()?.block_on(serve(on_pause, config, source, log))
 }
 
-/// Why a gate with the configuration `file` must not begin a new store.
+/// Why a gate with the configuration `file` must not begin with empty marks. `None` if it may.
 pub(crate) fn missed_marks(store: &LedgerConfig, file: &Path) -> Option<String> {
     let LedgerConfig::File { path: folder } = store else {
         return None;
@@ -213,8 +220,8 @@ async fn serve(
     Ok(())
 }
 
-/// When the wait after a crash is over, the store notes the `settle_after` of this run in place of the one
-/// before.
+/// Waits until the wait after a crash is over. Then it saves this run's `settle_after` in the ledger, in place of the
+/// crashed run's.
 async fn end_crash_wait(keeper: Arc<Keeper>, settle_after: SettleAfter) {
     if keeper.recovery_wait_left().is_zero() {
         return;

@@ -1,5 +1,9 @@
-//! Keeps the names of this gate's resources in step with the memo `names` and, if all gates are active, with the other
-//! gates. The methods wait for the disk or for etcd.
+//! Keeps this gate's resource names consistent with those of earlier runs and of other gates. If the names differed,
+//! an old holder could find a resource without a mark, and pass.
+//!
+//! [`NamingSync`] reads and saves the metadata list `names`, which has the rules that gates have used (`naming_entries.rs`). If all
+//! gates are active, it also publishes this gate's rules for the others (`rollout.rs`). It runs at the start, in each
+//! reload, and when a term of ownership begins. Its methods block on the disk or on etcd.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,21 +25,21 @@ use crate::marks::ledger::etcd::EtcdAgent;
 use crate::marks::ledger::{Ledger, MetadataError, MetadataList};
 use crate::server::admin::{EffectiveConfig, ReloadError};
 
-/// It is locked during a reload, and while a tenure begins. A tenure that began during a reload could serve under rules
-/// that were compared neither with the marks nor with the other gates.
+/// The state of the synchronization. It is locked during a reload, and while a term begins. Otherwise a term that
+/// began during a reload could serve under rules that were compared neither with the marks nor with the other gates.
 pub(super) struct NamingSync {
     current_keeper: Arc<CurrentKeeper>,
     proof: Arc<ProofCoordinator>,
     config: Arc<GateConfig>,
     effective: Arc<EffectiveConfig>,
-    /// With `store.active: all`.
+    /// Publishes the rules for the other gates. It exists only with `store.active: all`.
     rollout: Option<DeclarationPublisher>,
-    /// What this gate has saved last.
+    /// The entries that this gate has saved last.
     saved: Vec<NamingEntry>,
-    /// If the last try to save has failed: whether it was to forget the old names.
+    /// `Some` if a save is still due. The value says whether that save has to forget the old names.
     unsaved: Option<bool>,
     has_served: bool,
-    /// For each listener of a reload, the patterns of the names that it has from the memo.
+    /// During a reload: for each listener, the patterns of the names that it has taken from the stored list.
     recalled: Vec<Vec<String>>,
 }
 
@@ -49,7 +53,8 @@ pub(super) enum RecallError {
 }
 
 impl NamingSync {
-    /// Must come before the first connection is accepted. A gate with its own marks takes the stored names over now.
+    /// Call this before the first connection is accepted. A gate that doesn't share its marks takes over the stored names
+    /// now. A gate with etcd does that when its term begins.
     pub(super) fn start(
         (config, effective): (&Arc<GateConfig>, Arc<EffectiveConfig>),
         current_keeper: &Arc<CurrentKeeper>,
@@ -69,7 +74,7 @@ impl NamingSync {
             has_served: false,
             recalled: Vec::new(),
         };
-        // A reload needs the descriptions of the rules that it replaces.
+        // This caches the descriptions of the rules, which a later reload needs for the rules that it replaces.
         naming.names();
         if agent.is_none() {
             naming.recall(current_keeper.get().ledger())?;
@@ -77,11 +82,11 @@ impl NamingSync {
         Ok(Arc::new(Mutex::new(naming)))
     }
 
-    /// Takes over the stored names, and saves the own ones. The gate must not serve before this has succeeded.
+    /// Takes over the stored names, and saves this gate's own. The gate must not serve before this has succeeded.
     pub(super) fn recall(&mut self, ledger: &dyn Ledger) -> Result<(), RecallError> {
         let stored = self.current_keeper.metadata_lists().read(MetadataList::Names)?;
         match self.names().check_formats(&stored) {
-            // An operator is changing the format at one gate after the other.
+            // A gate that has served only warns: an operator may be changing the format at one gate after the other.
             Err(other) if self.has_served => tracing::warn!("{other}"),
             checked => checked?,
         }
@@ -101,7 +106,7 @@ impl NamingSync {
         Ok(())
     }
 
-    /// Gives the rules of a reload the earlier names, and then does [`DeclarationPublisher::propose`].
+    /// The first step of a reload. It gives the new rules the earlier names, and then calls [`DeclarationPublisher::propose`].
     pub(super) fn propose(
         &mut self,
         after: &GateConfig,
@@ -118,7 +123,7 @@ impl NamingSync {
         };
         let keeper = self.current_keeper.get();
         let mut ask_other_gates = || {
-            // A gate that stands by searches when its tenure begins.
+            // A standby searches for other spellings when its term begins.
             if keeper.is_owner() {
                 let spellings = load_spellings(after, keeper.ledger());
                 spellings.map_err(|error| ReloadError(format!("{UNSEARCHED}: {error}")))?;
@@ -128,7 +133,7 @@ impl NamingSync {
                 .map(|rollout| rollout.propose(after, &effective.json, forget_old_names))
                 .transpose()
         };
-        // As at a start, new rules must agree with the other gates by themselves.
+        // As at a start, the new rules must agree with the other gates even without the stored names.
         let mut agreed = ask_other_gates()?;
         self.recalled = names.take_over(&stored);
         if self.recalled.iter().any(|patterns| !patterns.is_empty()) {
@@ -138,13 +143,13 @@ impl NamingSync {
         Ok(agreed)
     }
 
-    /// The entries that a reload takes over. A gate that has not served yet gets them from [`NamingSync::recall`].
+    /// The stored entries that a reload takes over. A gate that has not served yet gets them from [`NamingSync::recall`].
     fn stored_for(&self, after: &NamingEntries<'_>) -> Result<Vec<NamingEntry>, ReloadError> {
         let running = self.names().entries();
         if !self.has_served || after.entries() == running {
             return Ok(Vec::new());
         }
-        // Without etcd, the gate goes by what it has read last. Its next tenure reads the memo again.
+        // If etcd is unreachable, use the list as it was read last. The next term reads it again.
         let metadata_lists = self.current_keeper.metadata_lists();
         let stored: Vec<NamingEntry> = metadata_lists.read(MetadataList::Names).or_else(|error| {
             metadata_lists
@@ -163,7 +168,7 @@ impl NamingSync {
         self.current_keeper.get().doubts.set_new_names(names.collect());
     }
 
-    /// The last step of a reload. It gives warnings.
+    /// The last step of a reload: publishes and saves the new names. Returns warnings.
     pub(super) fn conclude(
         &mut self,
         (config, effective): (&Arc<GateConfig>, Arc<EffectiveConfig>),
@@ -181,14 +186,15 @@ impl NamingSync {
         if self.names().entries() != self.saved || forget_old_names {
             match self.current_keeper.get().is_owner() {
                 true => warnings.extend(self.save(forget_old_names)),
-                // The memo is about the gates that serve.
+                // Only gates that serve are in the list, so a standby saves later.
                 false => self.unsaved = Some(false),
             }
         }
         warnings
     }
 
-    /// Lets this gate join the other active ones, and repeats a save that has failed, until the task is aborted.
+    /// The background task. It makes this gate's first declaration to the other active gates, and then retries any save
+    /// that has failed. It runs until it is aborted.
     pub(super) async fn maintain(naming: Arc<Mutex<NamingSync>>) {
         let mut retry = etcd_retry();
         while !run_blocking(Arc::clone(&naming).lock_owned().await, NamingSync::declare_first)
@@ -224,8 +230,9 @@ impl NamingSync {
         }
     }
 
-    /// Another active gate may still have the rules without a type, and make marks of other spellings. Returns the time
-    /// of the next search, so that searching takes only a small share of etcd's time.
+    /// Searches the marks again for other spellings of ids (`spellings.rs`). Another active gate may still have rules in
+    /// which the id has no type, and create such marks. Returns the time of the next search, which is chosen so that
+    /// searching takes only a small share of etcd's time.
     fn search_again(&mut self) -> Instant {
         let keeper = self.current_keeper.get();
         let start = Instant::now();
@@ -237,8 +244,9 @@ impl NamingSync {
         Instant::now() + start.elapsed() * SEARCH_PAUSE_FACTOR
     }
 
-    /// Makes the first declaration. Rules that have served go on with their rename. Other rules may be a mistake, so they
-    /// must agree with the running gates by themselves. False if etcd doesn't answer.
+    /// Makes the first declaration. Rules that have served before continue their rename, with the stored names. Other
+    /// rules may be a mistake, so they must agree with the running gates without those. Returns false if etcd doesn't
+    /// answer.
     fn declare_first(&mut self) -> bool {
         if self.rollout.is_none() {
             return true;
@@ -248,7 +256,7 @@ impl NamingSync {
             Ok(stored) if self.names().have_served(&stored) && self.take_over(&stored).is_ok() => {
                 AgreementOccasion::Resume
             }
-            // An unreadable memo ends the process when its tenure begins.
+            // An unreadable list needs no handling here: it ends the process when the term begins.
             Ok(_) | Err(MetadataError::Unreadable { .. }) => AgreementOccasion::Start,
         };
         self.declare(occasion);
@@ -268,7 +276,7 @@ impl NamingSync {
         })
     }
 
-    /// Gives a warning if it fails.
+    /// Saves this gate's entries in the list. Returns a warning if that fails.
     fn save(&mut self, forget_old_names: bool) -> Option<String> {
         let (names, metadata_lists) = (self.names(), self.current_keeper.metadata_lists());
         let saved = metadata_lists.change(MetadataList::Names, |stored| {
@@ -289,7 +297,7 @@ impl NamingSync {
     }
 }
 
-/// Does the work on another thread, because this one accepts the clients' connections.
+/// Runs `work` on a blocking thread, because the current thread accepts the clients' connections.
 pub(super) async fn run_blocking<T: Send + 'static>(
     mut naming: OwnedMutexGuard<NamingSync>,
     work: impl FnOnce(&mut NamingSync) -> T + Send + 'static,

@@ -1,5 +1,9 @@
-//! The entries of the memo `names`: the rules under whose names gates have fenced. A gate takes them over when it begins
-//! to serve, and when a reload changes its rules. So nothing gives an old holder a resource without a mark.
+//! Remembers the rules under which gates have named resources. They are stored beside the marks, in the metadata
+//! list `names`. This module decides which entries apply to a listener, and which can be removed.
+//!
+//! If new rules rename a resource, its mark still stands under the old name, and an old holder would pass under the
+//! new one. So a gate takes over the stored rules and fences under their names too. It does that when it begins to
+//! serve, and when a reload changes its rules.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -10,7 +14,7 @@ use super::succession::ConfiguredListener;
 use crate::decide::rules::{NamePattern, RenameEffect};
 use crate::gate::{AnySettings, GateConfig};
 
-/// The rules that a listener has, or has had.
+/// One entry of the list: the rules that a listener has, or has had.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct NamingEntry {
     listener: String,
@@ -20,11 +24,11 @@ pub(super) struct NamingEntry {
     description: RulesDescription,
     /// The resources and the locks of the configuration.
     locks: Vec<[String; 2]>,
-    /// Whether a gate has other names now, and fences under these too.
+    /// True for earlier rules: a gate has other names now, and fences under these too.
     in_effect: bool,
 }
 
-/// A configuration with the entries of its listeners.
+/// The entries for the listeners of one configuration.
 pub(super) struct NamingEntries<'c> {
     listeners: &'c [ConfiguredListener],
     /// For each listener, its present rules and then the earlier ones.
@@ -32,7 +36,7 @@ pub(super) struct NamingEntries<'c> {
 }
 
 impl<'c> NamingEntries<'c> {
-    /// `shown` is the configuration as JSON.
+    /// Builds the entries of a configuration. `shown` is the configuration as JSON.
     pub(super) fn of(config: &'c GateConfig, shown: &serde_json::Value) -> NamingEntries<'c> {
         let locks = locks_of(config, shown);
         let entries = |(index, configured): (usize, &ConfiguredListener)| {
@@ -68,7 +72,7 @@ impl<'c> NamingEntries<'c> {
         })
     }
 
-    /// Compares the formats of the present rules with those of these entries, of which the latest are last.
+    /// Compares the token formats of the present rules with those in `stored`, whose latest entries are last.
     pub(super) fn check_formats(&self, stored: &[NamingEntry]) -> Result<(), FormatChangeError> {
         let mut earlier: Vec<_> = stored.iter().rev().collect();
         earlier.sort_by_key(|entry| entry.in_effect);
@@ -80,7 +84,7 @@ impl<'c> NamingEntries<'c> {
         )
     }
 
-    /// Lets the listeners fence under the stored names too. Gives for each one the patterns of its added names.
+    /// Makes the listeners fence under the stored names too. Returns the patterns of the added names for each listener.
     pub(super) fn take_over(&self, stored: &[NamingEntry]) -> Vec<Vec<String>> {
         let take = |(at, configured): (usize, &ConfiguredListener)| {
             let mut patterns = Vec::new();
@@ -101,14 +105,15 @@ impl<'c> NamingEntries<'c> {
         self.listeners.iter().enumerate().map(take).collect()
     }
 
-    /// Adds the own entries, and removes those that they make needless. `forget` removes all others of these listeners.
+    /// Adds this gate's entries to `stored`, and removes those that they supersede. With `forget`, it removes all other
+    /// entries of these listeners.
     pub(super) fn record(&self, stored: &mut Vec<NamingEntry>, forget: bool) {
         let (own, before) = (self.entries(), stored.clone());
         stored.retain(|entry| {
             let mut successors = (0..self.own.len())
                 .filter(|at| self.is_successor(*at, entry, &before))
                 .peekable();
-            // A removed listener may come back, and then looks for its own entry.
+            // Keep the entry of a removed listener, because that listener may come back and need it.
             let is_removed = own
                 .iter()
                 .all(|own| own.listener != entry.listener && own.port != entry.port);
@@ -116,7 +121,8 @@ impl<'c> NamingEntries<'c> {
                 && (successors.peek().is_none()
                     || !forget && (is_removed || successors.any(|at| !self.has_names_of(at, entry))))
         });
-        // The rest is about requests that this gate doesn't fence. The oldest entries go first.
+        // The remaining entries are about requests that this gate doesn't fence. Limit their size, and drop the
+        // oldest first.
         let mut room = SPARE_BYTES_MAX;
         stored.reverse();
         stored.retain(|entry| {
@@ -127,7 +133,8 @@ impl<'c> NamingEntries<'c> {
         stored.extend(own);
     }
 
-    /// Whether this listener may get the clients of the entry's listener, as in [`super::succession::successors`].
+    /// Whether the listener with index `at` may get the clients of the entry's listener, as in
+    /// [`super::succession::successors`].
     fn is_successor(&self, at: usize, entry: &NamingEntry, stored: &[NamingEntry]) -> bool {
         let own = &self.own[at][0];
         if own.description.list.protocol != entry.description.list.protocol {
@@ -142,7 +149,7 @@ impl<'c> NamingEntries<'c> {
             || has_lost_rules && own.upstream == entry.upstream
     }
 
-    /// What the entry's listener is now: the one with its name, or else those at its port whose names are new.
+    /// The listeners that replace the entry's listener: the one with its name, or else those at its port with new names.
     fn replacements(&self, entry: &NamingEntry, stored: &[NamingEntry]) -> Vec<&NamingEntry> {
         let present = self.own.iter().map(|own| &own[0]);
         let alike = present.filter(|own| own.description.list.protocol == entry.description.list.protocol);

@@ -1,10 +1,10 @@
-//! The *overtime* of a stop: while long work keeps this process alive, it goes on serving all clients.
+//! The *overtime* of a graceful shutdown: while long work keeps this process alive, it goes on serving all clients.
 //!
-//! No other instance can serve before this one has ended its writes and doubts. If the listeners closed
-//! first, one long upload or one lost answer would stop all resources. While another active gate serves, there is none.
+//! No other instance can take over while this one has writes in flight or in doubt. If the listeners closed first,
+//! one long upload or one lost response would stop all resources. If another active gate serves, there is no overtime.
 //!
-//! The overtime has rounds. Each waits for the work that was under way at its beginning. It ends after a
-//! short round, because then the listeners can close without a long pause.
+//! The overtime runs in rounds. Each round waits for the work that was under way at its beginning. The overtime ends
+//! after a short round, because then the listeners can close without a long pause.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -21,8 +21,8 @@ pub struct StopOvertime {
     until: Instant,
     /// Sessions are waited for only until this moment.
     sessions_until: Instant,
-    /// Whether a download delays the next instance. It doesn't if that one can take over from a running
-    /// process.
+    /// Whether to wait for other requests too, such as a download. They delay the next instance unless that instance can
+    /// take over from a running process.
     waits_for_requests: bool,
     round_began: Instant,
     /// The end of the wait for this round.
@@ -42,7 +42,7 @@ impl StopOvertime {
         let now = left.start;
         let timeout = left.end.saturating_duration_since(now);
         let grace_period = match config.behaviour().stop_waits_for_sessions {
-            // They have had their own wait.
+            // The sessions have had their own wait before the overtime.
             true => Duration::ZERO,
             false => ListenerPhase::session_grace_period(config.shutdown_timeout, config.settle_after_max()),
         };
@@ -59,7 +59,7 @@ impl StopOvertime {
         }
     }
 
-    /// Whether the listeners stay open. Call it again and again until it is false.
+    /// Whether the listeners stay open. Poll it until it returns false.
     pub fn goes_on(&mut self, keeper: &Keeper, now: Instant) -> bool {
         let wants_round = match self.has_earlier_work(keeper, now) {
             true => now < self.round_until,
@@ -80,21 +80,21 @@ impl StopOvertime {
             || self.waits_for_requests && keeper.work.has_earlier(&[WorkKind::Request])
     }
 
-    /// Begins the next round. True if it is worth waiting for.
+    /// Begins the next round. Returns whether that round is worth waiting for.
     fn next_round(&mut self, keeper: &Keeper, now: Instant) -> bool {
         let was_long = now.duration_since(self.round_began) >= LONG;
         self.long_rounds += u32::from(was_long);
         keeper.work.next_round();
         self.round_began = now;
-        // This work began during the stop. It gets half of the time, so that the writes after it can end too.
+        // This round's work began during the stop. It gets half of the remaining time, so that later writes can end too.
         self.round_until = now + self.until.saturating_duration_since(now) / 2;
         was_long && self.long_rounds < LONG_ROUNDS_MAX
     }
 }
 
-/// Work that takes less time delays nobody noticeably.
+/// A round or a wait of at least this time counts as long. Shorter work delays nobody noticeably.
 pub const LONG: Duration = Duration::from_millis(250);
-/// Under a steady load of long writes, no round is short.
+/// The overtime ends after so many long rounds, because under a steady load of long writes no round is short.
 const LONG_ROUNDS_MAX: u32 = 3;
-/// The end of `shutdown_timeout` that is kept for the time after the overtime.
+/// The part of `shutdown_timeout` that is kept for the steps after the overtime.
 const RESERVE: Duration = Duration::from_secs(2);

@@ -1,6 +1,8 @@
-//! Follows the ownership of a shared store. Each time this instance becomes the owner, a tenure begins, with
-//! a new keeper. When the tenure ends, its flights end too. This runs until the end of the process, also
-//! while a stop waits for requests in flight.
+//! Reacts to changes of ownership, if the marks are shared in etcd. Only an *owner* may admit writes.
+//!
+//! Each time this instance becomes the owner, a *term* begins, with a new keeper that holds the fences. When the term
+//! ends, its requests in flight end too. The task runs until the end of the process, even while a stop waits for
+//! requests in flight.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -26,7 +28,7 @@ use crate::observe::events::InstanceRole;
 use crate::observe::{Metrics, OwnershipChange, record};
 use crate::server::admin::EffectiveConfig;
 
-/// What a tenure needs, and what it changes.
+/// The parts of the process that the beginning and the end of a term use or change.
 pub struct OwnershipFollower {
     pub current_keeper: Arc<CurrentKeeper>,
     pub proof: Arc<ProofCoordinator>,
@@ -34,18 +36,18 @@ pub struct OwnershipFollower {
     pub metrics: Arc<Metrics>,
     /// The present configuration: its rules must be able to read the stored marks.
     pub effective: Arc<ArcSwap<EffectiveConfig>>,
-    /// What a crash has to be waited out for.
+    /// How long the next owner has to wait after a crash of this instance.
     pub settle_after: SettleAfter,
     pub on_pause: OnPause,
-    /// The configured store, until a tenure has found out whether its marks are empty.
+    /// The configuration's `store`. It becomes `None` once a term has found out whether the marks are empty.
     pub unexamined: Option<LedgerConfig>,
     pub naming: Arc<Mutex<NamingSync>>,
-    /// Waits for the end of the wait after a crash. Replacing the set aborts the task.
+    /// The task that ends the wait after a crash. Replacing the set aborts it.
     pub crash_wait: JoinSet<()>,
 }
 
 impl OwnershipFollower {
-    /// Reacts to the events of the store. Returns when this instance can't go on.
+    /// Reacts to the ownership events from etcd. Returns when this instance can't go on.
     pub async fn follow(mut self, mut events: UnboundedReceiver<OwnershipEvent>) -> ServerError {
         while let Some(event) = events.recv().await {
             match event {
@@ -60,7 +62,8 @@ impl OwnershipFollower {
                         Ok(Some(naming)) => naming,
                         Ok(None) => continue,
                         Err(error) => {
-                            // This tenure has sent nothing, so the store keeps the note of the owner before.
+                            // This term has sent nothing, so the ledger keeps the earlier owner's flag of a clean
+                            // or unclean stop.
                             let _only_a_longer_wait = ledger.close(found.clean);
                             return metadata_error(&error);
                         }
@@ -89,7 +92,7 @@ impl OwnershipFollower {
         ))
     }
 
-    /// If etcd doesn't answer, the next tenure asks again.
+    /// Checks once per process whether the marks are empty. If etcd doesn't answer, the next term checks again.
     async fn detect_empty_start(&mut self, ledger: &Arc<EtcdLedger>) -> PreviousRun {
         let Some(store) = self.unexamined.take() else {
             return PreviousRun::Gate;
@@ -108,7 +111,8 @@ impl OwnershipFollower {
         PreviousRun::Gate
     }
 
-    /// Takes over the names that other gates have used. `None` if the tenure ends before etcd answers.
+    /// Takes over the resource names that other gates have used. The returned guard keeps reloads out. `None` if the term
+    /// ends before etcd answers.
     async fn recall_names(
         &self,
         ledger: &Arc<EtcdLedger>,
@@ -148,7 +152,7 @@ impl OwnershipFollower {
             .map(ServerError::OtherKinds)
             .map_or(Ok(()), Err);
         if let Err(failure) = fitting.and_then(|()| self.start_kill_timer(&ledger)) {
-            // This tenure has sent nothing, so the store keeps the note of the owner before.
+            // This term has sent nothing, so the ledger keeps the earlier owner's flag of a clean or unclean stop.
             ledger.close(found.clean)?;
             return Err(failure);
         }

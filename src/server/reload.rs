@@ -1,4 +1,7 @@
-//! Checks whether a running gate can take a new configuration, and logs what has changed.
+//! The checks of a reload: whether a running gate can take a new configuration, and what the operator should be
+//! warned of. `running.rs` calls them and applies the configuration. [`compare`] makes a dry run from two files.
+//!
+//! This file also logs the result of a reload, and watches the file for `reload_on_change`.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -22,7 +25,7 @@ use crate::server::admin::{ReloadError, ReloadReport};
 /// Keys that can't change while the process runs.
 const FIXED: [&str; 4] = ["store.", "admin.", "log.format", "log.file"];
 
-/// The keys whose values differ, as `listeners[0].bind`.
+/// The keys whose values differ, written like `listeners[0].bind`.
 pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<String> {
     fn by_key(shown: &[(String, Value)]) -> HashMap<&String, &Value> {
         shown.iter().map(|(key, value)| (key, value)).collect()
@@ -51,7 +54,7 @@ pub fn check_fixed(changed: &[String], store: &LedgerConfig) -> Result<(), Reloa
     }
 }
 
-/// The keys that only a restart can change. A running gate shows its settings as `running`.
+/// The changed keys that need a restart. `running` is the configuration as the running gate shows it.
 pub(crate) fn keys_for_restart(running: &Value, after: &GateConfig) -> Vec<String> {
     let differs = |(key, value): &&(String, Value)| {
         let before = running.pointer(&format!("/{}", key.replace(['.', '['], "/").replace(']', "")));
@@ -66,12 +69,12 @@ pub(crate) fn keys_for_restart(running: &Value, after: &GateConfig) -> Vec<Strin
 }
 
 fn is_fixed(key: &str, store: &LedgerConfig) -> bool {
-    // The start decides whether a pause kills the process.
+    // With etcd, `version` decides whether a pause kills the process. That is set up only at the start.
     let decides_on_pause = key == "version" && matches!(store, LedgerConfig::Etcd(_));
     decides_on_pause || FIXED.iter().any(|fixed| key.starts_with(fixed))
 }
 
-/// Says in lines for people what a reload from `before` to `after` would do.
+/// Describes for people what a reload from `before` to `after` would do.
 pub fn compare(before: &GateConfig, after: &GateConfig) -> Vec<String> {
     let changed = changed(&before.shown, &after.shown);
     if changed.is_empty() {
@@ -140,7 +143,7 @@ fn gets_a_type<'c>(
     typed.map(NameShape::as_str)
 }
 
-/// The changes after which an old holder could still write.
+/// Warnings about the changes after which an old holder could still write.
 pub fn warnings(before: &GateConfig, after: &GateConfig) -> Vec<String> {
     let left_behind = before.listeners.iter().map(|old| &*old.listener).filter(|old| {
         !after.listeners.iter().any(|new| {
@@ -192,7 +195,7 @@ pub fn check_kinds(before: &GateConfig, after: &TokenKinds) -> Result<(), Reload
     Ok(())
 }
 
-/// Whether `after` enforces a fence that `before` didn't. Only then can a stored mark have become a misfit.
+/// Whether `after` enforces a fence that `before` didn't. Only then can a stored mark have the wrong kind of token.
 pub fn has_new_fences(before: &GateConfig, after: &GateConfig) -> bool {
     let fences = |config: &GateConfig| -> HashSet<_> {
         let enforced = config.fences().filter(|fence| fence.mode == RuleMode::Enforce);
@@ -205,14 +208,14 @@ pub fn has_new_fences(before: &GateConfig, after: &GateConfig) -> bool {
     !fences(after).is_subset(&fences(before))
 }
 
-/// Refuses rules whose tokens can't be compared with the stored marks. It waits for the store.
+/// Refuses rules whose tokens can't be compared with the stored marks. It blocks on the ledger.
 pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadError> {
     const PAGE: usize = 1000;
     let (mut misfits, mut after) = (IncomparableMarks::default(), None);
     loop {
         let page = match keeper.list("", after.as_deref(), PAGE) {
             Ok(page) => page,
-            // A gate that stands by checks each mark when it reads it.
+            // A standby checks each mark later, when it reads it.
             Err(LedgerError::NotOwner) => return Ok(()),
             Err(error) => return Err(ReloadError(format!("the stored marks can't be read: {error}"))),
         };
@@ -226,7 +229,7 @@ pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadErro
     }
 }
 
-/// Stores a larger `settle_after` before the first request that may need it. It waits for the store.
+/// Saves a larger `settle_after` in the ledger, before the first request that may need it. It blocks on the ledger.
 pub fn grow_settle_after(
     keeper: &Keeper,
     largest: &SettleAfter,
@@ -243,7 +246,7 @@ pub fn grow_settle_after(
         )));
     }
     match keeper.record_settle_after(settle_after) {
-        // A gate that stands by stores it with its next tenure. A tenure that has only lapsed may go on without that.
+        // A standby saves the value with its next term. A term that has only expired may resume without saving it.
         Ok(()) | Err(LedgerError::NotOwner) => {
             largest.grow(settle_after);
             Ok(())
@@ -290,7 +293,7 @@ pub struct ConfigFileWatcher {
     seen: Option<Vec<u8>>,
 }
 
-/// The file is read again each time. This works on every file system, and the file is small.
+/// The time between two reads of the file. Polling works on every file system, and the file is small.
 const PERIOD: Duration = Duration::from_secs(1);
 
 impl ConfigFileWatcher {

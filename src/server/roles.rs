@@ -1,5 +1,5 @@
-//! Renews the keys of each listener's role, with one task for each. A reload keeps the task and the keys of a listener
-//! whose source is the same.
+//! Renews the keys of each listener's *role*: a source of temporary keys with which the gate signs its requests to the
+//! store. Each role has its own task. A reload keeps the task and the keys of a listener whose source is the same.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::gate::GateConfig;
 use crate::observe::Metrics;
 use crate::server::admin::ReloadError;
 
-/// The tasks end when this is dropped, and a command that runs is killed.
+/// The renewal tasks of all roles. Dropping this ends them, and kills any command that is fetching keys.
 #[derive(Default)]
 pub(super) struct RoleRenewals(Vec<RoleRenewal>);
 
@@ -30,7 +30,7 @@ struct RoleRenewal {
 const START_MAX: Duration = Duration::from_secs(5);
 
 impl RoleRenewals {
-    /// Returns when each source has answered or failed.
+    /// Starts the tasks. Returns when each source has answered or failed, or after [`START_MAX`].
     pub(super) async fn start(config: &GateConfig, metrics: &Metrics) -> RoleRenewals {
         let mut roles = RoleRenewals::default();
         roles.replace(config, metrics);
@@ -57,7 +57,8 @@ impl RoleRenewals {
         try_join_all(roles_of(config).map(prepare)).await.map(drop)
     }
 
-    /// A source that stays is asked at once, so that an operator can replace keys that the store has revoked.
+    /// Adapts the tasks to a new configuration. A source that stays is queried at once, so that an operator can reload to
+    /// replace keys that the store has revoked.
     pub(super) fn replace(&mut self, config: &GateConfig, metrics: &Metrics) {
         self.0
             .retain(|running| roles_of(config).any(|(listener, role)| running.is_for(listener, role)));

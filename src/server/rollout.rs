@@ -1,8 +1,9 @@
-//! Keeps this gate's declaration in etcd up to date, if all gates are active.
+//! Publishes this gate's *declaration* in etcd, if all gates are active. A declaration has the rules that decide the
+//! names of resources. Publishing fails if another active gate's declaration conflicts with it (`agreement.rs`).
 //!
 //! A reload declares twice. Before it changes anything, it declares the old and the new rules together, and this
 //! fails if another gate doesn't agree with the new ones. Afterwards it declares the new rules alone. So other gates
-//! always agree with the rules that this gate really runs, also if one of the two transactions gets no answer.
+//! always agree with the rules that this gate really runs, even if one of the two transactions gets no response.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,29 +17,29 @@ use crate::gate::GateConfig;
 use crate::marks::ledger::etcd::{EtcdAgent, GateStatusKind, RulesCheck};
 use crate::server::admin::ReloadError;
 
-/// What this gate has declared.
+/// The state of this gate's declaration.
 pub(super) struct DeclarationPublisher {
     agent: Arc<EtcdAgent>,
     running: GateDeclaration,
-    /// False if etcd may have more than `running`.
+    /// False if the declaration in etcd may have more rules than `running`.
     is_declared: bool,
-    /// The active gates that publish only their rules.
+    /// The active gates of older versions, which publish only their rules. The log has warned of them.
     older: BTreeSet<String>,
 }
 
 /// A reload that the other gates agree with.
 pub(super) struct AgreedReload {
     next: GateDeclaration,
-    /// `None` if there is nothing new to declare.
+    /// The comparison with other gates, for the second declaration. `None` if there is nothing new to declare.
     objection: Option<RulesCheck>,
     warnings: BTreeSet<String>,
 }
 
-/// Collects the warnings of comparisons for the answer to a reload. With `None`, they go to the log.
+/// Collects the warnings of comparisons for the response to a reload. With `None`, they go to the log.
 type WarningCollector = Arc<Mutex<Option<BTreeSet<String>>>>;
 
 impl DeclarationPublisher {
-    /// The gate stands by until the first declaration. `shown` is the configuration as JSON.
+    /// Declares nothing yet. The gate is on standby until its first declaration. `shown` is the configuration as JSON.
     pub(super) fn new(agent: Arc<EtcdAgent>, config: &GateConfig, shown: &Value) -> DeclarationPublisher {
         DeclarationPublisher {
             agent,
@@ -48,7 +49,7 @@ impl DeclarationPublisher {
         }
     }
 
-    /// Declares the rules that the gate has. It can't enter while another gate doesn't agree with them.
+    /// Declares the gate's present rules. The gate can't become active while another gate doesn't agree with them.
     pub(super) fn declare(&mut self, config: &GateConfig, shown: &Value, occasion: AgreementOccasion) {
         self.running = GateDeclaration::of(config, shown);
         let objection = objection(
@@ -60,7 +61,8 @@ impl DeclarationPublisher {
         self.is_declared = self.agent.declare(self.running.text(), objection).is_ok();
     }
 
-    /// Names each such gate once. One that starts after this gate is seen by no comparison here.
+    /// Warns once of each active gate of an older version. If such a gate starts after this one, no comparison here would
+    /// see it.
     pub(super) fn warn_of_older_gates(&mut self) {
         let members = self.agent.gates().into_iter().flatten();
         let older = members.filter(|gate| {
@@ -108,7 +110,7 @@ impl DeclarationPublisher {
         })
     }
 
-    /// The last step, when no new request falls under the old rules any more. It gives warnings.
+    /// The last step of a reload, when no new request falls under the old rules any more. Returns warnings.
     pub(super) fn conclude(&mut self, agreed: AgreedReload) -> Vec<String> {
         self.running = agreed.next;
         let Some(objection) = agreed.objection else {
@@ -123,7 +125,8 @@ impl DeclarationPublisher {
     }
 }
 
-/// Most gates have the same text, and a comparison of many rules takes long. So the answers are kept.
+/// Builds the function that compares another gate's declaration with `own`. It caches its results, because most
+/// gates have the same text, and comparing many rules takes long.
 fn objection(
     own: GateDeclaration,
     config: &GateConfig,

@@ -1,4 +1,8 @@
-//! The running process: its parts, how it takes a new configuration, and how it stops.
+//! The main loop of a gate's process. [`RunningServer`] owns all its parts: it starts them once the ledger is open, applies
+//! each reload to them, and shuts them down. The order of the steps matters in all three, and `mod.rs` gives an
+//! overview of the start and the stop.
+//!
+//! A reload first does everything that can fail, and only then replaces the listeners' gates.
 
 use std::panic;
 use std::sync::Arc;
@@ -61,9 +65,9 @@ pub struct RunningServer {
     reloads: mpsc::Receiver<ReloadRequest>,
     naming: Arc<Mutex<NamingSync>>,
     ready: Arc<AtomicBool>,
-    /// Ends with the process.
+    /// The task that follows the ownership, if the marks are in etcd. It runs until the very end of the stop.
     ownership_follower: Option<JoinHandle<ServerError>>,
-    /// Ended at the stop.
+    /// Background tasks that the stop aborts.
     tasks: JoinSet<()>,
     certificates: JoinHandle<()>,
     roles: RoleRenewals,
@@ -73,7 +77,7 @@ pub struct RunningServer {
 }
 
 impl RunningServer {
-    /// Starts everything between the open store and the first request.
+    /// Starts all parts, from the open ledger up to the point where requests are served.
     pub async fn start(
         config: GateConfig,
         source: Source,
@@ -110,7 +114,7 @@ impl RunningServer {
         let discovery_record = DiscoveryRecord::publish(&source.path, &config.admin).inspect_err(|error| {
             tracing::warn!(%error, "commands with -c FILE will find this gate only while the file is valid");
         });
-        // Before the listeners open, so that no request raises a mark unconfirmed.
+        // The watcher starts before the listeners open, so that no request raises a mark without its lock's confirmation.
         let watcher = LockWatcher::new(&config.locks, &current_keeper, &metrics)?;
         watcher.start();
         let roles = RoleRenewals::start(&config, &metrics).await;
@@ -211,7 +215,7 @@ impl RunningServer {
         })
     }
 
-    /// Serves until it is told to stop, or can't go on.
+    /// Serves and reloads until a signal stops the process, or until it can't go on. Then it runs the stop.
     pub async fn serve_until_stop(
         mut self,
         mut signals: ProcessSignals,
@@ -242,8 +246,8 @@ impl RunningServer {
         self.stop(&mut signals, outcome, closer).await
     }
 
-    /// Reloads on a thread of its own. That takes long with many rules or marks, and this thread must go on taking
-    /// connections and answering at the admin address.
+    /// Reloads on a blocking thread. A reload takes long with many rules or marks, and the current thread must go on
+    /// accepting connections and answering at the admin address.
     async fn reload_on_thread(mut self, reload_request: Option<ReloadRequest>) -> RunningServer {
         let runtime = Handle::current();
         let reloading = tokio::task::spawn_blocking(move || {
@@ -259,7 +263,7 @@ impl RunningServer {
         reloaded.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()))
     }
 
-    /// Reads the configuration again, and takes it if it is valid. Otherwise nothing changes.
+    /// Reads the configuration again, and applies it if it is valid. Otherwise nothing changes.
     fn reload(&mut self, runtime: &Handle, forget_old_names: bool) -> Result<ReloadReport, ReloadError> {
         runtime.block_on(self.systemd.reloading());
         let outcome = match panic::catch_unwind(|| (self.source.load)(&self.source.path)) {
@@ -296,7 +300,7 @@ impl RunningServer {
         let effective = EffectiveConfig::of(&config);
         config.set_reload_keys(&effective.json);
         reload::check_kinds(&self.config, &effective.kinds)?;
-        // Before the lock is taken, because a source can be slow.
+        // Fetch the roles' keys before taking the mutex below, because their source can be slow.
         runtime.block_on(self.roles.prepare(&config))?;
         let mut naming = Arc::clone(&self.naming).blocking_lock_owned();
         if reload::has_new_fences(&self.config, &config) {
@@ -317,7 +321,7 @@ impl RunningServer {
             .map_err(|error| ReloadError(format!("the new stores can't be recorded: {error}")))?;
         let new_sockets = self.listeners.bind_new_addresses(&config.listeners);
         let new_sockets = new_sockets.map_err(|failure| ReloadError(failure.to_string()))?;
-        // The last step that can fail, because from now on other gates count with the new rules.
+        // This must be the last step that can fail, because from now on other gates rely on the new rules.
         let agreed = naming.propose(&config, &effective, forget_old_names)?;
         let renames = new_renames(&config.listeners, &self.config.listeners);
         if !renames.is_empty() && self.current_keeper.get().doubts.has_unsettled_run() {
@@ -346,7 +350,7 @@ impl RunningServer {
         self.roles.replace(&config, &self.metrics);
         self.effective.store(Arc::new(effective));
         self.gates.store(Arc::new(self.listeners.gates().collect()));
-        // This keeps the old rules until the cores have let go of them, so that no core has to free them.
+        // Keep the old rules alive until the cores have dropped their references, so that no core has to free them.
         let _before = std::mem::replace(&mut self.config, Arc::new(config));
         runtime.block_on(async {
             // A core answers after it has taken its new gates. A core that hangs must not hang this thread too.
@@ -387,7 +391,7 @@ impl RunningServer {
         self.listeners.drain();
         self.probes.abort_all();
         drop(self.own_logins);
-        // An order to reload must not wait for the end of a long stop.
+        // Refuse further reloads now, so that such a request doesn't wait for the end of a long stop.
         drop(self.reloads);
         self.systemd.stopping(drain_delay + shutdown_timeout).await;
         let stop = GracefulStop {
@@ -433,8 +437,7 @@ async fn sum_up_refusals(metrics: Arc<Metrics>) {
     }
 }
 
-/// Waits until this instance can't follow the ownership of a shared store any more. Without a shared store it
-/// waits forever.
+/// Waits until the task that follows the ownership has failed. Without that task, it waits forever.
 async fn wait_for_failure(ownership_follower: &mut Option<JoinHandle<ServerError>>) -> ServerError {
     match ownership_follower {
         Some(ownership_follower) => match ownership_follower.await {

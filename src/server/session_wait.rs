@@ -1,8 +1,10 @@
-//! Which sessions a stop with `version: 2` waits for, and for how long.
+//! Decides which sessions a graceful shutdown waits for with `version: 2`, and for how long.
 //!
-//! First it waits for the holders that are present when it begins, until none of them has a session or a request left.
-//! A job may open its next one before it closes the last, so later ones count too. It also waits for one transaction of
-//! each other session. A busy pool is never idle as a whole. So after that, each session ends in its next pause.
+//! The shutdown waits for the lock holders that are present when it begins, until none of them has a session or a
+//! request left. A job may open its next session before it closes the last, so a holder's later sessions count too.
+//!
+//! It also waits for one transaction of each other session. A busy connection pool is never idle as a whole. So after
+//! this wait, each session is closed as soon as it is idle.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -25,12 +27,12 @@ pub struct SessionWait<'a> {
 
 struct AwaitedSession {
     session: Arc<SessionState>,
-    /// A session that goes on with another token is a new holder's.
+    /// The session's token when the wait began. If the session goes on with another token, it belongs to a new holder.
     token: Option<Token>,
 }
 
 impl<'a> SessionWait<'a> {
-    /// For the sessions whose clients have spoken.
+    /// Begins the wait for the sessions whose clients have sent their login or preface.
     pub fn begin(
         listeners: &ListenerSet,
         current_keeper: &'a CurrentKeeper,
@@ -47,8 +49,8 @@ impl<'a> SessionWait<'a> {
         wait
     }
 
-    /// The short wait for sessions that have begun since this one did. Without it, a new holder would be cut in its
-    /// login, because it ends the last session that the stop has waited for.
+    /// A second, short wait for the sessions that have opened since this wait began. A new holder ends the old holder's
+    /// session, and with it the first wait. Without the second wait, that new holder would be cut during its login.
     pub fn for_newcomers(&self, listeners: &ListenerSet) -> SessionWait<'a> {
         let mut sessions = listeners.sessions();
         sessions.retain(|session| !session.tracks_requests());
@@ -73,13 +75,13 @@ impl<'a> SessionWait<'a> {
         let Some(session) = self.next(listeners).filter(|_| Instant::now() < self.until) else {
             return false;
         };
-        // The end is noticed at once, so that a job's next connection finds the port closed and is not cut.
+        // Notice the session's end at once, so that the job's next connection finds the port closed and is not cut.
         let _has_ended = tokio::time::timeout(pause, session.ended()).await;
         true
     }
 
-    /// A session to wait for. Each step looks only once: a session that ends between two looks would hide its
-    /// holder's next one.
+    /// Returns a session to wait for. Each step checks the sessions only once. With two checks, a session that ends
+    /// between them would hide its holder's next session.
     fn next(&mut self, listeners: &ListenerSet) -> Option<Arc<SessionState>> {
         let found = self.awaited().next().cloned();
         found.or_else(|| self.follow_holders(listeners)).or_else(|| {
@@ -88,13 +90,13 @@ impl<'a> SessionWait<'a> {
         })
     }
 
-    /// Takes up the later sessions of the present holders, and returns one to wait for. A holder without any has left
-    /// for good.
+    /// Adds the later sessions of the present holders, and returns one to wait for. A holder without any session is
+    /// dropped for good.
     fn follow_holders(&mut self, listeners: &ListenerSet) -> Option<Arc<SessionState>> {
         if !self.follows_holders {
             return None;
         }
-        // A Redis connection may have used its first resource since.
+        // Collect the keys again, because a Redis connection may have used its first resource since the last call.
         self.holders
             .extend(self.sessions.iter().flat_map(AwaitedSession::holder));
         let holders = std::mem::take(&mut self.holders);
@@ -131,7 +133,7 @@ impl<'a> SessionWait<'a> {
         self.until = Instant::now();
     }
 
-    /// Says whom the stop waits for.
+    /// Logs the sessions that the stop waits for.
     pub fn log_awaited(&self) {
         tracing::info!(
             sessions = self.awaited().count(),
@@ -141,7 +143,7 @@ impl<'a> SessionWait<'a> {
         self.log_each("the stop waits for a session");
     }
 
-    /// Says for whom the wait was too short.
+    /// Logs the sessions that were still open when the wait ended.
     pub fn log_unfinished(&self) {
         self.log_each("the stop waits no longer for a session, and closes it");
     }
@@ -171,7 +173,7 @@ impl AwaitedSession {
         AwaitedSession { session, token }
     }
 
-    /// Each way to know its holder again.
+    /// The keys by which other sessions of the same holder can be recognized.
     fn holder(&self) -> impl Iterator<Item = (Token, HolderKey)> {
         let keys = self.token.map(|token| (token, self.session.holder_keys(token)));
         keys.into_iter()
@@ -179,7 +181,8 @@ impl AwaitedSession {
     }
 }
 
-/// A session that is cut can leave a doubt, which has to end within `shutdown_timeout` too.
+/// How long the stop waits for sessions. A session that is cut can stay in doubt for `settle_after`, and that time
+/// should fit into `shutdown_timeout` too.
 fn wait_timeout(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
     match shutdown_timeout.saturating_sub(settle_after) {
         Duration::ZERO => shutdown_timeout / 2,

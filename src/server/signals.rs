@@ -20,7 +20,7 @@ pub struct ProcessSignals {
 }
 
 impl ProcessSignals {
-    /// Begins to listen for them.
+    /// Installs the signal handlers.
     pub fn new(log: LogHandle) -> io::Result<ProcessSignals> {
         Ok(ProcessSignals {
             terminate: signal(SignalKind::terminate())?,
@@ -56,7 +56,7 @@ impl ProcessSignals {
     }
 }
 
-/// What a signal asks for.
+/// The action that a signal asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SignalAction {
     /// Stop.

@@ -1,8 +1,8 @@
-//! Finds the marks that an id has under other spellings, when a rule gives that id a type.
+//! Finds the marks that an id has under other spellings, when a changed rule gives that id a type such as `int`.
 //!
-//! A rename compares a request under the name that the earlier rules give this very request. But the mark of order 7 may
-//! stand under `order/007`, while the request says `7`. So the stored names are searched, and each request for
-//! `order/7` is then compared under these too.
+//! After such a *rename*, a request is also fenced under the name that the earlier rules give that same request. But
+//! this is not enough: the mark of order 7 may be stored as `order/007`, while the request says `7`. So the stored
+//! names are searched, and each request for `order/7` is then compared with the marks of those spellings too.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,7 +13,8 @@ use crate::marks::ledger::{Ledger, LedgerError};
 /// Gives each listener the other spellings of its resources. It reads the ledger only during such a rename.
 pub(super) fn load_spellings(config: &GateConfig, ledger: &dyn Ledger) -> Result<(), LedgerError> {
     let confirming = config.locks.iter().filter(|service| service.confirm);
-    // The service refuses each old token there. And it would refuse the present one for another spelling's lock.
+    // Skip resources with `confirm`. Their lock service refuses each old token anyway, and it would refuse the present
+    // token for the lock of another spelling.
     let is_confirmed = |name: &str| confirming.clone().any(|service| service.names.guard(name));
     for one in &config.listeners {
         let renames = one.settings.renamed_fences(None).into_iter();

@@ -1,4 +1,8 @@
-//! The waits of a stop, from the signal until all work has ended. Another signal ends the present wait.
+//! The waits of a graceful shutdown, from the signal until all work has ended. Another signal cuts the wait short.
+//!
+//! The stop waits for `drain_delay`, and with `version: 2` for sessions (`session_wait.rs`). It may go on serving while
+//! long writes last (`overtime.rs`). Then it closes the listeners, and waits until no write is in flight or in doubt.
+//! If a write is left, the stop is unclean, and the next run treats it as a crash.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,7 +18,7 @@ use crate::gate::{GateConfig, ListenerPhase};
 use crate::marks::keeper::CurrentKeeper;
 use crate::observe::paced;
 
-/// The parts of the process that a stop needs. The listeners drain already, and the gate is not ready.
+/// The parts of the process that a stop needs. The listeners must be draining already, and the gate not ready.
 pub struct GracefulStop<'a> {
     pub config: &'a GateConfig,
     pub current_keeper: &'a CurrentKeeper,
@@ -38,12 +42,12 @@ impl<'a> GracefulStop<'a> {
         }
         tokio::select! {
             () = self.finish_work(sessions, deadline) => {}
-            // The ledger will note that this was no clean stop.
+            // The ledger will record that this was not a clean stop.
             () = signals.stop() => tracing::warn!("another signal to stop: no longer waiting for requests under way"),
         }
     }
 
-    /// False if a signal has ended the delay.
+    /// Waits for `drain_delay`. Returns false if a signal has ended the wait.
     async fn wait_for_drain_delay(&self, signals: &mut ProcessSignals) -> bool {
         let signal = tokio::time::timeout(self.config.drain_delay, signals.stop()).await;
         if signal.is_ok() {
@@ -72,7 +76,8 @@ impl<'a> GracefulStop<'a> {
         wait
     }
 
-    /// The wait can take hours, and other gates come and go. New clients are served here while no other gate does that.
+    /// Runs the wait for sessions. That can take hours, during which other gates come and go. So this gate accepts new
+    /// clients whenever no other gate serves them.
     async fn serve_during(&mut self, wait: &mut SessionWait<'_>) {
         let begun = Instant::now();
         let mut accepts_until = begun;
@@ -104,7 +109,7 @@ impl<'a> GracefulStop<'a> {
         }
     }
 
-    /// False if that has failed.
+    /// Opens the listening sockets again if they are closed. Returns false if that has failed.
     fn accept_again(&mut self) -> bool {
         let accepts = self.listeners.accept_again(&self.config.listeners);
         if let Err(error) = &accepts {
@@ -120,8 +125,8 @@ impl<'a> GracefulStop<'a> {
 
     /// Closes the listeners, and waits until all work has ended, or until the deadline.
     async fn finish_work(&mut self, sessions: Option<SessionWait<'_>>, deadline: Instant) {
-        // A gate with its own marks and without `drain_delay` has no overtime. If another gate serves, nobody waits for
-        // a hand-over.
+        // There is no overtime if another gate serves, because then no client waits for a hand-over. There is also none
+        // for a gate that has its own marks and no `drain_delay`.
         let has_overtime = self.is_planned
             && !self.does_another_gate_serve()
             && (self.closer.is_shared() || !self.config.drain_delay.is_zero())
@@ -151,10 +156,10 @@ impl<'a> GracefulStop<'a> {
             if is_sealed || cut_at <= now {
                 keeper.seal();
             }
-            // Before the look at the keeper, because a connection that ends may leave a doubt.
+            // Count connections before checking the keeper, because one that ends may leave a write in doubt.
             let is_unused = self.cores.connections() == 0;
             let is_settled = keeper.is_settled();
-            // A doubt that outlasts the deadline makes the stop unclean in any case.
+            // A write that stays in doubt beyond the deadline makes the stop unclean in any case.
             let is_hopeless = keeper.in_flight() == 0
                 && now + keeper.doubts.settles_in() > deadline
                 && !self.proof.is_coming();
@@ -170,8 +175,8 @@ impl<'a> GracefulStop<'a> {
         }
     }
 
-    /// Goes on serving while long work is under way. Load balancers have to know that, because no other
-    /// instance can be ready meanwhile.
+    /// Goes on serving while long work is under way. The gate then reports "ready" to load balancers again, because no
+    /// other instance can be ready meanwhile.
     async fn serve_overtime(&self, deadline: Instant) {
         let is_shared = self.closer.is_shared();
         let begun = Instant::now();
@@ -197,9 +202,9 @@ impl<'a> GracefulStop<'a> {
     }
 }
 
-/// How often a stop looks at the work under way.
+/// How often a stop checks the work under way.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long writes may take to reach their commit point after the overtime. Sessions end before that.
 const LAST_WRITES: Duration = ListenerPhase::SHORT_GRACE.saturating_add(Duration::from_millis(250));
-/// How often the log says whom a stop waits for.
+/// How often the log lists the sessions that a stop waits for.
 const LOG_EVERY: Duration = Duration::from_secs(60);

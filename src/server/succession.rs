@@ -1,4 +1,8 @@
-//! Which listeners of a new configuration take the place of the old ones, and get their clients.
+//! Matches the listeners of a new configuration with those of the old one, for a reload.
+//!
+//! A new listener *replaces* at most one old listener, and keeps its connections. It can have further *predecessors*:
+//! old listeners whose clients may come to it now. It goes on fencing under the resource names of all of them,
+//! because the marks of old holders are stored under those names.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -8,11 +12,11 @@ use crate::config::{CheckedListener, ListenerConfig, UpstreamTarget, UpstreamUrl
 use crate::decide::rules::{FenceIndex, FenceRename, FenceSummary};
 use crate::gate::AnySettings;
 
-/// A listener of a configuration.
+/// A listener of a configuration, with its settings and fences.
 pub type ConfiguredListener = CheckedListener<Box<dyn AnySettings>>;
 
-/// Which of the old listeners `before` is replaced by `listener`, one of the new ones `all`. It is the old
-/// listener with the same name. If there is none, it is the one at the same address, unless its name is still
+/// The index of the old listener in `before` that `listener` replaces. `all` are the new listeners. The match is the
+/// old listener with the same name. If there is none, it is the one at the same address, unless its name is still
 /// in use.
 pub fn replaced_by<'l>(
     listener: &ListenerConfig,
@@ -27,12 +31,12 @@ pub fn replaced_by<'l>(
     same_name.or_else(same_address).map(|(at, _)| at)
 }
 
-/// What a new listener takes over from the old ones.
+/// The old listeners that a new listener takes over from, by their indexes.
 pub struct ListenerSuccession {
-    /// The one that it replaces.
+    /// The old listener that it replaces.
     pub replaced: Option<usize>,
-    /// Those that hand their names for resources over to it. The replaced one comes first. The others have the
-    /// same backend, and were removed or have lost rules: their clients may come to the new one.
+    /// The old listeners whose resource names it keeps. The replaced one comes first. The others have the same backend,
+    /// and were removed or have lost rules, so their clients may come to the new listener.
     pub predecessors: Vec<usize>,
 }
 
@@ -80,7 +84,7 @@ pub fn inherit(all: &[ConfiguredListener], before: &[ConfiguredListener]) {
     }
 }
 
-/// The renames that are not finished.
+/// The renames that are not finished: the listeners still fence under the old names too.
 pub fn renames_of(all: &[ConfiguredListener]) -> Vec<FenceRename> {
     all.iter()
         .flat_map(|configured| configured.settings.renamed_fences(None))

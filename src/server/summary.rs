@@ -1,5 +1,7 @@
-//! Sums up for people how two configurations differ. Entries of lists are compared by their names, because one new
-//! entry changes the index in the keys of all later ones.
+//! Summarizes in one line how two configurations differ, for the output of a reload or of its dry run.
+//!
+//! A few changed keys are simply listed. With more, entries of lists are matched by their names, because one new entry
+//! changes the index in the keys of all later ones.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -29,7 +31,7 @@ pub(crate) fn summary(keys: &[String], before: &Value, after: &Value) -> String 
     }
 }
 
-/// Each text names an entry, as `rule job of listener s3`, or a key at the top.
+/// The differences found. Each text names an entry, like `rule job of listener s3`, or a top-level key.
 #[derive(Default)]
 struct ConfigChanges {
     added: Vec<String>,
@@ -38,7 +40,7 @@ struct ConfigChanges {
 }
 
 impl ConfigChanges {
-    /// `entry` is `None` for the whole configuration.
+    /// Compares two versions of an entry. `entry` is its name, or `None` for the whole configuration.
     fn compare_entry(&mut self, entry: Option<&str>, before: &Value, after: &Value) {
         let mut keys = Vec::new();
         for key in keys_of(before, after) {
@@ -62,7 +64,7 @@ impl ConfigChanges {
         }
     }
 
-    /// `key` is the name of the lists, as `rules`.
+    /// Compares two versions of a list. `key` is its name, like `rules`.
     fn compare_lists(
         &mut self,
         owner: Option<&str>,
@@ -94,7 +96,7 @@ struct NamedEntries<'v> {
 }
 
 impl<'v> NamedEntries<'v> {
-    /// A key that is left out counts as an empty list.
+    /// `None` unless the value is a list of entries with distinct names. A missing key counts as an empty list.
     fn of(value: &'v Value) -> Option<NamedEntries<'v>> {
         let list: &[Value] = if value.is_null() { &[] } else { value.as_array()? };
         let names: Vec<_> = list
@@ -117,7 +119,7 @@ impl<'v> NamedEntries<'v> {
     }
 }
 
-/// The keys at or below `path` whose values differ. A list, and a map that has come or gone, count as one value.
+/// The keys at or below `path` whose values differ. A list counts as one value, and so does an added or removed map.
 fn differing(path: &str, before: &Value, after: &Value) -> Vec<String> {
     if before.is_object() && after.is_object() {
         let below = |key: &str| differing(&format!("{path}.{key}"), &before[key], &after[key]);

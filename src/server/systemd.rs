@@ -1,7 +1,7 @@
-//! Tells systemd what the process does, as `sd_notify(3)` describes. Without `NOTIFY_SOCKET` it does nothing.
+//! Reports the state of the process to systemd, as `sd_notify(3)` describes. Without `NOTIFY_SOCKET` it does nothing.
 //!
-//! The socket is opened once and never blocks. So the watchdog is also fed at the limit of open files, and a
-//! systemd that doesn't read delays no request.
+//! The socket is opened once, so the watchdog is fed even at the limit of open files. It never blocks, so no request
+//! is delayed if systemd doesn't read.
 
 use std::ffi::OsStr;
 use std::io;
@@ -17,7 +17,7 @@ use super::core::WorkerCores;
 use crate::marks::keeper::{CurrentKeeper, Keeper};
 use crate::observe::paced;
 
-/// The way to the service manager, if there is one.
+/// The socket and the address of the service manager, if there is one.
 #[derive(Clone, Debug)]
 pub struct SystemdNotifier(Option<Arc<(UnixDatagram, SocketAddr)>>);
 
@@ -35,13 +35,13 @@ impl SystemdNotifier {
         self.send("STATUS=reading the marks").await;
     }
 
-    /// The start or a reload is over. An instance on standby says this too, because its start would time out.
+    /// Reports that the start or a reload is over. A standby reports this too, or its start would time out.
     pub async fn ready(&self, keeper: &Keeper) {
         self.send(&format!("READY=1\nSTATUS={}", status(keeper))).await;
     }
 
     pub async fn reloading(&self) {
-        // systemd compares the begin of a reload with this clock.
+        // systemd expects the beginning of a reload on this clock.
         let now = clock_gettime(ClockId::Monotonic);
         let micros = Duration::new(now.tv_sec as u64, now.tv_nsec as u32).as_micros();
         self.send(&format!("RELOADING=1\nMONOTONIC_USEC={micros}")).await;
@@ -57,8 +57,8 @@ impl SystemdNotifier {
         .await;
     }
 
-    /// Feeds the watchdog and renews the status, but only while every core answers. The store and the
-    /// backends aren't asked, because a restart would not bring them back.
+    /// Feeds the watchdog and renews the status, but only while every worker thread answers. The ledger and the backends
+    /// aren't checked, because a restart would not bring them back.
     pub async fn heartbeat(self, cores: WorkerCores, current_keeper: Arc<CurrentKeeper>) {
         if self.0.is_none() {
             return;
@@ -75,7 +75,7 @@ impl SystemdNotifier {
         tracing::error!("a worker thread has ended, so systemd's watchdog is no longer fed; this is a bug");
     }
 
-    /// While the queue of systemd is full, this tries again for a second. Then the message is lost.
+    /// Sends a message. While systemd's queue is full, it retries for a second. After that the message is lost.
     async fn send(&self, message: &str) {
         let Some((socket, address)) = self.0.as_deref() else {
             return;
@@ -121,5 +121,5 @@ fn status(keeper: &Keeper) -> String {
 
 const PERIOD_MIN: Duration = Duration::from_millis(10);
 const PERIOD_MAX: Duration = Duration::from_secs(1);
-/// The time for closing the store and the log.
+/// The extra time for closing the ledger and the log.
 const CLOSE_MAX: Duration = Duration::from_secs(30);

@@ -1,5 +1,8 @@
-//! Tries a harmless write directly at a store, as a job with the store's address would. It never changes data that
-//! exists. Only a clear refusal counts as closed.
+//! `fencegate bypass`: finds out whether a job could write to the store directly, past the gate. `verify` runs the
+//! same check.
+//!
+//! The check tries a harmless write, which never changes existing data. The store counts as closed only if it
+//! clearly refuses that write.
 
 use super::probe::{BypassProbe, BypassVerdict, JobHints};
 use super::stores;
@@ -7,7 +10,8 @@ use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, UrlError};
 use crate::locks::random_id;
 
-/// For a place at which no write is harmless. Only a server that can't be reached is known to be closed.
+/// The check for a path at which no write is harmless. It only connects, so only an unreachable server is known to
+/// be closed.
 pub(super) async fn without_write(server: &Endpoint, job: JobHints<'_>) -> BypassVerdict {
     let name = String::new();
     let verdict = BypassProbe { server, name, job }.unreachable().await;
@@ -16,7 +20,7 @@ pub(super) async fn without_write(server: &Endpoint, job: JobHints<'_>) -> Bypas
     ))
 }
 
-/// Tries one server.
+/// Tries a harmless write directly at one server.
 pub(crate) async fn try_direct_write(
     server: &Endpoint,
     job: JobHints<'_>,

@@ -1,6 +1,9 @@
-//! Looks at each store, and adds its part to the draft. It only reads from the stores.
+//! The main loop of `fencegate init`: checks the URLs of the job's stores, groups them by server, and lets the
+//! code for each kind of store add its listeners to the [`ConfigDraft`] of the configuration. It only reads from the
+//! stores.
 //!
-//! Through the draft, nobody may get more than at the store. Where that can't be shown, `init` stops.
+//! No client may get more rights through the drafted gate than it has at the store. If `init` can't show that, it
+//! stops.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +15,7 @@ use crate::base::url::UrlParts;
 use crate::clients::with_step_timeout;
 use crate::endpoint::{Endpoint, UrlError};
 
-/// Why `init` doesn't take a URL.
+/// The reason why `init` refuses a store's URL.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreUrlError {
     #[error("this is no URL; write it as postgres://USER@HOST/DATABASE or http://HOST:PORT/BUCKET")]
@@ -25,12 +28,12 @@ pub(crate) enum StoreUrlError {
     UnknownData,
     #[error("name the store's host and port, and no socket")]
     Socket,
-    /// The same files would get two fences, and neither would know the other's tokens. The stores count from 1.
+    /// The same files would get two fences, and neither would know the other's tokens. The URLs are numbered from 1.
     #[error("one fence covers the stores {0} and {1}; name only one, the larger")]
     Overlap(usize, usize),
 }
 
-/// Why a store gets no configuration.
+/// The reason why `init` can't draft a configuration for a store.
 #[derive(Debug, thiserror::Error)]
 #[error("{store}: {cause}")]
 pub(crate) struct DraftError {
@@ -38,13 +41,13 @@ pub(crate) struct DraftError {
     cause: io::Error,
 }
 
-/// The URLs of one server. They share a listener, because `--catch` leads an address to only one.
+/// The URLs of one server. They share a listener, because `--catch` can send an address to only one listener.
 struct ServerUrls {
     addresses: Vec<SocketAddr>,
     stores: Vec<Endpoint>,
 }
 
-/// Reads the URL that follows these earlier ones.
+/// Parses a store's URL, and checks that it doesn't overlap with one of the `earlier` URLs.
 pub(crate) fn parse_store_url(text: &str, earlier: &[Endpoint]) -> Result<Endpoint, StoreUrlError> {
     let parts = UrlParts::split(text).ok_or(StoreUrlError::NoUrl)?;
     let url = stores::endpoint_of(parts)?;
@@ -94,7 +97,7 @@ pub(crate) async fn add_all(draft: &mut ConfigDraft, stores: Vec<Endpoint>) -> R
     Ok(())
 }
 
-/// What must hold for each kind of store. Returns the addresses of the URL's first host.
+/// The checks that apply to every kind of store. Returns the addresses of the URL's first host.
 async fn check(draft: &mut ConfigDraft, url: &Endpoint) -> io::Result<Vec<SocketAddr>> {
     if url.has_certificate() {
         return Err(io::Error::other(
@@ -125,7 +128,7 @@ async fn check(draft: &mut ConfigDraft, url: &Endpoint) -> io::Result<Vec<Socket
         ));
     }
     let addresses: Vec<_> = tokio::net::lookup_host(url.address()).await?.collect();
-    // The printed commands have the store's address, and run on the hosts of the job.
+    // The printed commands contain the store's address, and the user runs them on the job's hosts.
     if !draft.ip.is_loopback() && addresses.iter().all(|address| address.ip().is_loopback()) {
         return Err(io::Error::other(format!(
             "the hosts of --jobs can't use this address; name the store as they reach it, such as {}",
@@ -139,7 +142,7 @@ impl ServerUrls {
     fn has(&self, store: &Endpoint, addresses: &[SocketAddr]) -> bool {
         let first = &self.stores[0];
         let has_name = first.address() == store.address();
-        // Behind one address, HTTP and TLS can choose a server by its name.
+        // With HTTP or TLS, one IP address can have several servers, which the host name selects.
         let is_by_name = has_files(store) || store.checks_certificate();
         let has_address = !is_by_name && addresses.iter().any(|address| self.addresses.contains(address));
         first.protocol == store.protocol

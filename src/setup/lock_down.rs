@@ -1,4 +1,5 @@
-//! The lock-down that belongs to a configuration as it is now, and the way back. It only reads from the stores.
+//! `fencegate lock-down`: builds the steps that close a listener's store to direct writes, so that the job can write
+//! only through the gate. With `--undo`, the steps open the store again. This code only reads from the stores.
 
 use std::io;
 
@@ -9,13 +10,13 @@ pub(crate) use super::stores::lock_down_options::{ALIAS, LockDownDirection, Lock
 pub(crate) use super::stores::step::LockDownStep;
 use crate::clients::with_step_timeout;
 
-/// Listeners that share a server may have the same step.
+/// The step that closes or opens this listener's store. Listeners that share a server may get the same step.
 pub(crate) async fn step(listener: &ExistingListener, options: &LockDownOptions) -> io::Result<LockDownStep> {
     let url = listener.store()?;
     with_step_timeout(stores::driver_for(&url).lock_down(listener, &url, options)).await
 }
 
-/// Adds to the draft what this listener lacks for the lock-down that `init` gives a new one.
+/// For `--migrate`: adds to the draft the keys that an older listener lacks for the present kind of lock-down.
 pub(crate) async fn migrate(listener: &ExistingListener, draft: &mut ConfigDraft) -> io::Result<()> {
     let url = listener.store()?;
     with_step_timeout(stores::driver_for(&url).migrate(listener, &url, draft)).await

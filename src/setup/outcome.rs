@@ -1,21 +1,22 @@
-//! The three results of a check. An error can only become the unknown one.
+//! The outcome of one check of `fencegate verify`: the checked property is shown, refuted or unknown. An error during
+//! a check never shows or refutes anything, so it converts to "unknown".
 
 use crate::clients::ClientError;
 
-/// Of two outcomes, the greater one counts.
+/// The variants are ordered from best to worst. Of two outcomes, the worse one counts.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CheckOutcome {
-    /// With what was seen.
+    /// The check has passed. The text says what was seen.
     Shown(String),
-    /// With the reason.
+    /// The check has no result. The text says why.
     Unknown(String),
-    /// With the cure.
+    /// The check has found a problem. The text has a hint on how to fix it.
     Refuted(CheckSeverity, String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CheckSeverity {
-    /// It leaves the exit code as it is.
+    /// A warning doesn't change the exit code.
     Warning,
     Failure,
 }
@@ -29,7 +30,7 @@ impl CheckOutcome {
         CheckOutcome::Refuted(CheckSeverity::Warning, hint)
     }
 
-    /// The outcome of a check with several tries.
+    /// Combines the outcomes of several tries of one check.
     pub(crate) fn worst(tries: Vec<CheckOutcome>) -> CheckOutcome {
         let worst = tries.into_iter().max();
         worst.unwrap_or_else(|| CheckOutcome::Unknown("there was nothing to try".into()))

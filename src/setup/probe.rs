@@ -1,4 +1,5 @@
-//! One attempt to write directly at a server, and its result.
+//! A *probe* of `fencegate bypass`: one attempt to write directly at a store's server, past the gate. This file
+//! has the probe's inputs and its verdict. The code for each kind of store makes the write.
 
 use std::io::{self, ErrorKind};
 
@@ -7,36 +8,36 @@ use tokio::net::{TcpStream, lookup_host};
 use crate::clients::{ClientError, with_step_timeout};
 use crate::endpoint::Endpoint;
 
-/// The result of an attempt, with its reason. Of two results, the greater one counts.
+/// The result of a probe, with its reason. Of two results, the later variant counts.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum BypassVerdict {
     Unreachable(String),
     Closed(String),
     Unknown(String),
     Open(String),
-    /// A gate has answered, so the attempt says nothing about the store.
+    /// A gate has answered, so the probe says nothing about the store.
     Gate,
 }
 
 pub(super) struct BypassProbe<'p> {
-    /// It has one host.
+    /// The server's URL, with exactly one host.
     pub server: &'p Endpoint,
-    /// A name that no file, key or table has.
+    /// A random name for the write, which no existing file, key or table has.
     pub name: String,
     pub job: JobHints<'p>,
 }
 
-/// What the user says about the job, beside its URLs.
+/// The facts about the job that the user gives in addition to its URLs.
 #[derive(Clone, Copy)]
 pub(crate) struct JobHints<'j> {
-    /// The beginning of its keys or file names.
+    /// The prefix of the job's keys or file names.
     pub prefix: &'j str,
-    /// It has no password and no keys.
+    /// Whether the job has no password and no keys.
     pub is_anonymous: bool,
 }
 
 impl BypassProbe<'_> {
-    /// The verdict if none of the server's addresses accepts a connection.
+    /// The verdict if none of the server's addresses accepts a connection. `None` if any address accepts one.
     pub async fn unreachable(&self) -> Option<BypassVerdict> {
         let addresses = match lookup_host(self.server.address()).await {
             Ok(addresses) => addresses,
@@ -59,7 +60,8 @@ impl BypassProbe<'_> {
         verdict
     }
 
-    /// The store wants credentials, and none were found. The job may have some all the same.
+    /// The verdict if the store demands credentials and none were found. The job may still have some, so the store
+    /// counts as closed only with `--anonymous`.
     pub fn lacks_credentials(&self, sources: &str) -> BypassVerdict {
         match self.job.is_anonymous {
             true => BypassVerdict::Closed("the store refuses clients without credentials".into()),

@@ -1,4 +1,7 @@
-//! A place that `verify` tries, with its gates and its store.
+//! A *target* of `fencegate verify`: one folder, bucket or database, with the gates in front of it and its store's
+//! own address. `verify` runs all its checks once for each target.
+//!
+//! The checks write a *scratch object* there: a file, a key or a table that only `verify` uses.
 
 use std::io;
 
@@ -7,55 +10,56 @@ use crate::endpoint::Endpoint;
 use crate::hold::{HolderTokens, InternalPort, ReportQuery, ReportQueryError, leads_to};
 use crate::report::{GateReport, PerTransaction, ReportedResource};
 
-/// A folder, a bucket, a database or a resource of plain TCP.
+/// A folder, a bucket, a database or a resource of plain TCP that `verify` checks.
 #[derive(Clone)]
 pub(crate) struct VerifyTarget {
-    /// The decoded path, or the database.
+    /// The decoded path, or the name of the database.
     pub(super) path: String,
     pub(super) prefix: String,
     /// The name of the scratch file, key or table, with the prefix.
     pub(super) name: String,
-    /// What a question to a gate names: the encoded path of the scratch file or the exact path, the scratch key, or the database.
+    /// The name that `verify` asks the gates about: the encoded path of the scratch file (or the exact path), the
+    /// scratch key, or the database.
     pub(super) subject: String,
     pub(crate) extent: FenceExtent,
-    /// The scratch object in words. `None` if no payload is sent.
+    /// A description of the scratch object for the user. `None` if `verify` sends no payload.
     pub(crate) object: Option<String>,
-    /// The resource that `verify` names, where the rule leaves that to each transaction.
+    /// The resource that `verify` names if the rule lets each transaction name its own.
     pub(super) own_resource: String,
-    /// The tables that must have a guard.
+    /// The tables that must have a guard (the triggers of `fencegate guard`).
     pub(super) guards: Vec<NamedGuard>,
-    /// The first one gets the second token.
+    /// The gates in front of the target. The write with the newer of the two tokens goes to the first gate.
     pub(super) gates: Vec<TargetGate>,
     pub(crate) store: Option<StoreServers>,
 }
 
-/// What the rules fence at the path of an HTTP gate's URL.
+/// Whether the rules fence the path in an HTTP gate's URL, or the paths below it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FenceExtent {
-    /// The scratch object stands for the job's data.
+    /// A scratch object below the path stands for the job's data.
     Below,
-    /// A rule fences this very path, and writes below it pass. That is a mistake if the path is a folder.
+    /// A rule fences exactly this path, and writes below it pass. That is a mistake if the path is a folder.
     Unclear,
-    /// Only this very path. It has real data, so it gets claims and no write.
+    /// Only exactly this path is fenced. It has real data, so `verify` sends claims and writes nothing.
     Exact,
 }
 
 #[derive(Clone)]
 pub(super) struct TargetGate {
-    /// It has one host.
+    /// The gate's URL, with exactly one host.
     pub url: Endpoint,
-    /// The `Host` of the job's requests, if that is not the gate's name.
+    /// The `Host` field of the job's requests. `None` if it is the gate's own name.
     pub host: Option<String>,
-    /// What it would do with a write of the scratch object, and with its removal.
+    /// The gate's reports on what it would do with a write of the scratch object, and with its removal.
     pub reports: Result<[GateReport; 2], ReportQueryError>,
 }
 
-/// One `--store`.
+/// The servers of one `--store` argument.
 #[derive(Clone)]
 pub(crate) struct StoreServers {
-    /// Equal arguments have the same number.
+    /// An id of the argument. Equal arguments have the same id.
     pub(super) number: usize,
-    /// At least one. Each has one host.
+    /// One URL for each host. The list is never empty.
     pub(super) each: Vec<Endpoint>,
 }
 
@@ -72,7 +76,7 @@ impl VerifyTarget {
         })
     }
 
-    /// All that the tokens can raise, at any of the gates.
+    /// All resources whose marks `verify` can raise here, at any of the gates.
     pub(crate) fn resources(&self) -> Vec<&ReportedResource> {
         let reports = self.gates.iter().flat_map(|gate| gate.reports.iter().flatten());
         let mut all: Vec<_> = reports.flat_map(|report| &report.resources).collect();
@@ -89,7 +93,7 @@ impl VerifyTarget {
         self.gates[0].report().is_some_and(|report| report.knows_s3)
     }
 
-    /// Whether a gate lets a transaction pass that has no token, so that only a guard can stop it.
+    /// Whether a gate lets a transaction without a token pass. Only a guard in the database can then stop it.
     pub(super) fn relies_on_guards(&self) -> bool {
         let mut rules = self.gates.iter().filter_map(TargetGate::per_transaction);
         rules.any(|rule| rule.passes_without_token)
@@ -122,7 +126,7 @@ impl TargetGate {
         ReportQuery { name, method, host }.send_as_job(&self.url).await
     }
 
-    /// A local port, as a job under `hold` has one.
+    /// Opens a local port that forwards to this gate and adds the token, as `hold` does for a job.
     pub fn port(&self, token: Option<&HolderTokens>) -> io::Result<InternalPort> {
         match token {
             Some(token) => token.port(&self.url),

@@ -1,5 +1,7 @@
-//! Reads from each store by the way that `init` is about to print, and compares that with a direct read. The gate on that
-//! way runs only for this trial, and keeps its marks in memory.
+//! The trial of `fencegate init`, before it writes the configuration. It reads from each store through a gate, by
+//! the URL that `init` is about to print, and compares the result with that of a direct read.
+//!
+//! That gate runs only for the trial, and keeps its marks in memory.
 
 use std::io;
 
@@ -25,7 +27,7 @@ pub(crate) enum TrialError {
 }
 
 impl TrialRead {
-    /// In the trial, the listener has this port.
+    /// Makes both reads and compares them. `port` is the port of this read's listener in the trial's gate.
     pub(crate) async fn compare(&self, draft: &ConfigDraft, port: u16) -> Result<(), TrialError> {
         let store = self.store.shown().unwrap_or_default();
         match with_step_timeout(self.read(draft, port)).await {

@@ -1,4 +1,5 @@
-//! The store behind a listener of the file, for our own connections.
+//! Turns the `upstream` of an existing listener into the URL of its store, so that `init` and `lock-down` can
+//! connect to that store themselves.
 
 use std::io;
 
@@ -8,7 +9,7 @@ use crate::base::url::{UrlHost, UrlParts};
 use crate::endpoint::{Endpoint, UrlError};
 
 impl ExistingListener {
-    /// It has the TLS of the gate's connections, and no login.
+    /// The store's URL, with the same TLS settings as the gate's connections, and without a login.
     pub(crate) fn store(&self) -> io::Result<Endpoint> {
         let written = self.upstream["url"].as_str().and_then(UrlParts::split);
         let Some(mut parts) = written.filter(|parts| parts.scheme != "unix") else {

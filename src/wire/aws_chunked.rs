@@ -1,4 +1,5 @@
-//! The body of an S3 upload with signed chunks (`aws-chunked`), written anew without the signatures.
+//! Rewrites the body of an S3 upload with signed chunks (`aws-chunked`), without the signatures. They are made with the
+//! client's key, so the store would refuse them once the gate signs the request with its own. The input is:
 //!
 //! ```text
 //! 5;chunk-signature=… CRLF hello CRLF     any number of these
@@ -71,7 +72,7 @@ enum AwsChunkedState {
     },
     PayloadEnd,
     Checksum(TrailerChecksum),
-    /// minio-go ends the checksum's line with LF, and adds a CRLF.
+    /// The line with the trailer's signature. minio-go ends the checksum's line with a bare LF, and then adds a CRLF.
     Signature {
         after_bare_lf: bool,
     },
@@ -95,7 +96,7 @@ impl TrailerChecksum {
 }
 
 impl AwsChunkedRewriter {
-    /// For a payload of `length` bytes, which must be less than 2^63.
+    /// Creates a rewriter for a payload of `length` bytes, which must be less than 2^63.
     #[must_use]
     pub fn new(length: u64, checksum: Option<TrailerChecksum>) -> AwsChunkedRewriter {
         AwsChunkedRewriter {
@@ -210,7 +211,7 @@ impl AwsChunkedRewriter {
         Ok(taken)
     }
 
-    /// Reads a line. One that is too long has no LF, so it is refused in every state.
+    /// The state after this line. A line that is too long has no LF, so it is refused in every state.
     fn after(&mut self, line: &[u8]) -> Result<AwsChunkedState, MalformedError> {
         match (self.state, line) {
             (AwsChunkedState::Size, _) => self.after_size(line),

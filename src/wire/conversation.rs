@@ -1,5 +1,6 @@
-//! What a gate has to know of a database session: where its messages end, and whether the server still works
-//! on one. Messages pass in pieces, so a large one needs no large buffer.
+//! The interface through which a gate follows a PostgreSQL or MySQL session after the login. The gate has to know where
+//! each message ends, and whether the server is still working on one, because a new holder must wait for that work.
+//! Messages are forwarded in *pieces*, so a large message needs no large buffer.
 
 use super::MalformedError;
 use crate::base::Reason;
@@ -8,27 +9,28 @@ pub use crate::released::names::wire::conversation::*;
 
 /// Follows the messages of one session in both directions, after the login.
 pub trait SqlConversation: Clone + Send + Sync {
-    /// The message with which a client ends its session in order.
+    /// The message with which a client ends its session cleanly.
     const QUIT: &'static [u8];
 
-    /// What to do with the client's next bytes. This changes nothing.
+    /// Classifies the client's next bytes, without changing any state.
     ///
     /// # Errors
     /// The client breaks the protocol.
     fn peek(&self, bytes: &[u8]) -> Result<ClientInput, MalformedError>;
 
-    /// Notes that a piece goes to the server. Its length comes from [`SqlConversation::peek`].
+    /// Records that a piece goes to the server. Its length comes from [`SqlConversation::peek`].
     fn send(&mut self, piece: &[u8]);
 
-    /// Notes the server's next piece, and returns its length. A piece belongs to one message. Zero means that
-    /// more bytes have to come first.
+    /// Records the server's next piece, and returns its length. A piece belongs to one message. Zero means that more
+    /// bytes have to arrive first.
     ///
     /// # Errors
     /// The session can't go on.
     fn receive(&mut self, bytes: &[u8]) -> Result<usize, MalformedError>;
 
-    /// Takes the answer to a statement that the gate has sent in front of the client's message, and returns its length.
-    /// Zero means that none is due, or that it isn't whole. [`SqlConversation::receive`] takes nothing before it.
+    /// Consumes the response to a statement that the gate itself has sent before the client's message, and returns its
+    /// length. Zero means that no such response is due, or that it is incomplete. Until it is consumed,
+    /// [`SqlConversation::receive`] returns zero.
     ///
     /// # Errors
     /// The server has refused the statement.
@@ -40,10 +42,10 @@ pub trait SqlConversation: Clone + Send + Sync {
     /// Whether the server's next bytes begin an error message.
     fn is_error(&self, bytes: &[u8]) -> bool;
 
-    /// What the server does with the messages that it has got whole.
+    /// What the server is doing with the complete messages that it has received.
     fn activity(&self) -> ServerActivity;
 
-    /// Whether the server's last answer said that a transaction is open.
+    /// Whether the server's last response said that a transaction is open.
     fn in_transaction(&self) -> bool;
 
     /// Whether it is certain that no part of the last statement is committed, if the client sends nothing more.
@@ -52,7 +54,7 @@ pub trait SqlConversation: Clone + Send + Sync {
         false
     }
 
-    /// Whether the client's last statements were sent ahead of the answers to earlier ones.
+    /// Whether the client's last statements were sent ahead of the responses to earlier ones.
     #[doc(hidden)]
     fn has_batch(&self) -> bool {
         false
@@ -64,25 +66,25 @@ pub trait SqlConversation: Clone + Send + Sync {
     /// Whether only a part of the server's last message was received.
     fn is_receiving(&self) -> bool;
 
-    /// If the server may be holding answers back: the message that asks for them. It executes nothing.
+    /// The message that makes the server send its buffered responses, if it may have any. It executes nothing.
     fn flush(&self) -> Option<&'static [u8]> {
         None
     }
 
-    /// That message, if only such answers are missing, and the server was not asked for them yet.
+    /// The message of [`SqlConversation::flush`], if only buffered responses are missing and it was not sent yet.
     #[doc(hidden)]
     fn due_flush(&self) -> Option<&'static [u8]> {
         None
     }
 
-    /// Whether a statement has ended with an error that may have come in the middle of its work, or has another
-    /// reason to outlive its answer.
+    /// Whether a statement may still take effect after its response, for example because an error has ended it in the
+    /// middle of its work.
     #[doc(hidden)]
     fn is_interrupted(&self) -> bool {
         false
     }
 
-    /// Sets or clears that note.
+    /// Sets or clears [`SqlConversation::is_interrupted`].
     #[doc(hidden)]
     fn set_interrupted(&mut self, _is_interrupted: bool) {}
 
@@ -100,24 +102,24 @@ pub(super) fn interrupts(sqlstate: &[u8]) -> bool {
 /// What to do with the client's next bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientInput {
-    /// So many bytes are for the server. They belong to one message.
+    /// This many bytes go to the server. They belong to one message.
     Piece(usize),
-    /// So many bytes are a whole message that may change the session's token or resource.
+    /// This many bytes are a whole message that may change the session's token or resource.
     ForGate(usize),
     /// The client ends its session.
     Quit,
     /// More bytes have to come first.
     Incomplete,
-    /// The server has to answer first.
+    /// The client has sent a command early. It has to wait until the server has answered the previous one.
     Early,
 }
 
-/// What the server does.
+/// What the server is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ServerActivity {
     /// Nothing can take effect.
     Idle,
-    /// The server works, and will say when it has finished.
+    /// The server is working, and will say when it has finished.
     Working,
     /// The server may work, or wait for the client. If the client sends no more, only the end of the
     /// connection shows that the server has finished.

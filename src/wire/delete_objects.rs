@@ -1,4 +1,5 @@
-//! The keys in the body of S3's `DeleteObjects`.
+//! Reads the keys in the XML body of S3's `DeleteObjects`. The request deletes up to 1,000 objects that its path
+//! doesn't name, and each of them has to be fenced.
 //!
 //! Stores read this XML with all kinds of parsers. So only the plain form that SDKs write is accepted: UTF-8,
 //! the known elements in their places, one `Key` in each `Object`, and no comment, CDATA, DTD or prefix.
@@ -9,9 +10,9 @@ use quick_xml::events::{BytesDecl, BytesRef, BytesStart, Event};
 
 use super::MalformedError;
 
-/// The largest body. It has room for the most and longest keys.
+/// The largest body. It has room for the maximum number of keys of the maximum length.
 pub const BODY_BYTES_MAX: usize = 2 << 20;
-/// S3 takes no more.
+/// S3 accepts no more keys in one request.
 const KEYS_MAX: usize = 1000;
 const KEY_BYTES_MAX: usize = 1024;
 

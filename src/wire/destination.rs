@@ -1,9 +1,11 @@
-//! The end of a preface that asks for one node of a cluster, and the gate's answer to such a preface.
+//! The optional end of a *preface*, which is the line `FENCE resource token` that a client sends first on a raw TCP
+//! connection. This end names the node of a cluster that the client wants. The gate then sends one line as its
+//! response, before the backend's bytes. An older gate that doesn't know these words refuses the preface.
 //!
-//! The line ends with `TO IP:PORT`, or with `ONLY IP:PORT` if the client has no other address for this listener. A
-//! gate that doesn't know these words refuses the line. Before the backend's bytes, the gate sends one line.
-//! `TO -` is a claim: the gate only compares the token, and waits for older sessions. `TO ?` is a question: see
-//! `report.rs`.
+//! - `TO IP:PORT` asks for that node.
+//! - `ONLY IP:PORT` does the same, for a client that has no other address for this listener.
+//! - `TO -` only claims the resource: the gate compares the token, and waits for older sessions.
+//! - `TO ?` is a report query: it asks whether a write would be fenced (see `report.rs`).
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -20,18 +22,18 @@ pub(crate) struct PrefaceDestination {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum PrefaceResponse {
-    /// The session has begun, at the address that was asked for. Or the claim is made.
+    /// The session has begun at the requested address, or the claim has succeeded.
     Connected,
-    /// It has begun at the listener's one backend, which has another address.
+    /// The session has begun at the listener's only backend, which has another address.
     Elsewhere,
-    /// The same under a rule that refuses nothing.
+    /// Like `Elsewhere`, under a rule that only observes.
     Observed,
     /// `REASON: DETAIL`
     Refused(String),
 }
 
 impl PrefaceDestination {
-    /// No node. This is no canonical address, so no session has it.
+    /// `TO -`, which names no node. Its address is not canonical, so it can't equal that of a real session.
     pub(crate) const CLAIM: PrefaceDestination = PrefaceDestination {
         address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
         is_only: false,

@@ -1,5 +1,5 @@
-//! Reads `X-Forwarded-For`, to which each proxy appends the address of its peer. Nothing here decides whether an entry
-//! is true.
+//! Parses the HTTP header field `X-Forwarded-For`, to which each proxy appends the address of its peer. A client can
+//! forge entries, so the caller has to decide which of them to trust.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -7,11 +7,12 @@ use httparse::Header;
 
 pub(crate) const FIELD: &str = "x-forwarded-for";
 
-/// Stands for a client whose address a proxy has not told. No host has this address.
+/// Stands for a client whose address a proxy has not reported. No host has this address.
 pub(crate) const UNKNOWN_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
-/// The addresses of all lines, from the last to the first. An entry that is no address gives [`UNKNOWN_CLIENT`], also an
-/// empty one. If it were skipped, the entry before it would take its place, and the client may have written that one.
+/// The addresses in all `X-Forwarded-For` fields, from the last to the first. An entry that is empty or not an
+/// address gives [`UNKNOWN_CLIENT`]. If it were skipped, the entry before it would take its place, which the client
+/// may have forged.
 pub(crate) fn nearest_first(fields: &[Header<'_>]) -> impl Iterator<Item = IpAddr> {
     let lines = fields
         .iter()
@@ -22,7 +23,7 @@ pub(crate) fn nearest_first(fields: &[Header<'_>]) -> impl Iterator<Item = IpAdd
         .map(|entry| address(entry).map_or(UNKNOWN_CLIENT, |ip| ip.to_canonical()))
 }
 
-/// Some proxies add the port, or put IPv6 in brackets.
+/// Parses one entry. Some proxies add the port, or put an IPv6 address in brackets.
 fn address(entry: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(entry.trim_ascii()).ok()?;
     if let Some(bracketed) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {

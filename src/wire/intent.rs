@@ -1,5 +1,6 @@
-//! Tells from the words of SQL whether it writes. Only the exit code of `hold --strict` depends on that, never a
-//! fence. What isn't known to be harmless is a write, and what can't be read for sure may be one.
+//! Guesses from the keywords of an SQL text whether it writes. Only the exit code of `hold --strict` depends on the
+//! result, and never a fence. A statement that is not known to be harmless counts as a write. A text that can't be
+//! read reliably counts as a possible write.
 
 use memchr::memmem;
 
@@ -18,11 +19,11 @@ pub(crate) enum SqlDialect {
 pub(crate) struct SqlText<'t> {
     pub(crate) dialect: SqlDialect,
     pub(crate) text: &'t [u8],
-    /// Otherwise the text is only their start.
+    /// False if `text` is only the start of the statements.
     pub(crate) is_whole: bool,
 }
 
-/// What a text does. Of several statements, the greatest counts.
+/// What an SQL text does. For several statements, the greatest value counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum SqlIntent {
     /// It is empty, or only ends something, as `COMMIT` does.
@@ -41,9 +42,9 @@ struct LexerSettings {
     has_ansi_quotes: bool,
 }
 
-/// A text, as a server with certain settings reads it.
+/// The result of reading a text with one choice of settings.
 struct IntentScan {
-    /// Of the statements that have come to their end.
+    /// The intent of the complete statements.
     intent: SqlIntent,
     /// The lexemes of a last statement that has no end, because the text stops in it.
     unfinished: Option<Vec<SqlLexeme>>,
@@ -91,8 +92,9 @@ impl<'t> SqlText<'t> {
         all.filter(|item| item.kind == LexemeKind::Parameter).count()
     }
 
-    /// A session can change its settings at any time, and the server doesn't announce all of them. So each is tried.
-    /// A statement without an end doesn't count here, because the server would refuse it.
+    /// Whether the text may write under any other settings. A session can change them at any time, and the server
+    /// doesn't announce all changes. An unfinished statement doesn't count here, because the server would refuse
+    /// it.
     fn writes_with_other_settings(self) -> bool {
         let has = |sign| memchr::memchr(sign, self.text).is_some();
         // In some encodings, the second byte of a character can look like one of these two.
@@ -133,7 +135,7 @@ impl<'t> SqlText<'t> {
                 // With MariaDB's `sql_mode=MSSQL`, it begins a name.
                 break;
             } else if items.is_empty() && item.is_any(&COMMON_WRITES) {
-                // These can be long, and the rest changes nothing.
+                // These statements can be long, and their rest can't change the result.
                 return IntentScan {
                     intent: SqlIntent::Write,
                     unfinished: None,
@@ -156,7 +158,7 @@ impl<'t> SqlText<'t> {
     }
 }
 
-/// Takes bytes up to the end of its next lexeme.
+/// A lexer. Each call consumes the bytes up to the end of the next lexeme.
 type BoxLexer = Box<dyn FnMut(&mut &[u8]) -> Option<SqlLexeme>>;
 
 impl SqlDialect {
@@ -228,7 +230,7 @@ fn of_statement(items: &[SqlLexeme]) -> SqlIntent {
         b"begin" | b"start" | b"set" | b"use" => harmless(SqlIntent::Setup),
         b"show" | b"describe" | b"desc" | b"fetch" | b"listen" => harmless(SqlIntent::Read),
         b"copy" if copies_out(items) => SqlIntent::Read,
-        // It runs its statement.
+        // `EXPLAIN ANALYZE` executes its statement.
         b"explain" if has(&["analyze", "analyse"]) && has(&["execute", "create", "refresh"]) => {
             SqlIntent::Write
         }
@@ -285,7 +287,7 @@ fn may_write(items: &[SqlLexeme]) -> bool {
     })
 }
 
-/// A server takes `1.5INTO` and MySQL's `\NINTO` for two lexemes, but the lexers don't.
+/// Whether a lexeme hides the keyword `INTO`. A server splits `1.5INTO` and MySQL's `\NINTO`, but our lexers don't.
 fn is_joined_into(item: &SqlLexeme) -> bool {
     let has_value = item.is("ninto") || item.text.first().is_some_and(u8::is_ascii_digit);
     matches!(item.kind, LexemeKind::Word | LexemeKind::Number)
@@ -293,7 +295,7 @@ fn is_joined_into(item: &SqlLexeme) -> bool {
         && item.text.to_ascii_lowercase().ends_with(b"into")
 }
 
-/// `name` stands before a bracket.
+/// Whether `name`, which stands before a bracket, may be a function that writes.
 fn is_unknown_function(name: &SqlLexeme) -> bool {
     let begins = |start: &&str| name.text.starts_with(start.as_bytes());
     match name.kind {
@@ -308,9 +310,9 @@ fn is_unknown_function(name: &SqlLexeme) -> bool {
     }
 }
 
-/// It ends each lexeme, comment to the line's end, and statement.
+/// Appended to a text, this ends any open lexeme, line comment and statement.
 const END: &[u8] = b"\n;";
-/// Each server runs a comment with a lower version. MariaDB skips those from here to 99999.
+/// Every server runs a conditional comment with a lower version. MariaDB skips the versions from this one to 99999.
 const MYSQL_5_7: &[u8] = b"50700";
 const COMMON_WRITES: [&str; 5] = ["insert", "update", "delete", "replace", "merge"];
 /// With these, MySQL's `RESET` and `START` are about replication or stored settings.

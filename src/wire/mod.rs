@@ -1,5 +1,6 @@
-//! Pure codecs: they turn bytes into values and back. Nothing here does I/O, waits, asks a clock, logs or
-//! counts.
+//! The codecs of all protocols that a gate speaks: HTTP/1, Redis, PostgreSQL, MySQL, PROXY and fencegate's own
+//! additions. They turn bytes into values and back. Nothing here does I/O, waits, reads a clock, logs or updates a
+//! metric.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 

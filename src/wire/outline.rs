@@ -1,11 +1,12 @@
-//! Shows an SQL statement in a refusal: short, on one line, and without its literals and comments, which may be secret.
+//! Shortens an SQL statement for the error message with which the gate refuses it. The *outline* is one line, and
+//! has no literals or comments, because they may be secret.
 
 use std::collections::VecDeque;
 
 use super::sql::is_space;
 use super::steps::{LexemeKind, SqlLexeme};
 
-/// The start of a text with `?` for each literal. `next` is a lexer that takes bytes up to the end of its next lexeme.
+/// The start of a text with `?` for each literal. `next` is a lexer: each call consumes and returns one lexeme.
 pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<SqlLexeme>) -> String {
     // Behind a backslash, the session's settings decide where a string ends.
     let len = memchr::memchr(b'\\', sql).unwrap_or(sql.len());
@@ -39,7 +40,8 @@ pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<Sql
     shown + " ..."
 }
 
-/// `taken` are the bytes from the end of the lexeme before to the end of this one.
+/// One lexeme as the outline shows it. `taken` are the bytes from the end of the previous lexeme to the end of this
+/// one.
 fn lexeme(item: &SqlLexeme, taken: &[u8]) -> String {
     let text = item.text.escape_ascii();
     match item.kind {
@@ -99,7 +101,7 @@ impl PreparedTexts {
     }
 }
 
-/// MySQL's clients keep 512 bytes of an error.
+/// The longest outline. MySQL's clients keep only 512 bytes of an error.
 const SHOWN_MAX: usize = 240;
 const TEXTS_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 512;

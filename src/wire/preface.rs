@@ -1,6 +1,7 @@
-//! The line that a client can put in front of a plain connection: `FENCE resource token\n`, or `FENCE
-//! resource\n` if the client holds no token. The result is the same however the bytes are split. Behind the
-//! token may stand `LOCK name`, `TOKENS list` and `HOLDER text`, and at the end a destination.
+//! Parses the *preface*: the line with which a client of a raw TCP listener presents its token, before its own
+//! protocol begins. It is `FENCE resource token\n`, or `FENCE resource\n` if the client holds no token. After the
+//! token may follow `LOCK name`, `TOKENS list` and `HOLDER text`, and at the end a destination (see
+//! `destination.rs`). The result is the same however the bytes are split.
 //!
 //! There is one space between the words, and none around them. So a resource whose name has a space or a
 //! control character can't be named here. The line may also end with `\r\n`. Bytes that begin in another way
@@ -41,7 +42,7 @@ pub enum PrefaceStatus<'a> {
 /// [`MalformedError`] for bytes that begin as a preface and can't become one.
 pub fn parse(bytes: &[u8], max: usize) -> Result<PrefaceStatus<'_>, MalformedError> {
     match parse_with_extras(bytes, max)? {
-        // The caller would ignore it.
+        // The caller of this function would silently ignore the destination, so the line is refused.
         (_, rest) if rest.destination.is_some() => Err(WRONG),
         (begins, _) => Ok(begins),
     }

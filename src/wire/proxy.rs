@@ -1,6 +1,6 @@
-//! The PROXY protocol, versions 1 and 2. A sender puts its header in front of a connection: it says who the
-//! client is and, in version 2, may hold further values (TLVs). The result is the same however the bytes are
-//! split.
+//! HAProxy's PROXY protocol, versions 1 and 2. A proxy in front of the gate sends this header at the start of a
+//! connection. It has the client's address and, in version 2, further type-length-value fields (TLVs). The result
+//! is the same however the bytes are split.
 //!
 //! The reader is strict, because the header carries the token. Reserved values, lengths that run past their
 //! bounds and wrong checksums are malformed, and a wrong byte is refused as soon as it has come. A header
@@ -91,8 +91,8 @@ impl<'a> ProxyHeader<'a> {
 
 const TOO_LONG: MalformedError = MalformedError("the header is longer than max_header_bytes");
 
-/// How many more bytes surely belong to a header of which [`ProxyHeader::parse`] has said that it is not whole. A
-/// caller that reads no more than these never takes bytes that follow the header.
+/// How many more bytes surely belong to a header that [`ProxyHeader::parse`] has found incomplete. A caller that reads
+/// no more than these never consumes bytes that follow the header.
 #[must_use]
 pub fn wanted(bytes: &[u8]) -> usize {
     let least = match (bytes.first(), bytes.get(14..FIXED)) {

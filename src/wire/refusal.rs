@@ -1,6 +1,7 @@
-//! A gate's refusal, as its clients read it. The reason is for programs, and the detail is for people.
+//! Parses a gate's refusal on the client's side, as in `hold` and `verify`. A refusal is `REASON: DETAIL`. The
+//! reason is for programs, and the detail is for people.
 //!
-//! Released gates put four more facts into the detail, in fixed words. Only this file reads them.
+//! Released gates also report four facts only as fixed phrases in the detail. No other file parses these phrases.
 
 use std::fmt;
 
@@ -9,7 +10,7 @@ use crate::base::reason::{INTERRUPTED, WENT_BACK};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GateRefusal {
-    /// `None` if this version doesn't know it.
+    /// `None` if this version of fencegate doesn't know the reason.
     pub(crate) reason: Option<Reason>,
     /// The reason and the detail, as the gate has written them.
     text: String,
@@ -24,7 +25,7 @@ pub(crate) enum RefusalKind {
     Temporary,
     /// The store takes no connection. Nothing was sent.
     Unreachable,
-    /// The request was sent, and its answer is lost.
+    /// The request was sent, and its response is lost.
     InDoubt,
     /// The same request would be refused again.
     Final,
@@ -49,7 +50,7 @@ impl GateRefusal {
 
     /// The refusal in an error of PostgreSQL or MySQL. `None` if the error is the server's own.
     pub(crate) fn in_sql_error(message: &str) -> Option<GateRefusal> {
-        // In place of MySQL's greeting, the library takes the SQLSTATE for a part of the message.
+        // If the error replaces MySQL's greeting, the client library leaves the SQLSTATE in the message.
         let after_state = message.strip_prefix('#').and_then(|rest| rest.get(5..));
         after_state
             .unwrap_or(message)
@@ -57,7 +58,8 @@ impl GateRefusal {
             .map(GateRefusal::read)
     }
 
-    /// Puts the cause first, if a database's session has ended for one and has lost answers too.
+    /// If a database session has ended for some cause and has also lost responses, returns the refusal with that
+    /// cause first.
     pub(crate) fn cause_first(&self) -> GateRefusal {
         match self.text.split_once("; the session ended with ") {
             Some((lost, cause)) if self.reason == Some(Reason::UpstreamFailed) => {
@@ -67,12 +69,12 @@ impl GateRefusal {
         }
     }
 
-    /// Whether the gate has stopped a statement for a passing cause, and nothing more of it can take effect.
+    /// Whether the gate has stopped a statement for a temporary cause, and nothing more of it can take effect.
     pub(crate) fn is_interruption(&self) -> bool {
         self.reason == Some(Reason::UpstreamFailed) && self.text.contains(INTERRUPTED)
     }
 
-    /// Whether the token is stale because the numbers of its lock service went back.
+    /// Whether the token is stale because the tokens of its lock service have gone backwards.
     pub(crate) fn is_gone_back(&self) -> bool {
         self.reason == Some(Reason::StaleToken) && self.text.contains(WENT_BACK)
     }
@@ -82,7 +84,7 @@ impl GateRefusal {
         self.text.contains(" rule=")
     }
 
-    /// The start of the text, which refusals with the same cure share.
+    /// The start of the text. Refusals with the same heading need the same hint.
     pub(crate) fn heading(&self) -> &str {
         let len = match (self.text.find(WENT_BACK), self.reason) {
             (Some(at), _) => at + WENT_BACK.len(),
@@ -133,7 +135,7 @@ impl fmt::Display for GateRefusal {
     }
 }
 
-/// The reason for a host outside a listener's `allow`. [`Reason`] is released, and can't grow.
+/// The reason for a host outside a listener's `allow`. It is not a [`Reason`], because that public enum can't grow.
 pub(crate) const OTHER_HOST: &str = "host-not-allowed";
 
 const REASONS: [Reason; 19] = [

@@ -1,22 +1,24 @@
-//! What a gate tells `hold` and `verify` about their protection. The texts are the same in every protocol.
+//! The names and values by which a gate tells `hold` and `verify` whether their writes are really fenced. A wrong
+//! rule could otherwise let them pass unprotected, and no error would show it. There are two mechanisms:
 //!
-//! A client that says who holds its lock learns [`FencingStatus`] with its ordinary answers. A *question* names a write, and
-//! gets a report (`report.rs`). It has no token, so it raises nothing, not even at a gate that doesn't know questions.
+//! - A client that names its lock's holder gets a status, [`FencingStatus`], with its ordinary responses.
+//! - A *report query* describes a write, and gets a report (`src/report.rs`). It has no token, so it raises no
+//!   mark, not even at an older gate that doesn't know such queries. On the wire it is called a "question".
 //!
-//! | | [`FencingStatus`] | question | report |
+//! | | [`FencingStatus`] | report query | report |
 //! | --- | --- | --- | --- |
-//! | HTTP | a field of each answer | `HEAD`, with a field that names the method | a field |
+//! | HTTP | a field of each response | `HEAD`, with a field that names the method | a field |
 //! | Redis | a push, after `FENCE REPORT ON` | `FENCE REPORT WRITE command key`, `FENCE REPORT PROOF` | the reply |
 //! | PostgreSQL | a parameter at the login | a startup option | the login's error |
 //! | MySQL | the end of the login's OK | a connection attribute, and `mysql/report_query.rs` | the login's error |
-//! | TCP | the answer to `TO` | `FENCE resource - TO ?` | the answer |
+//! | TCP | the response to `TO` | `FENCE resource - TO ?` | the response |
 
 /// Whether a fence would stop a stale holder's write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FencingStatus {
-    /// It would, or the request is no write.
+    /// A fence would stop it, or the request is not a write.
     Ok,
-    /// Its rule has `action: pass`, so it needs none. It shows nothing about other requests.
+    /// The request's rule has `action: pass`, so it needs no fence. This says nothing about other requests.
     Exempt,
     Unmatched,
     Observed,
@@ -46,7 +48,7 @@ impl FencingStatus {
         all.into_iter().find(|known| known.word().as_bytes() == word)
     }
 
-    /// Why the write passes without a fence, and the cure.
+    /// Why the write passes without a fence, with a hint.
     pub(crate) fn gap(self) -> Option<&'static str> {
         match self {
             FencingStatus::Ok | FencingStatus::Exempt => None,
@@ -59,8 +61,8 @@ impl FencingStatus {
     }
 }
 
-/// Whether the rules take a request over HTTP for a write. A refusal says it if the gate has read the head. An answer
-/// of the store says it only if the method suggests the opposite.
+/// Whether the rules count an HTTP request as a write. A refusal includes this if the gate has read the head. A
+/// response of the store includes it only if the method suggests the opposite.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RequestAccess {
     Read,
@@ -96,22 +98,22 @@ pub(crate) const QUESTION_FIELD: &str = "Fencegate-Question";
 pub(crate) const REPORT_FIELD: &str = "Fencegate-Report";
 /// Says why the gate has refused a login.
 pub(crate) const LOGIN_FIELD: &str = "Fencegate-Login";
-/// Its value if the request had none.
+/// The value of [`LOGIN_FIELD`] if the request had no login.
 pub(crate) const NO_LOGIN: &str = "missing";
 
-/// The start of the push for Redis. The word and a line's end follow.
+/// The start of the Redis push with the status. [`FencingStatus::word`] and a line end follow.
 pub(crate) const FENCING_PUSH: &str = ">2\r\n$9\r\nfencegate\r\n+";
-/// The name of PostgreSQL's parameter, with its end. MySQL has the same text before the word.
+/// The name of PostgreSQL's parameter with the status, and its NUL. MySQL has the same text before the status.
 pub(crate) const FENCING_PARAMETER: &[u8] = b"fencegate.fencing\0";
 
-/// PostgreSQL's option. Older gates would refuse a name that begins with `fencegate.`.
+/// PostgreSQL's startup option for a report query. Older gates would refuse a name that begins with `fencegate.`.
 pub(crate) const QUESTION_OPTION: &str = "fencing.question";
-/// MySQL's attribute.
+/// MySQL's connection attribute for a report query.
 pub(crate) const QUESTION_ATTRIBUTE: &str = "fencing_question";
-/// Their value for the question about this login. It needs no password. In MySQL the user's name follows, because a
-/// failed login under that name could lock the account.
+/// The value of that option or attribute that asks whether this login's writes are fenced. It needs no password. In
+/// MySQL the user's name follows here, because a failed login under that name could lock the account.
 pub(crate) const WRITE: &str = "write:";
-/// Their value for the question whether the gate can end this session.
+/// The value of that option or attribute that asks whether the gate can end this session.
 pub(crate) const PROOF: &str = "proof";
 /// The value with which a login of MySQL asks for [`FencingStatus`].
 pub(crate) const FENCING: &str = "fencing";

@@ -1,13 +1,13 @@
-//! What the scanners for PostgreSQL's and MySQL's SQL share. They look for one thing only: statements that set
-//! a name from which the gate reads tokens or resources. They never decide whether a statement writes.
+//! The parts that the SQL scanners for PostgreSQL and MySQL share. The scanners look for statements that set a
+//! *reserved name*: a setting or variable from which the gate reads tokens or resources. They never decide whether
+//! a statement writes.
 
 use std::sync::Arc;
 
 #[doc(hidden)]
 pub use crate::released::names::wire::sql::*;
 
-/// The names that belong to the gate: all that begin with `fencegate.`, and some others. Letter case doesn't
-/// matter.
+/// The reserved names: all that begin with `fencegate.`, and some others. Letter case doesn't matter.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReservedNames(Arc<[String]>);
 
@@ -54,14 +54,14 @@ pub(crate) enum ClientEncoding {
     /// A byte below 128 is always an ASCII character, as in UTF-8.
     #[default]
     Ascii,
-    /// A byte from 129 on begins a pair, whose second byte can look like a backslash. So it is in Big5 and GBK.
+    /// A byte from 129 on begins a pair, whose second byte can look like a backslash. Big5 and GBK are examples.
     Pairs,
-    /// The same, but some of these bytes are characters of their own.
+    /// Like `Pairs`, but some of these bytes are characters of their own.
     ShiftJis,
 }
 
 impl ClientEncoding {
-    /// By its name in PostgreSQL or MySQL.
+    /// The encoding with this name in PostgreSQL or MySQL.
     pub(super) fn named(name: &[u8]) -> ClientEncoding {
         match &name.to_ascii_lowercase()[..] {
             b"sjis" | b"shift_jis_2004" | b"cp932" => ClientEncoding::ShiftJis,
@@ -84,7 +84,7 @@ impl ClientEncoding {
     }
 }
 
-/// The start of a word or a string.
+/// The first bytes of a word or a string. The rest is only counted, so that a long one needs no memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LexemePrefix {
     bytes: Vec<u8>,
@@ -164,5 +164,5 @@ pub(super) fn begins_with(text: &[u8], start: &[u8]) -> bool {
 }
 
 const PREFIX: &[u8] = b"fencegate.";
-/// So many bytes of a word or a string are kept.
+/// The most bytes of a word or a string that are kept.
 pub(super) const KEPT_MAX: usize = 1024;

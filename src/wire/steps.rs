@@ -1,5 +1,7 @@
-//! The few statements that a gate has to know if a token belongs to a transaction: transaction control, settings,
-//! and a list of whole statements that change nothing. Every other statement is [`SqlStep::Work`], and is not parsed.
+//! A minimal model of SQL, for rules with `scope: transaction`, under which a token counts for one transaction. The
+//! gate reduces each statement to *steps*. It recognises only transaction control, settings, and a list of whole
+//! statements that change nothing. Every other statement is [`SqlStep::Work`], which may write and is not parsed. The
+//! parts for each dialect are in `postgres/steps.rs` and `mysql/steps.rs`.
 
 use std::sync::Arc;
 
@@ -14,9 +16,9 @@ pub(crate) enum MessageSteps {
     Prepares(Vec<SqlStep>),
     /// It runs these steps.
     Runs(Vec<SqlStep>),
-    /// It sets this name of the gate's in a way that the gate can't read.
+    /// It sets this reserved name (one that carries a token or a resource) in a way that the gate can't read.
     Hides(Vec<u8>),
-    /// It leaves the transaction at the server, for any session to commit.
+    /// It detaches the transaction from the session, so that any session can commit it, as `PREPARE TRANSACTION` does.
     Detaches,
 }
 
@@ -32,7 +34,8 @@ pub(crate) enum SqlStep {
     Setting,
     /// It changes no data, but the transaction takes its snapshot.
     Read,
-    /// Like `Read` while the rule lists this entry, and else like `Work`. A prepared statement can outlast a reload.
+    /// A statement that the rule lists as harmless. It counts as `Read` while the rule has this entry, and else as
+    /// `Work`, because a prepared statement can outlast a reload.
     Listed(Arc<[SqlLexeme]>),
     /// It gives a setting or a variable a value.
     Sets(SetOperation),
@@ -158,8 +161,9 @@ pub(super) fn eat_alias(items: &mut &[SqlLexeme]) {
     }
 }
 
-/// Gives `take` each statement of a text and its bytes, for as long as it knows them. Returns the text from the first
-/// other statement on. `next` is a lexer that takes bytes up to the end of its next lexeme.
+/// Calls `take` with the lexemes and the bytes of each statement, until it returns false for an unknown one.
+/// Returns the text from the first unknown statement on. `next` is a lexer: each call consumes and returns one
+/// lexeme.
 pub(super) fn each_statement(
     sql: &[u8],
     mut next: impl FnMut(&mut &[u8]) -> Option<SqlLexeme>,
@@ -191,9 +195,11 @@ pub(super) fn each_statement(
     None
 }
 
-/// The text with spaces in place of each *marker*: words in a token's statement that make a server refuse it, so that
-/// it fails without a gate. `marker_len` gets the lexemes from the one before a possible marker on, and counts those of
-/// the marker. `work_len` gives the length of a text from its first [`SqlStep::Work`] on, in which nothing may change.
+/// Replaces each *marker* in a text by spaces. A marker is a few words in the statement that sets a token. A server
+/// refuses them, so a client that bypasses the gate gets an error.
+///
+/// `marker_len` gets the lexemes, starting one before a possible marker, and returns how many belong to the marker.
+/// `work_len` returns the length of a text from its first [`SqlStep::Work`] on. That part must not be changed.
 pub(super) fn blank_markers(
     sql: &[u8],
     mut next: impl FnMut(&mut &[u8]) -> Option<SqlLexeme>,
@@ -218,7 +224,8 @@ pub(super) fn blank_markers(
 pub(crate) struct HarmlessStatements(Vec<Arc<[SqlLexeme]>>);
 
 impl HarmlessStatements {
-    /// `None` if a text is not one statement that could be known. `lexer` makes a lexer for each of them.
+    /// Parses the entries. `None` unless each text is one statement that could be harmless. `lexer` makes a lexer
+    /// for each.
     pub(super) fn of<'a, L: FnMut(&mut &[u8]) -> Option<SqlLexeme>>(
         texts: impl IntoIterator<Item = &'a str>,
         lexer: impl Fn() -> L,
@@ -250,7 +257,7 @@ impl HarmlessStatements {
         self.entry(entry).is_some()
     }
 
-    /// A parameter in an entry stands for any string, number or parameter.
+    /// The entry that matches these lexemes. A parameter in an entry stands for any string, number or parameter.
     fn entry(&self, items: &[SqlLexeme]) -> Option<&Arc<[SqlLexeme]>> {
         let fits = |(listed, item): (&SqlLexeme, &SqlLexeme)| match listed.kind {
             LexemeKind::Parameter => matches!(
@@ -272,7 +279,7 @@ fn without_alias(items: &[SqlLexeme]) -> &[SqlLexeme] {
 
 /// A statement with more lexemes is work.
 const ITEMS_MAX: usize = 500;
-/// The same after a `UNION`. It is enough for the query that describes 1,000 sequences.
+/// The limit of lexemes after a `UNION`. It is enough for the query that describes 1,000 sequences.
 const UNION_ITEMS_MAX: usize = 20_000;
 /// A statement that begins with one of these is not read any further.
 const WRITES: [&str; 6] = ["insert", "update", "delete", "replace", "merge", "copy"];

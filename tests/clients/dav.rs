@@ -304,7 +304,7 @@ fn cadaver_works_where_no_token_is_asked_for_until_somebody_brings_one() {
 
 // ---- clients that send the whole body before they read
 
-/// It does not send `Expect`, and reads the answer only after it has sent the whole body.
+/// It does not send `Expect`, and reads the response only after it has sent the whole body.
 const PUSH: &str = "
 import sys, requests
 answer = requests.put(sys.argv[1], data=b'x' * int(sys.argv[2]), headers={'Fencing-Token': '33'})

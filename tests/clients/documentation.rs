@@ -116,7 +116,7 @@ fn each_line_of_the_document_is_let_through_with_a_good_token_and_refused_with_a
             "this example sent a request without a token: {block}"
         );
         for gate in site.gates() {
-            // A read raises the mark, too. The store's answer does not matter here.
+            // A read raises the mark, too. The store's response does not matter here.
             let read = ask("GET", "/orders/other").token(34);
             gate.send(read.field("User-Agent", "app/fencing-token.34"));
         }

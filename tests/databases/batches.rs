@@ -1,4 +1,4 @@
-//! In MySQL, the statements of a batch go to the server ahead of their answers, but only inside a transaction.
+//! In MySQL, the statements of a batch go to the server ahead of their responses, but only inside a transaction.
 
 use crate::databases::client::Client;
 use crate::databases::database::{BLOCKED, BY_USER, Database, fails, insert, output};

@@ -1,4 +1,4 @@
-//! A small client for both protocols. A test can send any bytes with it, and read the answers later.
+//! A small client for both protocols. A test can send any bytes with it, and read the responses later.
 
 use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -205,7 +205,7 @@ impl Client {
         self
     }
 
-    /// Reads the whole answer to a query.
+    /// Reads the whole response to a query.
     pub fn answer(&mut self) -> Response {
         let response = match self.protocol {
             Protocol::Postgres => self.postgres_answer(),

@@ -1,4 +1,4 @@
-//! In PostgreSQL, a message that may commit waits for the earlier answers, unless a login can end the session.
+//! In PostgreSQL, a message that may commit waits for the earlier responses, unless a login can end the session.
 
 use crate::databases::client::{Client, extended, message};
 use crate::databases::database::{Database, fails, insert};
@@ -24,7 +24,7 @@ fn only_commits_take_round_trips_and_only_without_a_login() {
     let one = extended(&insert(1));
     let synced = [one.clone(), sync()].concat();
     let query = |sql: &str| db.direct().query(sql);
-    // The bytes, their answers, and their round trips without a login.
+    // The bytes, their responses, and their round trips without a login.
     let pipelines = [
         ("one statement", synced.clone(), 1, 1),
         ("five queries", query(&insert(1)).repeat(5), 5, 5),

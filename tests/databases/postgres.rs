@@ -144,7 +144,7 @@ fn commit_without_sync_is_not_reported_as_refused() {
         (0..3).try_for_each(|_| old.until(b'C').map(drop))
     };
     commit(1, &[]).unwrap();
-    // In the middle of a message, the gate can't ask the server for its answers.
+    // In the middle of a message, the gate can't ask the server for its responses.
     db.refuses(commit(2, &BIND[..8]), "upstream-failed");
 }
 
@@ -164,7 +164,7 @@ fn commit_behind_a_large_result_is_not_reported_as_refused() {
     wait_until("the new holder", || waiting(&gate) == 1);
     relay.calm();
     new.join().unwrap();
-    // The whole answer can pass before the session notices the raise.
+    // The whole response can pass before the session notices the raise.
     if let Err(error) = old.answer() {
         db.refuses::<()>(Err(error), "upstream-failed");
     }

@@ -1,4 +1,4 @@
-//! After a lost answer or a crash, a new holder waits for proof that the old session is gone, and not for a time.
+//! After a lost response or a crash, a new holder waits for proof that the old session is gone, and not for a time.
 //! Unless a test sets `settle_after`, that time is longer than the test.
 
 mod after_kill;
@@ -217,7 +217,7 @@ fn commit_that_waits_for_a_standby_never_appears_after_the_new_holder_has_read()
         gate.start();
         // The user `me` logs in with SCRAM, so the gate can't use its password again.
         let read = db.psql(gate.port, 34, &db.name, "SELECT n FROM latch").unwrap();
-        // Like the standby's answer, this ends the wait.
+        // Like the standby's response, this ends the wait.
         db.direct().run(&format!(
             "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE datname = '{}' AND wait_event = 'SyncRep'",
             db.name

@@ -1,4 +1,4 @@
-//! In each protocol with answers, the operator hears of a write without proof that took longer than `settle_after`.
+//! In each protocol with responses, the operator hears of a write without proof that took longer than `settle_after`.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -120,7 +120,7 @@ fn the_warning_has_the_longest_time() {
     gate.wait_for_log(&subject);
 }
 
-/// With the defaults of version 1, no answer comes later than `settle_after`.
+/// With the defaults of version 1, no response comes later than `settle_after`.
 #[test]
 fn a_write_counts_if_response_timeout_ends_it() {
     let impatient = |setup: Setup| setup.settle_after("").upstream("response_timeout: 3s");

@@ -115,7 +115,7 @@ fn token_ends_with_its_transaction(db: &Database) {
     ] {
         for next in [&[][..], &["BEGIN"]] {
             client.run(&format!("BEGIN; {}", db.present("a", 34)));
-            // The next user's statements come before the answer.
+            // The next user's statements come before the response.
             let sqls = [&[end], next, &[&insert(0)], &["ROLLBACK"]]
                 .concat()
                 .into_iter()

@@ -24,7 +24,7 @@ fn bind(statement: &str, format: u8, values: &[&[u8]]) -> Vec<u8> {
     [&message(b'B', [&body[..], &[0, 0]].concat()), EXECUTE].concat()
 }
 
-/// The status in the answer to a Sync.
+/// The status in the response to a Sync.
 fn status(client: &mut Client) -> char {
     client.write(SYNC).until(b'Z').unwrap()[0].into()
 }

@@ -16,7 +16,7 @@ use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, ask, sleep_until, wait_until};
 use crate::harness::ports::incoming;
 
-/// For each try, how long answers are held.
+/// For each try, how long responses are held.
 const HOLDS_MS: [u64; 10] = [20, 20, 40, 40, 80, 160, 320, 320, 640, 2560];
 
 /// A relay in front of a server.

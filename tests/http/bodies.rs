@@ -194,7 +194,7 @@ fn large_bodies_pass_both_ways_within_bounded_memory() {
         gate.send(request).is_ok();
         assert_eq!(gate.send(ask("GET", "/orders/1")).is_ok().body.len(), SIZE);
     }
-    // A client that reads its answer late must not fill the gate's memory either.
+    // A client that reads its response late must not fill the gate's memory either.
     let mut late = Conn::open(gate.port);
     late.send(ask("GET", "/orders/1").bytes());
     late.read_exactly(1).unwrap();

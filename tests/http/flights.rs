@@ -1,4 +1,4 @@
-//! Writes in flight: they are drained, cut, in doubt, followed to their answers, and sent at most once (rules
+//! Writes in flight: they are drained, cut, in doubt, followed to their responses, and sent at most once (rules
 //! S4, S5, S6, S8 and S9 of `contributing/design.md`).
 
 use std::io::Write;

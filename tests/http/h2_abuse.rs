@@ -135,7 +135,7 @@ fn floods_of_frames_that_ask_for_a_response_are_bounded() {
         (SETTINGS, Vec::new()),
     ] {
         survives(&gate, || {
-            // The client never reads the answers.
+            // The client never reads the responses.
             let mut client = Frames::open(gate.port);
             flood(&mut client, 1_000, |_| frame(kind, 0, 0, &payload).repeat(500));
         });

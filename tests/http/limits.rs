@@ -186,7 +186,7 @@ const STORE_KIB_MAX: f64 = 96.0 * 1024.0;
 #[test]
 fn a_resource_costs_a_bounded_amount_of_memory() {
     const CLIENTS: u64 = 64;
-    /// The number of requests that a client sends before it reads their answers.
+    /// The number of requests that a client sends before it reads their responses.
     const BATCH: u64 = 25;
     // In a debug build, each resource takes half a millisecond.
     let resources: u64 = if is_long_run() { 100_000 } else { 20_000 };

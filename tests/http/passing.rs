@@ -152,7 +152,7 @@ fn begin_feed(gate: &Gate, target: &str) -> Conn {
     client
 }
 
-/// Each POST gets an answer without an end, with or without heartbeats. The receiver learns when the gate closes one.
+/// Each POST gets a response without an end, with or without heartbeats. The receiver learns when the gate closes one.
 fn store_with_feeds(beats: bool) -> (u16, Receiver<()>) {
     let store = TcpListener::bind("127.0.0.1:0").unwrap();
     let (port, (ended, ends)) = (store.local_addr().unwrap().port(), channel());

@@ -182,7 +182,7 @@ fn new_holder_waits_for_the_end_of_a_refused_redirect() {
     wait_until("the new holder", || waiting(&gate) == 1);
     finish.send(true).unwrap();
     is_withheld(&old.join().unwrap().unwrap(), "unknown");
-    // This answer breaks off in its body.
+    // This response breaks off in its body.
     finish.send(false).unwrap();
     let lost = new.join().unwrap().unwrap();
     assert_eq!(lost.is(502, "upstream-failed").json()["applied"], "unknown");

@@ -1,4 +1,4 @@
-//! A reset waits for old writes, or for the operator's answer. It must not undo what has happened since its order.
+//! A reset waits for old writes, or for the operator's response. It must not undo what has happened since its order.
 
 use std::fs::File;
 use std::io::{Read, Write};

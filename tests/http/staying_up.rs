@@ -363,7 +363,7 @@ fn a_stop_loses_no_request_of_a_client_that_keeps_its_connection() {
     std::thread::scope(|scope| {
         for _ in 0..30 {
             scope.spawn(|| {
-                // Like a client with keep-alive, until an answer closes the connection.
+                // Like a client with keep-alive, until a response closes the connection.
                 let mut conn = Conn::open(port);
                 loop {
                     let reply = conn.send(put("/orders/1", 34).bytes()).try_reply(false);
@@ -384,7 +384,7 @@ fn a_stop_loses_no_request_of_a_client_that_keeps_its_connection() {
         wait_until("`/readyz` to answer 503", || {
             ask("GET", "/readyz").send(admin).status == 503
         });
-        // New connections are still accepted, and closed after their answer.
+        // New connections are still accepted, and closed after their response.
         let late = put("/orders/1", 34).send(port);
         late.is_ok();
         assert_eq!(late.field("connection"), Some("close"));

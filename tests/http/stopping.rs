@@ -1,4 +1,4 @@
-//! A stop that has to wait for one write or one lost answer doesn't stop the other resources.
+//! A stop that has to wait for one write or one lost response doesn't stop the other resources.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
 //! How the gate handles tokens: it compares them, raises marks, refuses requests and lets them wait. This
-//! tests rules S1, S3, S7, S11, S12 and S15 of `contributing/design.md`, and the answers that `docs/errors.md`
+//! tests rules S1, S3, S7, S11, S12 and S15 of `contributing/design.md`, and the responses that `docs/errors.md`
 //! describes.
 
 use std::time::Instant;

@@ -42,7 +42,7 @@ fn get(authorization: Option<&str>) -> Vec<u8> {
     }
 }
 
-/// Logs in on a new connection. Returns it, and the answer, which names the connection to the backend.
+/// Logs in on a new connection. Returns it, and the response, which names the connection to the backend.
 fn log_in(port: u16, user: &str) -> (Conn, String) {
     let mut client = Conn::open(port);
     assert_eq!(client.send(get(None)).reply().status, 401);

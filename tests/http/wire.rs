@@ -18,7 +18,7 @@ fn start() -> (Stub, Gate) {
     (stub, gate)
 }
 
-/// A backend that closes each connection after this answer.
+/// A backend that closes each connection after this response.
 fn closing_backend(response: &'static [u8]) -> RawBackend {
     RawBackend::start(move |_, mut reader, mut writer| {
         if let Ok(Some(_)) = read_request(&mut reader) {

@@ -69,7 +69,7 @@ fn a_redis_that_takes_no_writes_is_busy_only_with_a_holder() {
     let server = RedisMember::new(RedisMember::debian(), &[]);
     let url = |key: &str| format!("redis://{}/{key}", server.address());
     server.ask("SET held other");
-    // A wait that ends before the first answer.
+    // A wait that ends before the first response.
     assert_says(&["--lock", &url("held"), "--wait", "1ms"], 75, "another process");
     assert_says(&["--lock", &url("free"), "--wait", "1ms"], 0, "");
     server.ask("CONFIG SET min-replicas-to-write 1");

@@ -1,5 +1,5 @@
 //! Runs every file in `config/recipes`, and the manual's recipe for kazoo. Kafka and HDFS are replaced by
-//! scripts that print their answers; `.ci/clusters` has the real ones. Each recipe has two contenders, and only the one with the lock may get a
+//! scripts that print their responses; `.ci/clusters` has the real ones. Each recipe has two contenders, and only the one with the lock may get a
 //! number.
 
 use std::fs;

@@ -188,7 +188,7 @@ fn all_locks_are_kept_for_at_least_and_a_signal_frees_them() {
     assert_eq!((holder.ended().code(), services.queues()), (Some(0), [0; 3]));
 }
 
-/// Each answer of a command is also the end of a child process, which the job's reaper must leave alone.
+/// Each response of a command is also the end of a child process, which the job's reaper must leave alone.
 #[test]
 fn many_elections_are_asked_at_the_same_time() {
     let folder = tempfile::tempdir().unwrap();

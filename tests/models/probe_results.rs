@@ -1,6 +1,6 @@
 //! Model checks of how the gates agree on a lost session: three gates, one key, and holders who look.
 //!
-//! The gates run the real `Agreement`. Each hears of the key late, and the answer to a write can get lost. The session
+//! The gates run the real `Agreement`. Each hears of the key late, and the response to a write can get lost. The session
 //! lives at first. Then it ends, or its server is restarted, after which no look can tell anything.
 
 use std::collections::{HashSet, VecDeque};

@@ -1,4 +1,4 @@
-//! `hold --catch` and `--direct`, with a DNS server whose answers change. `addresses.py` has the steps.
+//! `hold --catch` and `--direct`, with a DNS server whose responses change. `addresses.py` has the steps.
 
 use super::on_several_hosts;
 

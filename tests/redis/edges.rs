@@ -36,7 +36,7 @@ fn a_large_value_that_turned_stale_takes_no_other_command_of_its_pipeline_with_i
             sender.send("GET orders:1");
             sender.replies(100)
         });
-        // The gate sees this command at once, but its answer comes only when the server works again. By then,
+        // The gate sees this command at once, but its response comes only when the server works again. By then,
         // the large command was either sent or is refused.
         new.send("SET orders:2 b");
         until(|| {

@@ -553,7 +553,7 @@ fn a_push_in_the_middle_of_a_reply_is_none_of_its_elements() {
 
 #[test]
 fn the_gate_keeps_few_answers_of_its_own_for_a_client_that_does_not_read() {
-    // Their answers have 26 MB.
+    // Their responses have 26 MB.
     const COMMANDS: usize = 500_000;
     let (_server, gate) = start();
     let (mut client, before) = (Client::of(gate.port), gate.memory_kib("VmHWM"));

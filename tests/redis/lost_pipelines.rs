@@ -112,7 +112,7 @@ fn no_quick_write_behind_slow_unfenced_commands_follows_the_new_holder() {
     assert_no_late_write(&Server::with(&[MAY_NOT_KILL]), setup, &pair);
 }
 
-/// The check for proof needs several answers, and each comes only after a script.
+/// The check for proof needs several responses, and each comes only after a script.
 #[test]
 fn no_script_follows_the_new_holder_if_the_server_is_too_busy_to_finish_the_check() {
     let lasting = b"local function now() local t = redis.call('TIME') return t[1] + t[2] / 1e6 end \

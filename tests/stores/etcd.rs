@@ -106,7 +106,7 @@ fn names_as_long_as_requests_allow_are_taken_and_longer_ones_are_refused_clearly
     };
     assert_eq!(scanned.len(), 40);
     owner.ledger.close(true).unwrap();
-    // Together the marks are larger than an answer may be, so they are read in smaller pages.
+    // Together the marks are larger than a response may be, so they are read in smaller pages.
     assert_eq!(
         Instance::start(settings(etcd.endpoints())).elected().marks.len(),
         40

@@ -24,7 +24,7 @@ fn reads(etcd: &Etcd) -> u64 {
 fn a_new_owner_and_a_reader_need_only_a_few_pages_for_many_marks() {
     let etcd = Etcd::one();
     drop(Instance::owning(settings(etcd.endpoints())));
-    // The names after the first page are longer, so that an answer has more bytes than gRPC takes by default.
+    // The names after the first page are longer, so that a response has more bytes than gRPC takes by default.
     let name = |n: usize| format!("{n:05}{}", "x".repeat(if n / 10_000 == 3 { 900 } else { 0 }));
     let names: Vec<String> = (0..40_000).map(name).collect();
     let keys: Vec<String> = names.iter().map(|name| format!("{PREFIX}mark/{name}")).collect();

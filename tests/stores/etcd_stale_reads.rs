@@ -1,5 +1,5 @@
 //! A leader of etcd that was paused can answer linearizable reads and renewals of leases from its old state. It can't
-//! commit anything. A proxy before a real etcd plays such a member: it repeats its last answers to these requests.
+//! commit anything. A proxy before a real etcd plays such a member: it repeats its last responses to these requests.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -95,7 +95,7 @@ struct Member {
     has_stale_looks: AtomicBool,
     looks: AtomicUsize,
     is_stale: AtomicBool,
-    /// The last answer to each request. A transaction that writes never comes twice.
+    /// The last response to each request. A transaction that writes never comes twice.
     responses: Mutex<HashMap<(String, Bytes), Bytes>>,
     renewals: AtomicUsize,
 }

@@ -18,7 +18,7 @@ struct Sample {
 }
 
 impl Sample {
-    /// The files after a kill. They are copied while the store is open, after the last answer.
+    /// The files after a kill. They are copied while the store is open, after the last response.
     fn killed() -> Sample {
         Sample::of_store(false)
     }

@@ -68,7 +68,7 @@ impl LedgerProcess {
         response.unwrap_or_else(|| "died".into())
     }
 
-    /// The next answer, or `None` if the process has died.
+    /// The next response, or `None` if the process has died.
     fn answer(&mut self) -> Option<String> {
         let mut lines = self.responses.by_ref().map_while(Result::ok);
         lines.find_map(|line| line.strip_prefix("> ").map(str::to_owned))

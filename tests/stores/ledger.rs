@@ -1,4 +1,4 @@
-//! Helpers for the tests of the ledger: open a ledger, change marks and wait for the answer, random numbers
+//! Helpers for the tests of the ledger: open a ledger, change marks and wait for the response, random numbers
 //! with a seed, and running a test of `stores` in a child process that can be killed.
 
 use std::collections::BTreeMap;
@@ -74,14 +74,14 @@ pub fn reset(name: &str, token: u128, reason: &str) -> MarkChange {
     }
 }
 
-/// Submits a change. The answer arrives on the returned channel.
+/// Submits a change. The response arrives on the returned channel.
 pub fn submit(ledger: &dyn Ledger, change: MarkChange) -> Receiver<Result<(), LedgerError>> {
     let (send, response) = channel();
     ledger.submit(change, Box::new(move |result| send.send(result).unwrap()));
     response
 }
 
-/// Submits a change and waits for the answer.
+/// Submits a change and waits for the response.
 pub fn change(ledger: &dyn Ledger, change: MarkChange) -> Result<(), LedgerError> {
     submit(ledger, change)
         .recv_timeout(Duration::from_secs(60))

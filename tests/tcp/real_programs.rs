@@ -64,7 +64,7 @@ impl Drop for Server {
     }
 }
 
-/// Sends an inline command to Redis. Returns the first line of the answer.
+/// Sends an inline command to Redis. Returns the first line of the response.
 fn redis(stream: &mut TcpStream, command: &str) -> std::io::Result<String> {
     stream.write_all(format!("{command}\r\n").as_bytes())?;
     let mut line = Vec::new();

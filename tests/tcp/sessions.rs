@@ -678,7 +678,7 @@ fn a_client_that_resets_while_it_waits_gives_its_place_away_at_once() {
     assert!(!gate.log().contains("overloaded"), "{}", gate.log());
 }
 
-/// Such a client has sent everything, but may still wait for an answer.
+/// Such a client has sent everything, but may still wait for a response.
 #[test]
 fn a_client_that_ends_its_side_while_it_waits_has_its_session() {
     let backend = Backend::start(Manners {

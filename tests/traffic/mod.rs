@@ -26,7 +26,7 @@ pub fn kinds(gate: &Gate) -> Vec<Value> {
     report["listeners"][0]["kinds"].as_array().unwrap().clone()
 }
 
-/// The gate notes a write's time after the client has its answer.
+/// The gate notes a write's time after the client has its response.
 pub fn slowest_write_ms(gate: &Gate) -> Option<u64> {
     api(gate, "traffic")["listeners"][0]["slowest_write_ms"].as_u64()
 }

@@ -1,6 +1,6 @@
 //! A server below the supported versions gets one warning, and still does its work.
 //!
-//! The servers are real, and a relay replaces the version in their answers.
+//! The servers are real, and a relay replaces the version in their responses.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! The cases in which something fails and holders wait: `kill -9` of a gate, and a lost answer.
+//! The cases in which something fails and holders wait: `kill -9` of a gate, and a lost response.
 //!
 //! Most of their time is waiting, so all scenes run side by side. Each scene has its own gates and its own prefix.
 
@@ -142,7 +142,7 @@ fn kill(plan: &Plan) -> [Outcome; 3] {
     })
 }
 
-/// The first gate loses an answer. Returns the seconds from this write to the first one of a new holder at gate `at`.
+/// The first gate loses a response. Returns the seconds from this write to the first one of a new holder at gate `at`.
 fn lose(plan: &Plan, at: usize) -> Outcome {
     let stage = STAGE.lock();
     let gates = plan.start(if plan.mode == Mode::All { 3 } else { 1 });

@@ -29,7 +29,7 @@ pub struct Holder {
 
 enum Connection {
     Http(BufReader<TcpStream>),
-    /// Each request has one line as its answer.
+    /// Each request has one line as its response.
     Lines(BufReader<TcpStream>),
     Postgres(tokio_postgres::Client),
     Mysql(mysql_async::Conn),
@@ -67,7 +67,7 @@ impl Holder {
         }
     }
 
-    /// Tries until a write succeeds. Returns the seconds from `since` to its answer.
+    /// Tries until a write succeeds. Returns the seconds from `since` to its response.
     pub fn insist(&mut self, since: Instant) -> Outcome {
         while let Err(why) = self.write("x") {
             if since.elapsed() > timeout() {
@@ -221,7 +221,7 @@ pub fn read_line(stream: &mut BufReader<TcpStream>) -> io::Result<String> {
     line.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
 }
 
-/// The body of an answer with 200.
+/// The body of a response with 200.
 pub fn get(port: u16, path: &str) -> Outcome<String> {
     let ask = || {
         let (mut stream, mut response) = (open(port)?, String::new());

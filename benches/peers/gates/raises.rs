@@ -1,4 +1,4 @@
-//! The case for the time of a raise: from a PUT with a higher token to its answer, on an open connection.
+//! The case for the time of a raise: from a PUT with a higher token to its response, on an open connection.
 //!
 //! The fleets alternate after a few raises. A turn's figure is the median of its raises.
 

@@ -1,5 +1,8 @@
-//! Finds the gate that `-c FILE` means: the one that was started with this file. The file's text only counts if
-//! there is no [`DiscoveryRecord`] of such a gate, or if there are several.
+//! Finds the admin address and its token for a command that got `-c FILE`, or no address at all.
+//!
+//! Each running gate publishes a [`DiscoveryRecord`] with its configuration's path and its admin address. `-c FILE` means the
+//! gate that was started with this file. The file's text is used only if there is no such gate, or if there are
+//! several.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -10,7 +13,7 @@ use crate::cli::load_for_client;
 use crate::cli::text::escape_controls;
 use crate::server::DiscoveryRecord;
 
-/// How to reach a gate.
+/// The URL of a gate's admin address, and the token for it.
 pub(super) struct AdminAddress {
     pub(super) url: String,
     pub(super) token: Option<Secret>,
@@ -52,8 +55,8 @@ pub(in crate::cli) fn process_of(file: &Path) -> Option<PathBuf> {
     )
 }
 
-/// The gate at the default admin address, or at that port of all addresses. Its own user and root get its token from
-/// its note.
+/// The gate at the default admin address, or at the same port of a wildcard address. The gate's own user and root get
+/// the token from the gate's record.
 pub(super) fn default_gate(has_own_token: bool) -> AdminAddress {
     let records = usable_records(has_own_token);
     let at = |ip: IpAddr| {
@@ -77,8 +80,8 @@ pub(super) fn default_gate(has_own_token: bool) -> AdminAddress {
         .map_or_else(without_record, AdminAddress::in_record)
 }
 
-/// Any user can leave a note. So `has_own_token` leaves out the notes of other users: they must not decide where
-/// this token is sent.
+/// The records of the running gates. Any user can publish such a record. So with `has_own_token`, the records of
+/// other users are left out: they must not decide where that token is sent.
 fn usable_records(has_own_token: bool) -> Vec<DiscoveryRecord> {
     let mut records = DiscoveryRecord::all();
     records.retain(|record| !(has_own_token && record.is_of_another_user));
@@ -95,7 +98,8 @@ impl AdminAddress {
     }
 }
 
-/// A link to the file only counts if no gate was started with the link itself.
+/// The records of the gates that were started with this file. Links are resolved only if no path matches without
+/// that.
 fn started_with<'n>(file: &Path, records: &'n [DiscoveryRecord]) -> Vec<&'n DiscoveryRecord> {
     let with = |is_same: fn(&Path, &Path) -> bool| -> Vec<&DiscoveryRecord> {
         let fitting = records.iter().filter(|record| record.has_our_variables());
@@ -105,7 +109,7 @@ fn started_with<'n>(file: &Path, records: &'n [DiscoveryRecord]) -> Vec<&'n Disc
     if started.is_empty() {
         started = with(is_same_file);
     }
-    // A new child process has its parent's note for a moment.
+    // Remove duplicates: a new child process has its parent's record for a moment.
     started.sort_by_key(|record| record.bind);
     started.dedup_by_key(|record| record.bind);
     started
@@ -141,7 +145,7 @@ fn local_url(bind: SocketAddr, has_tls: bool) -> String {
     let scheme = if has_tls { "https" } else { "http" };
     let ip: IpAddr = match bind.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-        // A container may have no address of IPv6. Such a socket then still takes IPv4.
+        // A container may have no IPv6 address. A socket on `[::]` then still accepts IPv4.
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => match UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)) {
             Ok(_) => Ipv6Addr::LOCALHOST.into(),
             Err(_) => Ipv4Addr::LOCALHOST.into(),

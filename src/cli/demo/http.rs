@@ -1,5 +1,5 @@
-//! HTTP/1.1, just enough for the demo: one request a connection, and an upload that can stop halfway. It
-//! retries nothing.
+//! A minimal HTTP/1.1 client for `fencegate demo`. It sends one request on each connection, and can pause an upload
+//! halfway. It never retries.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ pub struct HttpTarget<'a> {
     token: Option<u64>,
 }
 
-/// An answer, read whole.
+/// A complete response.
 #[derive(Debug)]
 pub struct DemoResponse {
     pub status: u16,
@@ -24,7 +24,7 @@ pub struct DemoResponse {
 }
 
 impl DemoResponse {
-    /// The value of a header field; empty where there is none.
+    /// The value of a header field. It is empty if the field is missing.
     pub fn field(&self, name: &str) -> &str {
         let fields = self.head.lines().filter_map(|line| line.split_once(": "));
         let mut found = fields.filter(|(field, _)| field.eq_ignore_ascii_case(name));
@@ -37,7 +37,7 @@ impl<'a> HttpTarget<'a> {
         HttpTarget { address, path, token }
     }
 
-    /// Sends a whole request and reads its answer.
+    /// Sends a whole request and reads its response.
     pub async fn request(self, method: &str, body: &[u8]) -> io::Result<DemoResponse> {
         let mut stream = self.begin(method, body.len()).await?;
         stream.write_all(body).await?;
@@ -57,7 +57,7 @@ impl<'a> HttpTarget<'a> {
     }
 }
 
-/// Reads the answer to a request that was sent.
+/// Reads the response to a request that was sent.
 pub async fn read_response(stream: TcpStream) -> io::Result<DemoResponse> {
     let mut stream = BufReader::new(stream);
     let mut head = String::new();

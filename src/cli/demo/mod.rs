@@ -44,12 +44,12 @@ pub struct DemoArgs {
     without_gate: bool,
 }
 
-/// Plays the story. It succeeds when all came out as told; with `--keep`, when it is then ended by Ctrl-C.
+/// Runs the demo. It succeeds if every step had its expected result. With `--keep`, Ctrl-C must then end it.
 pub fn run(args: &DemoArgs) -> ExitCode {
     block_on(play_until_signal(args))
 }
 
-/// Runs on this thread alone: the kernel kills the demo's processes when the thread that started them ends.
+/// Runs the task on this thread only, because the kernel kills a child process when the thread that started it ends.
 fn block_on(task: impl Future<Output = Result<(), CliError>>) -> ExitCode {
     let ended = super::runtime().and_then(|runtime| runtime.block_on(task));
     ended.map_or_else(|error| error.report(), |()| ExitCode::SUCCESS)
@@ -78,7 +78,7 @@ async fn play_until_signal(args: &DemoArgs) -> Result<(), CliError> {
     };
     // Before the folder is removed, because a process that still runs could write into it.
     process::reap_children();
-    // The system cleans its temporary folder of what can't be removed here.
+    // The system's own clean-up of temporary files takes care of anything that can't be removed here.
     let _ = std::fs::remove_dir_all(&folder);
     outcome
 }
@@ -87,7 +87,7 @@ async fn any_signal(signals: &mut [Signal]) {
     select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
 }
 
-/// The servers that run when the story is over.
+/// The servers that still run after the last act.
 struct DemoServers {
     store: ServerProcess,
     /// The gate, and its admin address.

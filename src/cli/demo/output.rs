@@ -1,4 +1,4 @@
-//! What the demo prints: wrapped at 80 columns, with colours only on a terminal.
+//! The output of `fencegate demo`. It is wrapped at 80 columns, and has colours only on a terminal.
 
 use std::io::{IsTerminal, Write};
 
@@ -22,8 +22,8 @@ pub fn explain(text: &str) {
     }
 }
 
-/// One step of the story. `subject` stands in the margin: a worker's name, `store`, `--` for what the demo
-/// does, `>>>` for an outcome that nobody wants, and `ok` for a good one.
+/// Prints one step of the story. `subject` stands in the margin: a worker's name, `store`, `--` for an action of the
+/// demo, `>>>` for a bad outcome, or `ok` for a good one.
 pub fn step(subject: &str, text: &str) {
     let (subject_colour, text_colour) = match subject {
         "A" => ("1;33", ""),
@@ -40,10 +40,10 @@ pub fn step(subject: &str, text: &str) {
     }
 }
 
-/// A line as it is, for what is to be copied.
+/// Prints a line without wrapping, for text that the user may copy.
 pub fn print(line: &str) {
-    // `fencegate demo | head` closes the pipe early. The demo goes on: its exit code still tells whether all
-    // was as told.
+    // `fencegate demo | head` closes the pipe early. The demo goes on, so that its exit code still says whether
+    // every step had its expected result.
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }

@@ -1,4 +1,5 @@
-//! What the story plays on: the store, the gate, the lock service, and the workers.
+//! The participants of `fencegate demo`: the store, the gate and the workers, which are child processes, and a
+//! simulated lock service.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -22,15 +23,15 @@ pub struct ServerProcess {
     pub address: SocketAddr,
 }
 
-/// The lock service: it gives leases, each with a token that is higher than all before it. It can end a
-/// lease, but it can't take back what a holder has sent.
+/// The demo's lock service. It grants leases, each with a token that is higher than all earlier tokens. It can end a
+/// lease, but it can't recall the requests that a holder has sent.
 pub struct DemoLock {
     token: u64,
     pub ends: Instant,
 }
 
 impl DemoLock {
-    /// One that nobody holds.
+    /// A lock that is free.
     pub fn new() -> DemoLock {
         DemoLock {
             token: 0,
@@ -38,7 +39,7 @@ impl DemoLock {
         }
     }
 
-    /// Waits until the lease before has ended, and returns the next token.
+    /// Waits until the previous lease has ended, and returns the next token.
     pub async fn acquire(&mut self) -> u64 {
         sleep_until(self.ends).await;
         self.token += 1;
@@ -46,8 +47,8 @@ impl DemoLock {
         self.token
     }
 
-    /// Makes the lease last for `time` from now. `false` if the lock has been taken again. Until then
-    /// a late renewal is safe, and a busy machine needs it.
+    /// Makes the lease last for `time` from now. Returns `false` if the lock has been acquired again. Until then a
+    /// late renewal is safe, and on a busy machine the demo needs that.
     pub fn renew(&mut self, token: u64, time: Duration) -> bool {
         let is_held = self.token == token;
         if is_held {
@@ -57,10 +58,10 @@ impl DemoLock {
     }
 }
 
-/// Who books, and which amount.
+/// A worker's name, and the amount that it books.
 pub type Booking = (&'static str, i64);
 
-/// A worker's process. It tells each step in a line, and goes on when it gets one.
+/// A worker's process. It reports each step in a line, and then waits for a line on its standard input.
 pub struct WorkerProcess {
     pub process: Child,
     pub booking: Booking,
@@ -98,7 +99,7 @@ impl WorkerProcess {
         }
     }
 
-    /// Lets the worker go on. If it is stopped, it finds the line when it is resumed.
+    /// Lets the worker continue. A stopped worker finds the line when it is resumed.
     pub async fn resume(&mut self, line: &str) -> Result<(), CliError> {
         let written = self.stdin.write_all(format!("{line}\n").as_bytes()).await;
         written.map_err(with_context(format!(
@@ -186,7 +187,7 @@ pub fn write_file(path: &PathBuf, text: &str) -> Result<(), CliError> {
     std::fs::write(path, text).map_err(with_context(format!("{} can't be written", path.display())))
 }
 
-/// Asks the store itself, past the gate. Returns the body of the answer.
+/// Sends a request directly to the store, past the gate. Returns the body of the response.
 pub async fn request_store(
     store: SocketAddr,
     method: &str,

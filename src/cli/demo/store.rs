@@ -58,7 +58,7 @@ async fn serve(args: &DemoStoreArgs) -> Result<(), CliError> {
     }
 }
 
-/// This blocks the only thread, so no request sees half an object.
+/// Carries out one request. It blocks the only thread, so no other request sees half an object.
 fn apply(folder: &Path, method: &Method, path: &str, body: &[u8]) -> Result<Vec<u8>, StatusCode> {
     let path = path.strip_prefix('/').unwrap_or_default();
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));

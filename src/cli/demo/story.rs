@@ -1,8 +1,9 @@
-//! The story in four acts: a write that comes late, and an upload that ends late, each without the gate and
-//! with it.
+//! The first part of `fencegate demo`. Workers A and B book an amount on one account under a lock, and A is paused
+//! past its lease. There are four acts: a late write and an upload that ends late, each without the gate and with
+//! it.
 //!
-//! It checks each thing that it tells. What is stored, it checks in the store itself. The first thing that is
-//! not as told ends the demo with an error.
+//! The demo checks each statement that it prints, and reads stored data from the store itself. The first failed check
+//! ends the demo with an error.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
@@ -17,11 +18,11 @@ use super::worker::balance;
 use crate::cli::error::CliError;
 use crate::cli::process::signal;
 
-/// One act: the same two bookings, another way to lose one.
+/// One act. All acts have the same two bookings, and differ in how one of them could be lost.
 pub struct StoryAct {
     title: &'static str,
     bucket: &'static str,
-    /// Whether A is stopped in the middle of its upload, or before its write.
+    /// Whether A is stopped in the middle of its upload. Otherwise it is stopped before its write.
     in_upload: bool,
 }
 
@@ -52,16 +53,16 @@ pub const WITH_GATE: [StoryAct; 2] = [
 ];
 
 const OPENING: i64 = 100;
-/// What A books, and what B books.
+/// The bookings of the workers A and B.
 const A: Booking = ("A", 10);
 const B: Booking = ("B", -70);
-/// What the balance is when nothing is lost.
+/// The balance if no booking is lost.
 const CORRECT_BALANCE: i64 = OPENING + A.1 + B.1;
 /// Two old bookings that add up to nothing. Many of them make an upload of some 300 kB.
 const OLDER: &str = "older-booking +5\nits-reversal -5\n";
 const OLDER_PAIRS: usize = 9_000;
-/// Less than `settle_after` of the gate's configuration: within this time B can't have waited for the end of
-/// a doubt.
+/// The time limit for B's write. It is below the gate's `settle_after`, so within it B can't have waited for a write
+/// in doubt.
 const AT_ONCE_MS: u128 = 1500;
 
 /// Plays the acts.
@@ -168,8 +169,8 @@ impl Story {
         WorkerProcess::start(booking, self.gate.unwrap_or(self.store), path)
     }
 
-    /// What each worker begins with, up to its last question to the lock service, which waits for its answer.
-    /// Returns the token.
+    /// Lets a worker acquire the lock and read the account. The worker then waits for the response to its last
+    /// check of the lock. Returns the token.
     async fn lock_and_read(&mut self, worker: &mut WorkerProcess, expected: i64) -> Result<u64, CliError> {
         worker.step("lock").await?;
         let asked = Instant::now();
@@ -198,7 +199,7 @@ impl Story {
         Ok(token)
     }
 
-    /// B does its whole work while A stands still. Returns its token.
+    /// Lets B do all its work while A is stopped. Returns B's token.
     async fn book_undisturbed(&mut self, act: &StoryAct, path: &str) -> Result<u64, CliError> {
         let mut b = self.start_worker(B, path)?;
         let token = self.lock_and_read(&mut b, OPENING).await?;
@@ -216,7 +217,7 @@ impl Story {
         Ok(token)
     }
 
-    /// The worker writes, and gives the lock back.
+    /// Lets the worker write and release the lock.
     async fn write(&mut self, worker: &mut WorkerProcess, token: u64) -> Result<(), CliError> {
         worker.resume("yes").await?;
         worker.step("half").await?;
@@ -233,7 +234,7 @@ impl Story {
         worker.resume("yes").await
     }
 
-    /// Without the gate: A's write was taken, and B's booking is gone. Returns the balance.
+    /// The end of an act without the gate: A's write was accepted, and B's booking is gone. Returns the balance.
     async fn show_lost_update(&self, act: &StoryAct, path: &str, late: &str) -> Result<i64, CliError> {
         let what = match act.in_upload {
             true => "sends the rest of its upload",
@@ -252,8 +253,8 @@ impl Story {
         Ok(balance)
     }
 
-    /// With the gate: the store is as B left it. A starts again, with a new token and a new read. Returns the
-    /// balance.
+    /// The end of an act with the gate: the store is as B left it. A starts again, with a new token and a new read.
+    /// Returns the balance.
     async fn try_again(&mut self, act: &StoryAct, path: &str, mut a: WorkerProcess) -> Result<i64, CliError> {
         self.check_store(path, "still B's booking, untouched", &[B], &[A])
             .await?;
@@ -277,8 +278,8 @@ impl Story {
         Ok(balance)
     }
 
-    /// Looks into the store, past the gate: which bookings must be there, and which must not. Returns the
-    /// balance.
+    /// Reads the account past the gate, and checks that it has the bookings in `there` and none of those in
+    /// `missing`. Returns the balance.
     async fn check_store(
         &self,
         path: &str,
@@ -297,7 +298,7 @@ impl Story {
     }
 }
 
-/// Stops A where it stands.
+/// Pauses A with SIGSTOP.
 fn stop(a: &WorkerProcess, act: &StoryAct) -> Result<(), CliError> {
     signal(&a.process, Signal::STOP)?;
     let place = match act.in_upload {
@@ -314,7 +315,7 @@ fn stop(a: &WorkerProcess, act: &StoryAct) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Fails where something is not as it is told.
+/// Fails unless `holds` is true. The error names the expectation, and shows `found`.
 pub fn ensure(expectation: &str, holds: bool, found: &dyn Debug) -> Result<(), CliError> {
     match holds {
         true => Ok(()),

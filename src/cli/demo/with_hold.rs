@@ -1,5 +1,5 @@
-//! The second part: the lock is a real one, in etcd, and the worker is a shell script that knows nothing of
-//! tokens. `fencegate hold` runs it. It needs `etcd` and `curl`.
+//! The second part of `fencegate demo`. The lock is a real one in etcd, and the worker is a shell script that knows
+//! nothing of tokens. `fencegate hold` runs that script. This part needs `etcd` and `curl`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,13 @@ use crate::cli::process::{signal, start_logged, this_program, wait_for, with_con
 
 const REPORT: &str = "/nightly/report";
 
-/// The first line is the demo's, and is not shown: it tells the lock's token and the script's process.
+/// The job. Its first line is not shown to the user: it reports the lock's token and the script's process id.
 const SCRIPT: &str = r#"echo "$FENCING_TOKEN $$" > "$1.began"
 until [ -e "$1.end" ]; do sleep 0.1; done  # work that takes a while
 echo "report of $1" | curl -sSf -T - "$STORE/nightly/report"
 "#;
 
-/// Plays it, or says what is missing.
+/// Plays this part, or says which programs are missing for it.
 pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<(), CliError> {
     heading("The same with a real lock, and with a script that knows nothing of tokens");
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -88,14 +88,14 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
 struct DemoJob {
     hold: Child,
     log: PathBuf,
-    /// The lock's number.
+    /// The lock's token.
     token: u64,
     /// The script's process, which leads its group.
     script: Pid,
 }
 
 impl DemoJob {
-    /// Starts it, and returns when it has the lock.
+    /// Starts the job, and returns when it holds the lock.
     async fn start(
         folder: &Path,
         gate: SocketAddr,
@@ -126,10 +126,10 @@ impl DemoJob {
         })
     }
 
-    /// Stops all of it where it stands, or lets it go on.
+    /// Sends a signal to `hold` and to all processes of the script, to pause or to resume them.
     fn signal(&self, number: Signal) -> Result<(), CliError> {
         signal(&self.hold, number)?;
-        // The group is the script's for as long as `hold` has not waited for it.
+        // No other process group can get this id until `hold` has reaped the script.
         let _may_have_ended = kill_process_group(self.script, number);
         Ok(())
     }

@@ -1,10 +1,12 @@
-//! A worker, as a process of its own: it takes the lock, reads the account, adds its booking, and writes the
-//! account back.
+//! A worker of `fencegate demo`, which runs as its own process. It acquires the lock, reads the account, adds its
+//! booking, and writes the account back.
 //!
-//! It does what careful programs do: it asks the lock service once more right before it writes, sends its
-//! token with each request, and starts again with the lock when its write is refused. It tells the demo each
-//! step in a line on standard output, and goes on when a line comes back. That is where the demo stops it.
-//! The line is in the pipe before the process is resumed, so to the worker no time has passed.
+//! It behaves like a careful program: it checks the lock again right before it writes, sends its token with each
+//! request, and starts over if its write is refused.
+//!
+//! The worker reports each step in a line on standard output, and continues when a line comes back. The demo
+//! pauses it at such a point. The line is in the pipe before the process is resumed, so the worker notices no
+//! pause.
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -60,18 +62,18 @@ async fn book(args: &DemoWorkerArgs) -> io::Result<()> {
         if status == 200 {
             return report("release").map(drop);
         }
-        // The write was refused. What was computed from the old read is worthless: the lock again, and a new
-        // read.
+        // The write was refused, so the result of the old read is worthless. The loop acquires the lock again, and
+        // makes a new read.
     }
 }
 
-/// Writes the object in two halves. Returns how many bytes were sent, and the answer.
+/// Writes the object in two halves. Returns how many bytes were sent, and the response.
 async fn write(object: HttpTarget<'_>, body: &[u8]) -> io::Result<(usize, DemoResponse)> {
     let mut stream = object.begin("PUT", body.len()).await?;
     let (first, rest) = body.split_at(body.len() / 2);
     stream.write_all(first).await?;
     report(&format!("half {} of {} bytes", first.len(), body.len()))?;
-    // As good clients do, it doesn't send the rest if an answer is there already.
+    // Like a good client, the worker doesn't send the rest if a response has arrived already.
     if timeout(Duration::from_millis(1), stream.readable()).await.is_ok() {
         return Ok((first.len(), read_response(stream).await?));
     }
@@ -79,7 +81,7 @@ async fn write(object: HttpTarget<'_>, body: &[u8]) -> io::Result<(usize, DemoRe
     Ok((body.len(), read_response(stream).await?))
 }
 
-/// Tells the demo a step, and waits for its line.
+/// Reports a step to the demo, and waits for the demo's line.
 fn report(step: &str) -> io::Result<String> {
     writeln!(io::stdout(), "{step}")?;
     let mut line = String::new();

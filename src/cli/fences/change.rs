@@ -1,5 +1,5 @@
-//! A raise or a reset that an operator asks for, and what it would do. The gate alone decides whether a token
-//! is accepted; the checks here only catch typing errors.
+//! The arguments of `fencegate fences raise` and `reset`, and the preview that the operator confirms. Only the gate
+//! decides whether it accepts the token. The checks here just catch typing errors.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl MarkChangeArgs {
         Ok((format!("{name}: {old} -> {new}"), step(highest, token)))
     }
 
-    /// What a reset does to the requests of this fence.
+    /// Describes what a reset does to the current requests of this fence.
     pub(super) fn consequences(&self, fence: &Value) -> String {
         let [in_flight, in_doubt, waiting] =
             ["in_flight", "in_doubt", "waiting"].map(|member| fence[member].as_u64().unwrap_or(0));

@@ -1,4 +1,5 @@
-//! `fencegate fences floors` and `reset-floor`.
+//! `fencegate fences floors` and `reset-floor`: list and reset the floors of a running gate. A *floor* is the lowest
+//! accepted token for the resources of one pattern whose marks the gate has forgotten.
 
 use serde_json::{Value, json};
 

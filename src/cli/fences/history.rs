@@ -1,4 +1,5 @@
-//! `fencegate fences history`: tells from log files who had a resource, and when. It needs no running gate.
+//! `fencegate fences history`: reconstructs from log files which client held a resource, and when. It needs no
+//! running gate.
 
 mod event;
 mod legacy;
@@ -77,14 +78,14 @@ pub(super) fn run(arguments: &HistoryArgs, as_json: bool) -> Result<(), CliError
     ))
 }
 
-/// What one file says about the resource.
+/// The events of the resource that one log file has.
 #[derive(Default)]
 struct ParsedLogFile {
     name: String,
     events: Vec<HistoryEvent>,
     /// The earliest and the latest time of all its lines.
     span: Option<(LogTime, LogTime)>,
-    /// Lines that are damaged, or that fencegate did not write.
+    /// The number of lines that are damaged, or that fencegate did not write.
     skipped: u64,
     translator: LegacyTranslator,
 }
@@ -153,7 +154,7 @@ impl ParsedLogFile {
         }
     }
 
-    /// Notes a gap after the lines that were read so far.
+    /// Records a gap after the lines that were read so far.
     fn record_gap(&mut self, why: String) {
         self.events.extend(
             self.span

@@ -71,7 +71,7 @@ impl ListArgs {
     }
 }
 
-/// The output so far looks like a whole list, so the error says that it isn't.
+/// The error for a failed later page. The output so far looks like a whole list, so the error says that it isn't.
 fn incomplete(error: &CliError, last: &str) -> CliError {
     CliError::runtime(format!(
         "{}\nthe list is incomplete: it ends with {}; give this name to --after to list the rest",
@@ -89,5 +89,5 @@ const COLUMNS: [&str; 7] = [
     "refused",
     "raised_at",
 ];
-/// The most that the gate puts into one page.
+/// The largest number of fences that the gate puts into one page.
 const PAGE_MAX: u64 = 1000;

@@ -1,4 +1,6 @@
-//! `fencegate fences reset-service`.
+//! `fencegate fences reset-service`: lowers all marks and floors of one lock service, after that service was
+//! restored or replaced and its tokens went back. It lists the gate's plan, asks for a confirmation, and resets in
+//! batches.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Looks users up in the accounts of this machine.
+//! Looks up Unix users and their groups in this machine's user database, through the C library.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::mem::MaybeUninit;
@@ -11,14 +11,14 @@ pub(super) struct UnixAccount {
 
 impl UnixAccount {
     pub(super) fn named(name: &CStr) -> Option<UnixAccount> {
-        // SAFETY: the name ends with a zero, and `look_up` gives valid places.
+        // SAFETY: the name ends with a zero, and `look_up` passes valid pointers.
         look_up(|entry, buffer, found| unsafe {
             libc::getpwnam_r(name.as_ptr(), entry, buffer.as_mut_ptr(), buffer.len(), found)
         })
     }
 
     pub(super) fn with_uid(uid: u32) -> Option<UnixAccount> {
-        // SAFETY: `look_up` gives valid places.
+        // SAFETY: `look_up` passes valid pointers.
         look_up(|entry, buffer, found| unsafe {
             libc::getpwuid_r(uid, entry, buffer.as_mut_ptr(), buffer.len(), found)
         })

@@ -1,4 +1,5 @@
-//! `init --add`: what the change means for the file's other jobs, and for a gate that runs with it.
+//! Two checks of `fencegate init --add`, which adds a job to an existing configuration: whether the new job could
+//! share a mark with another job, and whether a running gate needs a reload or a restart.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use crate::gate::GateConfig;
 use crate::server::keys_for_restart;
 use crate::setup::draft::StartAction;
 
-/// A mark belongs to a name, whichever listener has it. So a new resource must have a name that no earlier rule can give.
+/// Refuses a new resource whose name an earlier rule could also produce. A mark belongs to a name, whichever listener
+/// uses it, so the two rules would share a mark.
 pub(super) fn refuse_shared_names(before: &GateConfig, after: &GateConfig) -> Result<(), CliError> {
     let old: Vec<_> = before.fences().collect();
     let is_new = |shape: &str| old.iter().all(|old| old.shape.as_str() != shape);
@@ -30,7 +32,8 @@ pub(super) fn refuse_shared_names(before: &GateConfig, after: &GateConfig) -> Re
     Ok(())
 }
 
-/// Another gate may have the admin address in the file, so only one that was started with it is asked.
+/// Finds out how the changed file gets into use. Only a gate that was started with this file is asked, because
+/// another gate may listen at the file's admin address.
 pub(super) fn start_action(path: &Path, after: &GateConfig) -> StartAction {
     let Some(options) = AdminOptions::for_running_gate(path) else {
         return StartAction::Unknown;
@@ -40,7 +43,7 @@ pub(super) fn start_action(path: &Path, after: &GateConfig) -> StartAction {
     let running = response.ok().filter(|response| response.status == 200);
     match running.map(|response| keys_for_restart(&response.value, after)) {
         Some(keys) if !keys.is_empty() => StartAction::Restart(keys),
-        // A reload says so too if it can't apply the file.
+        // Without a response, suggest a reload. If a restart is needed, the reload says so.
         Some(_) | None => StartAction::Reload,
     }
 }

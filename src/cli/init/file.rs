@@ -1,4 +1,5 @@
-//! The configuration that `init` writes or extends, and the files with its secrets. Unless all goes well, none of them stays.
+//! Writes the files of `fencegate init`: the new or extended configuration, and the files with its secrets. If any
+//! step of `init` fails, all new files are removed again.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -10,15 +11,15 @@ use crate::cli::error::CliError;
 use crate::config::as_written;
 use crate::setup::draft::{ConfigEdit, UNIT_FILE};
 
-/// The files that this run has made. They are removed when this is dropped.
+/// The files that this run has created. They are removed when this is dropped, unless [`NewFiles::keep`] was called.
 #[derive(Default)]
 pub(super) struct NewFiles(Vec<CreatedPath>);
 
 enum CreatedPath {
     File(PathBuf),
-    /// It stays if something else has been put into it.
+    /// A folder that is removed only if it is empty.
     Folder(PathBuf),
-    /// A folder with all that is in it.
+    /// A folder that is removed with all its contents.
     Tree(PathBuf),
 }
 
@@ -38,7 +39,7 @@ impl FileOwnership {
 }
 
 impl NewFiles {
-    /// Writes a secret as one line. It is private until it has its owner.
+    /// Writes a secret as one line. The file is private until it has its final owner.
     pub(super) fn add_secret(
         &mut self,
         path: &Path,
@@ -97,7 +98,7 @@ impl NewFiles {
         ownership.apply_to(&file).map_err(write_error(path))
     }
 
-    /// An existing folder stays as it is.
+    /// Creates a folder. An existing folder stays as it is.
     pub(super) fn add_folder(&mut self, path: &Path, ownership: FileOwnership) -> Result<(), CliError> {
         if path.is_dir() {
             return Ok(());
@@ -108,19 +109,20 @@ impl NewFiles {
         given.map_err(write_error(path))
     }
 
-    /// This run has made the folder, and all that will be in it.
+    /// Records that this run has created the folder, so a failure removes it with all its contents.
     pub(super) fn own_tree(&mut self, path: &Path) {
         self.0.push(CreatedPath::Tree(path.to_owned()));
     }
 
-    /// Replaces the file in one step, if it still has the text `before`. It keeps its owner, its mode, and a link to it.
+    /// Replaces the file atomically, if it still has the text `before`. The file keeps its owner and its mode, and a
+    /// symbolic link to it stays a link.
     pub(super) fn replace(&mut self, path: &Path, before: &str, after: &str) -> Result<(), CliError> {
         let path = &path.canonicalize().map_err(write_error(path))?;
         let old = OpenOptions::new()
             .write(true)
             .open(path)
             .map_err(write_error(path))?;
-        // A second `init` waits here, and then finds another text.
+        // A concurrent `init` waits here, and then finds that the text has changed.
         old.lock().map_err(write_error(path))?;
         if read(path)? != before {
             return Err(CliError::runtime(format!(
@@ -179,7 +181,7 @@ pub(super) fn read(path: &Path) -> Result<String, CliError> {
     })
 }
 
-/// Makes the changes, and sees that nothing else has changed with them.
+/// Applies the edits to the text, and checks that no other value of the configuration has changed with them.
 pub(super) fn apply_changes(path: &Path, before: &str, changes: &[ConfigEdit]) -> Result<String, CliError> {
     let invalid = || {
         CliError::runtime(format!(

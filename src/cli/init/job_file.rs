@@ -1,4 +1,5 @@
-//! The job's file that `init --service` writes into the working folder.
+//! Writes the *job's file* for `fencegate init --service`, into the working folder. That file has the job's lock, its
+//! `via` entries and its command, and `fencegate hold -f` reads it.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -8,7 +9,7 @@ use crate::cli::error::CliError;
 use crate::config::read_env_file;
 use crate::setup::draft::ConfigDraft;
 
-/// The file has no secret. It belongs to the folder's owner, who may have called `init` through `sudo`.
+/// Writes the file, which has no secret. It goes to the folder's owner, who may have called `init` through `sudo`.
 pub(super) fn write(draft: &mut ConfigDraft, files: &mut NewFiles) -> Result<(), CliError> {
     if !draft.has_job_file() {
         return Ok(());
@@ -33,7 +34,8 @@ pub(super) fn write(draft: &mut ConfigDraft, files: &mut NewFiles) -> Result<(),
     files.add_owned(path, &draft.job_file(), like_folder)
 }
 
-/// Whether `init` runs with the variables of this file, as `hold` would read them. Otherwise it may be another job's.
+/// Whether `init` runs with all variables of this file, as `hold` would read them. If not, the file may belong to
+/// another job.
 fn is_loaded(env_file: &Path) -> bool {
     let is_set = |(name, value): &(String, String)| std::env::var(name).is_ok_and(|own| own == *value);
     env_file.is_file() && read_env_file(env_file).is_ok_and(|all| !all.is_empty() && all.iter().all(is_set))

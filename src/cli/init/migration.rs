@@ -1,4 +1,5 @@
-//! `lock-down --migrate`: adds to a file of an earlier version what `init` writes into a new one for its lock-down.
+//! `fencegate lock-down --migrate`: adds `upstream.referer_file` to the S3 listeners in a configuration from an
+//! earlier version. The present lock-down of S3 needs that secret, and `init` writes it into new configurations.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use crate::setup::draft::ConfigDraft;
 use crate::setup::draft::existing::{ExistingConfig, ExistingListener};
 use crate::setup::lock_down;
 
-/// It changes nothing at a store, and a gate that reads the new file goes on as before.
+/// Edits the configuration. Nothing changes at a store, and a gate that reloads the file works as before.
 pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&ExistingListener]) -> Result<(), CliError> {
     let stopped = |error| CliError::runtime(escape_controls(&format!("{error}. Nothing was written")));
     let before = OriginalConfig::read(path)?;

@@ -1,4 +1,7 @@
-//! `fencegate init`: reads the URLs, tries what `setup/` drafts for them, writes the files, and prints the next commands.
+//! `fencegate init`: writes or extends a configuration for the stores of a job, and prints the next steps.
+//!
+//! `src/setup/` inspects the stores and builds a *draft* of the configuration. This module reads the arguments,
+//! tests the draft with a temporary gate, and writes the files.
 
 mod adding;
 mod file;
@@ -76,7 +79,7 @@ pub(super) struct InitArgs {
     role: RoleArgs,
 }
 
-/// The file that `--add` extends.
+/// The configuration that `--add` extends, as it was before.
 struct OriginalConfig {
     text: String,
     config: GateConfig,
@@ -143,7 +146,7 @@ pub(super) fn run(arguments: &InitArgs) -> Result<(), CliError> {
 }
 
 impl InitArgs {
-    /// The file that is to be extended. Without `--add` and `--service`, there must be none.
+    /// Reads the file that `--add` extends. Without `--add` and `--service`, it is an error if the file exists.
     fn before(&self) -> Result<Option<OriginalConfig>, CliError> {
         let output = &self.output;
         let before = match (self.add, self.service) {

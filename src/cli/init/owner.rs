@@ -1,4 +1,5 @@
-//! Who gets a new secret of an existing configuration. The gate often runs as another user than `init`.
+//! Chooses the owner and the group of a secret file that `init` adds to an existing configuration. The gate must
+//! be able to read that file, and it often runs as another user than `init`.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -8,7 +9,7 @@ use crate::cli::error::CliError;
 use crate::cli::gate_user::{GateUser, ROOT, UnreadableConfig, is_packaged};
 use crate::gate::GateConfig;
 
-/// Who may read a new secret, beside root.
+/// The users that may read a new secret, in addition to root.
 pub(super) enum SecretAccess {
     /// Only the user of this process.
     Own,
@@ -18,11 +19,11 @@ pub(super) enum SecretAccess {
     Like { uid: u32, group: Option<u32> },
 }
 
-/// The rule for a new secret of the existing `config` in `path`. The gate must read it, but nobody who can't read the
-/// earlier ones.
+/// Chooses the readers of a new secret for the existing `config` in `path`. The gate must be able to read it. A
+/// user who can't read the earlier secrets must not.
 ///
-/// It goes to the gate's user, if the files show that user. Otherwise it is like the most private of the earlier secrets,
-/// or like the configuration. It is never for all users.
+/// The secret goes to the gate's user, if the files show which user that is. Otherwise it gets the owner of the most
+/// private earlier secret, or that of the configuration. It is never readable for all users.
 pub(super) fn secret_access(path: &Path, config: &GateConfig) -> SecretAccess {
     let earlier: Vec<&Path> = secret_files(config).collect();
     // The marks may belong to a user who has never run the gate.
@@ -58,7 +59,7 @@ pub(super) fn secret_access(path: &Path, config: &GateConfig) -> SecretAccess {
     })
 }
 
-/// Certificates are public, so they don't count.
+/// The secret files that the configuration names. Certificates are public, so they don't count.
 fn secret_files(config: &GateConfig) -> impl Iterator<Item = &Path> {
     let is_secret = |key: &str| {
         ["password_file", "token_file", "key_file", "referer_file"]

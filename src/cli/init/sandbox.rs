@@ -1,4 +1,6 @@
-//! What a gate in `packaging/fencegate.service` lacks, although `init` has it: some folders, root's rights, and variables.
+//! Checks for `fencegate init --service` that the configuration will work in the sandbox of the systemd unit
+//! (`packaging/fencegate.service`). Unlike `init`, the gate there can't see some folders, isn't root, and lacks the
+//! caller's environment variables.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -9,8 +11,8 @@ use crate::endpoint::variable_os;
 use crate::gate::GateConfig;
 use crate::setup::draft::{ConfigDraft, RoleArgs, UNIT_VARIABLES, shell_quote};
 
-/// Refuses a file that only `after` names, and that the unit could not read. A copy would miss each renewal of a
-/// certificate, so `init` makes none.
+/// Refuses a file that the unit could not read, if only `after` names it. `init` doesn't copy such a file, because a
+/// copy of a certificate would miss each renewal.
 pub(super) fn refuse_files(
     user: &GateUser,
     before: Option<&GateConfig>,
@@ -40,7 +42,7 @@ pub(super) fn refuse_command(user: &GateUser, role: &RoleArgs) -> Result<(), Cli
         .try_for_each(|path| refuse_file(user, &path))
 }
 
-/// Names the variables that the configuration can't replace.
+/// Tells the user about environment variables that the unit lacks, and that the configuration can't replace.
 pub(super) fn add_variable_notes(draft: &mut ConfigDraft) {
     if draft.options.role.command().is_some() {
         draft.steps.add_note(format!(
@@ -72,7 +74,7 @@ fn refuse_file(user: &GateUser, path: &Path) -> Result<(), CliError> {
     )))
 }
 
-/// The folder of `ProtectHome` or `PrivateTmp` through which this path leads, also by a link.
+/// The folder on this path that `ProtectHome` or `PrivateTmp` hides, if there is one. Symbolic links are followed.
 fn hidden_folder(path: &Path) -> Option<&'static str> {
     let resolved = path.ancestors().filter_map(|part| part.canonicalize().ok());
     let mut passed = resolved.chain([path.to_owned()]);

@@ -1,5 +1,7 @@
-//! Runs a gate for the trial of a draft. It has the draft's listeners at other ports, takes only this host, and keeps its
-//! marks in memory. So a gate that runs with the same file is not disturbed.
+//! Runs a temporary gate with which `fencegate init` tests a new configuration before it writes the file.
+//!
+//! That gate has the new listeners on other ports, accepts only this host, and keeps its marks in memory. So it
+//! doesn't disturb a gate that runs with the same file.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,13 +24,13 @@ use crate::setup::draft::ConfigDraft;
 struct TrialGate {
     settings: Value,
     admin: SocketAddr,
-    /// That of each listener, by its name.
+    /// The port of each listener, by the listener's name.
     ports: BTreeMap<String, u16>,
-    /// They keep the addresses from other programs. Otherwise another gate could say that this one is ready.
+    /// Sockets that reserve the addresses. Otherwise another gate could take one, and be mistaken for this gate.
     _reserved: Vec<TcpSocket>,
 }
 
-/// `text` is the whole configuration that is about to be written.
+/// Starts the gate, and makes the draft's trial reads. `text` is the whole configuration that is about to be written.
 pub(super) async fn run(draft: &ConfigDraft, text: &str) -> Result<(), CliError> {
     if draft.trial_reads.is_empty() {
         return Ok(());
@@ -109,7 +111,7 @@ impl TrialGate {
         })
     }
 
-    /// What to do if a read through this listener differs.
+    /// The hint for the case that a read through this listener differs from the direct read.
     fn hint(&self, name: &str) -> &'static str {
         let mut listeners = self.settings["listeners"].as_array().into_iter().flatten();
         let listener = listeners.find(|one| one["name"] == name).unwrap_or(&Value::Null);
@@ -121,7 +123,7 @@ impl TrialGate {
     }
 }
 
-/// A free port. The socket doesn't listen, so the gate can.
+/// Binds a free port. The socket doesn't listen, so the gate can still listen there.
 fn reserve(ip: IpAddr) -> io::Result<TcpSocket> {
     let socket = match ip {
         IpAddr::V4(_) => TcpSocket::new_v4()?,
@@ -132,7 +134,7 @@ fn reserve(ip: IpAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// The listener without the demands that only the job's hosts can meet.
+/// The listener with the trial's address, and without the requirements that only the job's hosts can meet.
 fn for_this_host(mut listener: Value, bind: SocketAddr) -> Value {
     listener["bind"] = bind.to_string().into();
     listener["allow"] = json!({ "cidr": [bind.ip().to_string()] });
@@ -141,7 +143,8 @@ fn for_this_host(mut listener: Value, bind: SocketAddr) -> Value {
             map.remove(key);
         }
     }
-    // The lock-down of this draft ends the gate's own user, which lacks the rights for a new bucket.
+    // If the gate has its own S3 user from an earlier lock-down, use the job's keys. That user lacks the rights for a
+    // new bucket, and this draft's lock-down removes it.
     let of_job = listener.pointer("/clients/0/s3").cloned().unwrap_or_default();
     let has_secret = listener.pointer("/upstream/referer_file").is_some();
     if let Some(own) = listener.pointer_mut("/upstream/credentials/s3")

@@ -1,4 +1,6 @@
-//! `init --service`: the places of `packaging/fencegate.service`, and who owns them. It never starts or stops the unit.
+//! The part of `fencegate init --service` that prepares this machine for the systemd unit
+//! (`packaging/fencegate.service`). It creates the folders, the marks and the configuration with the right owners. It
+//! never starts or stops the unit.
 
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -20,17 +22,18 @@ use crate::marks::ledger::MarksId;
 use crate::marks::ledger::file::{FileOpenError, OfflineLedger};
 use crate::setup::draft::{ConfigDraft, UNIT_FILE, UNIT_LOG, UNIT_MARKS};
 
-/// The unit on this machine, which is ready for what `init` is to do.
+/// The unit on this machine, after the checks that `init` may write its configuration.
 pub(super) struct SystemdUnit {
     pub user: GateUser,
-    /// `init` writes the whole configuration.
+    /// Whether `init` writes a new configuration. Otherwise it extends the existing one.
     is_new: bool,
-    /// The text of the package's example, if that is the configuration.
+    /// The present text of the configuration, if that is still the package's example.
     example: Option<String>,
 }
 
 impl SystemdUnit {
-    /// `adds`: the configuration must be in use. Otherwise it must be missing, or be the example.
+    /// Checks the unit. With `adds`, it must have a configuration in use. Otherwise the file must be missing, or
+    /// be the example.
     pub(super) fn find(adds: bool) -> Result<SystemdUnit, CliError> {
         if !rustix::process::geteuid().is_root() {
             return Err(CliError::runtime(NOT_ROOT));
@@ -58,9 +61,10 @@ impl SystemdUnit {
         }
     }
 
-    /// Gets the folders ready, and tells the draft what the user must know of the unit.
+    /// Creates the unit's folders, and adds to the draft the notes that the user needs about the unit.
     pub(super) fn prepare(&self, draft: &mut ConfigDraft, files: &mut NewFiles) -> Result<(), CliError> {
-        // A gate for a job without logins checks less, and a second run could not replace its configuration.
+        // Stop if `sudo` may have dropped the passwords. The gate would check less, and a second run can't replace
+        // its file.
         if let Some(store) = draft
             .steps
             .without_password
@@ -94,7 +98,7 @@ impl SystemdUnit {
         Ok(())
     }
 
-    /// Makes the missing ones of the folders in `packaging/fencegate.tmpfiles`.
+    /// Creates the folders of `packaging/fencegate.tmpfiles` that are missing.
     fn make_folders(&self, files: &mut NewFiles) -> Result<(), CliError> {
         for (file, uid) in [
             (UNIT_FILE, ROOT),
@@ -134,7 +138,7 @@ impl SystemdUnit {
         })
     }
 
-    /// Makes the marks, and then the configuration. That comes last, because the example can't be brought back.
+    /// Creates the marks, and then the configuration. That comes last, because a replaced example can't be restored.
     pub(super) fn install(
         &self,
         files: &mut NewFiles,
@@ -171,7 +175,7 @@ impl SystemdUnit {
         })
     }
 
-    /// The unit's user owns the folder of the marks, so root doesn't follow the links in it.
+    /// Runs `step` as the unit's user. That user owns the folder of the marks, so root must not follow links in it.
     fn as_user<T: Send>(&self, step: impl FnOnce() -> Result<T, CliError> + Send) -> Result<T, CliError> {
         let refused = || {
             CliError::runtime("this process may not act as the user fencegate; run it as the machine's root")

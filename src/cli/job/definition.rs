@@ -1,5 +1,5 @@
-//! The one definition of a job's options. Each field is a flag and a key of the job's file, and its comment is the help
-//! and the reference of both.
+//! The definition of a job's options, for `hold`, `verify` and `status`. Each field is both a flag and a key of
+//! the job's file (`-f FILE`). Its doc comment is the flag's help, and the key's entry in the reference.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -128,7 +128,8 @@ enum IfBusy {
 }
 
 impl JobDefinition {
-    /// The fields don't keep the order of the locks and their names, so the caller has read `locks`.
+    /// Converts the definition into the options of `hold`. The caller passes `locks`, because the fields don't
+    /// show which name belongs to which lock.
     pub(super) fn into_options(self, locks: Vec<LockSpec>, has_own_ttl: bool) -> HoldOptions {
         HoldOptions {
             locks,

@@ -1,5 +1,5 @@
-//! Gives this process the job's variables and its folder. The locks' clients and the command then find both in the
-//! usual places. The process must have only one thread.
+//! Applies a job's `env_file` and the folder of its file to this process. The lock clients and the job's command then
+//! find their variables and relative paths as usual. The process must have only one thread at that time.
 
 use std::path::{Path, PathBuf};
 
@@ -9,13 +9,14 @@ use crate::config::read_env_file;
 /// Sets the variables of a file.
 pub(super) fn load(path: &Path) -> Result<(), CliError> {
     for (name, value) in read_env_file(path)? {
-        // SAFETY: the verbs read their options before they start a thread.
+        // SAFETY: the commands read their options before they start a thread.
         unsafe { std::env::set_var(name, value) };
     }
     Ok(())
 }
 
-/// Enters the folder in which the file really is, and returns it. A pipe has none, and the process then stays.
+/// Makes the file's real folder the working folder, and returns it. If the file is a pipe, the working folder
+/// stays as it is.
 pub(super) fn enter_folder_of(file: &Path) -> Result<PathBuf, CliError> {
     let real = file.canonicalize().ok().filter(|real| real.is_file());
     let Some(folder) = real.as_deref().and_then(Path::parent) else {

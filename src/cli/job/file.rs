@@ -1,4 +1,5 @@
-//! Joins a job's file with the flags, which override it, and adds the defaults of a file.
+//! Merges a job's file (`-f FILE`) with the flags on the command line. A flag overrides the key of the same name.
+//! This also adds the defaults that apply only with a file, such as `strict`.
 
 use std::path::Path;
 
@@ -17,7 +18,7 @@ pub(super) fn options<V: JobCommand>(path: &Path, flags: &[JobSetting]) -> Resul
     if !has(flags, "env_file") && file.place("env_file").is_some() {
         match file.path("env_file") {
             Some(written) => environment::load(&folder.join(written.value))?,
-            // Without its variables, the other keys would have problems that aren't theirs.
+            // Stop here. Without the file's variables, the other keys would get misleading errors.
             None => file.check()?,
         }
     }
@@ -71,7 +72,7 @@ fn read(file: &mut JobFile, key: &'static JobKey, set_later: &[&str]) -> Vec<Job
     Vec::from_iter(values.into_iter().map(|value| JobSetting::of_file(key, value)))
 }
 
-/// Each URL before its names, as on the command line.
+/// Reads the key `lock`. Each URL comes before its names, as on the command line.
 fn read_locks(file: &mut JobFile, key: &'static JobKey) -> Vec<JobSetting> {
     let of = |name| move |value| JobSetting::of_file(JobKey::named(name), value);
     let mut settings = Vec::new();
@@ -94,14 +95,16 @@ fn read_locks(file: &mut JobFile, key: &'static JobKey) -> Vec<JobSetting> {
 
 fn overrides(flag: &JobSetting, written: &JobSetting) -> bool {
     match flag.is(&written.key.name) {
-        // The job would reach the other stores directly if one `--via` removed them.
+        // A `--via` replaces only the entry of the same name. Otherwise the job would reach the other stores
+        // directly.
         true => flag.key.shape() != KeyShape::Pairs || flag.pair_name() == written.pair_name(),
         // Only another lock can replace the lock.
         false => flag.conflicts_with(written) && (flag.key.is_service() || !written.key.is_service()),
     }
 }
 
-/// A default gives way to its key, also if that is `false`, and to each setting that excludes it.
+/// Adds the defaults of a job's file. A default is skipped if its key is set, even to `false`, or if a setting
+/// excludes it.
 fn add_defaults(settings: &mut Vec<JobSetting>, file: &JobFile) {
     let add = |settings: &mut Vec<JobSetting>, name: &str, value: &str| {
         let default = JobSetting::of_flag(JobKey::named(name), value);
@@ -122,8 +125,9 @@ fn add_defaults(settings: &mut Vec<JobSetting>, file: &JobFile) {
     }
 }
 
-/// ZooKeeper ends a session after 40 s, unless it is set up for more. `exec:` is asked four times in a ttl, so with a
-/// longer one, a deposed leader would run on for longer.
+/// Whether this lock must keep the short default ttl. ZooKeeper ends a session after 40 s, unless it is set up for
+/// more. An `exec:` command runs four times in each ttl, so with a longer ttl a deposed leader would run on for
+/// longer.
 fn needs_short_ttl(setting: &JobSetting) -> bool {
     let url = setting.text();
     let is_zookeeper = UrlParts::split(url).is_some_and(|parts| parts.family() == "zookeeper");

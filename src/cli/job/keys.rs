@@ -1,4 +1,5 @@
-//! The keys of a job's file, and their reference. All of it is derived from the flags of [`JobDefinition`].
+//! The keys of a job's file (`-f FILE`), and their reference table. Both are derived from the flags of
+//! [`JobDefinition`].
 
 use std::sync::LazyLock;
 
@@ -7,7 +8,7 @@ use clap::{Arg, ArgAction, Args, Command};
 
 use super::definition::JobDefinition;
 
-/// In the order of the definition.
+/// All keys, in the order of the definition.
 pub(super) static KEYS: LazyLock<Vec<JobKey>> = LazyLock::new(|| {
     let parser = parser();
     let key = |flag: &Arg| JobKey {
@@ -26,11 +27,11 @@ pub(super) static KEYS: LazyLock<Vec<JobKey>> = LazyLock::new(|| {
 pub(super) struct JobKey {
     pub(super) name: String,
     flag: Arg,
-    /// The names of those that it excludes. Only one of two keys lists the other.
+    /// The names of the keys that this key excludes. Of two such keys, only one lists the other.
     conflicts: Vec<String>,
 }
 
-/// What can stand behind a key.
+/// The kind of value that a key has.
 #[derive(PartialEq, Eq)]
 pub(super) enum KeyShape {
     Switch,
@@ -43,7 +44,7 @@ pub(super) enum KeyShape {
     Command,
 }
 
-/// Reads flags without the name of a program before them.
+/// A parser for the flags of a job. It expects no program name before them.
 pub(super) fn parser() -> Command {
     JobDefinition::augment_args(Command::new("fencegate").no_binary_name(true))
 }
@@ -54,12 +55,12 @@ impl JobKey {
         key.expect("the definition has this flag")
     }
 
-    /// Its name in clap's matches.
+    /// The key's id in clap's matches.
     pub(super) fn id(&self) -> &str {
         self.flag.get_id().as_str()
     }
 
-    /// As `--at-most`. The command has only `--`.
+    /// The flag, such as `--at-most`. For the key `command` it is only `--`.
     pub(super) fn flag_name(&self) -> String {
         format!("--{}", self.flag.get_long().unwrap_or_default())
     }
@@ -74,7 +75,7 @@ impl JobKey {
         self.conflicts.contains(&other.name) || other.conflicts.contains(&self.name)
     }
 
-    /// Whether its value is the URL of a lock, or of what replaces the lock.
+    /// Whether the key's value is the URL of a lock, or of a barrier or an election that replaces the lock.
     pub(super) fn is_service(&self) -> bool {
         ["lock", "barrier", "follow"].contains(&&*self.name)
     }
@@ -125,7 +126,7 @@ pub(in crate::cli) fn reference() -> String {
     format!("| key | value | meaning |\n| --- | --- | --- |\n{rows}")
 }
 
-/// A word of the help. A flag becomes its key, and a URL or an address becomes code.
+/// Converts a word of the help for the reference. A flag becomes its key, and a URL or an address becomes code.
 fn in_reference(word: &str) -> String {
     let bare = word.trim_end_matches([',', '.', ';', ':']);
     let end = &word[bare.len()..];

@@ -1,4 +1,5 @@
-//! Gives each URL of a lock the names that follow it.
+//! Builds the list of a job's locks from its settings. Each `--name` and `--lock-name` belongs to the `--lock`
+//! before it, and several names after one URL are several locks.
 
 use super::setting::JobSetting;
 use crate::hold::LockSpec;

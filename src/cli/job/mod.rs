@@ -1,8 +1,9 @@
-//! The options of a job, for each verb that takes some of them.
+//! The options of a job, for the commands that take them: `hold`, `verify` and `status`. They come from flags,
+//! from the job's file (`-f FILE`), or from both.
 //!
-//! A flag and a key of the job's file both become a [`JobSetting`]. `file.rs` adds the file's settings to those of the
-//! flags. Only all of them together must be complete, so clap reads them a second time with the whole definition
-//! (`definition.rs`). `keys.rs` derives the keys and their reference from that definition.
+//! A flag and a key of the file both become a [`JobSetting`]. `file.rs` merges the two sources. Only the merged settings
+//! must be complete, so clap parses them a second time, with all requirements of the definition (`definition.rs`).
+//! `keys.rs` derives the file's keys and their reference from that definition.
 
 mod definition;
 mod environment;
@@ -26,26 +27,26 @@ use super::error::CliError;
 use crate::config::ConfigError;
 use crate::hold::HoldOptions;
 
-/// A verb that takes `-f`, and flags of a job.
+/// A command that takes `-f` and flags of a job.
 pub(super) trait JobCommand {
     const NAME: &str;
 
-    /// Whether it has the flag of this key. It ignores the other keys of a file.
+    /// Whether the command has the flag of this key. It ignores the other keys of a file.
     fn takes(key: &str) -> bool;
 }
 
-/// The arguments with which the verb `V` names a job.
+/// The arguments with which the command `V` names a job.
 pub(super) struct JobArgs<V> {
     file: Option<PathBuf>,
     env_file: Option<PathBuf>,
-    /// In the order of the command line.
+    /// The flags, in the order of the command line.
     flags: Vec<JobSetting>,
     command: PhantomData<fn() -> V>,
 }
 
 impl<V: JobCommand> JobArgs<V> {
-    /// Also sets the variables of `env_file`, and enters the folder of the job's file. So call it once, while the
-    /// process has only one thread.
+    /// Reads and merges the options. This also sets the variables of `env_file`, and enters the folder of the job's
+    /// file. So call it once, while the process has only one thread.
     pub(super) fn options(&self) -> Result<HoldOptions, CliError> {
         if let Some((_, conflict)) = conflicts(&self.flags).next() {
             return Err(CliError::usage(format!("error: {conflict}")));
@@ -63,7 +64,7 @@ impl<V: JobCommand> JobArgs<V> {
 fn options_of<V: JobCommand>(settings: &[JobSetting]) -> Result<HoldOptions, CliError> {
     let mut words = setting::words(settings);
     if !V::takes("command") {
-        // The gate's log shows it as the holder's program.
+        // Add a placeholder for the job's command. The gate's log shows it as the holder's program.
         words.extend(["--".into(), format!("fencegate-{}", V::NAME).into()]);
     }
     let command = if V::takes("command") {

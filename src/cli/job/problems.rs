@@ -1,4 +1,5 @@
-//! Reports at its line in the job's file what clap or `hold` would refuse later.
+//! Checks a job's file for errors that clap or `hold` would find later. Here each error can be reported with its
+//! line in the file.
 
 use std::error::Error as _;
 
@@ -47,7 +48,7 @@ pub(super) fn check_settings<V: JobCommand>(file: &mut JobFile, settings: &[JobS
     check_names(file, settings);
 }
 
-/// What needs all options together. A problem of flags alone is left to `hold`.
+/// The checks that need all options together. An error that involves only flags is left to `hold`.
 pub(super) fn check_options(file: &mut JobFile, settings: &[JobSetting], options: &HoldOptions) {
     let mut report = |names: &[&str], check: fn(&HoldOptions) -> Result<(), HoldError>| {
         let place = |name: &&str| settings.iter().find(|one| one.is(name))?.at;
@@ -62,7 +63,7 @@ pub(super) fn check_options(file: &mut JobFile, settings: &[JobSetting], options
     report(&["may_skip"], checks::skippable);
 }
 
-/// clap reads the setting alone. It then finds a wrong value, or names the flags that this one needs.
+/// Lets clap parse this one setting. clap then reports a wrong value, or names the flags that the setting requires.
 fn clap_problem(parser: &mut Command, setting: &JobSetting, all: &[JobSetting]) -> Option<String> {
     let error = parser.try_get_matches_from_mut([setting.word()]).err()?;
     match (error.kind(), error.get(ContextKind::InvalidArg)) {
@@ -98,7 +99,8 @@ fn hold_problem(setting: &JobSetting) -> Option<String> {
     check(setting.text()).err().map(|stop| stop.to_string())
 }
 
-/// A name belongs to the URL before it. But the order of the top-level keys means nothing, also relative to the flags.
+/// Reports a name whose lock is ambiguous. A name belongs to the URL before it, but top-level keys have no order,
+/// neither among themselves nor relative to the flags.
 fn check_names(file: &mut JobFile, settings: &[JobSetting]) {
     let urls = Vec::from_iter(settings.iter().filter(|one| one.key.is_service()));
     if let [first, _, ..] = urls[..]

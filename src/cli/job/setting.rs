@@ -1,4 +1,5 @@
-//! One value of a flag or of a key, and how it fits the others.
+//! A *setting* of a job: one value of a flag, or of a key in the job's file. This file also finds the settings that
+//! exclude each other.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -9,9 +10,9 @@ use crate::config::{FilePosition, PlacedValue};
 #[derive(Clone)]
 pub(super) struct JobSetting {
     pub(super) key: &'static JobKey,
-    /// A switch is only there if it is on, and its value means nothing.
+    /// The value. For a switch it means nothing, because a switch has a setting only if it is on.
     pub(super) value: OsString,
-    /// Its place in the job's file. A flag and a default have none.
+    /// The position in the job's file. `None` for a flag or a default.
     pub(super) at: Option<FilePosition>,
 }
 
@@ -36,7 +37,7 @@ impl JobSetting {
         self.key.name == name
     }
 
-    /// Empty if the value is not UTF-8. That can happen only for a path, or for a word of the command.
+    /// The value as text. It is empty if the value is not UTF-8, which only a path or a word of the command can be.
     pub(super) fn text(&self) -> &str {
         self.value.to_str().unwrap_or_default()
     }
@@ -50,7 +51,8 @@ impl JobSetting {
         self.key.excludes(other.key) || self.acting_key().excludes(other.acting_key())
     }
 
-    /// `fail` and `skip` exclude all that `--try` excludes. The definition can't say that of single values.
+    /// The key whose conflicts apply. `if_busy` with `fail` or `skip` excludes all that `--try` excludes, but clap
+    /// can't declare conflicts for single values.
     fn acting_key(&self) -> &'static JobKey {
         match self.is("if_busy") && self.value != "wait" {
             true => JobKey::named("try"),
@@ -58,7 +60,7 @@ impl JobSetting {
         }
     }
 
-    /// As an argument. With `=`, a value can begin with a dash.
+    /// The setting as one argument. It has the form `--key=value`, so that the value can begin with a dash.
     pub(super) fn word(&self) -> OsString {
         let mut word = OsString::from(self.key.flag_name());
         if self.key.shape() != KeyShape::Switch {
@@ -69,7 +71,8 @@ impl JobSetting {
     }
 }
 
-/// Its name as the user has written it. A value can be secret, so only one of a few words is shown.
+/// The setting's name as the user wrote it. Values can be secret, so a value is shown only if it is from a fixed
+/// list.
 impl fmt::Display for JobSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.at, self.key.shape()) {
@@ -92,7 +95,7 @@ pub(super) fn words(settings: &[JobSetting]) -> Vec<OsString> {
     words
 }
 
-/// A message for each two keys that exclude each other, with a place if one of them is in the file.
+/// A message for each pair of keys that exclude each other, with a position if one of them is in the file.
 pub(super) fn conflicts(settings: &[JobSetting]) -> impl Iterator<Item = (Option<FilePosition>, String)> {
     let mut firsts: Vec<&JobSetting> = Vec::new();
     let mut found = Vec::new();

@@ -1,5 +1,8 @@
-//! Process 1 of a container ignores the SIGKILL of its own timer. So there the gate runs in a child. Process 1 passes
-//! signals on, reaps orphans, and ends with the gate's exit code.
+//! Keeps the gate from running as PID 1 in a container.
+//!
+//! A gate can use a timer that kills it with SIGKILL if it is paused past its lease, but PID 1 ignores that
+//! signal. So PID 1 forks, and the gate runs in the child. PID 1 then forwards signals, reaps orphaned processes,
+//! and exits with the gate's exit code.
 
 use std::io::{self, Write};
 use std::mem::MaybeUninit;
@@ -7,7 +10,7 @@ use std::ptr::null_mut;
 
 use rustix::process::{Pid, WaitOptions, WaitStatus, getpid, setsid, wait};
 
-/// Returns in a process that is not process 1. There must be only one thread.
+/// Forks if this process is PID 1, and then returns only in the child. The process must have only one thread.
 pub(super) fn fork_if_pid_one() -> io::Result<()> {
     if !getpid().is_init() {
         return Ok(());
@@ -25,7 +28,7 @@ pub(super) fn fork_if_pid_one() -> io::Result<()> {
     if let Some(gate) = Pid::from_raw(child) {
         std::process::exit(exit_code(supervise(gate, &signals)));
     }
-    // Otherwise Ctrl-C would reach the gate twice, and a second signal shortens a stop.
+    // Without its own session, the gate would get Ctrl-C twice, and a second signal shortens a graceful shutdown.
     setsid()?;
     block(&before);
     Ok(())
@@ -47,7 +50,7 @@ fn supervise(gate: Pid, signals: &libc::sigset_t) -> WaitStatus {
     }
 }
 
-/// As a shell gives it.
+/// The exit code as a shell reports it: 128 plus the signal's number if a signal ended the process.
 fn exit_code(status: WaitStatus) -> i32 {
     let signal = status.terminating_signal().unwrap_or_default();
     if signal == libc::SIGKILL {
@@ -68,7 +71,7 @@ fn all_signals() -> libc::sigset_t {
     }
 }
 
-/// Blocks exactly these signals, and gives those that were blocked before.
+/// Blocks exactly these signals, and returns the set that was blocked before.
 fn block(signals: &libc::sigset_t) -> libc::sigset_t {
     let mut before = *signals;
     // SAFETY: both sets are valid.

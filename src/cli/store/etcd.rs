@@ -1,4 +1,5 @@
-//! The store in etcd for `fencegate store`: read without owning it, and imported into as its owner.
+//! Access to a ledger in etcd for `fencegate store`. A read needs no ownership. An import first becomes the
+//! *owner*, the only instance that may change the marks, so that no gate runs meanwhile.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -59,8 +60,8 @@ pub(super) fn read(settings: &EtcdLedgerSettings) -> Result<Option<LedgerDump>, 
     }))
 }
 
-/// Becomes the owner of the prefix like an instance, so that no gate runs meanwhile, and gives the ownership
-/// up at the end. That turns a prefix with `store.active: all` back; the next gate turns it again.
+/// Imports as the owner of the prefix, so that no gate runs meanwhile, and gives up the ownership at the end. This
+/// switches a prefix with `store.active: all` back to a single owner. The next gate switches it again.
 pub(super) fn import(
     settings: &EtcdLedgerSettings,
     imported: &LedgerSnapshot,
@@ -71,7 +72,7 @@ pub(super) fn import(
     if let Some(owner) = dump.as_ref().and_then(|dump| dump.owner.as_ref()) {
         return Err(owned_error(owner));
     }
-    // A store that can't take the export is refused before it is owned, so its marker stays as it is.
+    // Check the export before becoming the owner, so that a refused import leaves the ledger's marker unchanged.
     let existing = dump.map(|dump| dump.snapshot).unwrap_or_default();
     let marker = ImportPlan::new(&existing, imported)?.marker;
     let settings = EtcdLedgerSettings {
@@ -109,7 +110,7 @@ pub(super) fn import(
     Ok(plan)
 }
 
-/// Makes the prefix belong to the cluster that answers now.
+/// Records that the prefix belongs to the etcd cluster that answers now.
 pub(super) fn adopt(settings: &EtcdLedgerSettings, reason: &str) -> Result<String, CliError> {
     let adopted = etcd::adopt(settings.clone(), reason, &settings.instance)?;
     let before = adopted
@@ -122,7 +123,7 @@ pub(super) fn adopt(settings: &EtcdLedgerSettings, reason: &str) -> Result<Strin
     ))
 }
 
-/// A name that is too long is refused before anything is written.
+/// Refuses a resource name that is too long for etcd, before anything is written.
 fn check_names(imported: &LedgerContents) -> Result<(), CliError> {
     let resets = imported.resets.iter().map(|entry| &entry.name);
     match imported.marks.keys().chain(resets).map(String::len).max() {
@@ -133,7 +134,7 @@ fn check_names(imported: &LedgerContents) -> Result<(), CliError> {
     }
 }
 
-/// Waits until this process owns the prefix, and gives what the prefix holds then.
+/// Waits until this process owns the prefix, and returns what the prefix holds at that time.
 fn wait_for_ownership(
     agent: &EtcdAgent,
     mut events: UnboundedReceiver<OwnershipEvent>,
@@ -170,9 +171,9 @@ fn wait_for_ownership(
     Err(CliError::runtime(format!("nothing was changed: {why}")))
 }
 
-/// Makes all changes durable. Raises are sent again for a while if etcd doesn't answer, as a gate does. Notes
-/// for the audit trail are sent once: nothing shows whether the first attempt has succeeded, and the next
-/// import looks for them.
+/// Makes all changes durable. If etcd doesn't answer, raises are retried for a while, as a gate does. Entries for
+/// the audit trail are sent only once, because nothing shows whether the first attempt has succeeded. The next
+/// import adds those that are missing.
 fn write(ledger: &EtcdLedger, changes: &[MarkChange]) -> Result<(), LedgerError> {
     let is_raise = |change: &MarkChange| matches!(change, MarkChange::Raise { .. });
     let (raises, notes): (Vec<MarkChange>, Vec<MarkChange>) = changes.iter().cloned().partition(is_raise);
@@ -219,10 +220,10 @@ impl From<EtcdOpenError> for CliError {
     }
 }
 
-/// Without another owner this usually takes less than a second. Many marks take longer to read.
+/// The timeout for becoming the owner. That usually takes less than a second, but many marks take longer to read.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long raises are sent again, for all of them together.
+/// How long raises are retried, for all of them together.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// How many changes wait at the same time: enough to fill transactions, and few enough for the memory.
+/// How many changes are submitted at a time: enough to fill transactions, and few enough to limit the memory.
 const BATCH_MAX: usize = 4096;

@@ -1,8 +1,10 @@
-//! The format of an export, which `contributing/marks.md` describes: JSON objects, one in each line. The last line
-//! has the number of lines and a checksum. An unknown or wrong line is refused.
+//! Writes and reads the file of `fencegate store export` and `import`. `contributing/marks.md` describes the
+//! format: one JSON object in each line. The last line has the counts and a checksum. An unknown or wrong line is
+//! refused.
 //!
-//! Editors and shells change the encoding, the ends of lines, and the white space around them. The checksum is
-//! that of the lines as fencegate writes them, so it still covers every character of the content.
+//! Editors and shells change the encoding, the line ends, and the white space around lines. The checksum is
+//! computed over the lines as fencegate writes them, so it survives such changes and still covers every character
+//! of the content.
 
 mod error;
 mod lines;
@@ -28,7 +30,7 @@ use crate::observe::ProgressLine;
 /// A complete export.
 #[derive(Debug)]
 pub(super) struct LedgerExport {
-    /// The kind of the store that it comes from.
+    /// The kind of ledger that the export comes from.
     pub(super) kind: String,
     /// The time of the export, for people.
     pub(super) at: String,
@@ -101,7 +103,7 @@ struct ResetLine {
 struct TrailerLine {
     marks: usize,
     resets: usize,
-    /// Only an export with floors has it.
+    /// Only an export with floors has this count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     floors: Option<usize>,
     sha256: String,
@@ -247,7 +249,7 @@ fn read_lines(lines: &mut ExportLineReader<impl BufRead>) -> Result<LedgerExport
     }
 }
 
-/// The export so far, and its format.
+/// Parses the first line. Returns an export without entries, and the version of its format.
 fn read_first(text: &[u8]) -> Result<(LedgerExport, u64), ExportError> {
     // Another version may have other members, so the version is compared before they are read.
     let value: Value = serde_json::from_slice(text)?;
@@ -340,7 +342,7 @@ fn mark(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, ExportErro
 const FORMAT: u64 = 1;
 /// The format of an export with floors.
 const FORMAT_FLOORS: u64 = 2;
-/// The format of an export with memos.
+/// The format of an export with metadata lists.
 const FORMAT_METADATA: u64 = 3;
 /// The format of an export of marks that have an id.
 const FORMAT_ID: u64 = 4;

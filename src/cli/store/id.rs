@@ -1,4 +1,5 @@
-//! How marks get their id: by `store identify`, `store create`, `init --strict`, or an import. An id never changes.
+//! Gives the marks their id, for `store identify`, `store create`, `init --strict` and an import. A gate with
+//! `store.id` starts only on marks with that id, so it notices lost or wrong marks. An id never changes.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, lchown};
@@ -33,7 +34,8 @@ pub(super) fn identify(location: &LedgerLocation, configured: Option<&MarksId>) 
     Ok(text)
 }
 
-/// Makes empty marks with an id. Writes of the gate that had the lost marks may be under way, so the next start waits.
+/// Creates empty marks with an id. The gate that had the lost marks may still have writes in flight, so the next
+/// start waits for them.
 pub(super) fn create(location: &LedgerLocation, config: &GateConfig) -> Result<String, CliError> {
     // Empty marks without an id may be left from a run of this command that was killed.
     if let Some(existing) = location.read()?
@@ -58,7 +60,7 @@ pub(super) fn create(location: &LedgerLocation, config: &GateConfig) -> Result<S
     Ok(format!("made empty marks; {}\n{identified}", marker_text(marker)))
 }
 
-/// Refuses the export of other marks than those here, or than those of the configuration.
+/// Refuses an export whose id differs from that of the marks here, or from that in the configuration.
 pub(super) fn check_import(
     location: &LedgerLocation,
     configured: Option<&MarksId>,
@@ -101,7 +103,7 @@ pub(in crate::cli) fn prepare(folder: &Path, id: &MarksId) -> Result<(), CliErro
     identify(&location, Some(id)).map(drop)
 }
 
-/// The gate's user could not open the files that root has made in its folder.
+/// Gives the files that root has created to the folder's owner. Otherwise the gate's user could not open them.
 fn leave_to_owner(folder: &Path) {
     let Some(owner) = fs::metadata(folder).ok().filter(|about| about.uid() != 0) else {
         return;

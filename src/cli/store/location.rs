@@ -1,4 +1,5 @@
-//! The configured store, in a folder or in etcd.
+//! The ledger that `fencegate store` works on, in a folder or in etcd, with the operations that differ between the
+//! two.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -61,7 +62,7 @@ impl LedgerLocation {
         }
     }
 
-    /// Reads the complete store, and changes nothing. `None` if no gate has ever kept marks here.
+    /// Reads the complete ledger, and changes nothing. `None` if no gate has ever kept marks here.
     pub(super) fn read(&self) -> Result<Option<LedgerDump>, CliError> {
         let path = match self {
             LedgerLocation::File(path) => path,
@@ -80,7 +81,7 @@ impl LedgerLocation {
         }
     }
 
-    /// Reads the complete store. It is an error if there is none.
+    /// Reads the complete ledger. It is an error if there is none.
     pub(super) fn read_existing(&self) -> Result<LedgerDump, CliError> {
         self.read()?.ok_or_else(|| {
             CliError::runtime(format!(
@@ -108,7 +109,7 @@ impl LedgerLocation {
         }
     }
 
-    /// Imports the marks, floors, resets and memos, while no gate can use the store.
+    /// Imports the marks, floors, resets and metadata lists, while no gate can use the ledger.
     pub(super) fn import(
         &self,
         imported: &LedgerSnapshot,
@@ -130,7 +131,8 @@ impl LedgerLocation {
                     "it is not known whether the marks were imported: {error}; import them again"
                 ))
             })?;
-        // After the marks, so that a gate with `store.id` refuses the folder of an import that was killed.
+        // The id comes after the marks, so that a gate with `store.id` refuses the folder of an import that was
+        // killed.
         MetadataStore::in_folder(path).add(&id)?;
         Ok(plan)
     }
@@ -146,7 +148,7 @@ impl LedgerLocation {
     }
 }
 
-/// For people: the kind and the place.
+/// The kind of ledger and its location, for people.
 impl fmt::Display for LedgerLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind(), escape_controls(&self.place()))

@@ -1,4 +1,5 @@
-//! What an import changes in a store. It is worked out before anything is written.
+//! Works out what `fencegate store import` will change in a ledger, before anything is written. Marks and floors
+//! only go up. (A *floor* is the lowest token for the resources whose marks were forgotten.)
 
 use std::sync::Arc;
 
@@ -15,11 +16,11 @@ pub(super) struct ImportPlan {
     pub(super) changes: Vec<MarkChange>,
     /// The floors that are new or go up.
     pub(super) floors: Floors,
-    /// The marker after the import.
+    /// The marker after the import, which says whether the next start must wait for old writes.
     pub(super) marker: RunMarker,
     /// A line for each mark that goes up.
     raised: Vec<String>,
-    /// A line for each mark that is higher here.
+    /// A line for each mark that is higher in the ledger than in the export.
     higher: Vec<String>,
     new: usize,
     same: usize,
@@ -28,10 +29,10 @@ pub(super) struct ImportPlan {
 }
 
 impl ImportPlan {
-    /// `existing` is what the store holds, and `imported` is the export.
+    /// `existing` is the ledger's present content, and `imported` is the export.
     ///
     /// # Errors
-    /// A resource has tokens of another kind in the store. They can't be compared with those of the export.
+    /// A resource has tokens of another kind in the ledger. They can't be compared with those of the export.
     pub(super) fn new(existing: &LedgerSnapshot, imported: &LedgerSnapshot) -> Result<ImportPlan, CliError> {
         let (held_floors, offered_floors) = (&existing.floors, &imported.floors);
         let (existing, imported) = (&existing.contents, &imported.contents);
@@ -90,8 +91,8 @@ impl ImportPlan {
         self.changes.push(MarkChange::Raise { name, mark });
     }
 
-    /// Adds the resets that the store doesn't have yet, so that a second import adds nothing. Their numbers
-    /// differ from store to store.
+    /// Adds the resets that the ledger doesn't have yet, so that a second import adds nothing. Sequence numbers
+    /// are not compared, because they differ from ledger to ledger.
     fn add_resets(&mut self, existing: &[AuditEntry], imported: &[AuditEntry]) {
         let mut existing: Vec<&AuditEntry> = existing.iter().collect();
         for entry in imported {
@@ -138,8 +139,8 @@ impl ImportPlan {
     }
 }
 
-/// A mark that only one side has, if the other side's floor is higher. That side may have forgotten a higher
-/// mark of the resource, and a floor doesn't count where there is a mark.
+/// Lifts a mark that only one side has to the other side's floor, if that is higher. The other side may have
+/// forgotten a higher mark of this resource, and its floor would no longer apply once there is a mark.
 fn lifted(name: &str, mark: &Mark, floors: &Floors) -> Option<Mark> {
     let token = floors.floor_for(name, mark.format)?.mark.token;
     (token > mark.token).then_some(Mark { token, ..*mark })
@@ -170,8 +171,8 @@ fn check_formats(existing: &LedgerContents, imported: &LedgerContents) -> Result
     )))
 }
 
-/// The marker is clean only if both were. After an unclean end, writes that were in flight can still take
-/// effect during `settle_after`, so the longest one of an unclean end counts.
+/// Merges two markers. The result is clean only if both were. After an unclean stop, writes that were in flight can
+/// still take effect during `settle_after`, so the longest such time of an unclean side counts.
 fn marker(existing: RunMarker, imported: RunMarker) -> RunMarker {
     match (existing.clean, imported.clean) {
         (true, false) => imported,

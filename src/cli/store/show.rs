@@ -1,4 +1,4 @@
-//! What `fencegate store inspect` prints: JSON, and the text that is made from it.
+//! The output of `fencegate store inspect`: a ledger's content as JSON, and the text that is made from that JSON.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::cli::text::{escape_controls, table};
 use crate::marks::ledger::{AuditEntry, Mark, MarksId};
 use crate::server::admin::floors;
 
-/// The store, with at most `limit` marks whose names start with `prefix`, and the latest `limit` resets.
+/// The ledger as JSON, with at most `limit` marks whose names start with `prefix`, and the latest `limit` resets.
 pub(super) fn json(location: &LedgerLocation, dump: &LedgerDump, prefix: &str, limit: usize) -> Value {
     let contents = &dump.snapshot.contents;
     let mut matching = contents.marks.iter().filter(|(name, _)| name.starts_with(prefix));
@@ -59,7 +59,7 @@ fn reset(entry: &AuditEntry) -> Value {
     })
 }
 
-/// The same for people. `shown` is the JSON.
+/// The ledger as text for people. `shown` is the result of [`json()`].
 pub(super) fn text(location: &LedgerLocation, dump: &LedgerDump, shown: &Value) -> String {
     let (contents, format) = (&dump.snapshot.contents, dump.format);
     let marker = marker_text(contents.found);

@@ -1,4 +1,5 @@
-//! `fencegate traffic`: asks running gates what they have seen, and joins their reports.
+//! `fencegate traffic`: asks running gates which requests they have observed, refused or left unmatched, and
+//! merges their reports. The result shows whether the rules are ready to be enforced.
 
 mod pattern;
 mod show;
@@ -65,7 +66,7 @@ pub(super) fn run(arguments: &TrafficArgs) -> Result<ExitCode, CliError> {
     }))
 }
 
-/// The reply, or an error that names its gate.
+/// The response, or an error that names its gate.
 fn checked(client: &AdminClient, response: AdminResponse) -> Result<AdminResponse, CliError> {
     let address = client.address();
     if response.status == 404 && response.value["reason"] == "not-found" {

@@ -1,5 +1,7 @@
-//! Turns the shape of a path or a key into the pattern of a rule, and into a resource's name. A client's text stays fixed
-//! text, whatever it looks like.
+//! For `fencegate traffic --suggest`: turns a *shape* into the pattern of a rule and the name of a resource. A
+//! shape is an observed path or key with placeholders for its ids, such as `/orders/{id}`.
+//!
+//! Text from a client always stays literal text in the pattern, even if it looks like pattern syntax.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -9,17 +11,17 @@ use crate::decide::rules::PathPattern;
 use crate::decide::rules::redis::KeyPattern;
 use crate::observe::recent::traffic::shape::{ShapePiece, pieces};
 
-/// What a rule needs to take the requests of one shape.
+/// The parts of a rule that matches the requests of one shape.
 pub(super) struct PatternDraft {
     pub(super) pattern: String,
-    /// The shape up to its first id, because a coarser resource is the safer one.
+    /// The resource's name: the shape up to its first id, because a coarser resource is safer.
     pub(super) resource: String,
     /// The words of the shape, as the name of a rule.
     pub(super) name: String,
     pub(super) width: PatternWidth,
 }
 
-/// If two patterns can match the same request, the narrower one has the lower value.
+/// How much a pattern matches. If two patterns can match the same request, the narrower one has the lower value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct PatternWidth {
     takes_rest: bool,
@@ -27,7 +29,7 @@ pub(super) struct PatternWidth {
     fixed_bytes: Reverse<usize>,
 }
 
-/// Which ids follow each start of some paths.
+/// For each prefix of some path shapes, the kinds of ids that follow it.
 pub(super) struct IdsByPrefix(HashMap<String, HashSet<String>>);
 
 impl IdsByPrefix {
@@ -41,8 +43,8 @@ impl IdsByPrefix {
         IdsByPrefix(by_prefix)
     }
 
-    /// The shape for a path's rule. An id loses its type if others differ at its place, because a rule with a type refuses
-    /// them. A slash at the end goes too, because patterns ignore it.
+    /// The shape for a path's rule. An id loses its type if ids of other types follow the same prefix, because a
+    /// rule with a type would refuse these. A trailing slash is removed, because patterns ignore it.
     pub(super) fn widen(&self, shape: &str) -> String {
         let shape = shape
             .strip_suffix('/')
@@ -56,7 +58,7 @@ impl IdsByPrefix {
     }
 }
 
-/// Each piece, after the shape before it without types.
+/// Each piece of the shape, with the prefix before it. The ids in the prefix have no types.
 fn with_prefixes(shape: &str) -> Vec<(String, ShapePiece)> {
     let mut before = String::new();
     let mut placed = Vec::new();
@@ -75,7 +77,7 @@ fn untyped(piece: &ShapePiece) -> ShapePiece {
     }
 }
 
-/// `None` if no pattern can take the path.
+/// The rule for a path's shape. `None` if no pattern can match the path.
 pub(super) fn for_path(shape: &str) -> Option<PatternDraft> {
     let mut all = pieces(shape);
     let mut pattern = String::new();
@@ -93,7 +95,7 @@ pub(super) fn for_path(shape: &str) -> Option<PatternDraft> {
     Some(draft(pattern, &all))
 }
 
-/// `None` if no pattern can take the key.
+/// The rule for a key's shape. `None` if no pattern can match the key.
 pub(super) fn for_key(shape: &str) -> Option<PatternDraft> {
     let all = pieces(shape);
     let write = |piece: &ShapePiece| match piece {

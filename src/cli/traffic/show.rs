@@ -1,4 +1,5 @@
-//! The report as text. Much of it comes from clients, so each line loses its control characters.
+//! Formats the report of `fencegate traffic` as text or JSON. Much of it comes from clients, so control characters
+//! are escaped in every line.
 
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ fn row(kind: &KindOfRequest) -> Value {
     })
 }
 
-/// `None` for an empty list.
+/// A heading with a bulleted list. `None` for an empty list.
 fn list(heading: &str, entries: &[impl AsRef<str>]) -> Option<String> {
     let lines: Vec<String> = entries
         .iter()
@@ -73,7 +74,7 @@ fn list(heading: &str, entries: &[impl AsRef<str>]) -> Option<String> {
     (!lines.is_empty()).then(|| format!("{heading}\n{}", lines.join("\n")))
 }
 
-/// Rounded down.
+/// Formats a number of seconds in one unit, rounded down.
 pub(super) fn time_span(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds}s"),

@@ -1,5 +1,5 @@
-//! A draft of rules for the writes that no rule matches. It fences each of them, because only a person can know that a
-//! write needs no fence.
+//! `fencegate traffic --suggest`: drafts rules in YAML for the observed writes that no rule matches. The draft
+//! fences all of them, because only a person can know that a write needs no fence.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -9,18 +9,18 @@ use crate::cli::text::{counted, escape_controls, escaped_in_quotes};
 use crate::observe::recent::traffic::{ListenerTraffic, RequestSubject, TrafficReport};
 use crate::setup::draft::{Yaml, yaml};
 
-/// The rule for some kinds of writes.
+/// A suggested rule for the writes with one target.
 struct SuggestedRule {
     name: String,
     matches: Yaml,
     resource: String,
-    /// What the gate can't know about this rule.
+    /// A warning about what the gate can't know for this rule.
     caveat: Option<&'static str>,
-    /// The narrower rules come first, so that an id doesn't take a fixed word.
+    /// Sorts the narrower rules first, so that a pattern with an id doesn't capture another rule's fixed word.
     width: PatternWidth,
 }
 
-/// What the writes of one rule have in common.
+/// The path, key, command, database or user that the writes of one rule have in common.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum WriteTarget<'r> {
     Path(String),
@@ -179,7 +179,7 @@ fn lines_of(suggestion: SuggestedRule, writes: &UnmatchedWrites<'_>, protocol: &
     std::iter::once(comment(&about)).chain(lines).collect()
 }
 
-/// Where `hold` puts the token.
+/// The rule's key `token`, for the place where `hold` sends the token in this protocol.
 fn usual_token(protocol: &str) -> Yaml {
     match protocol {
         "redis" => yaml! { connection: "true" },
@@ -199,7 +199,7 @@ fn unused_name(wanted: &str, used: &mut HashSet<String>) -> String {
     name
 }
 
-/// One line, whatever the text has.
+/// A YAML comment. It stays on one line, whatever characters the text has.
 fn comment(text: &str) -> String {
     format!("# {}", escape_controls(text))
 }

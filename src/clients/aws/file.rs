@@ -1,4 +1,5 @@
-//! Finds and reads one file of the AWS tools.
+//! Finds and reads one file of the AWS tools, such as `~/.aws/credentials`. Errors are kept for later, so that the caller
+//! decides whether a missing or broken file matters.
 
 use std::ffi::OsString;
 use std::fs;
@@ -9,12 +10,12 @@ use super::ini::IniFile;
 use super::profile_error::ProfileError;
 use crate::endpoint::{variable, variable_os};
 
-/// A file that is missing or can't be read is empty.
+/// A parsed file. A file that is missing or can't be read counts as empty.
 #[derive(Default)]
 pub(super) struct AwsFile {
     pub path: PathBuf,
     pub ini: IniFile,
-    /// The variable that has named it, if it doesn't exist.
+    /// The environment variable that names the file, if the file doesn't exist.
     missing_from_variable: Option<&'static str>,
     read_error: Option<ErrorKind>,
 }
@@ -71,7 +72,7 @@ fn text_of(path: &Path) -> io::Result<String> {
     }
 }
 
-/// botocore replaces `$NAME`, `${NAME}` and `~/`, because cron and systemd don't.
+/// Expands `$NAME`, `${NAME}` and `~/` in a path. botocore does that too, because cron and systemd don't.
 fn expanded(written: OsString) -> PathBuf {
     let path = PathBuf::from(
         written
@@ -85,7 +86,7 @@ fn expanded(written: OsString) -> PathBuf {
     }
 }
 
-/// A variable that is not set stays as it is written.
+/// Expands the variables in a text. A variable that is not set stays as it is written.
 fn with_variables(text: &str) -> String {
     let replaced = |after_dollar: &str| {
         let (name, rest) = match after_dollar.strip_prefix('{') {

@@ -1,21 +1,21 @@
-//! Reads the INI files of the AWS tools as botocore does, which leaves most of it to Python's `configparser`.
+//! Parses the INI files of the AWS tools as botocore does, which leaves most of the work to Python's `configparser`.
 //!
 //! Keys ignore case, and headings don't. A comment needs a line of its own, except behind a heading. Quotes are a part of
-//! the value. No type here has `Debug`, because the files have secrets.
+//! the value. The parsed types have no `Debug`, because the files contain secrets.
 
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct IniFile {
     sections: Vec<IniSection>,
-    /// The number of the first line for which botocore refuses the whole file. The other lines are read all the same.
+    /// The first line for which botocore refuses the whole file, and why. The other lines are parsed all the same.
     pub syntax_error: Option<(usize, IniSyntaxError)>,
 }
 
 pub(super) struct IniSection {
     pub heading: String,
     pub line: usize,
-    /// The lines that are indented below a key continue its value, each after a line end.
+    /// The section's keys and values. Indented lines below a key continue its value, each after a newline.
     values: IniValues,
 }
 
@@ -51,7 +51,7 @@ impl IniFile {
         reader.ini
     }
 
-    /// The values of the last section whose heading fits, with those of `[DEFAULT]`.
+    /// The values of the last section whose heading `fits`, merged with those of `[DEFAULT]`.
     pub fn values(&self, fits: impl Fn(&str) -> bool) -> Option<IniValues> {
         let is_wanted = |section: &&IniSection| section.heading != DEFAULTS && fits(&section.heading);
         let own = self.sections.iter().rfind(is_wanted)?;
@@ -71,7 +71,7 @@ impl IniFile {
     }
 }
 
-/// A key in the lines that are indented below a key without a value.
+/// Looks up a nested key: one of the `KEY = VALUE` lines that are indented below a key without a value.
 pub(super) fn nested<'v>(value: &'v str, key: &str) -> Option<&'v str> {
     let mut pairs = value
         .strip_prefix('\n')?
@@ -87,7 +87,7 @@ struct IniParser {
     ini: IniFile,
     /// The index of the open section.
     section: Option<usize>,
-    /// The last key of that section, with its indentation.
+    /// The last key of the open section, with its indentation.
     key: Option<(String, usize)>,
 }
 
@@ -150,5 +150,5 @@ impl IniParser {
     }
 }
 
-/// All other sections of its file inherit the values of this one.
+/// The heading of the section whose values all other sections of the file inherit.
 const DEFAULTS: &str = "DEFAULT";

@@ -1,8 +1,8 @@
-//! Finds the job's keys in the order of botocore: the variables, a web identity, the file `credentials`, a
-//! `credential_process`, the file `config`, and the files of boto 2. No metadata address is asked.
+//! Finds the S3 keys of the job, the user's program, in the order of botocore: the variables, a web identity, the file
+//! `credentials`, a `credential_process`, the file `config`, and the files of boto 2. No metadata service is queried.
 //!
-//! If botocore would take them from another source, that is an error. Other keys, or none, would give a gate that checks
-//! the wrong login, or none.
+//! If botocore would get the keys from a source that isn't supported here, that is an error. With other keys or none,
+//! the resulting gate would check the wrong login, or no login.
 
 use std::time::SystemTime;
 
@@ -28,7 +28,7 @@ pub(super) enum FoundKeys {
     Role(RoleSource),
 }
 
-/// The keys that a source gave last, and when it is asked again. One command signs many requests.
+/// A cache of the last source, its keys, and when to fetch them again. One command signs many requests.
 static LAST: Mutex<Option<(RoleSource, Credentials, Option<SystemTime>)>> = Mutex::new(None);
 
 impl JobAwsEnvironment {
@@ -39,7 +39,7 @@ impl JobAwsEnvironment {
         }
     }
 
-    /// `None` only if nothing suggests that the job has keys.
+    /// Finds the keys or their source. Returns `None` only if nothing suggests that the job has keys.
     pub(super) fn find(&self) -> Result<Option<FoundKeys>, KeysError> {
         if let Some(keys) = self.in_variables() {
             return Ok(Some(FoundKeys::Fixed(keys)));
@@ -93,7 +93,7 @@ impl JobAwsEnvironment {
         Ok(in_section(&profile.config, profile.name(), profile.in_config())?.map(FoundKeys::Fixed))
     }
 
-    /// The files of boto 2, which botocore still reads.
+    /// The keys in the files of boto 2, which botocore still reads.
     fn in_boto_files(&self) -> Result<Option<Credentials>, ProfileError> {
         let usual = || vec!["/etc/boto.cfg".into(), "~/.boto".into()];
         for path in (self.variable)("BOTO_CONFIG").map_or_else(usual, |path| vec![path]) {
@@ -107,7 +107,7 @@ impl JobAwsEnvironment {
         Ok(None)
     }
 
-    /// Looks for signs of keys after none were found.
+    /// Runs after no keys were found. Fails if a setting suggests that the job has keys all the same.
     fn check_no_keys(&self) -> Result<(), ProfileError> {
         self.refuse_variable(&[
             "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
@@ -179,7 +179,7 @@ impl JobAwsEnvironment {
     }
 }
 
-/// Asks the source, unless its last keys are in the first half of their life.
+/// Fetches the source's keys, unless the cached ones are in the first half of their lifetime.
 pub(super) async fn keys_of(source: RoleSource) -> Result<Credentials, KeysError> {
     if let Some((last, keys, due)) = &*LAST.lock()
         && *last == source
@@ -196,7 +196,7 @@ pub(super) async fn keys_of(source: RoleSource) -> Result<Credentials, KeysError
     Ok(keys)
 }
 
-/// All keys come from one section. The access key decides whether it has any.
+/// The keys in one section. They never come from several sections, and the access key decides whether there are any.
 fn in_section(
     file: &AwsFile,
     name: &str,
@@ -209,7 +209,8 @@ fn in_section(
     let Some(keys) = fixed(|key| values.get(key).filter(|value| !value.is_empty()).cloned()) else {
         return Err(ProfileError::HalfPair { place });
     };
-    // A secret may have any sign, and the store refuses a wrong one.
+    // Only the access key is checked for quotes and comments. A secret may contain any character, and the store
+    // refuses a wrong one.
     let access = keys.access_key_id();
     if access.contains(['"', '\'', '\n'])
         || access

@@ -1,4 +1,4 @@
-//! Runs a `credential_process`: a command that prints keys as JSON. No shell is used.
+//! Runs the `credential_process` of an AWS profile: a command that prints S3 keys as JSON. No shell is used.
 
 use std::process::Stdio;
 
@@ -9,12 +9,12 @@ use tokio::process::Command;
 use super::response::{FetchKeysError, KeysResponse};
 use crate::net::command::output_of;
 
-/// What becomes of the command's standard error.
+/// Where the command's standard error goes.
 #[derive(Clone, Copy)]
 pub(super) enum StderrMode {
-    /// A person reads it.
+    /// It is passed through, for a person to read.
     Shown,
-    /// It could bring secrets into a log.
+    /// It is discarded, because it could bring secrets into a log.
     Dropped,
 }
 
@@ -44,14 +44,14 @@ fn read(output: &[u8]) -> Result<Credentials, FetchKeysError> {
         access_key: printed["AccessKeyId"].as_str(),
         secret_key: printed["SecretAccessKey"].as_str(),
         session_token: printed["SessionToken"].as_str(),
-        // A value that is no text must not count as "never".
+        // An expiration that is no string is an error. It must not count as "never expires".
         expiration: (!expiration.is_null()).then(|| expiration.as_str().unwrap_or_default()),
     };
     response.credentials()
 }
 
-/// The words of a `credential_process` line, as aws-cli and boto3 split it: quotes and backslashes work as in a
-/// shell, and nothing is expanded. `None` if there is no word, or a quote or a backslash has no end.
+/// Splits a `credential_process` line into words, as aws-cli and boto3 do: quotes and backslashes work as in a shell,
+/// and nothing is expanded. `None` if there is no word, or if a quote or an escape is unfinished.
 pub(crate) fn split_words(line: &str) -> Option<Vec<String>> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut characters = line.chars();

@@ -1,4 +1,5 @@
-//! The job's profile in the files of the AWS tools, chosen as botocore does.
+//! Selects the AWS profile of the job, the user's program, and reads its values from `~/.aws/credentials` and
+//! `~/.aws/config`. It follows botocore, so that fencegate uses the same keys as the job.
 
 use super::file::AwsFile;
 use super::ini::{IniValues, nested};
@@ -6,7 +7,7 @@ use super::process::split_words;
 use super::profile_error::ProfileError;
 use crate::endpoint::variable;
 
-/// It has no `Debug`, because the files have secrets.
+/// The selected profile and its two files. The type has no `Debug`, because the files contain secrets.
 pub(super) struct AwsProfile {
     /// The values of `AWS_PROFILE` and `AWS_DEFAULT_PROFILE`.
     pub(super) names: [Option<String>; 2],
@@ -27,7 +28,7 @@ impl AwsProfile {
         self.names.iter().flatten().next().map_or(DEFAULT, String::as_str)
     }
 
-    /// Fails unless the AWS tools find this very profile, and all of it was read.
+    /// Fails unless the AWS tools would select this same profile, and both files could be read completely.
     pub(super) fn check(&self) -> Result<(), ProfileError> {
         self.credentials.check()?;
         self.config.check()?;
@@ -43,7 +44,7 @@ impl AwsProfile {
         }
     }
 
-    /// For a profile without keys. Fails if the user has probably meant it to have some.
+    /// Checks a profile that has no keys. Fails if the user has probably meant it to have some.
     pub(super) fn check_no_keys(&self) -> Result<(), ProfileError> {
         for file in [&self.credentials, &self.config] {
             file.check_exists()?;
@@ -58,7 +59,7 @@ impl AwsProfile {
         Ok(())
     }
 
-    /// A value of either file. An empty one counts as none.
+    /// The value of a key from either file. An empty value counts as missing.
     pub(super) fn get(&self, key: &str) -> Option<String> {
         let mut sections = [self.in_credentials(), self.in_config()].into_iter().flatten();
         sections
@@ -77,7 +78,7 @@ impl AwsProfile {
         self.config.ini.values(fits)
     }
 
-    /// Its sections under both forms of a heading, as some other SDKs read them.
+    /// The profile's sections under `[NAME]` or `[profile NAME]` in either file, as some other SDKs read them.
     pub(super) fn in_any_form(&self) -> impl Iterator<Item = IniValues> {
         let fits = |heading: &str| heading == self.name() || is_heading(heading, "profile", self.name());
         let files = [&self.credentials, &self.config].into_iter();

@@ -1,4 +1,4 @@
-//! What can be wrong with the job's variables and files for S3, each with its cure.
+//! The errors in the AWS variables and files from which a job gets its S3 keys. Each message says how to fix the error.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! What the source of a role answers: keys, or the cause of a failure.
+//! Validates the temporary AWS keys that STS or a `credential_process` has returned, and lists the ways in which
+//! fetching them can fail.
 
 use std::io;
 use std::path::PathBuf;
@@ -31,7 +32,7 @@ pub(crate) enum FetchKeysError {
     Expired(u64),
 }
 
-/// The parts of an answer, as both sources have them.
+/// The unvalidated fields of a response from STS or from a `credential_process`.
 pub(super) struct KeysResponse<'a> {
     pub(super) access_key: Option<&'a str>,
     pub(super) secret_key: Option<&'a str>,
@@ -41,7 +42,7 @@ pub(super) struct KeysResponse<'a> {
 
 impl KeysResponse<'_> {
     pub(super) fn credentials(&self) -> Result<Credentials, FetchKeysError> {
-        // These two go into header fields.
+        // The access key and the session token go into header fields, so they must be valid there.
         let for_field = |text: &str| Some(Secret::of_file(text.as_bytes())?.reveal().to_owned());
         let access_key = self.access_key.and_then(for_field);
         let session_token = self.session_token.filter(|token| !token.is_empty());
@@ -59,7 +60,7 @@ impl KeysResponse<'_> {
 }
 
 fn parse_expiration(text: &str) -> Result<SystemTime, FetchKeysError> {
-    // This also takes the other spellings that commands print, such as `+0000`.
+    // This also accepts the other spellings that commands print, such as `+0000`.
     let time = text.parse::<chrono::DateTime<chrono::FixedOffset>>();
     let time = SystemTime::from(
         time.map_err(|_| FetchKeysError::MissingField("an Expiration like 2030-01-31T12:00:00Z"))?,

@@ -1,7 +1,8 @@
-//! The keys of a listener's role. Requests only read them, and a task of the server renews them. Making a [`AwsRole`]
-//! asks no source, so a command that only reads the configuration has no effect.
+//! Caches the temporary S3 keys with which a gate signs its requests to the store. They belong to an AWS role. Requests
+//! only read the cache, and a task of the server renews it.
 //!
-//! Keys expire by the wall clock, which goes on while a machine is suspended.
+//! Creating a [`AwsRole`] fetches nothing, so a command that only reads the configuration has no side effect. Keys expire
+//! by the wall clock, which goes on while a machine is suspended.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -17,7 +18,7 @@ use crate::base::backoff::Backoff;
 #[derive(Debug)]
 pub(crate) struct AwsRole {
     pub source: RoleSource,
-    /// The roles before and after a reload share it, so that requests under way get new keys too.
+    /// The cache. It is shared across a reload, so that requests under the old configuration get new keys too.
     state: OnceLock<Arc<ArcSwap<RoleState>>>,
 }
 
@@ -32,7 +33,7 @@ struct RoleState {
 #[derive(Clone)]
 struct CachedKeys {
     keys: Credentials,
-    /// So long before their end, the keys sign nothing any more: the request still has to reach the store.
+    /// How long before their expiry the keys stop being used. A signed request still has to reach the store.
     margin: Duration,
 }
 
@@ -41,7 +42,7 @@ struct CachedKeys {
 #[error("the gate has no valid keys for the store: {0}")]
 pub(crate) struct NoKeysError(String);
 
-/// When a role is renewed next. The first of the two clocks counts, because the wall clock can be set back.
+/// When a role's keys are renewed next, on two clocks. The earlier one counts, because the wall clock can be set back.
 pub(crate) struct RenewalDeadline(SystemTime, Instant);
 
 impl AwsRole {
@@ -50,7 +51,7 @@ impl AwsRole {
         AwsRole { source, state }
     }
 
-    /// Takes over the keys of the role before a reload. This must be the first use of `self`.
+    /// Shares the cache of the role from before a reload. This must be the first use of `self`.
     pub fn continue_from(&self, before: &AwsRole) {
         self.state.get_or_init(|| Arc::clone(before.state()));
     }
@@ -74,7 +75,7 @@ impl AwsRole {
         self.state().load().failure.is_some()
     }
 
-    /// Asks the source once. After a failure the earlier keys stay. Calls must not overlap.
+    /// Fetches the keys once. After a failure the earlier keys stay. Calls must not overlap.
     pub async fn renew(&self) -> Result<(), KeysError> {
         // An attempt that hangs should leave time for another one.
         let limit = self.remaining_lifetime().filter(|left| !left.is_zero());
@@ -84,7 +85,7 @@ impl AwsRole {
         fetched.map(drop)
     }
 
-    /// The pauses after attempts that fail. None is longer than 10 s.
+    /// The backoff for failed attempts. No pause is longer than 10 s.
     pub fn retry() -> Backoff {
         Backoff::new(2 * PAUSE_MIN, Duration::from_secs(6))
     }
@@ -95,7 +96,7 @@ impl AwsRole {
         RenewalDeadline(SystemTime::now() + pause, Instant::now() + pause)
     }
 
-    /// How long the last keys still live. `None` if there are none, or they never expire.
+    /// The time until the last keys expire. `None` if there are none, or if they never expire.
     pub fn remaining_lifetime(&self) -> Option<Duration> {
         let end = self.state().load().cached.as_ref()?.keys.expiry()?;
         Some(end.duration_since(SystemTime::now()).unwrap_or_default())
@@ -152,7 +153,7 @@ impl std::fmt::Debug for RoleState {
 }
 
 impl RenewalDeadline {
-    /// Looks at the wall clock once a second, because timers stand still while a machine is suspended.
+    /// Waits for the deadline. It polls the wall clock each second, because timers stop while a machine is suspended.
     pub async fn reached(&self) {
         while SystemTime::now() < self.0 && Instant::now() < self.1 {
             tokio::time::sleep_until(self.1.min(Instant::now() + Duration::from_secs(1))).await;
@@ -160,7 +161,7 @@ impl RenewalDeadline {
     }
 }
 
-/// Keys are renewed before half of their life is over. The jitter keeps several gates apart.
+/// The pause before the next fetch. Keys are renewed before half of their lifetime. Jitter keeps several gates apart.
 fn pause(left: Option<Duration>, retry: Option<Duration>) -> Duration {
     let pause = match retry {
         None => {
@@ -178,7 +179,7 @@ fn pause(left: Option<Duration>, retry: Option<Duration>) -> Duration {
 const ATTEMPT_MIN: Duration = Duration::from_secs(5);
 const MARGIN_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(250);
-/// Also keys without an end are fetched again, because somebody may have replaced them at the source.
+/// Keys without an expiry are fetched again too, because they may have been replaced at the source.
 const PAUSE_MAX: Duration = Duration::from_mins(30);
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Where the keys of a role come from. A source is asked once for each call: `role.rs` renews the gate's keys, and
-//! `job.rs` remembers those of a job. No error shows a key, a token, or the arguments or the output of a command.
+//! Fetches the temporary keys of an AWS role, from STS or from a `credential_process`. Nothing is cached here: `role.rs`
+//! caches a gate's keys, and `job.rs` a job's. No error shows a key, a token, or a command's arguments or output.
 
 use std::fmt;
 use std::io;
@@ -35,11 +35,11 @@ pub(crate) enum KeysError {
     Profile(Box<ProfileError>),
 }
 
-/// How long a source may take.
+/// The timeout for one fetch.
 pub(super) const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 
 impl RoleSource {
-    /// Keys that have not expired. A command is killed at the `limit`, or if this call is dropped.
+    /// Fetches keys that have not expired. A command is killed at the `limit`, or if this call is dropped.
     pub(super) async fn fetch(&self, limit: Duration, stderr: StderrMode) -> Result<Credentials, KeysError> {
         let asking = async {
             match self {
@@ -69,7 +69,7 @@ impl fmt::Display for RoleSource {
     }
 }
 
-/// A command's arguments may be secret.
+/// Leaves out a command's arguments, which may be secret.
 impl fmt::Debug for RoleSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

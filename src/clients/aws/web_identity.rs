@@ -1,5 +1,5 @@
-//! Exchanges a token for the keys of a role, by `AssumeRoleWithWebIdentity` of STS. The token goes only to the
-//! given address: no proxy is used, and no redirect is followed.
+//! Exchanges a web identity token for the keys of an AWS role, with `AssumeRoleWithWebIdentity` of STS. The token goes
+//! only to the given address: no proxy is used, and no redirect is followed.
 
 use std::fmt;
 use std::fs::File;
@@ -26,11 +26,11 @@ pub(crate) struct WebIdentity {
     pub role_arn: String,
     pub token_file: PathBuf,
     pub sts_url: StsUrl,
-    /// The authorities for STS; those of the system if left out.
+    /// The CA certificates for STS. The default is those of the system.
     pub ca_file: Option<PathBuf>,
-    /// `fencegate` if left out.
+    /// The name of the role's session. The default is `fencegate`.
     pub session_name: Option<String>,
-    /// STS chooses it if left out.
+    /// The lifetime of the keys. By default, STS chooses it.
     pub duration: Option<Duration>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct WebIdentity {
 pub(crate) struct StsUrl(Uri);
 
 impl WebIdentity {
-    /// Reads both files anew, because the platform replaces them.
+    /// Calls STS. It reads the token file and the CA file each time, because the platform replaces them.
     pub(super) async fn fetch(&self) -> Result<Credentials, FetchKeysError> {
         let own = self.clone();
         let files = tokio::task::spawn_blocking(move || (own.token(), own.tls())).await;
@@ -60,7 +60,7 @@ impl WebIdentity {
         })
     }
 
-    /// `None` for `http`.
+    /// Loads the TLS settings for STS. `None` for an `http` URL.
     pub fn tls(&self) -> Result<Option<ClientTls>, TlsFileError> {
         let files = ClientTlsFiles {
             ca: self.ca_file.clone(),
@@ -110,7 +110,7 @@ impl StsUrl {
         self.0.port_u16().unwrap_or(if self.has_tls() { 443 } else { 80 })
     }
 
-    /// The error doesn't repeat the text, because that may have a password.
+    /// Parses the URL. The error doesn't repeat the text, because that may contain a password.
     pub fn parse(text: &str) -> Result<StsUrl, &'static str> {
         let is_sound = |url: &Uri| {
             let (host, whole) = (url.host().unwrap_or_default(), url.authority());
@@ -144,7 +144,7 @@ impl fmt::Display for StsUrl {
 }
 
 fn read_token(path: &Path) -> io::Result<Secret> {
-    // A named pipe would keep the thread for ever.
+    // Without `O_NONBLOCK`, a named pipe would block the thread for ever.
     let file = File::options()
         .read(true)
         .custom_flags(libc::O_NONBLOCK)
@@ -180,7 +180,7 @@ fn read(response: &Response<Bytes>, token: &str) -> Result<Credentials, FetchKey
     response.credentials()
 }
 
-/// A server's text as one short line. It may repeat the token, also encoded or in part.
+/// Shortens a server's message to one line, and masks the token. The message may repeat it, also encoded or in part.
 fn without_token(text: &str, token: &str) -> String {
     let text = text.replace(token, HIDDEN).replace(&encoded(token), HIDDEN);
     let printable = text.chars().map(|c| if c.is_ascii_graphic() { c } else { ' ' });
@@ -196,10 +196,10 @@ fn without_token(text: &str, token: &str) -> String {
 }
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// For the token and for the answer. AWS takes tokens of up to 20,000 characters.
+/// The size limit for the token and for the response. AWS accepts tokens of up to 20,000 characters.
 const BYTES_MAX: usize = 64 << 10;
 const SHOWN_MAX: usize = 200;
-/// So many characters in a row that the token has too are hidden.
+/// A run of this many characters is masked if it also occurs in the token.
 const PIECE: usize = 8;
 const HIDDEN: &str = "(the token)";
 

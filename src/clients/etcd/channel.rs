@@ -1,4 +1,5 @@
-//! The channel of gRPC to one member. It uses our own TLS, because tonic's refuses certificates that etcdctl takes.
+//! Builds the gRPC channel to one etcd member. It uses our own TLS, because that of tonic refuses certificates that
+//! etcdctl accepts. A failed connection gets an error that names the likely cause, such as a wrong scheme.
 
 use std::io;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use crate::base::ByteBuf;
 use crate::clients::tls::ServiceTls;
 use crate::net::{AsyncIoAdapter, FailureSlot, NetStream, dial};
 
-/// The client connects with its first request. A member without a leader refuses at once. An `https` endpoint needs
-/// `tls`. Requests carry the token of `login`, and `tune` sets the time limits.
+/// Creates a client that connects at its first request. A member without a leader refuses requests at once. An `https`
+/// endpoint needs `tls`. Requests carry the auth token of `login`, and `tune` sets the timeouts.
 pub(crate) async fn client(
     endpoint: &str,
     tls: Option<&ServiceTls>,
@@ -32,11 +33,11 @@ pub(crate) async fn client(
     if uri.scheme() == Some(&Scheme::HTTPS) && tls.is_none() {
         return Err(Error::InvalidArgs(format!("{endpoint} needs TLS")));
     }
-    // For `https`, the libraries would want TLS of their own.
+    // With `https` in the URL, the libraries would add their own TLS.
     let plain = endpoint.replacen("https://", "http://", 1);
     let tuned = tune(plain.parse::<Uri>()?.into()).origin(uri);
     let channel = login.wrap_channel(lazy_channel(&tuned, tls));
-    // The library announces the endpoint to the channel, and fails if nobody listens.
+    // The library announces the endpoint on this channel, and fails if there is no receiver.
     let (announcements, _unread) = mpsc::channel(1);
     let options = ConnectOptions::new().with_require_leader(true);
     Client::connect_with_balanced_channel([plain], Some(options), PrebuiltChannel(channel, announcements))
@@ -68,7 +69,7 @@ fn lazy_channel(endpoint: &Endpoint, tls: Option<&ServiceTls>) -> Channel {
 struct MemberDialer {
     address: (String, u16),
     tls: Option<ServiceTls>,
-    /// That of the newest connection.
+    /// The TLS failure of the newest connection, if it has one.
     failure: Mutex<FailureSlot>,
     stage: Mutex<ConnectionStage>,
 }
@@ -112,7 +113,7 @@ impl MemberDialer {
     }
 }
 
-/// A member without TLS closes the connection without an answer.
+/// Adds a hint to a failed handshake. A member without TLS closes the connection without a response.
 fn of_handshake(error: io::Error) -> io::Error {
     let hint = "if this member has no TLS, write etcd:// for a lock, and http:// for the marks";
     match error.kind() {

@@ -1,6 +1,7 @@
-//! The login at one member of etcd. Each login costs etcd a password hash, also if its client has given up, so logins
-//! can keep a slow etcd busy for ever. Therefore all requests share one attempt, that attempt outlives them, and its
-//! token outlives the connection.
+//! Logs in at one etcd member, and adds the resulting auth token to each request. This is not a fencing token.
+//!
+//! Each login costs etcd a password hash, even if its client has given up. So retried logins can keep a slow etcd busy for
+//! ever. Therefore all requests share one attempt, that attempt outlives them, and its token outlives the connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,10 @@ use tower::{ServiceExt, service_fn};
 use super::{INVALID_ARGUMENT, code_of, error_chain, needs_login};
 use crate::base::backoff::Backoff;
 
-/// Gives the user and the password, or the status that requests then fail with. It is called for each attempt.
+/// Returns the user and the password, or the status that requests then fail with. It is called for each attempt.
 pub(crate) type CredentialsProvider = Arc<dyn Fn() -> Result<(String, String), Status> + Send + Sync>;
 
-/// All clones share the token.
+/// The login at one member. All clones share the auth token.
 #[derive(Clone)]
 pub(crate) struct EtcdLogin {
     /// `None` if no user is configured.
@@ -29,17 +30,17 @@ pub(crate) struct EtcdLogin {
 }
 
 struct EtcdLoginState {
-    /// `None` also if etcd has no users.
+    /// The auth token. `None` before the first login, and if etcd has no users.
     token: Option<HeaderValue>,
     /// How many logins have succeeded.
     count: u64,
-    /// Requests wait for the next login.
+    /// There is no valid login, so requests wait for the next one.
     is_expired: bool,
     /// No request has succeeded since the latest login.
     is_unproven: bool,
-    /// When the first request was sent after the last answer, among those whose token etcd checks.
+    /// When the oldest request since the last response was sent. Only requests whose token etcd checks count.
     silent_since: Option<Instant>,
-    /// The attempt that runs, or the one that has failed, until its pause is over.
+    /// The running attempt. A failed attempt stays here until its backoff is over.
     attempt: Option<LoginAttempt>,
     pause: Backoff,
 }
@@ -88,8 +89,10 @@ impl EtcdLogin {
         }
     }
 
-    /// A token that only meets silence is replaced too, while requests go on with it. etcd's simple tokens name an index
-    /// of its log, and a restored etcd holds their requests until it has reached that index.
+    /// Starts a login if one is needed, and returns the attempt if the request must wait for it.
+    ///
+    /// A token that gets no responses is replaced too, while requests go on with it. etcd's simple tokens name an index of
+    /// its log, and a restored etcd holds their requests back until it has reached that index.
     fn attempt_to_wait_for(
         &self,
         client: &Client,
@@ -137,7 +140,7 @@ impl EtcdLogin {
         (state.attempt, state.silent_since) = (None, None);
     }
 
-    /// A channel that adds the token to each request.
+    /// Wraps a channel so that it adds the auth token to each request.
     pub(super) fn wrap_channel(&self, channel: Channel) -> Channel {
         if self.credentials.is_none() {
             return channel;
@@ -158,7 +161,7 @@ impl EtcdLogin {
 }
 
 impl EtcdLoginState {
-    /// Adds the token. True if all versions of etcd check it for this request.
+    /// Adds the token. Returns true if all versions of etcd check it for this request.
     fn add_token<B>(&mut self, request: &mut Request<B>) -> bool {
         let path = request.uri().path();
         let is_checked = path.starts_with("/etcdserverpb.KV/") || path.ends_with("/LeaseGrant");
@@ -179,7 +182,7 @@ impl EtcdLoginState {
         (self.is_expired, self.is_unproven) = (false, true);
     }
 
-    /// Learns from the end of a request that was sent after `count` logins.
+    /// Records the result of a request that was sent after `count` logins. A result from an older login is ignored.
     fn record_result(&mut self, count: u64, error: Option<&Error>) {
         match error {
             _ if count != self.count => {}
@@ -198,7 +201,7 @@ async fn outcome_of(mut attempt: LoginAttempt) -> Result<(), Status> {
     outcome.unwrap_or_else(|| Err(Status::cancelled("the login has ended with its thread")))
 }
 
-/// Gives no token if this etcd has no users. etcdctl goes on then too.
+/// Logs in. Returns no token if this etcd has authentication turned off. etcdctl also goes on in that case.
 async fn authenticate(
     client: &Client,
     credentials: &CredentialsProvider,
@@ -217,11 +220,11 @@ async fn authenticate(
     }
 }
 
-/// How often one request logs in again.
+/// How often one request may log in again.
 const LOGINS_MAX: u8 = 5;
 const ATTEMPT_MAX: Duration = Duration::from_secs(15);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A wrong password costs etcd a hash too, and only an operator can change it.
+/// The backoff is this much longer after a wrong password. That costs etcd a hash too, and only an operator can fix it.
 const REFUSAL_FACTOR: u32 = 8;

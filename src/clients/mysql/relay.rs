@@ -1,8 +1,8 @@
-//! Our own TLS for the library of MySQL, which takes neither a stream nor a check of certificates from its caller.
+//! Gives the library `mysql_async` our own TLS. The library accepts neither a stream nor a certificate verifier from its
+//! caller. So it connects to a Unix socket of this process, and a relay carries its packets to the server.
 //!
-//! The library connects to a Unix socket of this process, and a relay carries its packets. The library trusts such a
-//! socket as it trusts TLS, so without TLS the relay encrypts the password. It also keeps from the library the plugins
-//! at which that would panic.
+//! The library trusts a Unix socket as it trusts TLS, and sends the password in clear text. So the relay encrypts the
+//! password if the server's connection has no TLS. It also intercepts the auth plugins on which the library would panic.
 
 use std::io;
 
@@ -40,12 +40,12 @@ pub(super) async fn log_in(
         let library = RelaySide::of(accept_own(listener).await?);
         relay(library, RelaySide::of(server), options, requirement).await
     };
-    // The first error ends both. So the relay's error is told, and not that the library's socket has closed.
+    // The first error ends both futures. So the relay's error is reported, and not the library's closed socket.
     let (connection, end) = tokio::try_join!(Conn::new(local), relaying)?;
     Ok((connection, end.ok_or(DriverError::ConnectionClosed)?))
 }
 
-/// Whether the server shows the certificate that MariaDB 11.4 or newer makes at each start. This sends no login.
+/// Whether the server presents the certificate that MariaDB 11.4 or newer generates at each start. No login is sent.
 pub(crate) async fn has_automatic_certificate(options: &Opts) -> io::Result<bool> {
     let host = options.ip_or_hostname().trim_matches(['[', ']']);
     let mut server = RelaySide::of(NetStream::tcp(
@@ -63,7 +63,7 @@ pub(crate) async fn has_automatic_certificate(options: &Opts) -> io::Result<bool
     Ok(names.is_some_and(|names| names.common_name.as_deref() == Some("MariaDB Server")))
 }
 
-/// Any process can reach the socket, and would log in with our certificate.
+/// Accepts only this process's own connection. Any other process could reach the socket, and log in with our certificate.
 async fn accept_own(listener: UnixListener) -> io::Result<NetStream> {
     loop {
         let (socket, _) = listener.accept().await?;
@@ -73,8 +73,8 @@ async fn accept_own(listener: UnixListener) -> io::Result<NetStream> {
     }
 }
 
-/// Returns after the login. A task then carries the session, until the library or the server closes its side.
-/// `None` if the server refuses. The library has its error then.
+/// Relays the login. After that, a task carries the session until the library or the server closes its side.
+/// Returns `None` if the server refuses. The library has then received the server's error.
 async fn relay(
     mut library: RelaySide,
     mut server: RelaySide,
@@ -117,9 +117,9 @@ async fn relay(
     Ok(Some(end))
 }
 
-/// The packets between a login and its OK or error.
+/// Relays the authentication packets between the client's login and the server's OK or error.
 struct PasswordCheck {
-    /// How many sequence numbers the relay has used without the library.
+    /// How many sequence numbers the relay has used for its own packets, which the library doesn't see.
     shift: u8,
     nonce: Vec<u8>,
     takes_clear_text: bool,
@@ -130,7 +130,7 @@ impl PasswordCheck {
     /// Returns whether the server has accepted the login.
     async fn run(mut self, library: &mut RelaySide, server: &mut RelaySide) -> Result<bool, Error> {
         loop {
-            // The read that loses keeps its bytes in its buffer.
+            // The read that loses the race keeps its bytes in its buffer.
             let (sequence, mut payload) = tokio::select! {
                 read = library.read() => {
                     let (sequence, payload) = read?;
@@ -154,7 +154,7 @@ impl PasswordCheck {
         }
     }
 
-    /// The server names another plugin.
+    /// Handles the server's request to switch to another auth plugin.
     fn switch(&mut self, payload: &mut Vec<u8>) -> Result<(), Error> {
         // The library follows only one switch. MariaDB makes another one after the first plugin has refused.
         if std::mem::replace(&mut self.has_switched, true) {
@@ -167,7 +167,7 @@ impl PasswordCheck {
         let name = payload[1..].split(|byte| *byte == 0).next().unwrap_or_default();
         match name {
             b"mysql_native_password" | b"caching_sha2_password" => {}
-            // The library drops a last zero. This nonce has none behind it, but may end with one.
+            // The library drops a trailing zero. This nonce has no terminator, but may itself end with a zero.
             b"client_ed25519" => payload.push(0),
             _ => return Err(Error::Other(UnknownPluginError::named(name).into())),
         }
@@ -175,7 +175,7 @@ impl PasswordCheck {
         Ok(())
     }
 
-    /// `sequence` is that of the server's request for the password.
+    /// Fetches the server's RSA key, and sends the encrypted password. `sequence` is that of the request for the password.
     async fn send_encrypted(
         &mut self,
         password: &[u8],
@@ -192,7 +192,7 @@ impl PasswordCheck {
     }
 }
 
-/// MySQL has no half-closed sessions, and only one side sends at a time.
+/// Copies bytes both ways until one side closes. MySQL has no half-closed sessions, and only one side sends at a time.
 async fn carry(library: RelaySide, server: RelaySide) -> io::Result<()> {
     let mut library = AsyncIoAdapter::new(library.stream, library.inbox);
     let mut server = RelayedSession {
@@ -201,7 +201,7 @@ async fn carry(library: RelaySide, server: RelaySide) -> io::Result<()> {
     };
     let (mut request, mut response) = (vec![0; PIECE_MAX], vec![0; PIECE_MAX]);
     loop {
-        // The read that loses has taken no byte.
+        // The read that loses the race has consumed no byte.
         let (to, bytes) = tokio::select! {
             read = library.read(&mut request) => {
                 let len = read?;
@@ -222,11 +222,12 @@ async fn carry(library: RelaySide, server: RelaySide) -> io::Result<()> {
     }
 }
 
-/// The server's side after the login. A dropped connection of the library sends no `COM_QUIT`, and the server would log
-/// it as aborted. So this sends one, also at the end of the process.
+/// The connection to the server after the login. A dropped connection of the library sends no `COM_QUIT`, and the server
+/// would log it as aborted. So this type sends one when it is dropped, also at the end of the process.
 struct RelayedSession {
     stream: AsyncIoAdapter,
-    /// Otherwise it may wait for a lock, and has to see the end of the connection first.
+    /// The server has answered the last request. If not, it may be waiting for a lock, and must first see the
+    /// connection end.
     has_answered: bool,
 }
 
@@ -242,7 +243,7 @@ impl Drop for RelayedSession {
     }
 }
 
-/// Reads the files. Each login does that, so that it gets renewed certificates.
+/// Reads the TLS files. Each login does that, so that it gets renewed certificates.
 async fn load(wanted: &SslOpts, host: &str) -> io::Result<ClientTls> {
     let mut files = Vec::new();
     files.extend(
@@ -319,7 +320,7 @@ fn not_mysql() -> io::Error {
 
 const PIECE_MAX: usize = 8 * 1024;
 const NEEDS_TLS: &str = "the password can't be encrypted with the server's RSA key; use TLS";
-/// The request for TLS is the start of the login.
+/// The length of the request for TLS, which is the first part of the login packet.
 const TLS_REQUEST: usize = 32;
 /// `CLIENT_SSL`, in the second byte of the capabilities.
 const ASKS_FOR_TLS: u8 = 0x08;

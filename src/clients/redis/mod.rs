@@ -1,4 +1,5 @@
-//! The client for Redis: sends commands, and reads whole replies. The caller connects, and limits the time.
+//! A minimal Redis client for fencegate's own requests. It sends commands and reads whole replies. The caller opens the
+//! connection and sets the timeouts.
 
 pub(crate) mod replies;
 
@@ -43,7 +44,7 @@ impl RedisClientConnection {
         self.read_reply().await
     }
 
-    /// Sends all commands in one piece.
+    /// Sends all commands in one write, as a pipeline.
     pub(crate) async fn send<W: AsRef<[u8]>>(
         &mut self,
         commands: &[impl AsRef<[W]>],
@@ -81,7 +82,7 @@ pub(crate) struct ReplyDecoder {
 }
 
 impl ReplyDecoder {
-    /// Takes the reply out of `inbox` if it is whole. Otherwise it makes room there for more.
+    /// Removes the reply from `inbox` if it is complete. Otherwise it makes room there for more bytes.
     pub(crate) fn take(
         &mut self,
         inbox: &mut ByteBuf,
@@ -105,6 +106,6 @@ impl ReplyDecoder {
 /// The variable from which `redis-cli` takes its password.
 pub(crate) const PASSWORD: &str = "REDISCLI_AUTH";
 
-/// After `FENCE REPORT OUTAGES`, a gate sends this push before it disconnects the client in an outage. The refusal follows
-/// as an error. It stands for all commands that have no reply: the server has run none of them.
+/// The start of the push message that a gate sends, after `FENCE REPORT OUTAGES`, before it disconnects the client in an
+/// outage. The refusal follows as an error. It applies to all unanswered commands: the server has run none of them.
 pub(crate) const OUTAGE_PUSH: &str = ">2\r\n$16\r\nfencegate-outage\r\n";

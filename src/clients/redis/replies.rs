@@ -1,4 +1,5 @@
-//! Reads the replies to `SENTINEL` and `INFO`. `wire/resp/addresses/` reads `CLUSTER NODES`.
+//! Parses the replies of Redis to `SENTINEL` and `INFO`, from which the locks and the gate learn which server is the
+//! primary. `src/wire/resp/addresses/` parses `CLUSTER NODES`.
 
 use crate::base::url::UrlHost;
 use crate::wire::resp::RespValue;
@@ -7,13 +8,13 @@ use crate::wire::resp::RespValue;
 pub(crate) struct SentinelInstance<'r> {
     pub(crate) address: Option<String>,
     pub(crate) flags: Option<&'r str>,
-    /// The step of this Sentinel's failover. It is empty without one.
+    /// The step of the failover that this Sentinel runs. It is empty if there is no failover.
     pub(crate) failover_state: &'r str,
     pub(crate) epoch: Option<u64>,
-    /// How many Sentinels monitor it, with this one.
+    /// How many Sentinels monitor the server, including this one.
     pub(crate) voters: Option<usize>,
     pub(crate) replicas: usize,
-    /// How long a ping has waited for its answer.
+    /// How long the last ping has waited for its reply.
     pub(crate) unanswered_ms: u64,
 }
 

@@ -1,5 +1,5 @@
-//! The key `command` before its variables are replaced. No shell reads it, so this refuses what only a shell would
-//! understand.
+//! Checks the key `command` of a job's file (`fencegate hold -f`), before environment variables are replaced in it.
+//! `hold` starts the command without a shell, so this module refuses syntax that only a shell would understand.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use crate::config::diagnostics::ErrorDiagnostics;
 use crate::config::expand::variables_at;
 use crate::config::tree::{YamlNode, YamlValue};
 
-/// Makes a list of a single text. A value with a problem becomes [`YamlValue::Bad`].
+/// Checks the command, and splits a single text into a list of words. `set_later` names the variables that `hold` sets
+/// only when the command starts. A value with a problem becomes [`YamlValue::Bad`].
 pub(super) fn prepare(command: &mut YamlNode, set_later: &[&str], found: &mut ErrorDiagnostics) {
     let is_text = matches!(command.value, YamlValue::Text(_));
     let words = match &mut command.value {
@@ -29,7 +30,8 @@ pub(super) fn prepare(command: &mut YamlNode, set_later: &[&str], found: &mut Er
     }
 }
 
-/// A variable that the word has as `${NAME}`. Or the whole word is `$NAME`, which the program would get as it is.
+/// Finds a variable of `set_later` that the word uses as `${NAME}`. A word that is exactly `$NAME` counts too, because
+/// the program would get that text unchanged.
 fn variable_used_too_early<'n>(word: &YamlNode, set_later: &[&'n str]) -> Option<&'n str> {
     let YamlValue::Text(text) = &word.value else {
         return None;
@@ -39,7 +41,7 @@ fn variable_used_too_early<'n>(word: &YamlNode, set_later: &[&'n str]) -> Option
     set_later.iter().copied().find(is_wanted)
 }
 
-/// Only plain words are split. They mean the same with and without a shell.
+/// Splits a text at white space. Only plain words are accepted, because they mean the same with and without a shell.
 fn split(command: &mut YamlNode, found: &mut ErrorDiagnostics) {
     let YamlValue::Text(text) = &command.value else {
         return;

@@ -1,5 +1,7 @@
-//! A file of `NAME=VALUE` lines, as people write it for sh, systemd and docker. It runs nothing and replaces no
-//! variable, and it refuses a value that would need that. No problem shows a part of a line.
+//! Parses a job's file of environment variables: `NAME=VALUE` lines, as people write them for sh, systemd and docker.
+//!
+//! The parser runs no command and replaces no variable, and it refuses a value that would need either. Its errors
+//! never quote a line, because the line may hold a secret.
 
 use std::path::Path;
 
@@ -64,7 +66,7 @@ struct EnvFileScanner<'t> {
 }
 
 impl<'t> EnvFileScanner<'t> {
-    /// Reads up to the end of the line, or to its comment. A value in quotes can have further lines.
+    /// Reads one line, up to its end or its comment. A quoted value can span further lines.
     fn line(&mut self) -> Result<(), EnvLineError> {
         if self.is_at_end() || self.skip(";") {
             return Ok(());
@@ -88,7 +90,8 @@ impl<'t> EnvFileScanner<'t> {
         self.is_at_end().then_some(()).ok_or(EnvLineError::Ambiguous)
     }
 
-    /// Such a line is written for sh. It can have several variables, and the name of one that was set above.
+    /// Reads the rest of an `export` line by the rules of sh. It can set several variables, or name one that was
+    /// set above.
     fn exports(&mut self) -> Result<(), EnvLineError> {
         while !self.is_at_end() {
             let name = self.name()?;
@@ -107,7 +110,7 @@ impl<'t> EnvFileScanner<'t> {
         is_name(name).then_some(name).ok_or(EnvLineError::NoAssignment)
     }
 
-    /// The rest of the line without its comment, as systemd and docker take it.
+    /// Reads an unquoted value as systemd and docker do: the rest of the line, without its comment.
     fn bare_value(&mut self) -> Result<String, EnvLineError> {
         let line = self.take_until(|sign| sign == '\n');
         let comment = [" #", "\t#"].iter().filter_map(|start| line.find(start)).min();
@@ -122,7 +125,7 @@ impl<'t> EnvFileScanner<'t> {
         }
     }
 
-    /// One word of sh, whose pieces can have different quotes.
+    /// Reads one word by the rules of sh. Its pieces can have different quotes.
     fn shell_word(&mut self) -> Result<String, EnvLineError> {
         if self.rest.starts_with('~') {
             return Err(EnvLineError::Substitution);
@@ -145,7 +148,8 @@ impl<'t> EnvFileScanner<'t> {
         Ok(word)
     }
 
-    /// After an error it reads on to the closing quote, so that no line of the value is taken for an assignment.
+    /// Reads a text in double quotes. After an error it continues to the closing quote, so that no further line of the
+    /// value is mistaken for an assignment.
     fn double_quoted(&mut self) -> Result<String, EnvLineError> {
         let mut text = String::new();
         let mut error = None;
@@ -170,7 +174,7 @@ impl<'t> EnvFileScanner<'t> {
         Ok(())
     }
 
-    /// Skips blanks, and says whether the line has at most a comment left.
+    /// Skips blanks, and returns whether the rest of the line is empty or a comment.
     fn is_at_end(&mut self) -> bool {
         self.skip_blanks();
         self.rest.is_empty() || self.rest.starts_with(['\n', '#'])

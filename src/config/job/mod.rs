@@ -1,7 +1,9 @@
-//! Reads a job's file: the same YAML, variables and spellings as in the gate's configuration. The caller knows the
-//! keys, and asks for each by its shape. Variables are replaced only then, so a key that is never asked for needs none.
+//! Reads a job's file, which holds the options of `fencegate hold -f` and `fencegate verify -f`. It has the same YAML,
+//! environment variables and spellings as a gate's configuration.
 //!
-//! No problem shows a text that may be a URL or a word of the command.
+//! The caller knows the keys, and reads each with the method for its shape. Variables are replaced only then, so an
+//! unset variable in an unused key is no error. No problem quotes a text that may be a URL or a word of the command,
+//! because these can hold secrets.
 
 mod command;
 mod env_file;
@@ -24,7 +26,7 @@ use super::{expand, read_text};
 pub(crate) struct JobFile {
     reader: ConfigReader,
     entries: Arc<[YamlEntry]>,
-    /// The start of the keys.
+    /// The position of the top-level map.
     at: FilePosition,
 }
 
@@ -48,7 +50,7 @@ crate::section! {
 }
 
 impl JobFile {
-    /// Reports each key that is none of `names`. A key may have `-` in place of `_`.
+    /// Parses the file, and reports each top-level key that is not in `names`. A key may have `-` in place of `_`.
     pub(crate) fn open(path: &Path, names: &[&'static str]) -> Result<JobFile, ConfigError> {
         let mut reader = ConfigReader {
             file: path.into(),
@@ -63,12 +65,12 @@ impl JobFile {
         }
     }
 
-    /// The place of a key, if the file has it.
+    /// The position of a key, if the file has it.
     pub(crate) fn place(&self, key: &str) -> Option<FilePosition> {
         self.entry(key).map(|entry| entry.at)
     }
 
-    /// Reports what is wrong. Without a place, it is about the whole file.
+    /// Reports a problem. Without a position, the problem is about the whole file.
     pub(crate) fn problem(&mut self, at: Option<FilePosition>, message: impl Into<String>) {
         self.reader.problem(at.unwrap_or(self.at), message);
     }
@@ -84,7 +86,7 @@ impl JobFile {
         }
     }
 
-    /// The place of a key that is `true`.
+    /// Reads a flag. Returns the key's position if the flag is `true`.
     pub(crate) fn switch(&mut self, key: &str) -> Option<FilePosition> {
         self.read(key, |reader, item| Flag::read(reader, item)?.then_some(item.at))
     }
@@ -105,7 +107,7 @@ impl JobFile {
         self.read(key, WithPlace::<File>::read)
     }
 
-    /// One value, or a list.
+    /// Reads one value, or a list of values.
     pub(crate) fn several(&mut self, key: &str) -> Vec<PlacedValue<String>> {
         let read = |reader: &mut ConfigReader, item: &ConfigItem<'_>| {
             let value = |entry: &ConfigItem<'_>| {
@@ -116,7 +118,8 @@ impl JobFile {
         self.read(key, read).unwrap_or_default()
     }
 
-    /// Each as `NAME=URL`. The file has them so or as a map, alone or in a list.
+    /// Reads pairs, and returns each as `NAME=URL`. The file may have them in that form or as a map, alone or in a
+    /// list.
     pub(crate) fn pairs(&mut self, key: &str) -> Vec<PlacedValue<String>> {
         let read = |reader: &mut ConfigReader, item: &ConfigItem<'_>| {
             let entries = one_or_list(item);
@@ -125,7 +128,7 @@ impl JobFile {
         self.read(key, read).unwrap_or_default()
     }
 
-    /// URLs, or maps with a URL and its names.
+    /// Reads the locks. Each is a URL, or a map with a URL and the names of its locks.
     pub(crate) fn locks(&mut self, key: &str) -> Vec<JobLockEntry> {
         let read = |reader: &mut ConfigReader, item: &ConfigItem<'_>| {
             let entries = match item.node.value {
@@ -137,7 +140,8 @@ impl JobFile {
         self.read(key, read).unwrap_or_default()
     }
 
-    /// The program and its arguments. `set_later` are the variables that only the running command gets.
+    /// Reads the program and its arguments. `set_later` names the variables that `hold` sets only when the command
+    /// starts.
     pub(crate) fn command(&mut self, key: &str, set_later: &[&str]) -> Vec<PlacedValue<String>> {
         let Some(mut entry) = self.entry(key).cloned() else {
             return Vec::new();
@@ -158,7 +162,7 @@ impl JobFile {
         self.entries.iter().find(|entry| *entry.key == *key)
     }
 
-    /// `None` if the file lacks the key, or if a problem was reported.
+    /// Reads the value of a key with `read`. `None` if the file lacks the key, or if a problem was reported.
     fn read<T>(
         &mut self,
         key: &str,
@@ -179,7 +183,7 @@ impl JobFile {
     }
 }
 
-/// The place of the key that shows a job's file where a gate's configuration was expected.
+/// Detects a job's file that was given in place of a gate's configuration. Returns the position of its key `command`.
 pub(super) fn job_key_position(root: &YamlNode) -> Option<FilePosition> {
     let YamlValue::Map(entries) = &root.value else {
         return None;
@@ -188,7 +192,7 @@ pub(super) fn job_key_position(root: &YamlNode) -> Option<FilePosition> {
     place("command").filter(|_| place("listeners").is_none())
 }
 
-/// The keys at the top, each in its clean spelling. `None` if this is no job's file at all.
+/// The top-level entries, with `_` in place of `-` in their keys. `None` if the file is not a job's file at all.
 fn top_entries(
     reader: &mut ConfigReader,
     mut root: YamlNode,
@@ -237,7 +241,7 @@ fn one_or_list<'t>(item: &ConfigItem<'t>) -> Vec<ConfigItem<'t>> {
     }
 }
 
-/// A problem doesn't name the map's key, which may be a misplaced URL.
+/// Reads one `NAME=URL` or one map of them. A problem doesn't quote the map's key, which may be a misplaced URL.
 fn pairs(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Vec<PlacedValue<String>> {
     let YamlValue::Map(entries) = &item.node.value else {
         return Vec::from_iter(WithPlace::<Text>::read(
@@ -276,7 +280,7 @@ fn lock(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<JobLockEntry
     })
 }
 
-/// A problem calls the file `what`.
+/// Reads a file as text. `what` is the file's name in a problem.
 fn text_of_file(path: &Path, what: &str) -> Result<String, ConfigError> {
     read_text(path, what).map_err(|(at, message)| {
         let file = path.display().to_string();

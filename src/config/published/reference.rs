@@ -1,7 +1,8 @@
-//! Makes the reference for people: a table for each map of the configuration.
+//! Generates the Markdown reference of all configuration keys (`fencegate schema --as reference`), with one table for
+//! each map of the configuration.
 //!
-//! The protocols share most of their keys, and the page describes each key once. A map that equals an earlier
-//! one gets no table: its key links to the earlier one. Any other table names its shared keys in a row that
+//! The protocols share most of their keys, and the page describes each key only once. A map that equals an earlier
+//! one gets no table; its key links to the earlier table. If a table shares only some keys, one row lists them and
 //! links to their description.
 
 use std::collections::HashMap;
@@ -13,7 +14,7 @@ use crate::config::reader::key_path;
 use crate::config::root_keys;
 use crate::config::shape::{KeyDefinition, ValueShape, nested_section};
 
-/// Every key, in Markdown.
+/// The reference page, in Markdown.
 #[must_use]
 pub fn reference<S>(protocols: &[&ProtocolEntry<S>]) -> String {
     let mut tables = ReferenceTables::default();
@@ -42,7 +43,7 @@ struct ReferenceTables(Vec<ReferenceTable>);
 
 struct ReferenceTable {
     title: String,
-    /// The ways to the maps that have these keys. The title names the first one. A chapter has none.
+    /// The key paths of all maps that have these rows. The title is the first path. A chapter's table has no path.
     paths: Vec<String>,
     rows: Vec<ReferenceRow>,
 }
@@ -50,12 +51,12 @@ struct ReferenceTable {
 #[derive(PartialEq, Eq, Hash)]
 struct ReferenceRow {
     key: &'static str,
-    /// The cells behind the key.
+    /// The Markdown of the cells after the key's name.
     cells: String,
 }
 
 impl ReferenceTables {
-    /// Adds a table of these keys, and those of the maps below them.
+    /// Adds a chapter: a table of these keys, followed by the tables of their nested maps.
     fn add_chapter(&mut self, title: String, protocol: Option<&str>, keys: &[KeyDefinition]) {
         let at = self.0.len();
         let rows = self.rows("", protocol, keys);
@@ -95,7 +96,7 @@ impl ReferenceTables {
 }
 
 impl ReferenceTable {
-    /// `described` has the rows that are on the page already, each with the title of its table.
+    /// Writes the table. `described` has the rows that are on the page already, each with the title of its table.
     fn write<'t>(&'t self, out: &mut String, described: &mut HashMap<&'t ReferenceRow, &'t str>) {
         self.write_heading(out);
         out.push_str("\n| key | value | default | |\n| --- | --- | --- | --- |\n");
@@ -123,7 +124,7 @@ impl ReferenceTable {
     }
 }
 
-/// The keys of each title, in the order in which the titles come first.
+/// Groups the keys by title. The groups are in the order in which the titles first appear.
 fn grouped<'t>(pairs: impl Iterator<Item = (&'t str, &'t str)>) -> Vec<(&'t str, Vec<&'t str>)> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
     for (title, key) in pairs {

@@ -1,8 +1,13 @@
-//! The state of one fence while a raise or a reset is under way, or while flights are in doubt.
+//! The slow path of one fence: its state during a raise or an operator's reset, and while writes are in doubt.
+//! The caller holds the fence's lock. Most requests never get here, and only use the atomics of the fast path, [`FastPath`].
 //!
-//! A raise has four steps: it shuts the door, so that lower tokens are refused (S3); it waits until the older
-//! flights have settled (S4); it makes the new mark durable (S2); it opens the door. A request that has not
-//! passed its commit point never delays a raise, because it finds the door shut.
+//! A *flight* is an admitted request. It *commits* just before its last byte goes to the store. If the response is
+//! then lost, the flight is *in doubt* for a time. A raise has four steps (`contributing/design.md` lists S1 to S16):
+//!
+//! 1. It shuts the fast path, so that lower tokens are refused (S3).
+//! 2. It waits until the older flights have settled (S4). An uncommitted flight can't commit now, and is not awaited.
+//! 3. It has the ledger make the new mark durable (S2). That must not begin before the parameter `not_before`.
+//! 4. It opens the fast path for the new token.
 
 use smallvec::SmallVec;
 
@@ -19,7 +24,7 @@ pub enum ClaimComparison {
     },
     /// The request has no token, and the resource has seen one.
     Missing,
-    /// The claim fits the open door: the request may go on.
+    /// The claim fits the open fast path, so the request may go on.
     Equal,
     /// The request has to wait for a raise or a reset that is under way.
     Pending,
@@ -44,7 +49,7 @@ pub enum FenceStep {
     },
 }
 
-/// A mark for the ledger to make durable. [`FenceCore::durable`] takes the ledger's answer.
+/// A mark for the ledger to make durable. [`FenceCore::durable`] takes the ledger's response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct PersistRequest {
     /// The new mark.
@@ -74,7 +79,7 @@ impl FenceEffects {
     }
 }
 
-/// The state of one fence that its [`FastPath`] does not hold.
+/// The part of a fence's state that is not in its fast path, [`FastPath`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct FenceCore {
     /// The highest token that is known to be durable.
@@ -92,7 +97,7 @@ pub struct FenceCore {
 const LEDGER_RETRY_NS: u64 = 500_000_000;
 
 impl FenceCore {
-    /// The core of a fence that has an open door and no flight in doubt.
+    /// The core of a fence that has an open fast path and no flight in doubt.
     #[must_use]
     pub fn at_rest(fast_path: &FastPath) -> FenceCore {
         let mark = fast_path.mark();
@@ -105,7 +110,7 @@ impl FenceCore {
         }
     }
 
-    /// Whether [`FenceCore::at_rest`] would give the same core, so that this one can be dropped.
+    /// Whether [`FenceCore::at_rest`] would rebuild the same core, so that this one can be dropped.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         self.step == FenceStep::Open && self.doubts.is_empty()
@@ -155,8 +160,8 @@ impl FenceCore {
         }
     }
 
-    /// The token that `claim` would raise the fence from, if the raise is larger than `max_step`. The first
-    /// token of a resource may have any size. Changes nothing.
+    /// Checks `max_step`. If `claim` would raise the fence by more, returns the token that it would raise from. The
+    /// first token of a resource may have any size. Changes nothing.
     #[must_use]
     pub fn leaps(&self, claim: Claim, max_step: Option<u64>) -> Option<Token> {
         let (Claim::Token(token), Some(max_step)) = (claim, max_step) else {
@@ -215,11 +220,10 @@ impl FenceCore {
         }
     }
 
-    /// Continues a raise or a reset as far as possible. To be called when a flight has settled or a timer has
-    /// run out.
+    /// Continues a raise or a reset as far as possible. Call this when a flight has settled or a timer has
+    /// expired.
     pub fn advance(&mut self, fast_path: &FastPath, now: Moment, not_before: Moment) -> FenceEffects {
-        // The earliest doubts stand first, so this stays cheap when a lost connection leaves thousands of
-        // them.
+        // The doubts are sorted by their end, so this stays cheap when a lost connection leaves thousands of them.
         let ended = self.doubts.partition_point(|until| *until <= now);
         self.doubts.drain(..ended);
         let effects = match self.step {
@@ -252,7 +256,7 @@ impl FenceCore {
         }
     }
 
-    /// Takes the ledger's answer. `stored` is false if the mark may not be durable; then the ledger is asked
+    /// Takes the ledger's response. `stored` is false if the mark may not be durable; then the ledger is asked
     /// again.
     pub fn durable(
         &mut self,
@@ -277,8 +281,8 @@ impl FenceCore {
         self.conclude(fast_path, Some(token), true, now, not_before)
     }
 
-    /// Takes the answer of a ledger that has ended the change. If other gates share the ledger, its mark can be
-    /// another one, and this gate may have left the resource.
+    /// Takes the response of a ledger that has finished the change. If other gates share the ledger, `mark` can differ
+    /// from the requested one, and this gate may have left the resource.
     pub fn conclude(
         &mut self,
         fast_path: &FastPath,
@@ -311,7 +315,7 @@ impl FenceCore {
         }
     }
 
-    /// Whether the gate has to join the resource before anything else can happen here.
+    /// Whether the gate has to join the resource (record in the ledger that it uses it) before anything else happens.
     #[must_use]
     pub fn is_unjoined(&self, fast_path: &FastPath) -> bool {
         self.step == FenceStep::Open && fast_path.is_unjoined()
@@ -323,7 +327,7 @@ impl FenceCore {
         self.reset.is_some()
     }
 
-    /// Takes the mark that a join has found, for a fence that is away.
+    /// Takes the mark that a join has read from the ledger. The fence must be unjoined.
     pub fn learn(&mut self, fast_path: &FastPath, mark: Option<Token>, is_joined: bool) {
         assert!(self.is_unjoined(fast_path), "only a fence that is away joins");
         (self.mark, self.highest) = (mark, mark);
@@ -331,7 +335,7 @@ impl FenceCore {
         fast_path.open(mark, is_joined);
     }
 
-    /// There is proof that a flight has settled which was in doubt until `until`.
+    /// Ends the doubt that would last until `until`, because there is proof that its flight has settled.
     pub fn prove(
         &mut self,
         fast_path: &FastPath,
@@ -345,8 +349,8 @@ impl FenceCore {
         self.advance(fast_path, now, not_before)
     }
 
-    /// Takes a committed flight whose answer is lost out of the door's count. It is in doubt until `until`
-    /// (S6).
+    /// Turns a committed flight whose response is lost into a doubt that lasts until `until` (S6). The fast path no
+    /// longer counts the flight.
     pub fn doubt(
         &mut self,
         fast_path: &FastPath,

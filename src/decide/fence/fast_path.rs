@@ -1,7 +1,11 @@
-//! The door of one fence: which token may commit now, and how many flights have committed. It uses atomics
-//! only, and nearly every request needs nothing else.
+//! The lock-free fast path of one fence: which token may write now, and how many writes are under way with it.
+//! It consists of three atomics, and nearly every request needs nothing else.
 //!
-//! The door never decides to open or to shut. [`super::FenceCore`] does that, under its lock.
+//! A *flight* is an admitted request. It *commits* just before its last byte goes to the store, and is counted from
+//! then until it *settles*. A raise *shuts* the fast path, waits for the count to reach zero, and *opens* it for the
+//! new token. This file never decides to open or to shut. [`super::FenceCore`] does that, under the fence's lock.
+//!
+//! Numbers such as S15 name the rules in `contributing/design.md`.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -21,7 +25,7 @@ pub enum Claim {
     },
 }
 
-/// How often a door has opened.
+/// How often a fast path has opened. A request remembers this number, so that it notices any later raise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Generation(u32);
 
@@ -35,27 +39,28 @@ impl Generation {
 const SHUT: u64 = 1 << 63;
 /// Set until the resource gets its first mark.
 const UNMARKED: u64 = 1 << 62;
-/// Set while no known holder has the highest token. The door itself ignores it.
+/// Set while no known holder has the highest token. The flag doesn't affect [`FastPath::commit`].
 const VACANT: u64 = 1 << 61;
 /// Set by [`FastPath::mark_idle`], and cleared by the next use.
 const IDLE: u64 = 1 << 60;
-/// The same for [`FastPath::leave`].
+/// Set by [`FastPath::leave`], and cleared by the next use.
 const UNUSED: u64 = 1 << 59;
-/// Set while the ledger has no record that this gate uses the resource. No flight can commit then.
+/// Set while the gate has not *joined*: the ledger has no record that it uses the resource. No flight can commit then.
 const UNJOINED: u64 = 1 << 58;
-/// One step of the generation, a number of 26 bits that changes each time the door opens.
+/// One step of the generation, a number of 26 bits that changes each time the fast path opens.
 const GENERATION: u64 = 1 << 32;
 const GENERATION_MASK: u64 = (UNJOINED - 1) & !(GENERATION - 1);
-/// Set while each request has to pin the fence, so that the gate knows when the last one has ended.
+/// Set if the gate will leave the resource right after its requests (eager release). Each request then has to pin
+/// the fence, so that the gate knows when the last one has ended.
 const EAGER_RELEASE: u64 = 1 << 31;
 /// The number of committed flights: 31 bits, far more than there can be sockets.
 const COUNT_MASK: u64 = EAGER_RELEASE - 1;
 
 /// Which token may commit now, and how many flights have committed.
 ///
-/// `word` has the flags, the generation and the count. `high` and `low` are the open token. They change
-/// only while the door is shut, and the generation changes before it opens again. So one compare-and-swap of `word`
-/// proves that the token read before it is still open.
+/// `word` has the flags, the generation and the count. `high` and `low` are the open token. They change only while
+/// the fast path is shut, and the generation changes before it opens again. So one compare-and-swap of `word` proves
+/// that the token read before it is still open.
 pub struct FastPath {
     word: AtomicU64,
     high: AtomicU64,
@@ -63,7 +68,7 @@ pub struct FastPath {
 }
 
 impl FastPath {
-    /// An open door with this mark. Without a mark the door is bare.
+    /// An open fast path with this mark, or without a mark.
     #[must_use]
     pub fn new(mark: Option<Token>) -> FastPath {
         let token = mark.map_or(0, |t| t.0);
@@ -81,8 +86,8 @@ impl FastPath {
         self.admits_in(claim, None)
     }
 
-    /// Like [`FastPath::admits`], but false if the door has left this generation. A write without a token fits every
-    /// open door, so only the generation shows that a whole raise has happened since its admission (S15).
+    /// Like [`FastPath::admits`], but false if the generation has changed. A write without a token fits every open fast
+    /// path, so only the generation shows that a whole raise has happened since its admission (S15).
     #[inline(always)] // each request comes here
     #[must_use]
     pub fn admits_in(&self, claim: Claim, generation: Option<Generation>) -> bool {
@@ -106,14 +111,14 @@ impl FastPath {
         self.commit_in(claim, None)
     }
 
-    /// Like [`FastPath::commit`], but false if the door has left this generation; see [`FastPath::admits_in`].
+    /// Like [`FastPath::commit`], but false if the generation has changed; see [`FastPath::admits_in`].
     #[inline]
     #[must_use]
     pub fn commit_in(&self, claim: Claim, generation: Option<Generation>) -> bool {
         let mut word = self.word.load(Ordering::Acquire);
         loop {
             if !self.fits(word, claim, generation) {
-                // The door may have opened for another token while `fits` read it. Only an unchanged word
+                // The fast path may have opened for another token while `fits` read it. Only an unchanged word
                 // rules that out.
                 let now = self.word.load(Ordering::Acquire);
                 if now & !COUNT_MASK == word & !COUNT_MASK {
@@ -165,8 +170,8 @@ impl FastPath {
         self.word.load(Ordering::Acquire) & SHUT != 0
     }
 
-    /// The open token, or the last one if the door is shut; `None` before the first mark. Exact only under
-    /// the core's lock.
+    /// The open token, or the last one if the fast path is shut; `None` before the first mark. The result is exact only
+    /// under the core's lock.
     #[must_use]
     pub fn mark(&self) -> Option<Token> {
         (!self.is_unmarked()).then(|| self.token())
@@ -178,8 +183,8 @@ impl FastPath {
         self.word.load(Ordering::Acquire) & UNMARKED != 0
     }
 
-    /// Whether no known holder has the highest token. Ask this after [`FastPath::admits`]: the flag is set before
-    /// the door opens for such a token.
+    /// Whether no known holder has the highest token. Call this after [`FastPath::admits`], because the flag is set before
+    /// the fast path opens for such a token.
     #[inline]
     #[must_use]
     pub fn is_vacant(&self) -> bool {
@@ -193,45 +198,45 @@ impl FastPath {
         }
     }
 
-    /// Whether the gate means to leave the resource right after its requests.
+    /// Whether the gate will leave the resource right after its requests.
     #[inline]
     pub(crate) fn is_eager_release(&self) -> bool {
         self.word.load(Ordering::Acquire) & EAGER_RELEASE != 0
     }
 
-    /// Changes [`FastPath::is_eager_release`]. The caller must hold the core's lock, and may set it only before the door opens.
+    /// Sets [`FastPath::is_eager_release`]. The caller must hold the core's lock, and may set it only before the fast path opens.
     pub(crate) fn set_eager_release(&self, is_eager_release: bool) {
         if self.is_eager_release() != is_eager_release {
             self.word.fetch_xor(EAGER_RELEASE, Ordering::AcqRel);
         }
     }
 
-    /// Whether a request with this claim needs nothing but the door.
+    /// Whether the fast path alone can admit a request with this claim.
     #[inline]
     #[must_use]
     pub fn admits_at_once(&self, claim: Claim) -> bool {
         self.admits(claim) && !self.is_vacant()
     }
 
-    /// Notes a use, and gives the generation if a request needs no pin: the resource has a mark, and is not brief.
-    /// Only the first use after a [`FastPath::mark_idle`] writes.
+    /// Records a use. Returns the generation if a request need not pin the fence: the resource has a mark, and no eager
+    /// release is planned. Only the first use after a [`FastPath::mark_idle`] writes to memory.
     #[inline]
     pub(crate) fn touch(&self) -> Option<Generation> {
         let mut word = self.word.load(Ordering::Acquire);
         if word & (IDLE | UNUSED) != 0 {
-            // Either `retire` sees this use, or this use sees the bare door.
+            // Either `retire` sees this use, or this use sees that `retire` has removed the mark.
             word = self.word.fetch_and(!(IDLE | UNUSED), Ordering::AcqRel);
         }
         (word & (UNMARKED | EAGER_RELEASE) == 0).then(|| Generation::of(word))
     }
 
-    /// Whether the door was not used since the last call.
+    /// Sets the idle flag. Returns true if it was still set, so that nothing has used the fence since the last call.
     pub(super) fn mark_idle(&self) -> bool {
         self.word.fetch_or(IDLE, Ordering::AcqRel) & IDLE != 0
     }
 
-    /// Takes the mark away and shuts the door, unless it is in use or was used since [`FastPath::mark_idle`]. The caller
-    /// must hold the core's lock.
+    /// Removes the mark and shuts the fast path, unless the fence is in use or was used since [`FastPath::mark_idle`]. Returns
+    /// whether it did. The caller must hold the core's lock.
     pub(super) fn retire(&self) -> bool {
         let word = self.word.load(Ordering::Acquire);
         word & (SHUT | UNMARKED | IDLE | COUNT_MASK) == IDLE
@@ -247,13 +252,13 @@ impl FastPath {
         self.word.load(Ordering::Acquire) & UNJOINED != 0
     }
 
-    /// Makes a door away that no request has seen yet.
+    /// Makes a new fence start as unjoined. No request may have seen it yet.
     pub(super) fn begin_unjoined(&self) {
         self.word.fetch_or(UNJOINED, Ordering::AcqRel);
     }
 
-    /// Makes the door away, unless it is in use or was used since the last call. The caller must hold the core's
-    /// lock, and the core must be at rest.
+    /// Makes the fence unjoined and returns true, unless it is in use or was used since the last call. The caller must
+    /// hold the core's lock, and the core must be at rest.
     pub fn leave(&self) -> bool {
         let word = self.word.fetch_or(UNUSED, Ordering::AcqRel);
         word & (SHUT | UNUSED | COUNT_MASK) == UNUSED
@@ -263,18 +268,18 @@ impl FastPath {
                 .is_ok()
     }
 
-    /// Takes the mark from a door that is away. The caller must hold the core's lock.
+    /// Removes the mark from an unjoined fence. The caller must hold the core's lock.
     pub(super) fn clear(&self) {
         self.word.fetch_or(SHUT | UNMARKED, Ordering::AcqRel);
     }
 
-    /// Opens a bare door for another resource. The generation goes on, so no earlier request fits it.
+    /// Reopens a fast path without a mark for another resource. The generation advances, so no earlier request fits it.
     pub(super) fn renew(&self) {
         let next = self.word.load(Ordering::Acquire).wrapping_add(GENERATION) & GENERATION_MASK;
         self.word.store(next | UNMARKED, Ordering::Release);
     }
 
-    /// Cuts the requests that were admitted so far, and keeps the mark. The caller must hold the core's lock.
+    /// Keeps the requests that were admitted so far from committing. The mark stays. The caller must hold the core's lock.
     pub(crate) fn interrupt(&self) {
         let next =
             |word: u64| Some(word & !GENERATION_MASK | word.wrapping_add(GENERATION) & GENERATION_MASK);
@@ -286,8 +291,8 @@ impl FastPath {
         self.word.fetch_or(SHUT, Ordering::AcqRel);
     }
 
-    /// Opens the door for `mark`, or leaves it away. The caller must hold the core's lock; the door must be shut,
-    /// with no committed flight.
+    /// Ends the shut state with this mark. Unless `is_joined` is set, the fence is unjoined and still admits nothing.
+    /// The caller must hold the core's lock. The fast path must be shut, with no committed flight.
     pub(super) fn open(&self, mark: Option<Token>, is_joined: bool) {
         let flags = if mark.is_some() { 0 } else { UNMARKED } | if is_joined { 0 } else { UNJOINED };
         let mark = mark.unwrap_or(Token(0));
@@ -337,8 +342,7 @@ impl fmt::Debug for FastPath {
     }
 }
 
-// The models copy and compare doors. They run the steps of one thread at a time, so the three loads fit
-// together.
+// The model checkers copy and compare fast paths. They run one thread at a time, so the three loads are consistent.
 impl Clone for FastPath {
     fn clone(&self) -> FastPath {
         let [word, high, low] = self.parts().map(AtomicU64::new);

@@ -4,13 +4,16 @@
 //! This is a pure state machine: time comes in as `now`, and what the caller has to do goes out as
 //! [`FenceEffects`]. It does no I/O. The models in `tests/` explore these very functions.
 //!
-//! The [`FastPath`] holds the open token and the number of committed flights, in three atomics. Nearly every
-//! request needs only the door. The [`FenceCore`] holds the state of a raise, of a reset and of flights in doubt.
-//! A core that has none of these can be dropped and made again from its door.
+//! A *flight* is an admitted request until it has *settled*: it has taken effect, or no longer can. It *commits* just
+//! before its last byte goes to the store, and is *in doubt* if the response is then lost.
 //!
-//! The model, the tests and the debug checks use these names for the invariants:
+//! A fence has two parts. The fast path, [`FastPath`], holds the open token and the number of committed flights in three
+//! atomics. Nearly every request needs only that. The [`FenceCore`] holds the state of a raise, of a reset and of flights
+//! in doubt. A core that has none of these can be dropped, and rebuilt from the fast path.
+//!
+//! `contributing/design.md` lists the rules S1 to S16. The model, the tests and the debug checks name these invariants:
 //! - **F1** no write below the mark is forwarded;
-//! - **F2** a mark never falls, except by an audited reset, and leaves only below a floor (`keeper/floors.rs`);
+//! - **F2** a mark never falls, except by an audited reset, and is forgotten only under a floor (`keeper/floors.rs`);
 //! - **F3** no request is admitted while an older flight has not settled;
 //! - **F4** when the ledger holds a mark, all flights with lower tokens have settled;
 //! - **F5** only the owner of the fences forwards writes (`keeper/` checks this at the commit point).
@@ -34,7 +37,7 @@ pub use crate::released::names::decide::fence::*;
 pub struct LockedFence<'a> {
     /// The fence's core.
     pub core: &'a mut FenceCore,
-    /// The fence's door.
+    /// The fence's fast path.
     pub door: &'a FastPath,
     /// What the request presents.
     pub claim: Claim,
@@ -44,26 +47,26 @@ pub struct LockedFence<'a> {
     pub effects: FenceEffects,
 }
 
-/// The result of [`arrive`]. `index` says which party it is about.
+/// The result of [`arrive`]. `index` says which of the request's fences it is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ArrivalDecision {
     /// The request may go on to its commit point.
     Admitted,
     /// The fence has seen a higher token. Nothing was raised.
     Stale {
-        /// Which of the parties.
+        /// The position of the fence that refuses.
         index: usize,
         /// The highest token seen.
         highest: Token,
     },
     /// The fence has seen a token, so it lets no request without one through. Nothing was raised.
     Missing {
-        /// Which of the parties.
+        /// The position of the fence that refuses.
         index: usize,
     },
     /// The token is higher than `highest` by more than `max_step`. Nothing was raised.
     StepTooLarge {
-        /// Which of the parties.
+        /// The position of the fence that refuses.
         index: usize,
         /// The highest token seen.
         highest: Token,
@@ -86,8 +89,8 @@ pub enum ArrivalDecision {
 /// The caller must hold the locks of all these fences, taken in one fixed order. A request that waits arrives
 /// again, with the same claims, each time one of its fences has changed.
 ///
-/// `not_before` is the end of the wait after a crash (S10), or [`Moment`] zero. If `may_wait` is false, a request
-/// that would have to wait is refused before it raises anything (S7).
+/// No mark goes to the ledger before `not_before`. That is the end of the wait after a crash (S10), or [`Moment`]
+/// zero. If `may_wait` is false, a request that would have to wait is refused before it raises anything (S7).
 pub fn arrive(
     fences: &mut [LockedFence<'_>],
     may_wait: bool,
@@ -97,7 +100,7 @@ pub fn arrive(
     arrive_with_not_before(fences, may_wait, now, |_| not_before)
 }
 
-/// [`arrive`] with a `not_before` for each party.
+/// Like [`arrive`], but with a separate `not_before` for each fence.
 pub(crate) fn arrive_with_not_before(
     fences: &mut [LockedFence<'_>],
     may_wait: bool,
@@ -123,7 +126,7 @@ pub(crate) fn arrive_with_not_before(
         step_too_large =
             step_too_large.or(highest.map(|highest| ArrivalDecision::StepTooLarge { index, highest }));
     }
-    // Only now, because a stale token at any fence is reported first.
+    // This comes after the loop, because a stale token at any fence is reported first.
     if let Some(refused) = step_too_large {
         return refused;
     }

@@ -1,34 +1,36 @@
-//! The request that a gate joins a resource for, and the transaction of that join.
+//! Builds the transaction with which one of several active gates *joins* a resource: the gate writes a usage record
+//! to the shared ledger, and reads the mark. The transaction depends on the request that has caused the join.
 //!
-//! A gate that only refuses a request must leave no use: after its crash, the next holder would wait for it. So the
-//! first attempt records a use only where the store can tell that the token passes. If it can't tell, the answer does.
+//! A gate that only refuses a request must leave no usage record. If it crashed, the next holder would wait for it.
+//! So the first attempt writes the record only if the transaction's conditions show that the token passes. If they
+//! can't show that, the gate compares the token with the mark in the response, and tries again if the token passes.
 
 use super::{MarkLevel, PendingChange, PlanContext, PlannedOp, TxnCondition};
 use crate::base::{Token, TokenFormat};
 use crate::decide::fence::{ArrivalDecision, Claim};
 use crate::decide::owner::Revision;
 
-/// A token that a join may make the mark at once, if it is higher and no other gate is involved.
+/// A token that comes with a join. It becomes the mark at once if it is higher and no other gate uses the resource.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ProposedToken {
     /// The token.
     pub level: MarkLevel,
-    /// By how much it may raise the mark at most.
+    /// The largest step by which the token may raise the mark.
     pub max_step: Option<u64>,
 }
 
-/// What a request presents for the resource.
+/// What the request that causes a join presents for the resource.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct JoinPurpose {
     pub(crate) claim: Claim,
     pub(crate) format: TokenFormat,
     pub(crate) max_step: Option<u64>,
-    /// The claim's token, if the join may also raise the mark to it.
+    /// The proposed token: the claim's token, if the join may also raise the mark to it.
     pub(crate) proposed_token: Option<MarkLevel>,
 }
 
 impl JoinPurpose {
-    /// For a join that no mark refuses.
+    /// The purpose of a join that no mark refuses.
     pub(crate) const ANY: JoinPurpose = JoinPurpose {
         claim: Claim::Without { until_fenced: false },
         format: TokenFormat::Integer,
@@ -36,12 +38,12 @@ impl JoinPurpose {
         proposed_token: None,
     };
 
-    /// Whether the request is refused where this is the mark, or the floor of a resource without one.
+    /// Whether `highest` refuses the request. `highest` is the mark, or the floor of a resource without a mark.
     pub(crate) fn is_refused_by(&self, highest: Option<Token>) -> bool {
         highest.is_some_and(|highest| self.refusal(0, highest).is_some())
     }
 
-    /// Why it is refused there, as part number `index` of its request.
+    /// Why `highest` refuses the request, if it does. `index` is the resource's position in the request.
     pub(crate) fn refusal(&self, index: usize, highest: Token) -> Option<ArrivalDecision> {
         match self.claim {
             Claim::Token(token) if token < highest => Some(ArrivalDecision::Stale { index, highest }),
@@ -51,7 +53,7 @@ impl JoinPurpose {
         }
     }
 
-    /// The lowest mark from which the token is within reach.
+    /// The lowest mark from which `max_step` allows a raise to this token.
     fn lowest_mark_for(&self, token: Token) -> Token {
         Token(
             self.max_step
@@ -59,7 +61,7 @@ impl JoinPurpose {
         )
     }
 
-    /// The transaction. `has_passed` says that the last view doesn't refuse the request.
+    /// The transaction of the join. `has_passed` says that the mark in the last response doesn't refuse the request.
     pub(super) fn txn_ops(&self, has_passed: bool, context: &PlanContext<'_>) -> Vec<PlannedOp> {
         let (branches, otherwise) = match has_passed || self.claim == JoinPurpose::ANY.claim {
             true => (self.raise_branches(context), vec![PlannedOp::Use]),
@@ -84,7 +86,8 @@ impl JoinPurpose {
         )]
     }
 
-    /// Where the offer is higher than the mark: it becomes the mark, or a want if somebody is in the way.
+    /// The branches for a proposed token that is higher than the mark. The token becomes the mark, or a pending
+    /// change if the raise has to wait for another gate.
     fn raise_branches(&self, context: &PlanContext<'_>) -> Vec<TxnBranch> {
         let Some(level) = self.proposed_token else {
             return Vec::new();
@@ -105,7 +108,7 @@ impl JoinPurpose {
         branches
     }
 
-    /// Where the request is not refused, and the join raises nothing.
+    /// The branches in which the request is not refused, and the join raises nothing.
     fn pass_branches(&self, context: &PlanContext<'_>) -> Vec<TxnBranch> {
         let mut branches = Vec::new();
         if let Claim::Token(token) = self.claim {
@@ -113,7 +116,8 @@ impl JoinPurpose {
             let is_in_reach = TxnCondition::MarkBetween(self.format, self.lowest_mark_for(token), above);
             branches.push((vec![is_in_reach], vec![PlannedOp::Use]));
         }
-        // An offer has its own case for this, and each further one costs the store time at every raise.
+        // A proposed token has its own branch for a resource without a mark. Each further branch would cost the
+        // ledger time at every raise.
         if self.proposed_token.is_none() && !self.is_refused_by(context.floor) {
             branches.push((HAS_NO_MARK.to_vec(), vec![PlannedOp::Use]));
         }
@@ -132,7 +136,7 @@ impl From<ProposedToken> for JoinPurpose {
     }
 }
 
-/// Tests, and what to do if they hold.
+/// Some conditions, and the operations to run if they all hold.
 type TxnBranch = (Vec<TxnCondition>, Vec<PlannedOp>);
 
 const HAS_NO_MARK: [TxnCondition; 2] = [TxnCondition::MarkIs(Revision(0)), TxnCondition::FloorsAreKnown];

@@ -1,12 +1,16 @@
-//! How several gates share the fences, if all of them are active. Nothing here talks to the store.
+//! The protocol by which several active gates share the marks (`active: all`). The marks are in a shared ledger
+//! (etcd). This module only plans transactions, and never talks to the ledger.
 //!
-//! A gate *joins* a resource before it lets anything through there: it records in the store that it uses the
-//! resource, and reads the mark. A mark changes only while no other gate uses its resource. So a gate that has
-//! joined needs no further call. A higher token leaves a *want* in the store. It keeps others from joining, and
-//! tells the users to drain and to *leave*. The last one to leave writes the new mark.
+//! A gate *joins* a resource before it admits any request there: it writes a *usage record* to the ledger, and reads
+//! the mark. A mark changes only while no other gate uses its resource. So a gate that has joined needs no further
+//! call to the ledger.
 //!
-//! A [`Membership`] plans the next transaction of one gate for one resource, as an [`PlannedOp`]. The store must carry out
-//! a gate's acts in their order, each at most once, and none after the gate was retired.
+//! A higher token is first stored as a *pending change*. That keeps other gates from joining. It also tells the gates
+//! that use the resource to drain their writes and to *leave*. The last gate to leave writes the new mark.
+//!
+//! A [`Membership`] plans the next transaction of one gate for one resource, as a list of [`PlannedOp`]s. The ledger must run a
+//! gate's transactions in their order, each at most once. It must run none after the other gates have *retired* that
+//! gate, that is, declared it dead. `contributing/marks.md` has the keys and the safety argument.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
@@ -27,12 +31,12 @@ use crate::decide::owner::Revision;
 #[doc(hidden)]
 pub use crate::released::names::decide::membership::*;
 
-/// One run of a gate. An id is never used again.
+/// Identifies one run of a gate. An id is never used again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct GateId(pub u64);
 
 impl GateId {
-    /// Reads what `Display` has written.
+    /// Parses an id as `Display` writes it.
     #[must_use]
     pub fn parse(text: &str) -> Option<GateId> {
         u64::from_str_radix(text, 16).ok().map(GateId)
@@ -45,47 +49,47 @@ impl fmt::Display for GateId {
     }
 }
 
-/// A mark, or one that is wanted.
+/// The value of a mark, or the value that a pending change will give it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct MarkLevel {
     /// The token.
     pub token: Token,
     /// How the resource's tokens are written.
     pub format: TokenFormat,
-    /// No holder has brought the token: it only shuts out one that is gone.
+    /// No known holder has this token. The mark was only raised to shut out a holder that is gone.
     pub is_vacant: bool,
 }
 
-/// A change of a mark that waits for the users of its resource.
+/// A change of a mark that is stored in the ledger, and waits until the gates that use the resource have left.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum PendingChange {
-    /// It is higher than the mark. Any gate may finish it, and only a higher one or a reset replaces it.
+    /// A raise above the mark. Any gate may finish it, and only a higher raise or a reset replaces it.
     Raise(MarkLevel),
-    /// An operator's reset. Only this gate finishes it, and nothing replaces it.
+    /// An operator's reset. Only the named gate finishes it, and nothing replaces it.
     Reset(MarkLevel, GateId),
 }
 
-/// What the store had for one resource at one moment.
+/// What the ledger had for one resource at one moment.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct ResourceView {
     /// The mark, and the revision that wrote it.
     pub mark: Option<(MarkLevel, Revision)>,
-    /// The want, and the revision that wrote it.
+    /// The pending change, and the revision that wrote it.
     pub want: Option<(PendingChange, Revision)>,
     /// The other gates that use the resource.
     pub others: Vec<GateId>,
-    /// Whether this gate uses it.
+    /// Whether this gate has a usage record for the resource.
     pub is_user: bool,
 }
 
-/// What a plan needs besides the view.
+/// The facts that [`Membership::plan`] needs besides the [`ResourceView`].
 #[derive(Clone, Copy)]
 pub struct PlanContext<'a> {
     /// This gate.
     pub me: GateId,
-    /// The floor that counts for the resource.
+    /// The resource's floor: its lowest valid token if it has no mark, because marks can be forgotten.
     pub floor: Option<Token>,
-    /// A run that has recorded no uses may still write, so no mark may change.
+    /// No mark may change, because an earlier run without usage records may still write to any resource.
     pub is_held: bool,
     /// Whether a gate is known to be retired.
     pub is_retired: &'a dyn Fn(GateId) -> bool,

@@ -1,43 +1,47 @@
-//! The transactions for one resource, in a form that both the store and a model can carry out.
+//! The conditions and operations of a transaction on one resource in the shared ledger, where all gates are active.
+//!
+//! [`Membership`](super::Membership) plans such transactions. They are plain data, so that both the etcd ledger and the model in
+//! `tests/` can run them. For each resource, the ledger has the mark, a *usage record* for each gate that serves the
+//! resource, and at most one *pending change*: a raise or a reset that waits for those gates to leave.
 
 use super::{GateId, MarkLevel, PendingChange};
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Revision;
 
-/// A comparison. It sees the store as it was before the transaction. [`Revision`] zero means that the key
-/// doesn't exist.
+/// A condition of a transaction. It sees the ledger as it was before the transaction. [`Revision`] zero means that
+/// the key doesn't exist.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum TxnCondition {
     /// The mark has this revision.
     MarkIs(Revision),
-    /// There is a mark of this kind, from the first token up to below the second. The store may also say no if
-    /// it can't compare a mark.
+    /// There is a mark of this kind of format, at or above the first token and below the second. The condition may
+    /// also fail if the ledger can't compare the mark.
     MarkBetween(TokenFormat, Token, Token),
-    /// The want has this revision.
+    /// The pending change has this revision.
     WantIs(Revision),
     /// No other gate uses the resource.
     NoOthers,
-    /// The floors are those of [`super::PlanContext::floor`].
+    /// The floors are still those that [`super::PlanContext::floor`] was taken from.
     FloorsAreKnown,
 }
 
-/// A part of a transaction.
+/// An operation of a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum PlannedOp {
-    /// If all tests hold, the first acts, else the others.
+    /// Runs the first list of operations if all conditions hold, and the second list otherwise.
     If(Vec<TxnCondition>, Vec<PlannedOp>, Vec<PlannedOp>),
-    /// Records that this gate uses the resource.
+    /// Writes this gate's usage record for the resource.
     Use,
-    /// Deletes that record.
+    /// Deletes this gate's usage record.
     Unuse,
-    /// Deletes the record of a gate that has ended.
+    /// Deletes the usage record of a gate that has ended.
     Clear(GateId),
     /// Writes the mark.
     Mark(MarkLevel),
     /// Adds this gate's reset to the audit trail. The whole transaction fails if that is not possible.
     Audit,
-    /// Writes the want.
+    /// Writes the pending change.
     Want(PendingChange),
-    /// Deletes the want.
+    /// Deletes the pending change.
     Unwant,
 }

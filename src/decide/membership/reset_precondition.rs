@@ -1,4 +1,7 @@
-//! The mark that an operator has ordered a reset for. A reset that waits must not undo a later change of the mark.
+//! The precondition of an operator's reset: the mark is still the one that the reset was ordered for.
+//!
+//! A reset first waits for older writes. If all gates are active, another gate can change the mark meanwhile. The
+//! reset must not undo that change, so [`ResetPrecondition::after`] checks each new view of the shared ledger.
 
 use super::ResourceView;
 use crate::base::Token;
@@ -6,11 +9,12 @@ use crate::decide::owner::Revision;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum ResetPrecondition {
-    /// The seat has not seen the mark yet.
+    /// The expected token. This gate has not compared it with the ledger's mark yet.
     Token(Option<Token>),
-    /// The latest view has the mark. Another reset can write the same token again, so only the revision tells.
+    /// The latest view has the expected mark, at this revision. Only the revision shows a later change, because
+    /// another reset can write the same token again.
     Revision(Revision),
-    /// The store has another mark.
+    /// The ledger has another mark, so the reset must be dropped.
     Changed,
 }
 
@@ -28,7 +32,7 @@ impl ResetPrecondition {
         }
     }
 
-    /// Whether the latest view has this mark.
+    /// Whether the latest view has the expected mark.
     pub(super) fn is_present(self) -> bool {
         matches!(self, ResetPrecondition::Revision(_))
     }

@@ -1,7 +1,11 @@
-//! One gate's part in one resource: what it asks of the store next, and what an answer means.
+//! The state machine of one gate's membership in one resource, where all gates are active and share a ledger.
 //!
-//! A plan rests on the latest [`ResourceView`], which may be old. So each write is guarded by tests of all that it rests
-//! on, and each answer brings a new view.
+//! A gate *joins* a resource by writing a usage record, and *leaves* by deleting it. A raise or a reset is stored as
+//! a *pending change* until all other gates have left. The gate's fence sets a goal, such as to join or to finish a
+//! change. [`Membership::plan`] then gives the next transaction, and [`Membership::see`] takes the ledger's response.
+//!
+//! A plan is based on the latest [`ResourceView`] of the ledger, which may be outdated. So each write has conditions for all
+//! facts that it relies on, and each response brings a new view.
 
 use super::reset_precondition::ResetPrecondition;
 use super::{JoinPurpose, MarkLevel, PendingChange, PlanContext, PlannedOp, ResourceView, TxnCondition};
@@ -17,11 +21,11 @@ pub enum LocalChange {
     Reset(MarkLevel),
 }
 
-/// An [`LocalChange`] change as the fence asks for it.
+/// An [`LocalChange`] change as the fence requests it. A reset also names the mark that it expects.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum RequestedChange {
     Raise(MarkLevel),
-    /// It replaces no other mark than `from`.
+    /// An operator's reset. It may only replace the mark `from`.
     Reset {
         from: Option<Token>,
         to: MarkLevel,
@@ -35,25 +39,25 @@ impl RequestedChange {
     }
 }
 
-/// The answer for the gate's fence.
+/// The result of a join or of a change, for the gate's fence.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct JoinResult {
-    /// The gate uses the resource, and may open its door for the mark.
+    /// The gate has a usage record, so it may admit requests that fit the mark.
     pub is_joined: bool,
     /// The mark.
     pub mark: Option<MarkLevel>,
-    /// What has kept the gate from joining.
+    /// The pending change that has kept the gate from joining.
     pub want: Option<PendingChange>,
 }
 
-/// What to do next.
+/// What the gate has to do next for a resource.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum PlannedStep {
     /// Nothing.
     Rest,
-    /// Wait for others, and read the view from time to time.
+    /// Wait for other gates, and read the view from time to time.
     Wait,
-    /// Carry this out as one transaction, and read the view after it.
+    /// Run these operations as one transaction, and read the view after it.
     Do(Vec<PlannedOp>),
 }
 
@@ -62,15 +66,15 @@ enum MembershipGoal {
     /// The gate neither uses the resource nor needs it.
     #[default]
     Unjoined,
-    /// The store doesn't record a use for a request that it can see to be refused.
+    /// The first attempt to join. It writes a usage record only if the ledger can see that the request passes.
     Join(JoinPurpose),
-    /// The store couldn't tell, and the view doesn't refuse the request.
+    /// The second attempt to join. The ledger couldn't decide the first one, but the view doesn't refuse the request.
     ForceJoin(JoinPurpose),
     /// The gate uses the resource, and may have writes under way.
     Joined,
-    /// The gate has drained, and waits until no change is wanted any more.
+    /// The gate has drained, and waits until no change is pending any more.
     Conclude,
-    /// The gate has drained, and nobody waits for an answer.
+    /// The gate has drained, and gives up its usage record. The fence expects no response.
     Leave,
 }
 
@@ -79,23 +83,24 @@ enum MembershipGoal {
 pub struct Membership {
     goal: MembershipGoal,
     own: Option<LocalChange>,
-    /// The store was seen to want `own`, or something higher. When that want is gone, `own` is done.
+    /// The ledger was seen to have `own`, or a higher token, as its pending change. When that change is gone, `own` is
+    /// done.
     is_pending: bool,
-    /// For an own reset: the mark that it may replace.
+    /// If `own` is a reset: the mark that it may replace.
     reset_precondition: Option<ResetPrecondition>,
     view: ResourceView,
-    /// The goal is newer than the view.
+    /// The goal has changed since the view was read.
     is_view_outdated: bool,
 }
 
 impl Membership {
-    /// Asks to join, unless the request is refused. The fence must be away.
+    /// Sets the goal to join, unless the mark refuses the request. The fence must be unjoined.
     pub(crate) fn join_for(&mut self, purpose: JoinPurpose) {
         (self.own, self.is_pending) = (None, false);
         self.set_goal(MembershipGoal::Join(purpose));
     }
 
-    /// Asks to leave. The fence must be away.
+    /// Sets the goal to leave. The fence must already be unjoined, so that it admits nothing more.
     pub fn leave(&mut self) {
         if self.goal == MembershipGoal::Joined {
             self.own = None;
@@ -103,26 +108,26 @@ impl Membership {
         }
     }
 
-    /// Tells the other gates of a higher token, while this one still drains or waits.
+    /// Tells the other gates of a higher token, while this gate still drains or waits.
     pub fn announce(&mut self, level: MarkLevel) {
         if matches!(self.goal, MembershipGoal::Joined | MembershipGoal::Conclude) {
             self.adopt(LocalChange::Raise(level));
         }
     }
 
-    /// Asks for the end of a change. The fence must be shut and drained. Without `own`, the change is another
+    /// Sets the goal to finish a change. The fence must be shut and drained. If `own` is `None`, the change is another
     /// gate's.
     pub fn conclude(&mut self, own: Option<LocalChange>) {
         own.into_iter().for_each(|own| self.adopt(own));
         self.set_goal(MembershipGoal::Conclude);
     }
 
-    /// The same, but a reset is dropped if the store has another mark than the one that it was ordered for.
+    /// Like [`Membership::conclude`], but drops a reset if the mark is no longer the one that it was ordered for.
     pub(crate) fn conclude_change(&mut self, change: Option<RequestedChange>) {
         let Some(RequestedChange::Reset { from, to }) = change else {
             return self.conclude(change.map(|raise| LocalChange::Raise(raise.level())));
         };
-        // The fence asks again after a failure, and the seat may know more by then.
+        // The fence repeats its request after a failure. The precondition may know the revision by then, so it stays.
         if self.own != Some(LocalChange::Reset(to)) {
             self.reset_precondition = Some(ResetPrecondition::Token(from));
         }
@@ -132,12 +137,13 @@ impl Membership {
         }
     }
 
-    /// Whether the own reset will never happen, because the mark has changed since its order.
+    /// Whether this gate's reset will never happen, because the mark has changed since the operator ordered it.
     pub(crate) fn has_dropped_reset(&self) -> bool {
         self.reset_precondition == Some(ResetPrecondition::Changed)
     }
 
-    /// A want keeps the mark as it is, so the comparison ends with it.
+    /// Checks the reset's precondition against the view. Once the reset is the pending change, the mark can't change
+    /// otherwise, so the checks end.
     fn check_reset_precondition(&mut self) {
         if !self.is_pending {
             self.reset_precondition = self
@@ -146,18 +152,18 @@ impl Membership {
         }
     }
 
-    /// The store has failed. The fence gets an error, and repeats a change by itself.
+    /// Takes a failure of the ledger. The fence gets an error, and retries a change by itself.
     pub fn fail(&mut self) {
         if matches!(
             self.goal,
             MembershipGoal::Join(_) | MembershipGoal::ForceJoin(_) | MembershipGoal::Conclude
         ) {
-            // The transaction may have recorded a use.
+            // The failed transaction may still have written a usage record.
             self.set_goal(MembershipGoal::Leave);
         }
     }
 
-    /// Takes news of a want. True if the fence has to hear of it.
+    /// Takes the notification of a pending change. Returns true if the fence has to be notified too.
     pub fn hear(&mut self, pending: PendingChange, revision: Revision) -> bool {
         let known = [
             self.view.mark.map(|mark| mark.1),
@@ -176,7 +182,7 @@ impl Membership {
         &self.view
     }
 
-    /// Whether the seat can be dropped.
+    /// Whether the membership has no state left, so that it can be dropped.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.goal == MembershipGoal::Unjoined && self.own.is_none()
@@ -229,7 +235,8 @@ impl Membership {
         }
     }
 
-    /// Finishes another gate's raise while this one leaves. Nobody watches uses, so that gate would not notice a leave.
+    /// The operation that finishes another gate's raise while this gate leaves. No gate watches usage records, so the
+    /// other gate would not notice a plain leave.
     fn hand_over_op(&self, context: &PlanContext<'_>) -> Option<PlannedOp> {
         let is_awaited = self.own.is_none() && matches!(self.view.want, Some((PendingChange::Raise(_), _)));
         let finish = self.finish_ops(context).filter(|_| is_awaited)?;
@@ -237,7 +244,7 @@ impl Membership {
         Some(PlannedOp::If(tests, finish, vec![PlannedOp::Unuse]))
     }
 
-    /// Gives the use up, or takes it again if another gate has finished this one's raise.
+    /// The operation that deletes the usage record, or writes it again if another gate has finished this gate's raise.
     fn wait_op(&self) -> PlannedOp {
         let Some(LocalChange::Raise(own)) = self.own.filter(|_| self.is_pending) else {
             return PlannedOp::Unuse;
@@ -281,7 +288,7 @@ impl Membership {
         }
     }
 
-    /// What ends the change, if the view still holds and no other gate uses the resource.
+    /// The operations that finish the change. They may only run if the view still holds and no other gate uses the resource.
     fn finish_ops(&self, context: &PlanContext<'_>) -> Option<Vec<PlannedOp>> {
         let own = self.own_raise(context);
         match self.view.want.map(|pending| pending.0) {
@@ -296,7 +303,7 @@ impl Membership {
             }),
             _ if self.has_reset_to_come() && !self.is_pending => None,
             Some(PendingChange::Raise(level)) => {
-                // A higher token that was wanted before has been dropped by a reset.
+                // If this gate's higher token was pending before and is not now, a reset has dropped it.
                 let leads =
                     |own: &MarkLevel| own.token == level.token || own.token > level.token && !self.is_pending;
                 Some(match own.filter(leads) {
@@ -308,7 +315,7 @@ impl Membership {
         }
     }
 
-    /// What puts this gate's change into the store, if it is not there yet.
+    /// The operation that stores this gate's change as the pending change, if it is not stored yet.
     fn publish_op(&self, context: &PlanContext<'_>) -> Option<PlannedOp> {
         let pending = match (
             self.own.filter(|_| !self.is_pending)?,
@@ -335,7 +342,8 @@ impl Membership {
         matches!(self.own, Some(LocalChange::Reset(_))) && !self.has_dropped_reset()
     }
 
-    /// This gate's token, if it would raise the mark of the view. A resource without a mark may have had one.
+    /// This gate's token, if it would raise the mark of the view. Without a mark the floor counts, because the mark may
+    /// have been forgotten.
     fn own_raise(&self, context: &PlanContext<'_>) -> Option<MarkLevel> {
         let Some(LocalChange::Raise(own)) = self.own else {
             return None;
@@ -359,7 +367,7 @@ impl Membership {
         tests
     }
 
-    /// Takes the view after the planned transaction, or a later view if the plan was to wait. Gives the answer for
+    /// Takes the view after the planned transaction, or a later view if the plan was to wait. Returns the result for
     /// the fence, if there is one now.
     pub fn see(&mut self, view: ResourceView, context: &PlanContext<'_>) -> Option<JoinResult> {
         (self.view, self.is_view_outdated) = (view, false);
@@ -389,7 +397,7 @@ impl Membership {
             }
             MembershipGoal::Leave => {
                 self.goal = MembershipGoal::Unjoined;
-                // The fence will ask for a reset again, and it must not happen twice.
+                // The fence will request its reset again. Remember the reset, so that it doesn't happen twice.
                 self.own = self.own.filter(|own| matches!(own, LocalChange::Reset(_)));
                 self.is_pending &= self.own.is_some();
                 return None;
@@ -405,7 +413,8 @@ impl Membership {
             }
             MembershipGoal::Conclude | MembershipGoal::Join(_) | MembershipGoal::ForceJoin(_) => is_user,
         };
-        // The fence is going to ask for the end of its own want, and the seat needs its view for that.
+        // The proposed token may have become the pending change. The fence will then ask to finish that change, so
+        // the membership must stay, with its view.
         let own_pending = self
             .proposed_token()
             .filter(|proposed| pending == Some(PendingChange::Raise(*proposed)));
@@ -422,7 +431,7 @@ impl Membership {
         })
     }
 
-    /// What the present join may raise the mark to.
+    /// The token that the present join may raise the mark to.
     pub(crate) fn proposed_token(&self) -> Option<MarkLevel> {
         match self.goal {
             MembershipGoal::Join(purpose) | MembershipGoal::ForceJoin(purpose) => purpose.proposed_token,
@@ -434,5 +443,5 @@ impl Membership {
     }
 }
 
-/// A transaction has room for few operations.
+/// How many usage records of ended gates one plan deletes at most. A transaction has room for few operations.
 const CLEARED_MAX: usize = 8;

@@ -1,18 +1,19 @@
-//! When the kernel has to kill a gate, so that it sends nothing after a pause (S16).
+//! Computes when the kernel has to kill a gate, so that a paused gate sends no write after its lease has ended
+//! (S16 in `contributing/design.md`).
 //!
-//! A thread checks the ownership, and then sends. It may be paused in between, for any time. So a timer is set before
-//! the gate may send. When the gate stops sending, each thread has to *confirm* that it is not between those two steps.
-//! Only then is the timer disarmed.
+//! A thread checks that the gate owns the marks, and then sends. It may be paused in between, for any time. So a
+//! kill timer is set before the gate may send. When the gate stops sending, each thread has to *confirm* that it is
+//! not between those two steps. Only then is the timer disarmed.
 
 use std::time::Duration;
 
 use crate::base::Moment;
 
-/// How long a gate that runs may take to confirm. The gate records it as a part of `settle_after`, so the others wait
-/// for it too.
+/// How long a running gate may take to confirm a stop. The gate adds this time to the `settle_after` that it records,
+/// so the other gates wait for it too.
 pub(crate) const KILL_GRACE: Duration = Duration::from_secs(2);
 
-/// The timer of one tenure.
+/// The state of the kill timer during one term, that is, one period of ownership.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct KillDeadline {
     at: Option<Moment>,
@@ -26,21 +27,22 @@ impl KillDeadline {
         self.at
     }
 
-    /// The gate is about to let its threads send until this moment. A renewal shows that no other gate has taken over,
-    /// so it also covers the threads that have not confirmed an earlier stop.
+    /// Call this before the gate lets its threads send until `until`. A renewed lease shows that no other gate has taken
+    /// over, so the new deadline also covers the threads that have not confirmed an earlier stop.
     pub(crate) fn allow(&mut self, until: Moment) {
         self.at = Some(until.plus(KILL_GRACE));
         self.may_send = true;
     }
 
-    /// Each further check of the ownership fails. The gate may now tell the others not to wait for the rest of its lease.
+    /// Call this once each further check of the ownership fails. Afterwards the gate may tell the other gates not to
+    /// wait for the rest of its lease.
     pub(crate) fn stop(&mut self, now: Moment) {
         self.at = self.at.map(|at| at.min(now.plus(KILL_GRACE)));
         self.may_send = false;
         self.unconfirmed_stops += 1;
     }
 
-    /// All threads have confirmed one stop.
+    /// Records that all threads have confirmed one stop.
     pub(crate) fn confirm(&mut self) {
         self.unconfirmed_stops -= 1;
         if self.unconfirmed_stops == 0 && !self.may_send {

@@ -1,12 +1,14 @@
-//! Which instance may admit writes, where several instances share one store: for how long an instance is sure
-//! to be the owner, what it finds when it takes over, and what the outcome of a transaction means. Time is
-//! passed in; nothing here talks to the store.
+//! Leader election for gates that share one ledger (etcd), of which only one is active. The *owner* is the instance
+//! that may admit writes.
+//!
+//! This module decides for how long an instance is sure to be the owner, how long it waits after a take-over, and
+//! what the outcome of a transaction means. Time is passed in, and nothing here talks to the ledger.
 //!
 //! This is the lease of Gray and Cheriton (SOSP 1989), judged by its holder. The holder counts the lease from
-//! before it sent its request, on a clock that also runs while the machine is suspended, and stops before the
-//! store can let another instance in.
+//! before it sent its request, on a clock that also runs while the machine is suspended. So it stops before the
+//! ledger can let another instance in.
 //!
-//! The store may end a lease early, and its holder learns that only at its next renewal. So the next owner
+//! The ledger may end a lease early, and its holder learns that only at its next renewal. So the next owner
 //! doesn't trust the end of a lease: it waits for the whole of it again, on its own clock ([`OwnerOverlap`]).
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
@@ -24,20 +26,20 @@ use crate::base::Moment;
 #[doc(hidden)]
 pub use crate::released::names::decide::owner::*;
 
-/// Where all gates are active, the others retire a gate after so long without a sign of life.
+/// Where all gates are active, the other gates declare a gate dead after this long without a heartbeat.
 pub(crate) const ALIVE_TTL_MAX: Duration = Duration::from_secs(5);
-/// The holder leaves the last tenth of a lease unused, because two clocks may run at different speeds. No
-/// clock is wrong by so much.
+/// The holder leaves the last tenth of a lease unused, because two clocks may run at different speeds. A real
+/// clock drifts by far less.
 const MARGIN_PART: u32 = 10;
-/// The longest unused part. For a lease of one minute, this still allows for clocks that differ by 1.6 %.
+/// The longest unused part of a lease. For a lease of one minute, this still allows for clocks that differ by 1.6 %.
 const MARGIN_MAX: Duration = Duration::from_secs(1);
 
-/// Until when the holder may rely on a lease: it sent its request at `sent_at` or later, and the store
-/// granted `ttl`.
+/// The moment until which the holder may rely on a lease. The holder sent its request at `sent_at` or later, and
+/// the ledger granted `ttl`.
 ///
-/// The store counts the lease from the arrival of the request, which is no earlier than `sent_at`. So this
-/// moment comes before the store lets another instance in, as long as the holder's clock is not slower than
-/// the store's by more than the margin.
+/// The ledger counts the lease from the arrival of the request, which is no earlier than `sent_at`. So this
+/// moment comes before the ledger lets another instance in, as long as the holder's clock is not slower than
+/// the ledger's by more than the margin.
 #[must_use]
 pub fn valid_until(sent_at: Moment, ttl: Duration) -> Moment {
     sent_at.plus(ttl.saturating_sub(margin(ttl)))
@@ -67,7 +69,7 @@ pub enum ValidityChange {
 }
 
 impl LeaseValidity {
-    /// The store has granted a lease of `ttl`, for a request that was sent at `sent_at`.
+    /// The validity after the ledger has granted a lease of `ttl`, for a request that was sent at `sent_at`.
     #[must_use]
     pub fn granted(sent_at: Moment, ttl: Duration) -> LeaseValidity {
         LeaseValidity {
@@ -76,7 +78,7 @@ impl LeaseValidity {
         }
     }
 
-    /// The end of the time for which this instance is sure.
+    /// The moment until which this instance is sure to be the owner.
     #[must_use]
     pub fn until(&self) -> Moment {
         self.until
@@ -88,10 +90,10 @@ impl LeaseValidity {
         !self.expired && now < self.until
     }
 
-    /// The store has renewed the lease for `ttl`, for a request that was sent at `sent_at`. A late answer to
-    /// an older request never shortens the time.
+    /// Records that the ledger has renewed the lease for `ttl`, for a request that was sent at `sent_at`. A late
+    /// response to an older request never shortens the time.
     ///
-    /// Call [`LeaseValidity::check_expiry`] with the same `now` first, so that no lapse is missed.
+    /// Call [`LeaseValidity::check_expiry`] with the same `now` first, so that no expiry is missed.
     #[must_use]
     pub fn renewed(&mut self, sent_at: Moment, ttl: Duration, now: Moment) -> Option<ValidityChange> {
         self.until = self.until.max(valid_until(sent_at, ttl));
@@ -102,7 +104,7 @@ impl LeaseValidity {
         None
     }
 
-    /// Time has passed.
+    /// Checks whether the validity has expired by `now`. Each expiry is reported once.
     #[must_use]
     pub fn check_expiry(&mut self, now: Moment) -> Option<ValidityChange> {
         if !self.expired && now >= self.until {
@@ -113,7 +115,7 @@ impl LeaseValidity {
     }
 }
 
-/// The store's note about the latest run, which tells the next one how that run has ended.
+/// The ledger's record of the latest owner's run. It tells the next owner whether that run has stopped cleanly.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct RunMarker {
     /// True if no write of an earlier run can still take effect: the latest run was stopped cleanly, or there
@@ -124,7 +126,7 @@ pub struct RunMarker {
 }
 
 impl Default for RunMarker {
-    /// The marker of a store that was never used.
+    /// The marker of a ledger that was never used.
     fn default() -> RunMarker {
         RunMarker {
             clean: true,
@@ -133,18 +135,18 @@ impl Default for RunMarker {
     }
 }
 
-/// How an owner begins (S10).
+/// How a new owner begins, so that writes of a crashed owner settle first (S10 in `contributing/design.md`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TakeOverPlan {
-    /// How long the owner lets no raise through. The time counts from the answer to the transaction that made
+    /// How long the owner lets no raise through. The time counts from the response to the transaction that made
     /// this instance the owner.
     pub hold: Duration,
     /// What that transaction writes, together with the owner's key.
     pub marker: RunMarker,
 }
 
-/// How an instance with this `settle_after` takes over a store that holds the marker `found`, or none if the
-/// store is new.
+/// Plans the take-over by an instance with this `settle_after`. `found` is the ledger's marker, or `None` if the
+/// ledger is new.
 #[must_use]
 pub fn take_over(found: Option<RunMarker>, settle_after: Duration) -> TakeOverPlan {
     let recovery_wait = match found {
@@ -161,7 +163,7 @@ pub fn take_over(found: Option<RunMarker>, settle_after: Duration) -> TakeOverPl
     }
 }
 
-/// What the owner writes once the wait after an unclean end is over.
+/// The marker that the owner writes once its wait after an unclean run is over.
 #[must_use]
 pub fn settled_in(settle_after: Duration) -> RunMarker {
     RunMarker {
@@ -170,8 +172,8 @@ pub fn settled_in(settle_after: Duration) -> RunMarker {
     }
 }
 
-/// What the owner writes when it deletes its key. `settled` means that nothing is in flight or in doubt, and
-/// that no wait runs. Otherwise the marker stays as it is.
+/// The marker that the owner writes when it deletes its key. `settled` means that nothing is in flight or in doubt,
+/// and that no wait runs. Otherwise the result is `None`, and the stored marker stays.
 #[must_use]
 pub fn at_the_end(settled: bool, settle_after: Duration) -> Option<RunMarker> {
     settled.then_some(RunMarker {

@@ -1,12 +1,13 @@
-//! What has happened to a mark after a transaction that was refused, or had no answer.
+//! Decides what to do after a write of a mark to the shared ledger (etcd) was refused, or got no response. This is
+//! for the mode with one active gate, the *owner*, which holds a key in the ledger under its lease.
 //!
 //! Each transaction compares the owner's key and the exact revision of each mark that it writes. So a
-//! transaction without an answer can still take effect only while nothing else has been written there, and
-//! reading the mark tells what happened.
+//! transaction without a response can still take effect only while nothing else has been written there. The owner
+//! reads the mark back, and [`judge`] tells from it what has happened.
 
 use crate::base::Token;
 
-/// The store's revision at which the owner's key was made, or a mark was last written. Zero if there is no
+/// The ledger's revision at which the owner's key was created, or a mark was last written. Zero if there is no
 /// such key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Revision(pub i64);
@@ -22,7 +23,7 @@ pub struct MarkWriteAttempt {
     pub known: Revision,
 }
 
-/// A mark that was read from the store.
+/// A mark that was read from the ledger.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct StoredMark {
     /// The token.
@@ -34,7 +35,7 @@ pub struct StoredMark {
 /// What the owner has to do after an attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AttemptOutcome {
-    /// Nothing: the store holds the mark, written at this revision.
+    /// Nothing: the ledger holds the mark, written at this revision.
     Done(Revision),
     /// Write the mark again, in a transaction that expects this revision.
     Again(Revision),
@@ -44,8 +45,8 @@ pub enum AttemptOutcome {
     Foreign,
 }
 
-/// Judges an attempt by what a linearizable read has found: `owner` is the revision at which the owner's key
-/// was made, and `stored` is the mark. `term` is the revision at which this instance made that key.
+/// Judges an attempt by the result of a linearizable read. `owner` is the revision at which the present owner's key
+/// was created, and `stored` is the mark. `term` is the revision at which this instance created its own key.
 #[must_use]
 pub fn judge(
     term: Revision,
@@ -69,7 +70,7 @@ pub fn judge(
         return AttemptOutcome::Foreign; // This is an older copy of the store.
     }
     if attempt.reset {
-        // Either this reset has taken effect, or an earlier raise without an answer. Writing the reset again
+        // Either this reset has taken effect, or an earlier raise without a response. Writing the reset again
         // makes it certain.
         return AttemptOutcome::Again(revision);
     }

@@ -1,26 +1,27 @@
-//! For how long earlier owners may still send writes after an instance has taken over.
+//! Computes for how long an earlier owner may still send writes after another instance has taken over. The *owner*
+//! is the one active gate among several. It holds a key in the shared ledger (etcd) under a lease.
 //!
-//! A vanished owner's key proves nothing: an operator may have deleted it, or the store may have ended its
-//! lease early. But an owner relies on a renewal only if it has seen its key afterwards. So its validity ends
-//! less than one lease after the take-over.
+//! A vanished key doesn't prove that its owner has stopped: an operator may have deleted it, or the ledger may have
+//! ended the lease early. But an owner relies on a renewal only if it has seen its key afterwards. So the old owner
+//! stops less than one lease after the take-over.
 
 use std::time::Duration;
 
 use super::RunMarker;
 use crate::base::Moment;
 
-/// The time after a take-over in which an earlier owner may not know yet that it has lost the store. The
-/// wait for its last writes (S10) begins only after this time.
+/// The time after a take-over in which an earlier owner may not know yet that it has lost the ownership. The wait
+/// for its last writes (S10 in `contributing/design.md`) begins only after this time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct OwnerOverlap {
     until: Moment,
 }
 
 impl OwnerOverlap {
-    /// How long the overlap lasts for an instance that finds this marker, or none in a new store.
+    /// How long the overlap lasts for an instance that finds the marker `found`, or none in a new ledger.
     ///
-    /// `recorded` is the lease that stands in the marker. If a version has written the marker that records
-    /// none, the larger of `observed`, the lease that this version was seen to hold, and `own` counts.
+    /// `recorded` is the lease that the marker names. Older versions record none. Then the larger of two leases
+    /// counts: `observed`, which the old owner was seen to hold, and this instance's `own`.
     #[must_use]
     pub fn length(
         found: Option<RunMarker>,
@@ -34,7 +35,7 @@ impl OwnerOverlap {
         }
     }
 
-    /// An overlap of this length, for a take-over whose answer came at `answered_at`.
+    /// An overlap of this length, for a take-over whose response came at `answered_at`.
     #[must_use]
     pub fn since(answered_at: Moment, length: Duration) -> OwnerOverlap {
         OwnerOverlap {
@@ -42,8 +43,8 @@ impl OwnerOverlap {
         }
     }
 
-    /// The lease to record in the marker while this owner may send writes under a lease of `own`. If it ends
-    /// before the overlap does, the next owner has to wait for the rest.
+    /// The lease to record in the marker while this owner may send writes under a lease of `own`. If this owner stops
+    /// before the overlap ends, the next owner has to wait for the rest.
     #[must_use]
     pub fn to_record(&self, own: Duration, now: Moment) -> Duration {
         self.left(now).max(own)

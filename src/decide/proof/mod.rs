@@ -1,8 +1,9 @@
-//! Proof in place of waiting: a write can't take effect any more once the store has ended its session.
+//! Lets a raise go on early if there is *proof* that old writes can't take effect any more. Without proof, a raise
+//! waits for `settle_after` after a lost response or a crash. The proof is that the store has ended the old session.
 //!
-//! A gate records each session before its first fenced write. After a lost answer or a crash, the session is
-//! a [`OrphanedSession`]. The gates for the protocols end it at the store, and report a [`ProbeFinding`]. This module only keeps
-//! the findings, and says what they mean for a raise.
+//! A gate records each session in the ledger before its first fenced write. After a lost response or a crash, the
+//! session is *orphaned* ([`OrphanedSession`]). The code of each protocol ends it at the store, checks that it is gone, and
+//! reports a [`ProbeFinding`]. This module only keeps the findings, and says what they mean for a raise.
 
 mod orphan;
 mod probe_result;
@@ -22,19 +23,19 @@ pub(crate) use self::probe_result::{
 };
 pub(crate) use self::unclean_run::{SettledParts, UncleanRun, UncleanRunRecord};
 
-/// The record of a lost session names at most so many resources. A full list stands for all resources.
+/// The record of a lost session names at most this many resources. A full list stands for all resources.
 pub(crate) const LOST_RESOURCES_MAX: usize = 1000;
 
-/// One connection from a gate to a store. The ledger and the connection each keep one, and share its texts.
+/// One connection from a gate to a store. The ledger and the connection each keep a copy, and the copies share the texts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct StoreSession {
-    /// The [`UpstreamReach::upstream`] that it belongs to. Another gate, or a later run, may have another URL for that server.
+    /// The session's [`UpstreamReach::upstream`]. Another gate, or a later run, may have another URL for that server.
     pub(crate) upstream: Arc<str>,
-    /// How the store knows the connection, in the words of the protocol's gate. `None` if it can't be found again.
+    /// How the store identifies the connection. Each protocol has its own format. `None` if it can't be found again.
     pub(crate) identity: Option<Arc<str>>,
 }
 
-/// A session as a store keeps it.
+/// A session as the ledger stores it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct SessionRecord {
     #[serde(flatten)]
@@ -56,14 +57,14 @@ impl From<StoreSession> for SessionRecord {
 pub(crate) struct UpstreamReach {
     /// The backend's URL, without secrets.
     pub(crate) upstream: String,
-    /// Patterns for at least the names that its rules can give.
+    /// Patterns that match at least all resource names that the backend's rules can produce.
     pub(crate) patterns: Vec<String>,
     /// Whether each session is recorded before its first fenced write.
     pub(crate) records_sessions: bool,
 }
 
-/// Stands for a resource's name in a store. It is the same in each process, and nobody can find two names
-/// with one id.
+/// A hash of a resource's name, which stands for the name in the ledger. It is the same in each process. It is a
+/// part of SHA-256, so an attacker can't find two names with one id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct ResourceId(pub(crate) [u8; 16]);
 
@@ -74,7 +75,7 @@ impl ResourceId {
         ResourceId(id)
     }
 
-    /// Reads what `Display` has written.
+    /// Parses an id as `Display` writes it.
     pub(crate) fn parse(text: &str) -> Option<ResourceId> {
         let number = u128::from_str_radix(text, 16).ok()?;
         Some(ResourceId(number.to_be_bytes()))

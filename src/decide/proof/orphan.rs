@@ -1,4 +1,12 @@
-//! Sessions whose writes may still take effect, and what was last seen of them.
+//! Tracks *orphaned sessions*: connections to the store whose writes may still take effect, because a response was
+//! lost or their gate has crashed. A raise has to wait for these writes.
+//!
+//! A *probe* asks the store whether such a session still exists, and gives a [`ProbeFinding`]. If the session is gone,
+//! that is *proof*, and the raise goes on at once. If it is alive, the raise keeps waiting. Otherwise the raise waits
+//! for `settle_after`. [`OrphanedSession::wait`] makes this decision.
+//!
+//! A *prover* is an upstream at which the gate can probe by itself, without a client's login. A session's *homes* are
+//! the upstreams that are known to lead to its server. The session is *stray* if this gate has none of them.
 
 pub(super) mod client_prober;
 pub(super) mod search;
@@ -15,14 +23,14 @@ use self::client_prober::ClientProbers;
 use self::search::{ProofUpstreams, ServerSearch};
 use super::{LocalProbeState, ProbeResult, StoreSession};
 
-/// What a look at the store has shown.
+/// What a probe at the store has shown about an orphaned session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ProbeFinding {
     /// The server that had the session says that it is gone.
     Gone,
     /// The session is still there. Raises wait until there is another finding.
     Alive,
-    /// Nothing can be said, for this reason. Raises wait for `settle_after`.
+    /// The probe has shown nothing, for this reason. Raises wait for `settle_after`.
     Unprovable(NoProofReason),
 }
 
@@ -34,10 +42,10 @@ pub enum NoProofReason {
     Uncovered(Arc<str>),
     #[error("a gate before 0.7.0 has recorded the old session, and not whether work can outlive it")]
     OldRecord,
-    /// The session's end was not seen. Another user of the store may see more.
+    /// The probe could not see whether the session has ended. Another user of the store may see more.
     #[error("{0}")]
     Unseen(Arc<str>),
-    /// The server that was asked is not the session's.
+    /// The probe has reached another server than the session's.
     #[error("{0}")]
     Elsewhere(&'static str),
 }
@@ -49,10 +57,10 @@ impl<T: Into<Arc<str>>> From<T> for NoProofReason {
 }
 
 impl ProbeFinding {
-    /// The values of the label `finding`.
+    /// The values of the metrics' label `finding`.
     pub(crate) const LABELS: [&str; 3] = ["gone", "alive", "unprovable"];
 
-    /// Whether another user or another server may know more.
+    /// Whether a probe with another user, or at another server, may show more.
     pub(crate) fn is_inconclusive(&self) -> bool {
         matches!(
             self,
@@ -60,7 +68,7 @@ impl ProbeFinding {
         )
     }
 
-    /// Takes the finding from another server, if that says more.
+    /// Replaces this finding with one from another server, if that says more.
     pub(crate) fn improve(&mut self, other: ProbeFinding) {
         if matches!(self, ProbeFinding::Unprovable(NoProofReason::Elsewhere(_)))
             || self.is_inconclusive() && !other.is_inconclusive()
@@ -82,9 +90,9 @@ impl ProbeFinding {
 /// How long a raise has to wait. Of two waits, the larger one counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum RaiseWait {
-    /// Not at all.
+    /// The raise need not wait.
     Over,
-    /// The time is over, but a session was never seen to end.
+    /// The raise need not wait, because the time is over. But a session was never seen to end.
     Unchecked,
     /// Until this moment, unless there is proof before.
     Until(Instant),
@@ -101,19 +109,19 @@ impl RaiseWait {
     }
 }
 
-/// One session in question.
+/// An orphaned session: a connection to the store whose writes may still take effect, with what probes have shown.
 #[derive(Debug)]
 pub struct OrphanedSession {
     pub(crate) session: StoreSession,
-    /// No other case of its registry has it.
+    /// A number that is unique in the orphan's registry.
     pub(super) number: u64,
     settle_after: Duration,
     state: Mutex<OrphanState>,
-    /// Those of its registry. They are locked after `state`.
+    /// The upstreams of the orphan's registry. Lock them after `state`.
     upstreams: Arc<Mutex<ProofUpstreams>>,
 }
 
-// It was released with this trait. The upstreams are only ever replaced as a whole.
+// The type was released with this trait. A panic can't corrupt the upstreams, which are only replaced as a whole.
 impl std::panic::UnwindSafe for OrphanedSession {}
 
 #[derive(Debug)]
@@ -122,7 +130,7 @@ struct OrphanState {
     /// See [`LocalProbeState::times_alive`].
     times_alive: u64,
     search: ServerSearch,
-    /// Raises wait for one more look at these upstreams.
+    /// Raises wait for one more probe at these upstreams.
     probes_requested: BTreeSet<String>,
     /// See [`OrphanedSession::is_first_timeout`].
     has_timed_out: bool,
@@ -131,7 +139,7 @@ struct OrphanState {
 }
 
 impl OrphanedSession {
-    /// A case that no raise waits for.
+    /// An orphan that is in no registry, so that no raise waits for it.
     pub(crate) fn unregistered(session: StoreSession) -> Arc<OrphanedSession> {
         Arc::new(OrphanedSession {
             state: Mutex::new(OrphanState::new(&session, None, Instant::now())),
@@ -142,12 +150,12 @@ impl OrphanedSession {
         })
     }
 
-    /// The latest finding. `None` if nobody has looked.
+    /// The latest finding. `None` before the first probe.
     pub(crate) fn finding(&self) -> Option<ProbeFinding> {
         self.state.lock().finding.clone()
     }
 
-    /// The findings, as far as other gates hear of them.
+    /// The part of the findings that is shared with other gates.
     pub(crate) fn probe_state(&self) -> LocalProbeState {
         let state = self.state.lock();
         let latest = state.finding.as_ref().map(|finding| match finding {
@@ -159,18 +167,20 @@ impl OrphanedSession {
         LocalProbeState { latest, times_alive }
     }
 
-    /// Takes a finding. False if it is no news.
+    /// Records a finding. Returns false if it changes nothing.
     pub(crate) fn record(&self, finding: ProbeFinding, now: Instant) -> bool {
         self.state.lock().record(finding, now + self.settle_after)
     }
 
-    /// True only once, if the time is over and the case has no finding. Nothing has told the operator of it then.
+    /// Returns true only once, when the time is over and the orphan has no finding. No message has told the operator
+    /// of the orphan in that case.
     pub(crate) fn is_first_timeout(&self, now: Instant) -> bool {
         let mut state = self.state.lock();
         state.finding.is_none() && state.until <= now && !std::mem::replace(&mut state.has_timed_out, true)
     }
 
-    /// Whether the session is gone, or its time is over and it is not seen alive. A crash doesn't begin that time again.
+    /// Whether the session is gone, or its time is over and it is not seen alive. After a crash, such a session need not
+    /// be awaited for the whole time again.
     pub(crate) fn has_settled(&self, now: Instant) -> bool {
         let state = self.state.lock();
         match state.finding {
@@ -192,12 +202,12 @@ impl OrphanedSession {
                 RaiseWait::Proof
             }
             _ if now > state.until + UNCHECKED_MAX => RaiseWait::Over,
-            // Another login, or a later look, may still see the session.
+            // Another login, or a later probe, may still see the session.
             Some(ProbeFinding::Unprovable(_)) | None => timed.max(RaiseWait::Unchecked),
         }
     }
 
-    /// Why a raise waits for this session, for people.
+    /// Explains to operators why a raise waits for this session.
     pub(crate) fn why(&self) -> String {
         let upstream = &self.session.upstream;
         match self.finding() {
@@ -210,25 +220,25 @@ impl OrphanedSession {
     }
 }
 
-// ---- where to look; `search.rs` explains the words
+// ---- where to probe
 
 impl OrphanedSession {
     pub(crate) fn is_at_home(&self, upstream: &str) -> bool {
         self.state.lock().search.is_home(upstream)
     }
 
-    /// A connection to this upstream has led to the session's server.
+    /// Records that a connection to this upstream has led to the session's server.
     pub(crate) fn add_home(&self, upstream: &str) {
         self.state.lock().search.add_home(upstream);
     }
 
-    /// Whether a server there that can't say who it is has to count as the session's.
+    /// Whether a server at this upstream has to count as the session's server if it can't identify itself.
     pub(crate) fn is_expected_at(&self, upstream: &str) -> bool {
         let search = &self.state.lock().search;
         search.is_home(upstream) || search.is_stray(&self.upstreams.lock()) && !search.is_ruled_out(upstream)
     }
 
-    /// Whether this prover is to look for the session. The homes have the first look.
+    /// Whether this prover should probe for the session. Other upstreams are only tried after the session's homes.
     pub(crate) fn is_sought_at(&self, prover: &str) -> bool {
         let (state, upstreams) = (self.state.lock(), self.upstreams.lock());
         let search = &state.search;
@@ -239,27 +249,27 @@ impl OrphanedSession {
             || is_missing && !search.is_ruled_out(prover)
     }
 
-    /// Whether this prover's look would be its first.
+    /// Whether this prover has not probed for the session yet.
     pub(crate) fn is_new_at(&self, prover: &str) -> bool {
         let state = self.state.lock();
         state.search.is_unprobed(prover) || state.search.is_home(prover) && state.finding.is_none()
     }
 
-    /// Whether the gate looks for the session where it may be, without a client.
+    /// Whether the gate can probe without a client at an upstream where the session may be.
     pub(crate) fn has_prover(&self) -> bool {
         let (state, upstreams) = (self.state.lock(), self.upstreams.lock());
         state.search.has_home_among(&upstreams.provers) || state.search.is_pending(&upstreams)
     }
 
-    /// The reason, if the session is stray and each prover has looked for it.
+    /// Why the session was not found, if it is stray and each prover has probed for it.
     pub(crate) fn why_not_found(&self) -> Option<String> {
         let (state, upstreams) = (self.state.lock(), self.upstreams.lock());
         let is_given_up = state.search.is_stray(&upstreams) && !state.search.is_pending(&upstreams);
         is_given_up.then(|| state.search.why_not_found(&upstreams))
     }
 
-    /// Takes the result of a look at this upstream. `on_change` is called if it becomes the case's finding. False if no wait
-    /// can have changed.
+    /// Records the result of a probe at this upstream. `on_change` is called if it becomes the orphan's finding. Returns
+    /// false if no wait can have changed.
     pub(crate) fn record_probe(
         &self,
         upstream: &str,
@@ -267,7 +277,7 @@ impl OrphanedSession {
         now: Instant,
         on_change: impl FnOnce(&ProbeFinding),
     ) -> bool {
-        // One lock for all, so that no raise sees the look without its finding.
+        // Hold the lock throughout, so that no raise sees the probe as done before its finding is recorded.
         let (mut state, upstreams) = (self.state.lock(), self.upstreams.lock());
         let was_awaited = state.probes_requested.remove(upstream) || state.search.is_unprobed(upstream);
         let has_changed = state.search.record(upstream, &finding, &upstreams)
@@ -291,13 +301,13 @@ impl OrphanState {
         }
     }
 
-    /// `settles_at` is `settle_after` from now. False if the finding is no news.
+    /// Records a finding, and returns false if it changes nothing. `settles_at` is `settle_after` from now.
     fn record(&mut self, finding: ProbeFinding, settles_at: Instant) -> bool {
         if self.finding == Some(ProbeFinding::Gone) {
             return false;
         }
         if self.finding == Some(ProbeFinding::Alive) {
-            // If the session gets out of sight, it is like one whose answer was lost at that moment.
+            // If no later probe can see the session, it counts like one whose response was lost at this moment.
             self.until = self.until.max(settles_at);
         } else if finding == ProbeFinding::Alive {
             self.times_alive += 1;
@@ -305,7 +315,8 @@ impl OrphanState {
         self.finding.replace(finding) != self.finding
     }
 
-    /// Whether raises wait for a prover's look. A session with a home doesn't wait for other upstreams, which may be silent.
+    /// Whether raises wait for a prover's probe. If the session has a home, they don't wait for other upstreams, which
+    /// may never answer.
     fn awaits_probe(&self, upstreams: &ProofUpstreams) -> bool {
         self.finding.is_none() && self.search.has_home_among(&upstreams.provers)
             || !self.probes_requested.is_disjoint(&upstreams.provers)
@@ -313,19 +324,19 @@ impl OrphanState {
     }
 }
 
-/// All cases of one keeper. A case ends when nothing waits for it any more.
+/// All orphaned sessions that one keeper knows. The references are weak, so an orphan ends when nothing waits for it.
 #[derive(Debug, Default)]
 pub(crate) struct OrphanRegistry {
     orphans: Mutex<Vec<Weak<OrphanedSession>>>,
     upstreams: Arc<Mutex<ProofUpstreams>>,
     pub(crate) client_probers: ClientProbers,
-    /// Told of each new case.
+    /// Wakes the tasks that probe when there is a new orphan.
     pub(crate) opened: Notify,
     count: AtomicU64,
 }
 
 impl OrphanRegistry {
-    /// Opens a case. Without proof, its writes count as settled at `until`.
+    /// Registers an orphaned session. Without proof, its writes count as settled at `until`.
     pub(crate) fn open(
         &self,
         session: StoreSession,
@@ -356,13 +367,14 @@ impl OrphanRegistry {
         orphan
     }
 
-    /// How many cases have opened so far. A later call of [`OrphanRegistry::unresolved`] has those of them that are still open.
+    /// How many orphans were registered so far. A later call of [`OrphanRegistry::unresolved`] includes all of them that
+    /// are still unresolved.
     #[inline]
     pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// The cases that a look at the store could still change.
+    /// The orphans whose finding a probe could still change.
     pub(crate) fn unresolved(&self) -> Vec<Arc<OrphanedSession>> {
         let mut all = self.orphans.lock();
         all.retain(|orphan| orphan.strong_count() > 0);
@@ -372,8 +384,9 @@ impl OrphanRegistry {
         all.iter().filter_map(Weak::upgrade).filter(is_open).collect()
     }
 
-    /// A new holder has come. Its raise waits for one more look at this upstream, for its sessions and the stray ones
-    /// whose time is over, or could end before that look. The caller tells [`OrphanRegistry::opened`].
+    /// Makes raises wait for one more probe at this upstream, because a new holder has come. This concerns the upstream's
+    /// own orphans and the stray ones, if their time is over or could end before that probe. The caller has to notify
+    /// [`OrphanRegistry::opened`].
     pub(crate) fn request_probe(&self, upstream: &str) {
         let soon = Instant::now() + PROBE_DELAY_USUAL;
         for orphan in self.unresolved() {
@@ -382,7 +395,7 @@ impl OrphanRegistry {
             let is_due = is_open && state.until <= soon && state.finding != Some(ProbeFinding::Alive);
             if is_due && (state.search.is_home(upstream) || state.search.is_stray(&self.upstreams.lock())) {
                 state.probes_requested.insert(upstream.to_owned());
-                // No regular look comes there. But its name or its primary may have moved.
+                // Regular probes skip an upstream that is ruled out. But its name or its primary may have moved.
                 if state.search.is_ruled_out(upstream) {
                     self.opened.notify_waiters();
                 }
@@ -403,7 +416,7 @@ impl OrphanRegistry {
     }
 }
 
-/// Within this time, a look follows the arrival of a new holder.
+/// A probe usually follows the arrival of a new holder within this time.
 const PROBE_DELAY_USUAL: Duration = Duration::from_millis(500);
-/// How long after its time a case stays open.
+/// How long an orphan without proof is kept after its wait is over.
 const UNCHECKED_MAX: Duration = Duration::from_secs(3600);

@@ -1,46 +1,48 @@
-//! How the active gates agree on what was last seen of a lost session.
+//! How several active gates agree on the state of a *lost session*: a connection to the store whose response was
+//! lost, so that its write may still take effect. Each gate tracks such a session as an *orphan*.
 //!
-//! Any gate can look with a holder's login, also the session's own gate. The session's key has the latest sighting.
-//! Each gate writes there when its own look has changed something, and takes what the others write for a look of its
-//! own. So a session that is seen alive holds raises at every gate, and a later look at any gate can end that.
+//! Any gate can probe the store for the session with a holder's login, also the session's own gate. The session's key
+//! in the shared ledger has the latest probe result. Each gate writes the key when its own probe has shown a change,
+//! and treats the other gates' results like its own. So a session that is seen alive blocks raises at every gate, and
+//! a later probe at any gate can unblock them.
 
 use serde::{Deserialize, Serialize};
 
-/// What a gate has last seen of a lost session.
+/// The result of the latest probe for a lost session.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, Debug)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ProbeResult {
     Gone,
     Alive,
-    /// In the key, it says that the session was alive before.
+    /// The probe could not tell. The key only gets this value if the session was seen alive before.
     OutOfSight,
 }
 
-/// What one gate's case of the session has.
+/// What this gate's own orphan says about the session.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct LocalProbeState {
     pub(crate) latest: Option<ProbeResult>,
-    /// How often the session has come into sight. A later look may have lost it again before anybody was told.
+    /// How often the result has changed to alive. A later probe may have replaced that result before it was shared.
     pub(crate) times_alive: u64,
 }
 
-/// What the session's key has, as far as this gate has heard.
+/// The content of the session's key, as far as this gate knows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct StoredProbeResult {
     pub(crate) probe_result: Option<ProbeResult>,
     pub(crate) revision: i64,
 }
 
-/// What makes the case and the key agree.
+/// The next step that brings this gate's orphan and the session's key into agreement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ProbeSyncStep {
-    /// Give this to the case.
+    /// Record this result in the orphan.
     Take(ProbeResult),
-    /// Write this into the key, unless that has changed.
+    /// Write this result into the key, unless the key has changed.
     Write(ProbeResult),
 }
 
-/// When one gate's case and the key have last agreed.
+/// The point at which this gate's orphan and the session's key last agreed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct ProbeSync {
     revision: i64,
@@ -48,7 +50,7 @@ pub(crate) struct ProbeSync {
 }
 
 impl ProbeSync {
-    /// What to do next. When that is done, or if there is nothing to do, call [`ProbeSync::record`].
+    /// The next step. When it is done, or if there is none, call [`ProbeSync::record`].
     pub(crate) fn next(&self, local: LocalProbeState, stored: StoredProbeResult) -> Option<ProbeSyncStep> {
         let is_alive_here = local.times_alive > self.times_alive
             || local.latest == Some(ProbeResult::Alive) && !self.has_to_take(stored);
@@ -68,14 +70,14 @@ impl ProbeSync {
         }
     }
 
-    /// The key of this revision accounts for all that the case has seen.
+    /// Records that the key at this revision accounts for all results of this gate's own probes.
     pub(crate) fn record(&mut self, local: LocalProbeState, revision: i64) {
         if revision >= self.revision {
             (self.revision, self.times_alive) = (revision, local.times_alive);
         }
     }
 
-    /// Whether the key has a sighting that the case lacks. Until then, the case's time means nothing.
+    /// Whether the key has a result that the orphan lacks. The orphan's timeout must not count until it has that result.
     pub(crate) fn has_to_take(&self, stored: StoredProbeResult) -> bool {
         stored.probe_result.is_some() && stored.revision > self.revision
     }

@@ -1,4 +1,9 @@
-//! What a run that has ended uncleanly leaves behind, and which raises have to wait for it.
+//! Decides which raises have to wait for a run of a gate that has crashed or stopped uncleanly, and for how long.
+//! The writes of such a run may still take effect at the store.
+//!
+//! The run has recorded in the ledger which resources it used, which upstreams could write them, and its sessions
+//! there. Only raises of those resources wait. Each session becomes an *orphan* ([`OrphanedSession`]), and proof that the orphans
+//! are gone can end the wait early.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -7,7 +12,7 @@ use std::time::{Duration, Instant};
 use super::{OrphanRegistry, OrphanedSession, RaiseWait, ResourceId, SessionRecord, UpstreamReach};
 use crate::decide::rules::NamePattern;
 
-/// What the store knows of such a run. The default knows nothing, so that every raise waits.
+/// What the ledger has recorded about an unclean run. The default knows nothing, so that every raise waits.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct UncleanRunRecord {
     /// The resources that were in use. `None` means all.
@@ -22,9 +27,9 @@ pub(crate) struct UncleanRunRecord {
 /// Which parts of [`UncleanRunRecord`] have settled.
 #[derive(Clone, Debug)]
 pub(crate) struct SettledParts {
-    /// In the order of the sessions.
+    /// Whether each recorded session has settled, in the order of [`UncleanRunRecord::sessions`].
     sessions: Vec<bool>,
-    /// The writes outside of these sessions.
+    /// Whether the writes outside of these sessions have settled.
     unrecorded: bool,
 }
 
@@ -35,7 +40,7 @@ impl SettledParts {
 }
 
 impl UncleanRunRecord {
-    /// False if that is no news.
+    /// Records which parts have settled. Returns false if that changes nothing.
     pub(crate) fn record(&mut self, settled: &SettledParts) -> bool {
         let mut has_changed = settled.unrecorded && !std::mem::replace(&mut self.is_complete, true);
         for (record, settled) in self.sessions.iter_mut().zip(&settled.sessions) {
@@ -45,11 +50,11 @@ impl UncleanRunRecord {
     }
 }
 
-/// The wait for one run.
+/// The wait for the writes of one unclean run.
 #[derive(Debug)]
 pub(crate) struct UncleanRun {
     used: Option<HashSet<ResourceId>>,
-    /// Each with its patterns. `None` is one that can't be read, and fits every name.
+    /// Each upstream with its parsed patterns. `None` is a pattern that can't be parsed, and fits every name.
     reaches: Vec<(UpstreamReach, Vec<Option<NamePattern>>)>,
     orphans: Vec<Arc<OrphanedSession>>,
     is_complete: bool,
@@ -57,7 +62,7 @@ pub(crate) struct UncleanRun {
 }
 
 impl UncleanRun {
-    /// Opens a case for each session. Without proof, the run's writes count as settled when `wait` has passed
+    /// Registers an orphan for each session. Without proof, the run's writes count as settled when `wait` has passed
     /// after `since`.
     pub(crate) fn new(
         left: UncleanRunRecord,
@@ -131,7 +136,7 @@ impl UncleanRun {
         }
     }
 
-    /// What the sessions add to the reason for a wait, for people.
+    /// Explains to operators which session a raise of this resource waits for, if any.
     pub(crate) fn why(&self, name: Option<&str>, registry: &OrphanRegistry, now: Instant) -> Option<String> {
         let worst = self
             .orphans_of(name)
@@ -154,7 +159,7 @@ impl UncleanRun {
         fitting.map(|(reach, _)| reach)
     }
 
-    /// All cases but those at upstreams that are known not to reach the resource.
+    /// All orphans, except those at upstreams that are known not to write the resource.
     fn orphans_of(&self, name: Option<&str>) -> impl Iterator<Item = &Arc<OrphanedSession>> {
         let mut unrelated: HashSet<&str> = self.reaches.iter().map(|(reach, _)| &*reach.upstream).collect();
         for reach in self.reaches_of(name) {

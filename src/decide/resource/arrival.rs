@@ -1,4 +1,9 @@
-//! A request arrives at all its fences at once. It is admitted, refused, or has to wait and arrive again.
+//! Decides about a request that the lock-free fast path could not admit. The request *arrives* at the fences of all
+//! its resources at once. It is admitted, is refused, or has to wait and arrive again.
+//!
+//! The steps are: join each resource (record in the ledger that this gate uses it), check the floors that stand in
+//! for forgotten marks, have a lock service confirm new tokens, and then compare and raise. The code is pure. Its
+//! caller, the *shell*, holds the locks of the fences and carries out the effects.
 
 use smallvec::SmallVec;
 
@@ -11,7 +16,7 @@ use crate::decide::fence::{
 };
 use crate::decide::membership::JoinPurpose;
 
-/// What the machine knows of a request. The shell keeps it from one arrival to the next.
+/// What the state machine knows of a request. The shell keeps it from one arrival to the next.
 #[derive(Clone, Copy, Hash, Debug)]
 pub(crate) struct ArrivingRequest {
     /// False if too many requests wait already.
@@ -38,18 +43,18 @@ impl ArrivingRequest {
 /// One resource that a request needs.
 pub(crate) struct ArrivalPart<'a, O, C> {
     pub(crate) transition: ResourceTransition<'a, O, C>,
-    /// What the request presents. It has no offer.
+    /// What the request presents for the resource. It has no proposed token yet.
     pub(crate) purpose: JoinPurpose,
     /// A lock service has to confirm the token before it can count as a new holder's.
     pub(crate) is_unconfirmed: bool,
 }
 
-/// The result of [`arrive`]. An index is that of a part.
+/// The result of [`arrive`]. Each index in it is the position of an [`ArrivalPart`].
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum ArrivalOutcome {
     /// The request was compared with the marks or the floors of its resources.
     Compared(ArrivalDecision),
-    /// A fence is away. The request waits for joins, or a cached mark or a failed join refuses it.
+    /// The gate has not joined a resource. The request waits for the join, or a cached mark or a failed join refuses it.
     Unjoined(ArrivalDecision),
     /// Ask the lock services about these parts, and arrive again. Nothing has changed.
     Unconfirmed(Vec<usize>),
@@ -76,7 +81,7 @@ impl ArrivalOutcome {
     }
 }
 
-/// Takes a request, for the first time or again. `origin` gives the origin of a part's token.
+/// Handles the first or a later arrival of a request. `origin` says who has sent the token of a part.
 ///
 /// Afterwards the shell has to carry out [`ArrivalPart::into_effects`] for each part.
 pub(crate) fn arrive<O: Clone, C: ResourceContext>(
@@ -103,7 +108,8 @@ pub(crate) fn arrive<O: Clone, C: ResourceContext>(
     }
 }
 
-/// A single gate knows all marks, and its raise records the use too. So it joins only for an admission.
+/// Whether a resource must be joined first. A single gate knows all marks, and a raise writes its usage record too.
+/// So it only joins for a request that it would admit.
 fn needs_join<O: Clone, C: ResourceContext>(parts: &[ArrivalPart<'_, O, C>]) -> bool {
     let Some(unjoined) = parts.iter().find(|part| part.transition.is_unjoined()) else {
         return false;
@@ -111,7 +117,7 @@ fn needs_join<O: Clone, C: ResourceContext>(parts: &[ArrivalPart<'_, O, C>]) -> 
     unjoined.transition.context.is_shared() || parts.iter().all(ArrivalPart::fits_the_mark)
 }
 
-/// Joins the resources that are away, unless a cached mark refuses the request.
+/// Joins the unjoined resources, unless a cached mark refuses the request.
 fn join_first<O: Clone, C: ResourceContext>(
     parts: &mut [ArrivalPart<'_, O, C>],
     request: &mut ArrivingRequest,
@@ -133,7 +139,7 @@ fn join_first<O: Clone, C: ResourceContext>(
     for (index, part) in parts.iter_mut().enumerate() {
         let transition = &mut part.transition;
         if has_waited && transition.is_unjoined() && transition.machine.has_join_failed() {
-            // The ledger could not store the use.
+            // The ledger could not store the usage record.
             arrival = ArrivalDecision::Unstored;
         } else if transition.can_start_join() {
             let proposal = may_propose
@@ -152,7 +158,8 @@ fn join_first<O: Clone, C: ResourceContext>(
     arrival
 }
 
-/// The parts whose token would count as a new holder's without a confirmation. A request that is refused anyway has none.
+/// The parts whose token would count as a new holder's, and still needs a confirmation. The list is empty for a
+/// request that is refused anyway.
 fn parts_to_confirm<O, C>(parts: &[ArrivalPart<'_, O, C>]) -> Vec<usize> {
     let mut unconfirmed = Vec::new();
     if !parts.iter().any(|part| part.is_unconfirmed) {
@@ -174,7 +181,7 @@ fn parts_to_confirm<O, C>(parts: &[ArrivalPart<'_, O, C>]) -> Vec<usize> {
     unconfirmed
 }
 
-/// Lets the fences decide, all of which know their mark.
+/// Compares the request with its fences, and raises them if needed. Each fence must know its mark.
 fn compare_and_raise<O: Clone, C: ResourceContext>(
     parts: &mut [ArrivalPart<'_, O, C>],
     may_wait: bool,
@@ -250,7 +257,8 @@ impl<O: Clone, C: ResourceContext> ArrivalPart<'_, O, C> {
 }
 
 impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
-    /// A floor refuses what the forgotten mark would have refused. It admits nothing: even an equal token needs a raise.
+    /// Why the floor refuses the request, if the resource has seen no token. A floor refuses what the forgotten mark
+    /// would have refused. It admits nothing: even an equal token needs a raise.
     pub(super) fn floor_refusal(&self, purpose: &JoinPurpose, index: usize) -> Option<ArrivalDecision> {
         if self.machine.core.highest().is_some() {
             return None;
@@ -258,9 +266,9 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         purpose.refusal(index, self.context.floor(purpose.format)?)
     }
 
-    /// A request has the highest token. `effects` are those of its raise, if it has brought that token.
+    /// Records that a request has the highest token. If it has raised the fence, `effects` are those of the raise.
     pub(super) fn accept_token(&mut self, effects: FenceEffects, origin: impl Fn() -> O, now: Moment) {
-        // An arrival wakes others only if it shuts the door.
+        // An arrival wakes other requests only if it shuts the fast path.
         let has_raised = effects.wake;
         if has_raised {
             let origin = origin();

@@ -1,5 +1,8 @@
-//! A mark that one of several gates has read without recording a use, because the mark refuses the request.
-//! For a moment it refuses further requests too, so that a stale holder's attempts don't each cost a transaction.
+//! A short-lived cache that refuses stale tokens without a call to the shared ledger, where all gates are active.
+//!
+//! A gate reads a resource's mark when it tries to *join* the resource. If the mark refuses the request, the gate
+//! writes no usage record, so it won't be told when the mark changes. The mark still refuses further requests for a
+//! moment. Otherwise each attempt of a stale holder would cost a transaction.
 
 use std::time::Duration;
 
@@ -11,16 +14,18 @@ use crate::decide::membership::JoinPurpose;
 pub(crate) struct CachedMark {
     /// The mark, or the floor of a resource without one.
     pub(super) highest: Token,
-    /// The format of the request that it was read for.
+    /// The token format of the request that the mark was read for.
     pub(super) format: TokenFormat,
     pub(super) asked_at: Moment,
 }
 
 impl CachedMark {
-    /// Only a reset can make a refusal wrong. So the operator gets the answer to a reset only after this time.
+    /// How long the mark is used. Only a reset can make its refusals wrong, so the operator gets the response to a reset
+    /// only after this time.
     pub(crate) const TTL: Duration = Duration::from_millis(250);
 
-    /// Why it refuses part number `index` of a request that first came at `came_at`.
+    /// Why the mark refuses a request that first arrived at `came_at`, if it does. `index` is the resource's position in
+    /// the request.
     pub(super) fn refusal(
         &self,
         purpose: &JoinPurpose,
@@ -29,7 +34,7 @@ impl CachedMark {
     ) -> Option<ArrivalDecision> {
         let refusal = purpose.refusal(index, self.highest)?;
         let ttl = match refusal {
-            // Any raise at another gate can bring the token within reach.
+            // A raise at another gate can make the step small enough at any time.
             ArrivalDecision::StepTooLarge { .. } => Duration::ZERO,
             _ => CachedMark::TTL,
         };

@@ -1,4 +1,8 @@
-//! A change of the mark: it begins, waits for older writes, goes to the ledger, and ends with the ledger's answer.
+//! The transitions of a resource's state machine during a *change* of its mark: a raise, or an operator's reset.
+//!
+//! A change shuts the fence, waits for older writes (the *drain*), goes to the ledger to become durable, and ends with
+//! the ledger's response. If all gates are active, a change can also begin at another gate. This gate then finds it as
+//! a *pending change* in the shared ledger, and drains for it too.
 
 use std::time::Duration;
 
@@ -14,7 +18,7 @@ use crate::decide::membership::{JoinResult, MarkLevel, PendingChange, RequestedC
 impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
     pub(super) fn reset(&mut self, token: Token, format: TokenFormat, now: Moment) {
         self.machine.format = Some(format);
-        // A raise that the ledger has already comes first.
+        // A raise that is already on its way to the ledger takes effect before the reset.
         let from = match self.machine.core.step() {
             FenceStep::Committing(raise) => Some(raise.token),
             FenceStep::Open | FenceStep::Draining | FenceStep::Unstored { .. } => self.machine.core.mark(),
@@ -37,7 +41,8 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.push_effects(effects);
     }
 
-    /// A gate that is away has nothing to drain. Its next join finds the want.
+    /// Handles another gate's pending change. A gate that has not joined the resource has nothing to drain, and its next
+    /// join finds the change.
     pub(super) fn on_pending_change(&mut self, pending_change: PendingChange, now: Moment) {
         if !self.is_unjoined() {
             let (PendingChange::Raise(level) | PendingChange::Reset(level, _)) = pending_change;
@@ -47,7 +52,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         }
     }
 
-    /// Shuts the fence for a change that the shared ledger has. The ledger hears of it when the fence has drained.
+    /// Shuts the fence for a pending change of the shared ledger. The ledger is notified when the fence has drained.
     pub(super) fn follow(&mut self, pending_change: PendingChange, now: Moment) -> FenceEffects {
         let not_before = self.context.not_before(None, now);
         let core = &mut self.machine.core;
@@ -132,7 +137,8 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.effects.push(ResourceEffect::Persist(own));
     }
 
-    /// The other gates can drain while this one still waits for its own writes, or for the ledger.
+    /// Tells the other gates of this gate's raise early. They can then drain while this gate still waits for its own
+    /// writes, or for the ledger.
     fn announce(&mut self) {
         let core = &self.machine.core;
         let waits = matches!(core.step(), FenceStep::Draining | FenceStep::Committing(_));
@@ -171,7 +177,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.push_effects(effects);
     }
 
-    /// The ledger of a single gate stores what it gets, and records the use with it.
+    /// The reply that a single gate's ledger implies. That ledger stores the mark as requested, with the usage record.
     fn reply_to(&self, persist: PersistRequest) -> ChangeReply {
         let mark = MarkLevel {
             is_vacant: false,
@@ -225,8 +231,8 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         effects
     }
 
-    /// Takes from the ledger's answer what the core doesn't know of. This comes before the door opens, because requests
-    /// read the door's flags without a lock. `has_new_holder` says that the holder of a new mark is at this gate.
+    /// Applies the parts of the ledger's response that the core doesn't handle. Call this before the fast path opens,
+    /// because requests read its flags without a lock. `has_new_holder` says that the holder of a new mark is at this gate.
     pub(super) fn apply_join_result(&mut self, join_result: &JoinResult, has_new_holder: bool) {
         self.machine.cached_mark = None;
         self.machine.is_joined_without_mark = join_result.is_joined && join_result.mark.is_none();

@@ -1,4 +1,8 @@
-//! What comes out of the machine: commands for the ledger, wake-ups, timers, and notifications.
+//! The output of a resource's state machine: commands for the ledger, wake-ups, timers, and notifications.
+//!
+//! The machine is pure, so its caller, the *shell*, carries them out. A gate *joins* a resource by writing a usage
+//! record to the ledger, and *leaves* by deleting it. The type parameter `O` is the *origin* of a token: what the shell
+//! remembers about the request that brought it.
 
 use std::time::Duration;
 
@@ -9,13 +13,13 @@ use crate::decide::membership::{JoinPurpose, MarkLevel, RequestedChange};
 /// Something that the shell has to do. The commands of one transition go to the ledger in their order.
 #[derive(Debug)]
 pub(crate) enum ResourceEffect<O> {
-    /// Ask the ledger to record a use. Answer with [`super::ResourceEvent::Joined`].
+    /// Ask the ledger to write a usage record. Answer with [`super::ResourceEvent::Joined`].
     Join(JoinRequest<O>),
-    /// Ask the ledger to delete the use that a join has just recorded. Do so before the next event.
+    /// Ask the ledger to delete the usage record that a join has just written. Do so before the next event.
     Leave,
     /// Tell the other gates of a higher token that can't go to the ledger yet.
     Announce(MarkLevel),
-    /// The fence has drained, so ask the ledger to end the change. `None` means that the change is another gate's.
+    /// The fence has drained, so ask the ledger to finish the change. `None` means that the change is another gate's.
     /// Answer with [`super::ResourceEvent::Durable`].
     Persist(Option<RequestedChange>),
     /// Wake and unregister all requests and sessions. A request that still waits registers again.
@@ -29,14 +33,15 @@ pub(crate) enum ResourceEffect<O> {
     ResetDone(Token),
     /// The operator's reset to this token will never happen, because another gate has changed the mark.
     ResetDropped(Token),
-    /// The gate has joined. If the use is brief, leave right after the new holder's requests.
+    /// The gate has joined. For an eager release, leave right after the new holder's requests.
     PlanRelease {
         is_eager_release: bool,
     },
     Notify(ResourceNotification<O>),
 }
 
-/// News for the rest of the gate: for the log, the metrics, the texts of refusals and the watch. The machine needs no answer.
+/// An event for the rest of the gate: the log, the metrics, the texts of refusals, and the watch of the lock services.
+/// The machine needs no response.
 #[derive(Debug)]
 pub(crate) enum ResourceNotification<O> {
     /// A token was refused at this fence.
@@ -51,13 +56,14 @@ pub(crate) enum ResourceNotification<O> {
         before: Option<Token>,
         origin: O,
     },
-    /// The highest token came to another gate.
+    /// The highest token has arrived at another gate.
     RaisedElsewhere,
-    /// A holder has come to a vacant fence. `mark` is `None` if a pending raise will name the holder.
+    /// A holder has presented the highest token, which had no known holder so far. `mark` is `None` if a pending raise
+    /// will name the holder.
     Occupied { mark: Option<Token>, origin: O },
-    /// A join has found its own offer as the mark, so the holder has come back. Brief uses should last longer.
+    /// A join has found its proposed token as the mark, so the holder has come back. Eager releases should wait longer.
     HolderReturned,
-    /// The door has opened after a change that took this long.
+    /// The fast path has opened after a change that took this long.
     Drained(Duration),
 }
 
@@ -66,19 +72,19 @@ pub(crate) enum ResourceNotification<O> {
 pub(crate) struct FinishedRaise<O> {
     pub(crate) token: Token,
     pub(crate) before: Option<Token>,
-    /// Higher than `token` if another raise follows.
+    /// The highest token seen. It is higher than `token` if another raise follows.
     pub(crate) highest: Option<Token>,
     pub(crate) drained: Duration,
     pub(crate) origin: O,
 }
 
-/// One join. The shell keeps it until the ledger answers.
+/// One request to join a resource. The shell keeps it until the ledger answers.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct JoinRequest<O> {
     pub(crate) purpose: JoinPurpose,
-    /// An operator's token can be compared with any kind of mark.
+    /// Whether the token is an operator's. Such a token can be compared with a mark of any format.
     pub(super) is_operator: bool,
-    /// The origin of the offer, if `purpose` has one.
+    /// The origin of the proposed token, if `purpose` has one. The join may raise the mark to that token.
     pub(super) proposed_by: Option<O>,
 }
 

@@ -1,4 +1,8 @@
-//! What goes into the machine: its events, and the facts that it may ask for.
+//! The input of a resource's state machine: the events that drive it, and the facts that it may query.
+//!
+//! Most events are responses of the ledger, which stores the marks durably. A gate *joins* a resource by writing a
+//! usage record there. A join may carry a *proposed token*, which raises the mark in the same step. The type parameter
+//! `O` is the *origin* of a token: what the machine's caller remembers about the request that brought it.
 
 use super::effect::JoinRequest;
 use crate::base::{Moment, Token, TokenFormat};
@@ -9,32 +13,32 @@ use crate::decide::membership::{JoinResult, PendingChange};
 pub(crate) enum ResourceEvent<O> {
     /// A pending change may be able to go on: a timer has run out, the last flight has settled, or a wait has ended.
     Advance,
-    /// The answer to a committed write is lost. The write is in doubt until then.
+    /// The response to a committed write is lost. The write is in doubt until `until`.
     ResponseLost { until: Moment },
-    /// There is proof that such a write has settled.
+    /// There is proof that the write which was in doubt until `until` has settled.
     DoubtProven { until: Moment },
-    /// The gate needs the ledger's mark, and has no token to present. It joins if the fence is away.
+    /// The gate needs the ledger's mark, and has no token to present. It joins the resource if it has not yet.
     FetchMark { format: TokenFormat },
-    /// The answer to [`super::ResourceEffect::Join`].
+    /// The response to [`super::ResourceEffect::Join`].
     Joined {
         request: JoinRequest<O>,
         response: LedgerResponse<JoinReply>,
-        /// Whether the request's offer may still start a raise. It may not if the gate has stopped serving, or if a
-        /// lock service has to confirm the token by now.
+        /// Whether the request's proposed token may still start a raise. It may not if the gate has stopped serving, or
+        /// if a lock service has to confirm the token by now.
         may_raise: bool,
     },
-    /// Another gate wants to change the mark.
+    /// Another gate has stored a pending change: a raise or a reset that waits for this gate to leave the resource.
     ChangePending(PendingChange),
-    /// An operator sets the mark. No reset may be pending, and one of several gates must have joined.
+    /// An operator sets the mark. No other reset may be pending. If several gates are active, this one must have joined.
     Reset { token: Token, format: TokenFormat },
-    /// The watch raises the mark above a holder that is gone. The token must compare as a raise, and one of several
-    /// gates must have joined.
+    /// The watch of the lock service raises the mark above a holder that is gone. The token must compare as a raise.
+    /// If several gates are active, this one must have joined.
     ShutOut {
         token: Token,
         format: TokenFormat,
         origin: O,
     },
-    /// The answer to [`super::ResourceEffect::Persist`].
+    /// The response to [`super::ResourceEffect::Persist`].
     Durable(LedgerResponse<ChangeReply>),
 }
 
@@ -45,11 +49,11 @@ pub(crate) enum LedgerResponse<T> {
     Failed,
     /// The ledger of a single gate has done what it was asked.
     Done,
-    /// A shared ledger says what it has now, because other gates change it too.
+    /// A shared ledger returns its present state, because other gates change it too.
     Shared(T),
 }
 
-/// A shared ledger's answer to a change.
+/// A shared ledger's response to a change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChangeReply {
     pub(crate) join_result: JoinResult,
@@ -57,30 +61,30 @@ pub(crate) struct ChangeReply {
     pub(crate) has_dropped_reset: bool,
 }
 
-/// A shared ledger's answer to a join.
+/// A shared ledger's response to a join.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JoinReply {
     pub(crate) join_result: JoinResult,
-    /// The standing is no older than this.
+    /// When the ledger was asked. The join result is no older than this.
     pub(crate) asked_at: Moment,
     pub(crate) proposal: ProposalOutcome,
     /// The watch knows that the resource's lock has no holder.
     pub(crate) is_unheld: bool,
 }
 
-/// What a join has done with its offer.
+/// What a join has done with its proposed token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum ProposalOutcome {
-    /// Nothing, or the join had no offer.
+    /// Nothing, or the join had no proposed token.
     Unused,
     /// The token has become the mark.
     Raised { before: Option<Token> },
-    /// The token has become the want.
+    /// The token has become the pending change, because the raise has to wait.
     Pending,
 }
 
 impl ProposalOutcome {
-    /// From what the join's transaction has written. `before` is the mark that it has found.
+    /// Derives the outcome from what the join's transaction has written. `before` is the mark that it has found.
     pub(crate) fn of(has_raised: bool, is_pending: bool, before: Option<Token>) -> ProposalOutcome {
         match (has_raised, is_pending) {
             (_, true) => ProposalOutcome::Pending,
@@ -90,17 +94,17 @@ impl ProposalOutcome {
     }
 }
 
-/// What the rest of the gate knows about one resource. The machine asks only where it needs an answer, because some
-/// answers cost a lock. An answer depends on no other time than `now`.
+/// What the rest of the gate knows about one resource. The machine calls a method only when it needs the result,
+/// because some methods take a lock. A result must depend on no other time than `now`.
 pub(crate) trait ResourceContext {
-    /// Whether other gates are active too. Then the mark of a fence that is away is only a memory.
+    /// Whether other gates are active too. Then the mark of an unjoined fence may be outdated.
     fn is_shared(&self) -> bool;
 
-    /// The floor that counts while the resource has no mark.
+    /// The floor: the lowest valid token while the resource has no mark, because its mark may have been forgotten.
     fn floor(&self, format: TokenFormat) -> Option<Token>;
 
     /// The moment before which no change may go to the ledger, because writes that this fence doesn't count can still
-    /// land. `token` is that of a pending raise.
+    /// land. `token` is the token of the pending raise, if there is one.
     fn not_before(&self, token: Option<Token>, now: Moment) -> Moment;
 
     /// Whether a raise to this token has to wait for a rename. `None` stands for any token.

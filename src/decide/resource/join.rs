@@ -1,4 +1,8 @@
-//! The gate joins a resource whose fence is away, and takes the ledger's answer.
+//! The transitions of a resource's state machine while the gate *joins* the resource.
+//!
+//! A gate must join before it admits a request: it writes a usage record to the ledger, so that new holders wait for
+//! its writes, also after a crash. A ledger that several active gates share also returns the mark. A join can carry a
+//! *proposed token*, which such a ledger turns into the mark, or into a pending change, in the same transaction.
 
 use super::cached_mark::CachedMark;
 use super::effect::{JoinRequest, ResourceEffect, ResourceNotification};
@@ -32,7 +36,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.effects.push(ResourceEffect::Join(request));
     }
 
-    /// The token that a join may raise the mark to. A shared ledger does that at once, so there is no offer while this
+    /// The token that a join may raise the mark to. A shared ledger raises at once, so no token is proposed while this
     /// gate waits for writes that the ledger doesn't know of.
     pub(super) fn proposed_token_of(&self, purpose: &JoinPurpose, now: Moment) -> Option<MarkLevel> {
         let Claim::Token(token) = purpose.claim else {
@@ -63,7 +67,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
                 self.machine.join = JoinState::Failed;
                 self.effects.push(ResourceEffect::Leave);
             }
-            // A raise has overtaken the join.
+            // A raise has begun while the join was under way, so the join's response no longer matters.
             _ if !self.is_unjoined() => {}
             LedgerResponse::Done => self.open_with_known_mark(),
             LedgerResponse::Shared(reply) => self.apply_reply(&mut request, &reply, now),
@@ -79,7 +83,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.machine.core.learn(self.fast_path, mark, true);
     }
 
-    /// Takes the origin out of `request` if the join has used its offer.
+    /// Applies a shared ledger's reply. Takes the origin out of `request` if the join has used the proposed token.
     fn apply_reply(&mut self, request: &mut JoinRequest<O>, reply: &JoinReply, now: Moment) {
         let remembered = self.machine.core.mark();
         let has_raised = matches!(reply.proposal, ProposalOutcome::Raised { .. });
@@ -100,7 +104,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         if mark != remembered && !has_raised {
             self.notify(ResourceNotification::RaisedElsewhere);
         }
-        // Before the effects, because the offer decides whether the want is this gate's own raise.
+        // This comes before the effects, because it decides whether the pending change is this gate's own raise.
         self.record_proposal(request, reply);
         self.push_effects(effects);
     }
@@ -145,8 +149,8 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         }
     }
 
-    /// Another user or a new floor has kept the join from raising the mark. The raise starts now, and not only when the
-    /// request arrives again. Otherwise a pipeline's commands would raise their marks one by one.
+    /// Starts a raise for a proposed token that the join has not used, because of another gate or a new floor. If the
+    /// raise waited for the request's next arrival, a pipeline's commands would raise their marks one by one.
     fn raise_unused_proposal(&mut self, purpose: &JoinPurpose, origin: &O, now: Moment) {
         let Some(level) = purpose.proposed_token else {
             return;

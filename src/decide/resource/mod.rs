@@ -1,15 +1,16 @@
-//! The state machine of one resource at one gate. It decides when the gate joins the resource, what a change of the
-//! mark asks of the ledger, and what the ledger's answers and the wants of other gates mean.
+//! The state machine of one resource at one gate. It connects the resource's fence to the ledger, which stores the
+//! marks durably. It decides when the gate *joins* the resource (records in the ledger that it uses it), when a raise
+//! or a reset goes to the ledger, and what the ledger's responses and the changes of other gates mean.
 //!
 //! An event and one `now` go in, and a list of [`ResourceEffect`]s comes out. The machine has no lock, clock or waker.
-//! Two shells run it: `marks/keeper/` in the gate, and `tests/models/membership/keeper.rs` in the model.
+//! Two callers, the *shells*, run it: `marks/keeper/` in the gate, and `tests/models/membership/keeper.rs` in the model.
 //!
 //! | file | has |
 //! | --- | --- |
 //! | `event.rs`, `effect.rs` | what goes in, and what comes out |
 //! | `arrival.rs` | a request arrives at all its fences at once |
 //! | `join.rs` | the gate joins the resource |
-//! | `change.rs` | a raise or a reset goes to the ledger, and the answer comes back |
+//! | `change.rs` | a raise or a reset goes to the ledger, and the response comes back |
 //! | `cached_mark.rs` | refusals without a join |
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
@@ -30,23 +31,23 @@ pub(crate) use self::event::{
 use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::fence::{FastPath, FenceCore};
 
-/// The state of one resource that its [`FastPath`] does not hold.
+/// The part of a resource's state that is not in its lock-free fast path, [`FastPath`].
 ///
 /// `O` is the *origin* of a token: what the shell wants to remember of the request that brought it. The machine only
 /// passes it on.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct ResourceMachine<O> {
     core: FenceCore,
-    /// From the first event that names a format, or from an operator's reset.
+    /// The token format. It comes from the first event that names one, or from an operator's reset.
     format: Option<TokenFormat>,
     join: JoinState,
-    /// What the last join has read, if it has recorded no use.
+    /// The mark that the last join has read, if that join wrote no usage record.
     cached_mark: Option<CachedMark>,
     /// The gate has joined a resource that has no mark. Only this state keeps such a fence in the table.
     is_joined_without_mark: bool,
     /// The origin of the highest token. `None` if it came to another gate.
     raised_by: Option<O>,
-    /// The same for the token that is on its way to the ledger.
+    /// The origin of the token that is on its way to the ledger. `None` if it came to another gate.
     storing_for: Option<O>,
     /// The pending reset, if an operator has ordered it at this gate.
     own_reset: Option<OwnReset>,
@@ -69,7 +70,7 @@ enum JoinState {
 }
 
 impl<O> ResourceMachine<O> {
-    /// The machine of a fence that is at rest.
+    /// The machine of a fence at which nothing is under way.
     pub(crate) fn new(fast_path: &FastPath) -> Self {
         ResourceMachine {
             core: FenceCore::at_rest(fast_path),
@@ -89,7 +90,7 @@ impl<O> ResourceMachine<O> {
         &self.core
     }
 
-    /// How the resource's tokens are written. Without any news of that, they count as integers.
+    /// How the resource's tokens are written. They count as integers until an event names their format.
     pub(crate) fn format(&self) -> TokenFormat {
         self.format.unwrap_or(TokenFormat::Integer)
     }
@@ -136,7 +137,7 @@ impl<'a, O: Clone, C: ResourceContext> ResourceTransition<'a, O, C> {
         }
     }
 
-    /// Takes one event. A request goes to [`arrive`] instead, because it can need several resources.
+    /// Handles one event. A request goes to [`arrive`] instead, because it can need several resources.
     pub(crate) fn handle(mut self, event: ResourceEvent<O>, now: Moment) -> Vec<ResourceEffect<O>> {
         match event {
             ResourceEvent::Advance => self.advance(now),

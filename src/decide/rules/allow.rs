@@ -1,5 +1,7 @@
-//! Which clients may present tokens under a rule: by address, by verified certificate, or by both. Clients
-//! without a token are checked only if the gate has credentials for the backend.
+//! A rule's `allow` key: which clients may present tokens, by IP address, by verified TLS certificate, or by both.
+//!
+//! A request without a token is checked only if the rule has `action: pass`, or if the gate logs in to the backend
+//! with its own credentials.
 
 use std::net::IpAddr;
 
@@ -13,7 +15,7 @@ use crate::base::ClientCert;
 pub struct ClientIdentity<'a> {
     /// The peer's address.
     pub ip: IpAddr,
-    /// Its certificate, if the listener has verified one.
+    /// The client's certificate, if the listener has verified one.
     pub cert: Option<&'a ClientCert>,
 }
 
@@ -30,7 +32,7 @@ impl ClientIdentity<'_> {
 pub struct ClientAllowlist {
     /// The networks; empty for every address.
     pub cidr: Box<[IpNet]>,
-    /// The certificate; `None` if the client needs none.
+    /// The pattern that the client's certificate must match; `None` if the client needs no certificate.
     pub client_cert: Option<CertPattern>,
 }
 
@@ -74,7 +76,7 @@ impl CertPattern {
     /// Reads `CN=…`, `SAN=DNS:…` or `SAN=URI:…`, in which `*` stands for any characters.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong, and how to write the pattern.
     pub fn parse(text: &str) -> Result<CertPattern, String> {
         let kinds = [
             ("CN=", CertNameKind::Common),
@@ -96,7 +98,7 @@ impl CertPattern {
         }
     }
 
-    /// As the configuration writes it.
+    /// The pattern as written in the configuration.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text

@@ -1,9 +1,8 @@
-//! What a client says about its locks, and which of its tokens counts for a resource. The texts are the same
-//! in all protocols.
+//! Chooses which of a client's tokens counts for a resource, if the client names its locks.
 //!
-//! A client names the lock of its token, or sends a list, `NAME=TOKEN,NAME=TOKEN`. Names are percent-encoded.
-//! Numbers of different locks say nothing about each other, so a token only counts for the resources that its
-//! own lock guards.
+//! A client can name the lock that its token comes from, or send a list `NAME=TOKEN,NAME=TOKEN` for several locks. The
+//! names are percent-encoded, and the syntax is the same in all protocols. Tokens of different locks can't be compared,
+//! so a token counts only for the resources that its own lock guards.
 
 use percent_encoding::percent_decode;
 
@@ -16,13 +15,13 @@ use crate::base::{TokenFormat, TokenLabels};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientLocks<'a> {
     pub(crate) guards: &'a LockMappings,
-    /// The name of the lock from which the token in the rule's usual place comes.
+    /// The name of the lock that the request's ordinary token comes from.
     pub(crate) name: RawFieldValue<'a>,
     /// The tokens of several locks.
     pub(crate) list: RawFieldValue<'a>,
 }
 
-/// The value of a field, not read yet.
+/// The unparsed value of a field that may be sent at most once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum RawFieldValue<'a> {
     #[default]
@@ -35,7 +34,7 @@ pub(crate) enum RawFieldValue<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum TokenChoice {
     Token(ParsedToken),
-    /// The client has no token for it, only those of other locks.
+    /// The client has no token for this resource, only tokens of other locks.
     Foreign,
 }
 
@@ -81,7 +80,7 @@ impl<'a> ClientLocks<'a> {
         list: RawFieldValue::Nothing,
     };
 
-    /// Whether the token in the usual place counts for every resource.
+    /// Whether the request's ordinary token counts for every resource, so that there is nothing to choose.
     #[inline]
     pub(super) fn has_no_choice(&self) -> bool {
         !self.has_list()
@@ -98,7 +97,7 @@ impl<'a> ClientLocks<'a> {
         self.list != RawFieldValue::Nothing
     }
 
-    /// Reads the token in the rule's usual place. Beside a list, [`BY_LOCK`] stands for none.
+    /// Parses the request's ordinary token. Together with a list, the text [`BY_LOCK`] means that there is none.
     #[inline]
     pub(super) fn default_token(&self, sent: &RawToken<'_>, format: TokenFormat) -> ParsedToken {
         match sent {
@@ -110,7 +109,7 @@ impl<'a> ClientLocks<'a> {
         }
     }
 
-    /// Chooses between the `usual` token and those of the list.
+    /// Chooses the token for this resource: the ordinary token `default_token`, or one from the list.
     pub(super) fn choose(&self, resource: &str, usual: ParsedToken, format: TokenFormat) -> TokenChoice {
         self.try_choose(resource, usual, format)
             .unwrap_or_else(|detail| TokenChoice::Token(Err(detail)))
@@ -207,8 +206,9 @@ impl<'a> ClientLocks<'a> {
     }
 }
 
-/// Whether a reload changes which lock guards what, for rules that enforce. Every such change can stop a write: a
-/// new entry makes a named token foreign, and without its entry a list has no token for a resource.
+/// Whether a reload changes which lock guards which resource, while some rule enforces. Every such change can stop a
+/// write. A new entry can assign a resource to another lock than the client's. After an entry is removed, a list of
+/// tokens has no token for its resources.
 pub(crate) fn changes_locks<R: RuleList>(after: &R, before: &R) -> bool {
     after.former().guards != before.former().guards
         && after.terms().any(|rule| rule.mode == RuleMode::Enforce)
@@ -223,7 +223,7 @@ fn entries(list: &[u8]) -> impl Iterator<Item = Option<(&[u8], &[u8])>> {
     })
 }
 
-/// The same name, if it is one.
+/// Returns the name if it is a valid, percent-encoded name of a lock.
 fn checked(name: &[u8]) -> Result<&[u8], &'static str> {
     let mut length = name.len();
     for at in memchr::memchr2_iter(b'%', b',', name) {
@@ -246,11 +246,11 @@ fn is_name_of(name: &[u8], guard: &ResourceLock<'_>) -> bool {
     }
 }
 
-/// What a client with a list sends in the place of the token. A gate that doesn't know lists refuses this,
-/// and so doesn't take the request for one without a token.
+/// The text that a client with a list of tokens sends in place of the ordinary token. An older gate that doesn't know
+/// lists refuses it as malformed, and so doesn't mistake the request for one without a token.
 pub(crate) const BY_LOCK: &str = "by-lock";
 pub(crate) const LOCKS_MAX: usize = 64;
-/// The list is read once for each key of a request.
+/// The list is bounded because it is parsed again for each key of a request.
 pub(crate) const LIST_BYTES_MAX: usize = 8192;
 const SHOWN_MAX: usize = 4;
 const TOO_LONG: &str = "the list of tokens has more than 64 locks or 8192 bytes";

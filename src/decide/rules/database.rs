@@ -1,4 +1,5 @@
-//! Rules for the sessions of a database. They read only the login, never SQL.
+//! The rules of a PostgreSQL or MySQL listener. They match a session by its database and user, and find its claims
+//! (each a resource with its token) in the login. They never read SQL.
 
 mod compare;
 mod fence_list;
@@ -28,23 +29,23 @@ pub use crate::released::names::decide::rules::database::*;
 /// The rules of one listener.
 #[derive(Debug)]
 pub struct DatabaseRules {
-    /// The rules, in order. The first rule that matches a login takes the session.
+    /// The rules, in order. The first rule that matches a login applies to the session.
     pub rules: Box<[DatabaseRule]>,
-    /// What happens to sessions that no rule takes.
+    /// What happens to sessions that no rule matches.
     pub unmatched: UnmatchedPolicy,
-    /// The rules of earlier configurations that gave sessions other names.
+    /// The rules of earlier configurations that named resources differently.
     pub former: FormerRules<DatabaseRules>,
 }
 
 /// One rule.
 #[derive(Debug)]
 pub struct DatabaseRule {
-    /// What the rules of all protocols have.
+    /// The settings that the rules of all protocols share.
     pub terms: RuleTerms,
-    /// The databases that the rule takes. A `*` stands for any characters. A rule that denies can have several
-    /// patterns, with a NUL between them, which no name has.
+    /// The pattern for the database's name, in which `*` stands for any characters. A rule that denies can have several
+    /// patterns. A NUL separates them, because no name contains one.
     pub database: String,
-    /// The users that the rule takes, in the same form.
+    /// The pattern for the user's name, in which `*` stands for any characters.
     pub user: String,
     /// A session without a token for its resources starts as read-only, and is not fenced.
     pub read_only_without_token: bool,
@@ -107,23 +108,23 @@ pub struct DatabaseLogin {
     pub settings: Vec<(Vec<u8>, Vec<u8>)>,
     /// The TLVs of the PROXY header.
     pub tlvs: Vec<(u8, Vec<u8>)>,
-    /// A token that came later. It replaces the token of the rule's first fence.
+    /// A token that the client has sent after the login. It replaces the token of the rule's first fence.
     pub renewed: Option<Vec<u8>>,
 }
 
 /// What a session may do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SessionAccess {
-    /// Its tokens are compared before each statement.
+    /// The session's tokens are compared with the marks before each statement.
     Fenced,
-    /// It has no token for its resources, and has to be read-only.
+    /// The session has no token for its resources, and has to be read-only.
     ReadOnly,
-    /// No rule takes it, and it passes.
+    /// No rule matches the session, and it passes without a fence.
     Unmatched,
 }
 
 impl DatabaseRules {
-    /// The rule that takes this login.
+    /// The first rule that matches this login.
     #[must_use]
     pub fn rule_of(&self, login: &DatabaseLogin) -> Option<&DatabaseRule> {
         let value_of = |field: &IndexField| match field {
@@ -135,7 +136,7 @@ impl DatabaseRules {
             .first(&self.rules, value_of, |rule| rule.matches(login).then_some(rule))
     }
 
-    /// Makes a long list of rules fast. The rules must not change after this.
+    /// Builds the index that makes a long list of rules fast. The rules must not change after this.
     pub(crate) fn with_shortcuts(self) -> DatabaseRules {
         self.former.shortcuts.make(&self.rules, |rule| {
             let sources = rule.fences.iter().map(|fence| match &fence.resource {
@@ -147,7 +148,7 @@ impl DatabaseRules {
         self
     }
 
-    /// Rules that together read all the parts of a login that any rule reads, in each mode.
+    /// A subset of the rules that, for each mode, reads every part of a login that the whole list reads.
     pub(crate) fn samples(&self) -> impl Iterator<Item = &DatabaseRule> {
         self.former.shortcuts.samples(&self.rules)
     }
@@ -171,8 +172,7 @@ impl DatabaseRules {
         })
     }
 
-    /// Extracts the claims of a session, and returns its rule. A session that a rule takes and that has no
-    /// claims must be read-only.
+    /// Extracts the claims of a session, and returns its rule. With a rule but no claims, it must be read-only.
     pub(crate) fn extract(
         &self,
         login: &DatabaseLogin,
@@ -224,7 +224,7 @@ impl DatabaseRules {
             true => "no rule matches this login, which names no database",
             false => "no rule matches this database and user",
         };
-        // A holder without a database could still write to `database.table`.
+        // A lock holder that logs in without a database could still write to `database.table`.
         if login.database.is_empty() && self.finds_token(login) {
             claims.object(RuleObjection::new(
                 ObjectionKind::Uncertain(Reason::UnmatchedWrite, detail),
@@ -316,7 +316,7 @@ impl DatabaseRule {
         patterns.join("\0")
     }
 
-    /// Whether that value has more than one pattern.
+    /// Whether a value of [`DatabaseRule::database`] has more than one pattern.
     pub(crate) fn has_several(database: &str) -> bool {
         patterns_in(database).nth(1).is_some()
     }
@@ -375,8 +375,8 @@ impl DatabaseRule {
         }
     }
 
-    /// The names and tokens that this rule can read, even if it would refuse the session. Beside a list, only
-    /// the present rule can say which token counts.
+    /// For a rule of an earlier configuration: the resources and tokens that it can read, even if it would refuse the
+    /// session. If the client sends a list of tokens, only the current rule can choose among them.
     fn readable_claims(&self, login: &DatabaseLogin, locks: &ClientLocks<'_>) -> Vec<FormerClaim> {
         let fences = self.fences.iter().zip(self.tokens(login)).enumerate();
         let claims = fences.filter_map(|(index, (fence, sent))| {
@@ -420,7 +420,7 @@ impl DatabaseRule {
     fn fill(&self, template: &str, login: &DatabaseLogin) -> Result<String, ObjectionKind> {
         let parts = pieces(template).map(|piece| match piece {
             TemplatePiece::Text(text) => Ok(text.to_owned()),
-            // With the token in it, each holder would have a resource of its own.
+            // The token is cut out of the user's name. Otherwise each holder would get a resource of its own.
             TemplatePiece::Placeholder("user") => Ok(self.user_without(login, |_| true)),
             TemplatePiece::Placeholder(_) if login.database.is_empty() => Err(ObjectionKind::Unreadable(
                 Reason::BadRequest,
@@ -450,7 +450,7 @@ impl ResourceNaming {
     /// Reads a template.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong, and how to write the template.
     pub fn template(text: &str) -> Result<ResourceNaming, String> {
         for piece in split(text)? {
             if let TemplatePiece::Placeholder(name) = piece

@@ -1,4 +1,7 @@
-//! Finds among many fences those that could give a resource the same name as another fence.
+//! An index of the fences of many rules, by the resource names that each fence can produce.
+//!
+//! Two fences that can produce the same name share a mark, so their settings have to agree. The index finds such
+//! fences without comparing every pair.
 
 use std::sync::Arc;
 
@@ -6,7 +9,7 @@ use super::index::{IndexField, IndexValue, RuleConstraints, RuleIndex};
 use super::{NameShape, RuleMode};
 use crate::base::TokenFormat;
 
-/// One fence of a rule of any protocol.
+/// What comparisons between rules need to know about one fence, for any protocol.
 #[derive(Clone, Debug)]
 pub struct FenceSummary {
     /// The rule's name.
@@ -42,12 +45,12 @@ impl FenceIndex {
         &self.fences
     }
 
-    /// The first fence that could give one of the names of `other`, and its place in the list.
+    /// The first fence that could produce one of the names of `other`, and its position in the list.
     pub(crate) fn first_overlapping(&self, other: &FenceSummary) -> Option<(usize, &FenceSummary)> {
         self.first_overlapping_with(other, |_| true)
     }
 
-    /// The same among the fences for which `counts` is true.
+    /// Like [`FenceIndex::first_overlapping`], but skips the fences for which `counts` is false.
     pub(crate) fn first_overlapping_with(
         &self,
         other: &FenceSummary,
@@ -66,7 +69,7 @@ impl FenceIndex {
         Some((at, &self.fences[at]))
     }
 
-    /// The first fence that could give this name.
+    /// The first fence that could produce this resource name.
     pub(super) fn first_naming(&self, resource: &str) -> Option<&FenceSummary> {
         let value_of = |field: &IndexField| match field {
             IndexField::Part(index) => resource

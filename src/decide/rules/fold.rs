@@ -1,10 +1,10 @@
-//! Letter case, for rules with `fold_case`. All names that a case-insensitive backend could take for the same
-//! name become one name: each character is converted to lower case, to upper case, and to lower case again,
-//! without a look at its neighbours.
+//! Case folding of resource names, for rules with `fold_case`. All spellings that a case-insensitive backend could
+//! treat as equal become one name, and so share one fence. Each character is converted on its own: to lower case, to
+//! upper case, and to lower case again.
 //!
 //! One conversion is not enough: `ẞ` equals `ss` only by way of `ß`, whose upper case is `SS`.
 //!
-//! Languages disagree on some letters (dotless i, final sigma, sharp s). There this joins more names than
+//! Languages disagree on some letters (dotless i, final sigma, sharp s). For these, the folding merges more names than
 //! some backends do. Two resources then share a fence, which refuses too many writes, never too few.
 
 /// Folds the part of `name` that starts at byte `from`.

@@ -1,7 +1,8 @@
-//! Recognizes the syntax of other tools in a pattern, and translates it: globs, routes of web frameworks,
-//! regular expressions, SQL. Here such syntax is fixed text, so its rule would match nothing that clients send.
+//! Detects the syntax of other tools in a pattern of the configuration: globs, routes of web frameworks, regular
+//! expressions and SQL. fencegate reads such syntax as fixed text, so the rule would match nothing that clients send.
+//! This module translates the pattern into fencegate's syntax, for a hint in an error or a warning.
 //!
-//! This module only gives advice. It never changes what a pattern matches.
+//! It only gives advice, and never changes what a pattern matches.
 
 use std::sync::OnceLock;
 
@@ -28,13 +29,13 @@ use PatternKind::{Key, Name, Path, Value};
 /// A pattern that has the syntax of another tool.
 #[derive(Debug)]
 pub(crate) struct ForeignPattern {
-    /// The first piece of such syntax.
+    /// The first foreign construct in the pattern, such as `:id`.
     construct: String,
-    /// What this piece is in other tools.
+    /// What that construct means in other tools, in words.
     description: &'static str,
     /// The pattern in our syntax.
     translated: String,
-    /// The pattern with these pieces quoted as fixed text.
+    /// The pattern with all foreign constructs quoted as fixed text.
     literal: String,
     /// Whether the pattern lists choices, of which `translated` has the first.
     has_choices: bool,
@@ -42,7 +43,7 @@ pub(crate) struct ForeignPattern {
 }
 
 impl ForeignPattern {
-    /// `None` if the pattern has no such syntax.
+    /// Looks for foreign syntax in a pattern. `None` if there is none.
     pub(crate) fn read(text: &str, syntax: PatternKind) -> Option<ForeignPattern> {
         let mut read = ForeignPattern {
             construct: String::new(),
@@ -54,7 +55,7 @@ impl ForeignPattern {
         };
         let mut at = 0;
         while let Some(next) = text[at..].chars().next() {
-            // No sign starts with a letter or a digit.
+            // No foreign construct starts with a letter or a digit.
             let own = next.is_ascii_alphanumeric().then_some(1);
             let own = own.or_else(|| own_syntax(&text[at..], syntax));
             let found = own.is_none().then(|| read.translate(text, at)).flatten();
@@ -63,7 +64,7 @@ impl ForeignPattern {
         (!read.construct.is_empty()).then_some(read)
     }
 
-    /// What to write in place of a pattern that is refused. `is_valid` says which patterns are accepted.
+    /// A hint with the translated pattern. `None` if `is_valid` refuses the translation.
     pub(crate) fn suggestion(&self, is_valid: impl Fn(&str) -> bool) -> Option<String> {
         let more = match self.syntax {
             _ if self.has_choices => ", and one more rule for each other choice",
@@ -79,7 +80,7 @@ impl ForeignPattern {
         is_sound.then(|| format!("write {:?}{more}", self.translated))
     }
 
-    /// The warning for `text`, a pattern that is accepted.
+    /// The warning for `text`, a pattern that is valid but probably doesn't mean what its author thinks.
     pub(crate) fn warning(&self, text: &str, is_valid: impl Fn(&str) -> bool) -> String {
         let hint = self.suggestion(&is_valid).unwrap_or_else(|| {
             let own = match self.syntax {
@@ -105,7 +106,7 @@ impl ForeignPattern {
         text.len()
     }
 
-    /// Translates the sign that starts at `at`, if there is one, and returns its length.
+    /// Translates the foreign construct that starts at `at`, if there is one, and returns its length.
     fn translate(&mut self, text: &str, at: usize) -> Option<usize> {
         let (before, rest) = text.split_at(at);
         let constructs = CONSTRUCTS.iter().zip(&EXPRESSIONS);
@@ -233,16 +234,17 @@ fn own_syntax(rest: &str, syntax: PatternKind) -> Option<usize> {
         .then_some(inside.len() + 2)
 }
 
-/// A piece of the syntax of another tool.
+/// A construct of another tool's syntax, and how to recognise and translate it.
 struct ForeignConstruct {
-    /// The characters that it can start with. They spare most patterns the regular expression.
+    /// The characters that the construct can start with. This test lets most patterns skip the regular expression.
     first: &'static str,
-    /// `ID` stands for a name, `TIMES` for an optional `+`, `*`, `?` or `{3}`. The group has a name or a text.
+    /// A regular expression for the construct. `ID` stands for a name, and `TIMES` for an optional `+`, `*`, `?` or
+    /// `{3}`. Its group captures a name or a text.
     expression: &'static str,
     pattern_kinds: &'static [PatternKind],
     description: &'static str,
     meaning: ConstructMeaning,
-    /// Whether it is a sign at this place. Elsewhere real names have it.
+    /// Whether a match in this context is foreign syntax. In other contexts, real names contain the same characters.
     applies: fn(&ConstructContext<'_>) -> bool,
 }
 
@@ -258,12 +260,12 @@ enum ConstructMeaning {
     Choice,
 }
 
-/// A possible sign, and the pattern around it.
+/// A possible foreign construct, and the rest of the pattern around it.
 struct ConstructContext<'t> {
     before: &'t str,
     construct: &'t str,
     after: &'t str,
-    /// Whether the pattern has shown to be a regular expression.
+    /// Whether the first construct in the pattern has shown that it is a regular expression.
     in_expression: bool,
 }
 
@@ -274,7 +276,7 @@ impl ConstructContext<'_> {
 
     fn is_last_segment(&self) -> bool {
         let next = self.after.trim_start_matches([',', ';', '|', ' ']);
-        // Or another path of a list follows.
+        // A segment is also the last one if a separator and another path follow it.
         self.starts_segment() && (self.after.is_empty() || next != self.after && next.starts_with('/'))
     }
 
@@ -342,7 +344,7 @@ const REAL_DOLLAR_NAMES: &str = "metadata batch count value ref links all entity
 
 static EXPRESSIONS: [OnceLock<Regex>; CONSTRUCTS.len()] = [const { OnceLock::new() }; CONSTRUCTS.len()];
 
-/// The first sign that fits counts.
+/// The known constructs. The first one that matches is used.
 #[rustfmt::skip]
 const CONSTRUCTS: &[ForeignConstruct] = {
     use ConstructMeaning::{Choice, Part, Rest, Text};
@@ -372,7 +374,7 @@ const CONSTRUCTS: &[ForeignConstruct] = {
         construct(("(", r"\((?:\?P?<(ID)>)?(?:\[|\\[dwS])[^()]*\)TIMES"), ALL, REGEX, Part, |_| true),
         construct(("(", r"\((?:\?:)?([^()|]*)\|[^()]*\)"), ALL, CHOICE, Choice, |_| true),
         construct((".", r"\.\+"), ALL, REGEX, Rest, |_| true),
-        // `orders.*` can mean the dot. A second star says that it does.
+        // In `orders.*` the dot may be fixed text. Before a second star, as in `.**`, it surely is.
         construct((".", r"\.\*"), ALL, REGEX, Rest, |at| at.in_expression || !at.follows_word() && !at.after.starts_with('*')),
         construct((".", r"\.\*"), &[Name], REGEX, Rest, |at| !at.after.starts_with('*')),
         construct(("\\", r"\\[dwS]TIMES"), ALL, REGEX, Part, |at| at.ends_word()),

@@ -1,7 +1,8 @@
-//! Which marks the rules let go, after which time, and below which floor.
+//! Decides which marks may be deleted under the rules' `forget_after`, and when. A deleted mark is replaced by a
+//! *floor*: the lowest accepted token for all resources whose names match a pattern.
 //!
-//! A mark doesn't say which rule has made it. So it only goes if every rule that could name its resource has
-//! `forget_after`, and after the longest of their times.
+//! A mark doesn't record which rule has created it. So it is deleted only if every rule that could name its resource
+//! has `forget_after`, and only after the longest of their durations.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -16,9 +17,9 @@ pub(crate) const VERIFY_INFIX: &str = "fencegate-verify-";
 /// What the rules of one configuration say about forgetting.
 #[derive(Debug, Default)]
 pub(crate) struct ForgetPolicy {
-    /// The narrowest pattern comes first.
+    /// The fences with `forget_after`. The narrowest pattern comes first.
     expiring: Vec<ExpiringFence>,
-    /// The fences whose marks stay, as far as they could name a passing resource.
+    /// The fences without `forget_after` that could name the same resource as a fence with it.
     permanent: FenceIndex,
 }
 
@@ -36,7 +37,7 @@ impl PartialEq for ForgetPolicy {
     }
 }
 
-/// A fence whose marks go.
+/// A fence with `forget_after`, whose unused marks are deleted.
 #[derive(PartialEq, Debug)]
 struct ExpiringFence {
     pattern: NamePattern,
@@ -45,19 +46,19 @@ struct ExpiringFence {
     max_step: Option<u64>,
 }
 
-/// How one mark goes.
+/// When one mark is deleted, and which floor replaces it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MarkExpiry<'f> {
-    /// The pattern of the floor that rises.
+    /// The pattern of the floor that rises when the mark is deleted.
     pub(crate) pattern: &'f NamePattern,
     pub(crate) format: TokenFormat,
     pub(crate) after: Duration,
-    /// The largest step of its rules, if each has one.
+    /// The largest `max_step` of the rules that could name the resource; `None` if one of them has no limit.
     pub(crate) max_step: Option<u64>,
 }
 
 impl ForgetPolicy {
-    /// Rules that only observe have no durable marks, so they don't count.
+    /// Builds the policy. Rules that only observe have no durable marks, so they don't count.
     pub(crate) fn of(fences: impl IntoIterator<Item = FenceSummary>) -> ForgetPolicy {
         let enforced = fences.into_iter().filter(|fence| fence.mode == RuleMode::Enforce);
         let (expiring_fences, mut permanent): (Vec<_>, Vec<_>) =
@@ -76,12 +77,13 @@ impl ForgetPolicy {
         self.expiring.is_empty()
     }
 
-    /// Each `forget_after` once.
+    /// The distinct values of `forget_after`.
     pub(crate) fn durations(&self) -> BTreeSet<Duration> {
         self.expiring.iter().map(|one| one.after).collect()
     }
 
-    /// Each passing resource starts with exactly one of these. With `after`, each one that goes after this time.
+    /// Prefixes such that each resource with `forget_after` starts with exactly one. `after` limits the result to the
+    /// fences with this duration.
     pub(crate) fn prefixes(&self, after: Option<Duration>) -> Vec<&str> {
         let chosen = self
             .expiring
@@ -93,9 +95,9 @@ impl ForgetPolicy {
         prefixes
     }
 
-    /// `None` if the mark of this resource stays. `format` is that of the mark.
+    /// When the mark of this resource is deleted; `None` if it stays. `format` is the format of the mark's token.
     pub(crate) fn expiry_of(&self, resource: &str, format: TokenFormat) -> Option<MarkExpiry<'_>> {
-        // `verify` may have got another lock service than the real holders, so its tokens must not lift a floor.
+        // `verify` may use another lock service than the real holders, so its tokens must not raise a floor.
         if resource.contains(VERIFY_INFIX) {
             return None;
         }
@@ -114,7 +116,7 @@ impl ForgetPolicy {
 }
 
 impl<'f> MarkExpiry<'f> {
-    /// If this fence can name the resource too.
+    /// Includes a further fence that can name the same resource. The longer duration and the larger step win.
     fn merged_with(self, other: &ExpiringFence) -> MarkExpiry<'f> {
         MarkExpiry {
             after: self.after.max(other.after),

@@ -1,8 +1,8 @@
-//! Names that requests had under the rules of earlier configurations.
+//! Keeps the rules of earlier configurations after a reload, so that requests are also fenced under their old names.
 //!
-//! After a change of the rules, a path can belong to a resource with another name. That resource has no mark
-//! yet, so a holder that was refused a moment ago would be let in. Therefore requests are also compared under
-//! their earlier names, until an operator ends that.
+//! New rules can map a request to a resource with another name. That resource has no mark yet, so a stale holder
+//! that was refused a moment ago would be let in. Therefore the token is also compared with the marks of the earlier
+//! names, until an operator runs `fencegate reload --forget-old-names`.
 
 use std::collections::HashMap;
 use std::iter::successors;
@@ -16,30 +16,31 @@ use super::{
     HttpRuleOptions, LockMappings, RuleAction, RuleList, RuleTerms, S3Domains, TokenScope, UnmatchedPolicy,
 };
 
-/// The rules of earlier configurations, each with what became of its names. More can be added, but only
-/// while no request is fenced.
+/// The rules of earlier configurations, each with how the current rules rename its resources. Entries may be added
+/// only while no request is being fenced.
 #[derive(Debug)]
 pub struct FormerRules<R> {
     earlier: OnceLock<Box<FormerRulesNode<R>>>,
-    /// This field and the next ones belong to the present rules. They are here because other crates build lists of
-    /// rules field by field, so these types can't get another field.
+    /// This field and the following ones describe the *current* rules. They are stored here because other crates build
+    /// the public rule lists with struct literals, so those types can't get another field.
     pub(super) shortcuts: RuleShortcuts,
     pub(crate) guards: Arc<LockMappings>,
     scopes: Box<[TokenScope]>,
     /// The listener has `mode: observe`.
     pub(crate) only_observes: bool,
-    /// For each rule of a database, its own statements that need no token.
+    /// For each rule of a database listener, the additional statements that need no token.
     pub(crate) harmless: Box<[Vec<String>]>,
     /// The domains of an HTTP listener with the key `s3`.
     pub(crate) s3: Option<S3Domains>,
     pub(crate) http: HttpRuleOptions,
-    /// While a rename adds a type: for a present name, the stored names that have other spellings of its id.
+    /// Used while a rename gives an id a type. Maps a current name to the stored names that spell the same id in
+    /// another way.
     pub(crate) spellings: RwLock<HashMap<String, Vec<String>>>,
-    /// The rules as other gates get them.
+    /// The rules as text, in the form in which other gates read them.
     pub(crate) description: OnceLock<Arc<str>>,
 }
 
-/// A link of a list that requests read without a lock.
+/// A node of an append-only linked list, which requests read without a lock.
 #[derive(Debug)]
 struct FormerRulesNode<R> {
     rules: Arc<R>,
@@ -54,7 +55,7 @@ impl<R> Default for FormerRules<R> {
 }
 
 impl<R> FormerRules<R> {
-    /// No earlier rules yet, for rules whose resources these locks guard.
+    /// An empty list. `guards` says which lock guards which resource under the current rules.
     pub(crate) fn with_guards(guards: Arc<LockMappings>) -> Self {
         FormerRules {
             earlier: OnceLock::new(),
@@ -70,7 +71,7 @@ impl<R> FormerRules<R> {
         }
     }
 
-    /// Gives each of the present rules its scope, in their order.
+    /// Sets the scope of each current rule, in the order of the rules.
     pub(crate) fn with_scopes(self, scopes: impl Iterator<Item = TokenScope>) -> Self {
         FormerRules {
             scopes: scopes.collect(),
@@ -78,7 +79,7 @@ impl<R> FormerRules<R> {
         }
     }
 
-    /// For the rules of a listener that may only observe.
+    /// Sets whether the listener has `mode: observe`.
     pub(crate) fn observing(self, only_observes: bool) -> Self {
         FormerRules {
             only_observes,
@@ -86,12 +87,12 @@ impl<R> FormerRules<R> {
         }
     }
 
-    /// Whether one of the present rules enforces its fences, or would if its listener did.
+    /// Whether this current rule enforces its fences, or would do so if its listener didn't only observe.
     pub(super) fn would_enforce(&self, rule: &RuleTerms) -> bool {
         rule.enforces() || self.only_observes && rule.action == RuleAction::Fence
     }
 
-    /// What really happens to the requests that have this policy.
+    /// The policy that really applies. A listener that only observes lets every request pass.
     pub(super) fn effective_policy(&self, policy: UnmatchedPolicy) -> UnmatchedPolicy {
         if self.only_observes {
             UnmatchedPolicy::Pass
@@ -100,18 +101,18 @@ impl<R> FormerRules<R> {
         }
     }
 
-    /// For the rules of an HTTP listener.
+    /// Sets the options that only an HTTP listener has.
     pub(crate) fn for_http(self, s3: Option<S3Domains>, http: HttpRuleOptions) -> Self {
         FormerRules { s3, http, ..self }
     }
 
-    /// The scope of one of the present rules.
+    /// The scope of one of the current rules.
     #[inline]
     pub(crate) fn scope(&self, rule: &RuleTerms) -> TokenScope {
         self.scopes.get(rule.index).copied().unwrap_or_default()
     }
 
-    /// The earlier rules that gave requests other names. Each request has to be named by them too.
+    /// The earlier rules that named resources differently. Each request is also fenced under their names.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<R>> {
         let renamed = self
             .all()
@@ -130,15 +131,15 @@ impl<R> FormerRules<R> {
     }
 }
 
-/// Gives `rules` the earlier rules of `before`. `before` itself joins them only if it knows names that would
-/// otherwise be lost, so reloads between the same few files don't make the list grow.
+/// Copies the earlier rules of `before` to `rules` at a reload. `before` itself is added only if it has names that
+/// would otherwise be lost. So the list doesn't grow when reloads alternate between the same few files.
 pub fn take_over<R: RuleList>(rules: &R, before: &Arc<R>) {
     take_over_all(rules, [before]);
 }
 
 /// [`take_over`] for rules that replace those of several listeners.
 pub(crate) fn take_over_all<'r, R: RuleList + 'r>(rules: &R, replaced: impl IntoIterator<Item = &'r Arc<R>>) {
-    // A reload that asks other gates first has done this already.
+    // A reload that first consults the other gates has done this already.
     if rules.former().earlier.get().is_some() {
         return;
     }
@@ -157,7 +158,8 @@ pub(crate) fn take_over_all<'r, R: RuleList + 'r>(rules: &R, replaced: impl Into
 }
 
 impl<R: RuleList> FormerRules<R> {
-    /// [`RuleList::renaming`], and the key `s3`: rules that find the bucket elsewhere see other paths.
+    /// Like [`RuleList::renaming`], but also compares the key `s3`. Rules that find the bucket elsewhere see other paths,
+    /// which counts as a rename.
     pub(crate) fn renaming(rules: &R, before: &R) -> RenameEffect {
         let enforces = |rules: &R| rules.terms().any(RuleTerms::enforces);
         match !rules.former().reads_like(before.former()) && enforces(rules) && enforces(before) {
@@ -166,7 +168,7 @@ impl<R: RuleList> FormerRules<R> {
         }
     }
 
-    /// Whether both see the same paths in each request that neither refuses.
+    /// Whether both rule lists see the same path in every request that both accept.
     pub(super) fn reads_like(&self, other: &FormerRules<R>) -> bool {
         match (&self.s3, &other.s3) {
             (Some(one), Some(other)) => one.agree_with(other),
@@ -174,7 +176,7 @@ impl<R: RuleList> FormerRules<R> {
         }
     }
 
-    /// Adds `before` to the earlier rules of `rules`, if it knows names that they all lack.
+    /// Adds `before` to the earlier rules of `rules`, if neither `rules` nor its earlier rules have all of its names.
     pub(crate) fn remember(rules: &R, before: &Arc<R>) {
         let lacks_names = |other: &R| FormerRules::renaming(other, before) != RenameEffect::Same;
         if lacks_names(rules) && rules.former().all().all(|earlier| lacks_names(&earlier.rules)) {

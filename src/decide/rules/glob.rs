@@ -1,6 +1,7 @@
-//! Patterns in which `*` stands for any text.
+//! Matches glob patterns whose only wildcard is `*`. Rules use them for the names of databases, users and
+//! certificates, and for the values of HTTP fields.
 
-/// Whether a text fits a pattern in which `*` takes any text, also an empty one.
+/// Whether a text matches a pattern in which `*` stands for any text, including an empty one.
 pub(super) fn fits(pattern: &str, text: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else {
         return pattern == text;

@@ -1,4 +1,7 @@
-//! Which lock guards a resource: `share/{share}` is guarded by `locks/{share}`, for example.
+//! Maps a resource to the lock that guards it, as the entries of `locks` in the configuration say. For example, the
+//! resource `share/{share}` is guarded by the lock `locks/{share}`.
+//!
+//! The tokens of different locks can't be compared. So the gate needs this mapping when a client names its lock.
 
 use regex::Regex;
 use smallvec::SmallVec;
@@ -6,7 +9,7 @@ use smallvec::SmallVec;
 use super::template_syntax::{TemplatePiece, split};
 use super::{NameShape, ShapePart};
 
-/// Gives the name of a resource's lock. Several resources may have the same lock.
+/// One entry of `locks`, which maps resource names to lock names. Several resources may have the same lock.
 #[derive(Clone, Debug)]
 pub struct LockNames {
     resources: ResourceMatcher,
@@ -15,16 +18,16 @@ pub struct LockNames {
     pub prefix: String,
     /// The names of the resources.
     pub shape: NameShape,
-    /// A write must name its lock.
+    /// The entry has `required: true`, so a write must name its lock.
     pub(crate) is_required: bool,
 }
 
-/// Finds the parts of a resource's name.
+/// Matches a resource's name against the entry's template, and captures the texts of its placeholders.
 #[derive(Clone, Debug)]
 enum ResourceMatcher {
-    /// The fixed texts before, between and after the parts. Each part but the last ends at a slash.
+    /// The fixed texts before, between and after the placeholders. Each placeholder but the last ends at a slash.
     Between(Box<[String]>),
-    /// Slower, and for all other templates.
+    /// A regular expression for all other templates. It is slower.
     Expression(Regex),
 }
 
@@ -32,7 +35,7 @@ enum ResourceMatcher {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum LockNamePart {
     Text(Box<str>),
-    /// The part of the resource's name with this index.
+    /// The text that the placeholder with this index has captured in the resource's name.
     Captured(usize),
 }
 
@@ -150,7 +153,7 @@ impl LockNames {
     /// Reads the two templates. In `resource`, only the last `{name}` may stand for a text with slashes.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong, and how to write the templates.
     pub fn parse(resource: &str, lock: &str) -> Result<LockNames, String> {
         let (mut names, mut parts, mut texts) = (Vec::new(), Vec::new(), vec![String::new()]);
         for piece in split(resource)? {
@@ -191,7 +194,8 @@ impl LockNames {
         self.of(resource).is_some()
     }
 
-    /// The resource's lock. `None` also if a lock service could refuse its name, or read it as another one.
+    /// The name of the resource's lock. `None` if this entry doesn't cover the resource, or if a lock service could
+    /// refuse the name or read it as another one.
     #[must_use]
     pub fn lock_of(&self, resource: &str) -> Option<String> {
         let lock = self.of(resource)?.name();

@@ -1,4 +1,5 @@
-//! The types of ids. A type gives all spellings of an id one name, and no name to any other text.
+//! The types of ids in HTTP rules, as in `{id:int}`. A store treats `7`, `007` and `+7` as the same row, so they must
+//! share one fence. A type maps all spellings of an id to one canonical *name*, and refuses every other text.
 
 use std::borrow::Cow;
 
@@ -7,7 +8,7 @@ use std::borrow::Cow;
 pub(crate) enum IdType {
     /// A whole number of any size. Its name has no plus sign and no leading zeros.
     Int,
-    /// Its name has dashes and small letters.
+    /// A UUID. Its name has dashes and lower-case letters.
     Uuid,
 }
 
@@ -50,7 +51,7 @@ impl IdType {
         }
     }
 
-    /// The same for a number of JSON, as it is written.
+    /// The name of the id that this JSON number spells. `number` is its text in the body.
     pub(super) fn name_of_number(self, number: &str) -> Option<Cow<'_, str>> {
         match self {
             IdType::Int if number.contains(['.', 'e', 'E']) => whole_float(number).map(Cow::Owned),
@@ -58,7 +59,7 @@ impl IdType {
         }
     }
 
-    /// The same for a text that may be a number of JSON.
+    /// The name of the id if this text is a JSON number, else `None`.
     pub(super) fn name_of_json(self, text: &str) -> Option<Cow<'_, str>> {
         let is_number = text.parse::<f64>().is_ok() && text.ends_with(|last: char| last.is_ascii_digit());
         is_number.then(|| self.name_of_number(text))?

@@ -1,6 +1,7 @@
-//! What holds for all rules of one HTTP listener, and has no field in the released [`super::HttpRules`].
+//! Options that apply to all rules of one HTTP listener. They are not fields of the public [`super::HttpRules`], because
+//! other crates build that struct with a literal, and a new field would break them.
 
-/// Keys of the listener, and what follows from all of its rules.
+/// Settings of the listener, and facts that are computed once from all of its rules.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct HttpRuleOptions {
     /// `encoded_slashes: keep`.

@@ -1,7 +1,9 @@
-//! Finds the rule of a request, the resources that the request names, and the tokens that it presents. Pure:
-//! no I/O, no clock, no metrics. It never looks at marks.
+//! Applies a listener's rules to a request. This is the first step of fencing, before any mark is read. The code is
+//! pure: no I/O, no clock, no metrics.
 //!
-//! Each protocol matches its own rules and extracts claims. `verdict/` merges the claims and decides.
+//! Each protocol finds the matching rule and extracts the request's *claims*: the resources that it names, each with
+//! its token. `verdict/` merges the claims into a *verdict*: pass, refuse, or compare with the marks. This file has the
+//! types that the rules of all protocols share.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
@@ -81,7 +83,7 @@ use crate::base::TokenFormat;
 #[doc(hidden)]
 pub use crate::released::names::decide::rules::*;
 
-/// What happens to requests that no rule takes.
+/// What happens to requests that no rule matches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UnmatchedPolicies {
     /// The policy for reads.
@@ -90,7 +92,7 @@ pub struct UnmatchedPolicies {
     pub writes: UnmatchedPolicy,
 }
 
-/// What happens to a request that no rule takes.
+/// What happens to a request that no rule matches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UnmatchedPolicy {
     /// It goes through without a fence.
@@ -99,19 +101,19 @@ pub enum UnmatchedPolicy {
     Deny,
 }
 
-/// What the rules of all protocols have.
+/// The settings that the rules of all protocols share.
 #[derive(Clone, Debug, Default)]
 pub struct RuleTerms {
-    /// The name, for metrics, logs and answers.
+    /// The rule's name, for metrics, logs and responses.
     pub name: Arc<str>,
-    /// The place among the listener's rules, from 0.
+    /// The position among the listener's rules, from 0.
     pub index: usize,
     /// Whether the rule compares tokens or refuses all writes.
     pub action: RuleAction,
     /// Which clients may present tokens; `None` for all.
     pub allow: Option<ClientAllowlist>,
-    /// The gate logs in for its clients, so the backend refuses none of them. Then `allow` also holds for
-    /// requests without a token, and if the rule only observes.
+    /// The gate logs in to the backend with its own credentials, so the backend refuses no client. `allow` then also
+    /// applies to requests without a token, and to a rule that only observes.
     pub lends_credentials: bool,
     /// What happens to writes without a token.
     pub missing: MissingTokenPolicy,
@@ -153,7 +155,7 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
     /// The fences, for comparisons with other rules.
     fn fences(&self) -> impl Iterator<Item = FenceSummary>;
 
-    /// Whether `later` can never match, because this rule takes or refuses all of its requests.
+    /// Whether `later` can never match, because this rule matches or refuses all of its requests.
     fn covers(&self, later: &Self) -> bool;
 
     /// Whether the rule has `action: pass`. It then has [`RuleAction::Fence`], but no fence.
@@ -167,13 +169,13 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
         true
     }
 
-    /// What a request must have, so that this rule can take it. With this, a long list of rules needs no
-    /// comparison of each rule with each other.
+    /// The constraints that a request must meet for this rule to match. The rule index uses them, so that a long
+    /// list of rules needs no comparison of every pair.
     fn demands(&self) -> RuleConstraints {
         RuleConstraints::default()
     }
 
-    /// Two rules with an equal naming give a request the same resources.
+    /// A value that is equal for two rules only if they give a request the same resource names.
     fn naming(&self) -> impl PartialEq;
 
     /// Whether each placeholder in a resource's name stands for the same part of a request in both rules.
@@ -185,7 +187,7 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
 
 /// The rules of one listener, of any protocol.
 pub trait RuleList: Sized {
-    /// What all protocols know of each rule, in order.
+    /// The shared settings of each rule, in order.
     fn terms(&self) -> impl Iterator<Item = &RuleTerms>;
 
     /// Whether some rule compares tokens with the durable marks.
@@ -199,13 +201,13 @@ pub trait RuleList: Sized {
         false
     }
 
-    /// The rules of earlier configurations that gave requests other names.
+    /// The rules of earlier configurations that named resources differently.
     fn former(&self) -> &FormerRules<Self>;
 
-    /// What these rules do with the requests that the rules `before` fenced.
+    /// Whether these rules still fence the requests that the rules `before` fenced, and under the same names.
     fn renaming(&self, before: &Self) -> RenameEffect;
 
-    /// Which fences may get the requests of which fences of `before`, under other names.
+    /// The pairs of a fence of `before` and a fence of these rules that may give one request different names.
     #[doc(hidden)]
     fn renamed_fences(&self, _before: &Self) -> Vec<FenceRename> {
         Vec::new()
@@ -242,7 +244,7 @@ pub enum MissingTokenPolicy {
 /// Whether a rule refuses requests.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum RuleMode {
-    /// It does.
+    /// The rule refuses requests.
     #[default]
     Enforce,
     /// It only counts and logs what it would refuse.

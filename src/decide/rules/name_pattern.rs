@@ -1,7 +1,8 @@
-//! A set of resource names, as a floor stores it: `*` stands for characters without a slash, `**` for any
-//! characters, each for at least one. A backslash makes the next character plain.
+//! A pattern for resource names, in the form in which a *floor* stores it. A floor is the lowest accepted token for
+//! all resources that match the pattern and whose marks were deleted.
 //!
-//! Stores keep these texts for ever, so what a text means must never change.
+//! `*` stands for one or more characters without a slash, and `**` for one or more of any characters. A backslash
+//! escapes the next character. The ledger keeps these texts for ever, so their meaning must never change.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,12 +13,12 @@ use super::{FenceSummary, NameShape, ShapePart};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NamePattern {
     text: Arc<str>,
-    /// No two texts and no two stars stand side by side.
+    /// Adjacent texts are joined, and so are adjacent wildcards.
     parts: Arc<[ShapePart]>,
 }
 
 impl NamePattern {
-    /// The pattern for at least the names that this fence can give.
+    /// A pattern that matches at least all names that this fence can produce.
     pub(crate) fn of_fence(fence: &FenceSummary) -> NamePattern {
         NamePattern::of(fence.shape.parts(fence.fold_case))
     }
@@ -67,7 +68,8 @@ impl NamePattern {
         NameShape::new(&self.text, self.parts.iter().cloned())
     }
 
-    /// Names that stand for the whole set, with and without a slash for `**`. No template has a NUL in its text.
+    /// Two names that stand for all names of the pattern: one with and one without a slash in each `**`. A NUL
+    /// stands for the variable text, because no template contains one.
     pub(crate) fn samples(&self) -> [String; 2] {
         ["\0", "\0/\0"].map(|any| {
             let parts = self.parts.iter().map(|part| match part {

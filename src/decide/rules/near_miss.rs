@@ -1,15 +1,16 @@
-//! Finds the rule that was probably meant for a write whose token nothing compares.
+//! Explains a write that carries a token but passes without a fence. The cause is often a typing error in a rule. So
+//! this file finds the rule that was probably meant, by the edit distance between its pattern and the request.
 
 use std::sync::Arc;
 
 use super::RuleTerms;
 
-/// A write that has missed the fences, in words.
+/// A write whose token no fence compares, described for people.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NearMiss {
     /// The request, the command or the login. It is the client's text.
     pub(crate) subject: String,
-    /// The nearest of the rules that have a fence.
+    /// The most similar rule that has a fence.
     pub(crate) rule: Option<Arc<str>>,
     /// Why that rule doesn't compare the token.
     pub(crate) why: Option<String>,
@@ -34,7 +35,7 @@ impl NearMiss {
         }
     }
 
-    /// The rule takes the write, but as one without a token.
+    /// For a rule that matches the write, but doesn't find its token.
     pub(super) fn unread(subject: String, rule: &RuleTerms) -> NearMiss {
         let why =
             "matches, but looks for the token in another place, and its key missing lets the write pass";
@@ -42,7 +43,7 @@ impl NearMiss {
     }
 }
 
-/// The first rule with the smallest distance. `measure` also gets the distance that is to be beaten.
+/// The first rule with the smallest distance. `measure` also gets the best distance so far, so that it can stop early.
 pub(super) fn nearest<'r, R>(
     rules: impl Iterator<Item = &'r R>,
     measure: impl Fn(&R, usize) -> usize,
@@ -58,11 +59,11 @@ pub(super) fn nearest<'r, R>(
     })
 }
 
-/// How many bytes have to be added, removed or replaced until the text fits the pattern, in which `*` and
-/// `{name}` take any text. Letter case doesn't count. From `limit` on, the number is not exact.
+/// The edit distance in bytes between a text and a pattern, in which `*` and `{name}` match any text. Letter case is
+/// ignored. A result of `limit` or more is not exact.
 pub(super) fn distance(pattern: &str, text: &[u8], limit: usize) -> usize {
     let text = &text[..text.len().min(BYTES_MAX)];
-    // For each start of the text, its distance from the part of the pattern that was read.
+    // For each prefix of the text, its distance from the part of the pattern that was read.
     let mut row: Vec<usize> = (0..=text.len()).collect();
     let mut bytes = pattern.bytes().take(BYTES_MAX);
     while let Some(wanted) = bytes.next() {
@@ -84,5 +85,5 @@ pub(super) fn distance(pattern: &str, text: &[u8], limit: usize) -> usize {
     row[text.len()]
 }
 
-/// So much of a client's text is compared and shown.
+/// No more than this many bytes of a client's text are compared and shown.
 pub(super) const BYTES_MAX: usize = 160;

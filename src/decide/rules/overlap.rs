@@ -1,5 +1,7 @@
-//! Compares rules with each other: which rule covers another, which rules of one list could get the requests of a
-//! rule of another list, and whether one list stops a write that the other lets through.
+//! Compares rules with each other, for any protocol. One rule *covers* another if it matches all of its requests.
+//!
+//! Within one list, this finds rules that can never match. Between the lists before and after a reload, it finds out
+//! whether resources get new names, and whether the new list refuses a write that the old one let through.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -7,7 +9,7 @@ use std::collections::BTreeSet;
 use super::index::{RuleConstraints, RuleIndex};
 use super::{AnyRule, FenceRename, RuleAction, RuleMode, UnmatchedPolicy};
 
-/// What a list of rules does with the requests of an earlier list.
+/// How a new list of rules treats the requests of an earlier list.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RulesComparison {
     pub(super) renaming: RenameEffect,
@@ -35,17 +37,18 @@ struct IndexedRules<'r, R> {
 /// One of two lists of rules for the same requests.
 struct ComparisonSide<'r, R> {
     list: IndexedRules<'r, R>,
-    /// For each rule, the first rule of the other list that covers it. No request of the rule gets past that one.
+    /// For each rule, the first rule of the other list that covers it. Later rules of that list get none of its
+    /// requests.
     covers: Vec<Option<usize>>,
-    /// For each place, the highest of the covers up to there.
+    /// The running maximum of `covers`.
     highest: Vec<Option<usize>>,
     uncovered: Vec<usize>,
 }
 
-/// To look at so many rules is faster than to ask the index.
+/// Up to this many rules, a linear search is faster than the index.
 const NEAR_MAX: usize = 64;
 
-/// Each rule that can never match, with the rule before it that takes all of its requests.
+/// Each rule that can never match, with the earlier rule that matches all of its requests.
 pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
     let list = IndexedRules::new(rules);
     let found = rules.iter().enumerate().filter_map(|(at, rule)| {
@@ -73,7 +76,7 @@ pub(crate) fn earlier_overlaps<R: AnyRule>(rules: &[R], most: usize) -> impl Ite
     })
 }
 
-/// Compares two lists. Each comes with its policy for writes that no rule takes.
+/// Compares two lists. Each comes with its policy for writes that no rule matches.
 pub(super) fn compare<R: AnyRule>(
     after: (&[R], UnmatchedPolicy),
     before: (&[R], UnmatchedPolicy),
@@ -177,7 +180,7 @@ impl<'r, R: AnyRule> ComparisonSide<'r, R> {
         self.list.rules.iter().enumerate()
     }
 
-    /// Whether a `wanted` rule of the other list could get a request of the rule at this place.
+    /// Whether some rule of the other list for which `wanted` is true could match a request of the rule at `own`.
     fn shares_with(&self, own: usize, other: &Self, wanted: impl Fn(&R) -> bool) -> bool {
         let (rule, constraints) = (&self.list.rules[own], &self.list.constraints[own]);
         let shares = |at: usize| {
@@ -197,7 +200,7 @@ impl<'r, R: AnyRule> ComparisonSide<'r, R> {
     }
 }
 
-/// Whether `old` holds a write at least as tightly as `new`, which enforces.
+/// Whether `old` restricts writes at least as strictly as the enforcing rule `new`.
 fn is_as_strict<R: AnyRule>(old: &R, new: &R) -> bool {
     denies(old)
         || old.passes() && new.passes() && new.allow == old.allow

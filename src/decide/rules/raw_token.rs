@@ -1,4 +1,5 @@
-//! The text that a client sends in the place of a token, and how a token is found in a longer text.
+//! The unparsed text that a client sends as its token, in any protocol. A rule can also cut the token out of a longer
+//! value, such as a user name, with a regular expression ([`TokenPattern`]).
 
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
@@ -22,7 +23,7 @@ pub enum RawToken<'a> {
     Odd(&'static str),
 }
 
-/// The token for a fence, if one came. The error says why the text in its place is no token.
+/// The token for a fence, if the client has sent one. The error says why the client's text is not a token.
 pub(crate) type ParsedToken = Result<Option<Token>, &'static str>;
 
 impl RawToken<'_> {
@@ -76,7 +77,7 @@ impl TokenPattern {
     /// Reads a regular expression.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong, and how to write the expression.
     pub fn parse(text: &str) -> Result<TokenPattern, String> {
         let regex = RegexBuilder::new(text)
             .size_limit(SIZE_BYTES_MAX)

@@ -1,4 +1,5 @@
-//! Finds the new name of a resource from its old name alone, for writes whose requests can't be read again.
+//! Computes a resource's new name from its old name alone, after a reload has changed a rule's template. This is needed
+//! for writes whose requests are no longer available, so that the new rules can't be applied to them.
 
 use std::collections::HashMap;
 
@@ -7,7 +8,7 @@ use super::template_syntax::{TemplatePiece, split};
 use super::{AnyRule, FenceSummary, IdType, NamePattern, ShapePart};
 use crate::base::TokenFormat;
 
-/// A fence of earlier rules, and a present one that may get some of its requests.
+/// A fence of the earlier rules, and a fence of the current rules that may get some of its requests.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct FenceRename {
     pub(crate) from: FenceNames,
@@ -28,7 +29,7 @@ pub(crate) struct FenceNames {
 }
 
 impl FenceRename {
-    /// For two rules that may take the same request. A fence that both have is no part of a rename.
+    /// The renames between two rules that may match the same request. A fence that both rules have is left out.
     pub(super) fn between<R: AnyRule>(old: &R, new: &R) -> Vec<FenceRename> {
         let has_same_captures = old.captures_like(new);
         let names = |rule: &R| -> Vec<_> { rule.fences().map(|fence| FenceNames::of(&fence)).collect() };
@@ -48,7 +49,7 @@ impl FenceRename {
         renames
     }
 
-    /// `None` if the old name doesn't tell which of the new names it is.
+    /// The new name for this old one. `None` if the old name is not enough to determine it.
     pub(crate) fn new_name(&self, old: &str) -> Option<String> {
         if let Some(name) = self.to.fixed() {
             return Some(name.to_owned());
@@ -66,7 +67,8 @@ impl FenceRename {
         self.to.types.iter().any(is_new) && self.from.format.same_kind(self.to.format)
     }
 
-    /// The new name for an old one whose id isn't in its plain spelling. Placeholders of the same name count as the same id.
+    /// The new name for an old one whose id isn't in its canonical spelling. Placeholders with the same name count
+    /// as the same id.
     pub(crate) fn name_with_types(&self, old: &str) -> Option<String> {
         self.from.pattern.fits(old).then_some(())?;
         let spelled = self.from.captures(old)?;

@@ -1,4 +1,5 @@
-//! The buffers in which a request is judged, and the verdict in the form that other crates read.
+//! The reusable buffers in which the rules collect the *claims* of a request: its resources, each with its token. A
+//! connection keeps them, so that a request needs no allocation. This file also has the public form of the result.
 
 use super::NearMiss;
 use super::url::path::PathSegments;
@@ -11,7 +12,7 @@ pub struct RuleScratch {
     pub(super) segments: PathSegments,
     pub(super) destination: PathSegments,
     pub(crate) claims: RequestClaims,
-    /// The next write that no rule takes is to be described in `near_miss`.
+    /// Asks the rules to describe in `near_miss` the next write that no rule matches.
     pub(super) wants_near_miss: bool,
     pub(super) near_miss: Option<Box<NearMiss>>,
 }
@@ -38,7 +39,7 @@ pub struct InvalidClaims {
     pub reason: Reason,
     /// The reason in words.
     pub detail: &'static str,
-    /// The index of the claim that is wrong, if it is about one.
+    /// The index of the offending claim, if the refusal is about a single claim.
     pub claim: Option<usize>,
 }
 

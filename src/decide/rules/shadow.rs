@@ -1,10 +1,11 @@
-//! Earlier rules that leave a later rule no write, although none of them covers it alone.
+//! The result of a configuration check: several earlier rules together match all writes of a later rule, although none
+//! of them does so alone. The later rule is then *shadowed*, and fences no write.
 
 use std::sync::Arc;
 
 use super::RuleTerms;
 
-/// The earlier rules that take all writes of a rule.
+/// The earlier rules that together match all writes of a rule.
 #[derive(Debug, Default)]
 pub(crate) struct ShadowingRules {
     /// Their names.

@@ -1,6 +1,6 @@
-//! The names that a rule can give to resources: fixed texts, and parts that a client fills in. Two rules that
-//! could give the same name share a mark, so their tokens must be comparable. This is for checks of a
-//! configuration, not for requests.
+//! The *shape* of a resource template: the set of names that it can produce, as fixed texts and wildcards. Two rules
+//! that could produce the same name share a mark, so their tokens must be comparable. Checks of a configuration use
+//! this. Requests don't.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use super::index::PatternSketch;
 /// The names that a rule can give to resources.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NameShape {
-    /// As the configuration writes it.
+    /// The template as written in the configuration.
     text: Box<str>,
     parts: Box<[ShapePart]>,
-    /// How long the marks of these names stay unused. It is here because other crates build a `Fenced` field by
-    /// field, so that type can't get another one.
+    /// The fence's `forget_after`. It is stored here because other crates build a `FenceSummary` with a struct literal,
+    /// so that type can't get another field.
     pub(crate) forget_after: Option<Duration>,
-    /// The fence's `max_step`, for the same reason.
+    /// The fence's `max_step`. It is stored here for the same reason as `forget_after`.
     pub(crate) max_step: Option<u64>,
     /// The placeholders whose ids have a type.
     pub(crate) types: Vec<(Box<str>, IdType)>,
@@ -146,7 +146,7 @@ fn some_text_fits(a: &[ShapeAtom], b: &[ShapeAtom]) -> bool {
         .map(|j| b[j..].iter().all(|atom| atom.repeats))
         .collect();
     for x in a.iter().rev() {
-        // The same for the atoms of `a` from the present one on.
+        // `here[j]` is like `after[j]`, but includes the present atom of `a`.
         let mut here = vec![false; b.len() + 1];
         here[b.len()] = x.repeats && after[b.len()];
         for (j, y) in b.iter().enumerate().rev() {

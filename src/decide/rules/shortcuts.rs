@@ -1,5 +1,5 @@
-//! What is worked out once for a long list of rules, so that no request has to look at all of them. A list
-//! without shortcuts gives the same answers.
+//! Data that is computed once for a long list of rules, so that a request need not look at every rule: an index, a few
+//! representative rules (*samples*), and cached comparisons with earlier lists. The results are the same without them.
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -11,7 +11,7 @@ use super::index::{FEW, IndexField, IndexValue, RuleIndex};
 use super::overlap::{self, RulesComparison};
 use super::{AnyRule, UnmatchedPolicy};
 
-/// The shortcuts of one list of rules. Each method must get that list.
+/// The precomputed data of one list of rules. Each method must be called with that same list.
 #[derive(Debug, Default)]
 pub(super) struct RuleShortcuts {
     precomputed: OnceLock<Arc<PrecomputedRules>>,
@@ -23,12 +23,12 @@ pub(super) struct RuleShortcuts {
 struct PrecomputedRules {
     index: RuleIndex,
     samples: Vec<usize>,
-    /// Comparisons with earlier lists. Each open session asks for one after a reload.
+    /// Cached comparisons with earlier lists. After a reload, every open session needs one.
     comparisons: Mutex<Vec<(Weak<PrecomputedRules>, RulesComparison)>>,
 }
 
 impl RuleShortcuts {
-    /// Works them out. Of the rules with an equal `kind`, the first becomes a sample.
+    /// Computes the shortcuts. Of all rules with an equal `kind`, the first becomes a sample.
     pub(super) fn make<'r, R: AnyRule, K: Hash + Eq>(&self, rules: &'r [R], kind: impl Fn(&'r R) -> K) {
         if rules.len() <= FEW {
             return;
@@ -46,8 +46,8 @@ impl RuleShortcuts {
         });
     }
 
-    /// What `try_on` says about the first rule that it doesn't pass over. `value_of` says what the request has in a
-    /// field. The last call of `try_on` is for that rule.
+    /// The result of `try_on` for the first rule for which it isn't `None`. `value_of` gives the request's value for a
+    /// field. The last call of `try_on` is always for that rule.
     #[inline]
     pub(super) fn first<'r, 'a, R, T>(
         &self,
@@ -75,8 +75,8 @@ impl RuleShortcuts {
         samples.iter().map(|at| &rules[*at]).chain(all)
     }
 
-    /// Compares two lists, each with its policy for unmatched writes. That runs only once for the list `old`,
-    /// which has the shortcuts `before`.
+    /// Compares two lists, each with its policy for unmatched writes. The result is cached for the list `old`, whose
+    /// shortcuts are `before`.
     pub(super) fn compare<R: AnyRule>(
         &self,
         before: &Self,
@@ -94,7 +94,7 @@ impl RuleShortcuts {
         {
             return *comparison;
         }
-        // Without the lock, because sessions ask for other comparisons meanwhile.
+        // The mutex is not held here, because other sessions need other comparisons in the meantime.
         let comparison = overlap::compare(new, old);
         let mut comparisons = precomputed.comparisons.lock();
         comparisons.retain(|(earlier, _)| earlier.strong_count() > 0);

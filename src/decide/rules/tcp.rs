@@ -21,11 +21,11 @@ use crate::base::{Reason, TokenFormat, TokenLabels};
 /// The rule that all sessions of a listener fall under.
 #[derive(Debug)]
 pub struct TcpRule {
-    /// What the rules of all protocols have.
+    /// The settings that the rules of all protocols share.
     pub terms: RuleTerms,
     /// The fences: at least one.
     pub fences: Box<[TcpFence]>,
-    /// The rules of earlier configurations that gave sessions other names.
+    /// The rules of earlier configurations that named resources differently.
     pub former: FormerRules<TcpRule>,
 }
 
@@ -198,8 +198,8 @@ impl TcpRule {
         }
     }
 
-    /// Says where a session without a token for any fence has one all the same. The PROXY protocol leaves the
-    /// TLVs from 0xE0 on to applications.
+    /// For a session in which no fence has found a token: describes an unread TLV that looks like one. The PROXY
+    /// protocol leaves the TLVs from 0xE0 on to applications.
     pub(crate) fn near_miss(&self, opening: &SessionOpening<'_>) -> Option<NearMiss> {
         let names_resource = |kind| {
             self.fences
@@ -217,8 +217,8 @@ impl TcpRule {
         ))
     }
 
-    /// The names and tokens that this rule can read, even if it would refuse the session. Beside a list, only
-    /// the present rule can say which token counts.
+    /// For a rule of an earlier configuration: the resources and tokens that it can read, even if it would refuse the
+    /// session. If the client sends a list of tokens, only the current rule can choose among them.
     fn readable_claims(&self, opening: &SessionOpening<'_>, locks: &ClientLocks<'_>) -> Vec<FormerClaim> {
         let claim = |(index, fence): (usize, &TcpFence)| {
             Some(FormerClaim {

@@ -1,4 +1,5 @@
-//! The syntax that the templates of all protocols share: fixed text, and names in braces.
+//! Parses the template syntax that the rules of all protocols share: fixed text, and placeholders in braces, as in
+//! `bucket/{bucket}`. Each protocol decides what its placeholders mean.
 
 use std::fmt::Display;
 
@@ -46,7 +47,7 @@ pub(super) fn split(text: &str) -> Result<Vec<TemplatePiece<'_>>, String> {
     Ok(pieces)
 }
 
-/// Reads `{'text'}` at the start of a pattern: fixed text, whatever it looks like. Also returns what follows.
+/// Reads `{'text'}` at the start of a pattern, which quotes any text as fixed text. Also returns what follows.
 pub(super) fn quoted(pattern: &str) -> Option<(&str, &str)> {
     let (text, after) = pattern.strip_prefix("{'")?.split_once("'}")?;
     (!text.is_empty()).then_some((text, after))

@@ -1,12 +1,12 @@
-//! Finds stored marks that can't be compared with the tokens of the rules.
+//! Finds stored marks that can't be compared with the tokens that the rules read.
 //!
-//! There are two kinds of tokens: single numbers, and pairs of numbers. If the tokens of a rule change to the
-//! other kind, a comparison with the old mark is meaningless, and stale writes could pass.
+//! There are two kinds of tokens: single numbers, and pairs of numbers. If a rule's `format` changes to the other
+//! kind, a comparison with the old mark is meaningless, and stale writes could pass.
 
 use super::{FenceIndex, FenceSummary, RuleMode};
 use crate::base::TokenFormat;
 
-/// The fences of all rules that enforce. Rules that only observe have marks of their own.
+/// The fences of all enforcing rules, by their kind of token. Rules that only observe have marks of their own.
 #[derive(Clone, Debug, Default)]
 pub struct TokenKinds {
     numbers: FenceIndex,
@@ -16,7 +16,7 @@ pub struct TokenKinds {
 /// Collects the stored marks that can't be compared with the tokens of the rules.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct IncomparableMarks {
-    /// The first few, in words.
+    /// Descriptions of the first few marks.
     shown: Vec<String>,
     count: usize,
 }

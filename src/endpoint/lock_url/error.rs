@@ -1,8 +1,8 @@
-//! What can be wrong with the URL of any lock service.
+//! The errors in a lock's URL that are the same for all lock services. Each service has its own errors too.
 
 use std::fmt;
 
-/// No variant shows a password.
+/// Why a lock's URL is invalid. No variant shows a password.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum LockUrlError {
     #[error("a lock must be a URL, as etcd://10.0.0.1:2379/nightly")]
@@ -50,7 +50,7 @@ pub(crate) enum LockUrlError {
     },
 }
 
-/// What a URL stands for. It is shown as the words before "URL" or "host".
+/// Whether a URL names a lock or a store. `Display` gives the words that a message puts before "URL" or "host".
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum UrlSubject {
     Lock,

@@ -1,4 +1,4 @@
-//! Tests of what a lock's URL means.
+//! Tests how a lock's URL is split into hosts, login, name and options, and that no error shows its password.
 
 use super::{LockUrl, LockUrlError, LockUrlForm, name_in};
 use crate::base::percent::encoded;

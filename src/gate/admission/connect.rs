@@ -1,4 +1,7 @@
-//! A connection to the backend for a request that was admitted.
+//! Gets a backend connection from the pool for a request, or turns the failure into a [`Refusal`].
+//!
+//! This step usually follows the admission, so the request already has a *flight*: the record of an admitted
+//! request, which a higher token can cut. The wait for a connection ends as soon as the flight is cut.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -11,15 +14,15 @@ use crate::decide::rules::RuleScratch;
 use crate::gate::upstream::{ConnPurpose, PoolError, UpstreamConn, UpstreamPool};
 use crate::marks::keeper::{Flight, FlightCut, Keeper};
 
-/// Opens a connection, unless the flight is cut meanwhile.
+/// Opens a backend connection for an admitted request, unless its flight is cut meanwhile.
 ///
-/// If all connections are in use, it waits for one. `raised` is the rule's `drain_timeout` if the request was
-/// the first with its token. It then waits for that long, as it would for older writes, and may use the
-/// connections that are reserved for fenced writes. So nobody can keep a new holder out by holding every
-/// connection.
+/// If all connections are in use, the request waits for one. `raised` is the rule's `drain_timeout` if the request
+/// was the first with its token. Such a request waits for that long, as it would for older writes, and it may use
+/// the connections that are reserved for fenced writes. So other clients can't keep a new holder out by occupying
+/// every connection.
 ///
 /// # Errors
-/// There is no connection, or the flight was cut. `scratch` has what the flight claimed.
+/// There is no connection, or the flight was cut. The refusal for a cut names the claims in `scratch`.
 pub async fn connect(
     pool: &UpstreamPool,
     flight: &Flight<'_>,
@@ -55,7 +58,7 @@ pub async fn connect(
     }
 }
 
-/// Opens a connection for a client of which nothing is admitted yet.
+/// Opens a backend connection for a client that has no admitted request yet.
 ///
 /// # Errors
 /// There is no connection.
@@ -64,7 +67,7 @@ pub async fn connect_early(pool: &UpstreamPool, purpose: ConnPurpose) -> Result<
     connected.map_err(|why| no_connection(pool, &why, false))
 }
 
-/// The refusal for a client without a connection. `raised` says that its token has raised a mark.
+/// The refusal for a client that got no backend connection. `raised` says that its token has raised a mark.
 pub(crate) fn no_connection(pool: &UpstreamPool, why: &PoolError, raised: bool) -> Refusal {
     match why {
         PoolError::Full => {

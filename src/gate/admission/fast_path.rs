@@ -1,4 +1,5 @@
-//! Admits the requests that need no wait and leave nothing to report, which are nearly all.
+//! The fast path of admission. Nearly all requests have the current token or need none, so they neither wait nor
+//! cause a report. This module admits them synchronously, without building the large future of the full admission.
 
 use std::sync::Arc;
 
@@ -7,7 +8,8 @@ use crate::decide::rules::verdict::{RequestClaims, Verdict};
 use crate::marks::keeper::{FenceClaim, Flight, Keeper, ResourceAccess};
 use crate::observe::DecisionCounters;
 
-/// As [`super::enter`], without its large future. With `None`, nothing was counted, and the request needs `enter`.
+/// Admits a request if that needs no wait and no report. With `None`, nothing was counted, and the caller must use
+/// [`super::enter`].
 #[inline]
 pub(crate) fn enter_fast_path<'k>(
     keeper: &'k Arc<Keeper>,

@@ -1,6 +1,10 @@
-//! Admits requests, for every protocol: carries out the verdict of the rules, compares the tokens with the
-//! marks, lets a request wait where older writes have to settle first, and connects to the backend. A request
-//! that may not go through gets a [`Refusal`], which each gate writes in its own protocol.
+//! Admission: the step between reading a request and forwarding it. All protocols share this code.
+//!
+//! The rules have already turned the request into *claims* (a resource and the token presented for it) and a
+//! *verdict* (pass, observe, compare or refuse). This module carries out the verdict. It compares the tokens with
+//! the marks, and lets a request with a higher token wait until older writes have settled. An admitted request
+//! gets a [`Flight`], without which it can't be sent. Any other request gets a [`Refusal`], which each gate
+//! writes in its own protocol.
 
 mod connect;
 pub(crate) mod fast_path;
@@ -32,10 +36,10 @@ use crate::observe::{DecisionCounters, ListenerWarnings};
 #[doc(hidden)]
 pub use crate::released::names::gate::admission::*;
 
-/// What a request presents, for each of its resources.
+/// The claims of a request in the form that the [`Keeper`] compares with the marks, one for each resource.
 pub type ResourceClaims<'a> = SmallVec<[FenceClaim<'a>; 2]>;
 
-/// What a request presents, as the rules have read it. `missing` is the rule's setting.
+/// Converts the claims that the rules have read into the keeper's form. `missing` is the rule's setting.
 #[must_use]
 pub fn asks(scratch: &RuleScratch, missing: MissingTokenPolicy) -> ResourceClaims<'_> {
     scratch
@@ -44,7 +48,7 @@ pub fn asks(scratch: &RuleScratch, missing: MissingTokenPolicy) -> ResourceClaim
         .collect()
 }
 
-/// The question to the fences for one claim.
+/// Converts one claim into the keeper's form.
 #[inline]
 pub(crate) fn resource_claim(claim: MergedClaim<'_>) -> FenceClaim<'_> {
     FenceClaim::new(
@@ -56,18 +60,18 @@ pub(crate) fn resource_claim(claim: MergedClaim<'_>) -> FenceClaim<'_> {
     )
 }
 
-/// What the request does with the resource of this claim.
+/// Whether the request reads or writes the resource of this claim.
 #[inline]
 pub(crate) fn access(claim: &MergedClaim<'_>) -> ResourceAccess {
     ResourceAccess::of(claim.write, claim.is_own_read)
 }
 
-/// The questions for all claims of a request that one rule takes.
+/// Converts all claims of a request that matches one rule into the keeper's form.
 pub(crate) fn resource_claims_of(claims: &RequestClaims) -> ResourceClaims<'_> {
     claims.all().map(resource_claim).collect()
 }
 
-/// What the admission of a request needs, besides its claims.
+/// The inputs of an admission, besides the request's claims.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AdmissionContext<'a> {
     /// The counters of the request's rule.
@@ -76,13 +80,13 @@ pub(crate) struct AdmissionContext<'a> {
     pub(crate) wait_limit: &'a WaitLimit,
     /// The request may change something.
     pub(crate) write: bool,
-    /// The client.
+    /// The client, which is recorded as the source of a raise.
     pub(crate) by: RaiseSource,
-    /// What the client says about itself.
+    /// The client's own statement of its name and its lock.
     pub(crate) stated: &'a RawStatement,
 }
 
-/// What else decides about a request, besides its tokens.
+/// The inputs of [`admit`], besides the request's tokens.
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionTerms<'a> {
     /// The request's rule.
@@ -93,18 +97,18 @@ pub struct AdmissionTerms<'a> {
     pub wait_limit: &'a WaitLimit,
     /// The request may change something.
     pub write: bool,
-    /// The client.
+    /// The client, which is recorded as the source of a raise.
     pub by: RaiseSource,
 }
 
 /// A request that was let through.
 #[derive(Debug)]
 pub struct AdmittedRequest<'k> {
-    /// Its flight, with which it can be sent.
+    /// The request's flight, which is needed to send it.
     pub flight: Flight<'k>,
-    /// It was the first to present its token.
+    /// The request was the first to present its token.
     pub raised: bool,
-    /// The refusal that it would have got if its rule did not only observe.
+    /// If the rule only observes: the refusal that an enforcing rule would have given.
     pub observed: Option<Refusal>,
 }
 
@@ -118,8 +122,8 @@ impl AdmittedRequest<'_> {
     }
 }
 
-/// Carries out the verdict on a request that at most one rule takes. It waits for older writes where that is
-/// needed. The wait ends when `client_left` ends: then the client has left.
+/// Carries out the verdict on a request that matches at most one rule, and waits for older writes if necessary.
+/// The future `client_left` completes when the client disconnects, which ends the wait.
 ///
 /// # Errors
 /// The request may not go through. If the client has left, the refusal goes to the log only.
@@ -175,7 +179,7 @@ pub(crate) fn observe(
         return Some(Refusal::from_objection(objection, claims));
     }
     let resource_claims: ResourceClaims<'_> = claims.observed_by(observer).map(resource_claim).collect();
-    // Another rule's claims may stand for all of this rule's.
+    // The list can be empty, because another rule's claims can replace all claims of this rule.
     (!resource_claims.is_empty()).then(|| observe_claims(keeper, &resource_claims, decisions))?
 }
 
@@ -190,8 +194,8 @@ fn observe_claims(
         .map(|refused| Refusal::from_marks(refused, resource_claims, keeper))
 }
 
-/// Admits a request of a protocol that makes its asks itself. It compares the tokens, and waits for older
-/// writes where that is needed. The wait ends when `client_left` ends: then the client has left.
+/// Admits a request of a protocol that builds its own [`FenceClaim`] values. It compares the tokens, and waits for older
+/// writes if necessary. The future `client_left` completes when the client disconnects, which ends the wait.
 ///
 /// # Errors
 /// The request may not go through. If the client has left, the refusal goes to the log only.
@@ -229,7 +233,8 @@ pub async fn admit<'k>(
     .await
 }
 
-/// `access` says for each ask what the request does with its resource.
+/// Compares the tokens with the marks: first on the fast path, and otherwise with a wait. `access` says for the
+/// index of each claim whether the request reads or writes that resource.
 async fn compare<'k>(
     keeper: &'k Arc<Keeper>,
     resource_claims: &[FenceClaim<'_>],
@@ -262,7 +267,8 @@ async fn compare<'k>(
     })
 }
 
-/// The flight of a request whose tokens are all open. This counts nothing.
+/// The fast path: returns a flight if all tokens of the request can be admitted without a wait. It updates no
+/// counter.
 #[inline(always)]
 pub(crate) fn try_fast_path<'k>(
     keeper: &'k Arc<Keeper>,
@@ -278,7 +284,7 @@ pub(crate) fn try_fast_path<'k>(
     Some(flight)
 }
 
-/// The same for one claim, and a flight in its final place. See [`Keeper::quick_into`].
+/// [`try_fast_path`] for a single claim. It fills `flight` in place: see [`Keeper::quick_into`].
 #[inline(always)]
 #[must_use]
 pub(crate) fn try_fast_path_into<'k>(
@@ -293,8 +299,8 @@ pub(crate) fn try_fast_path_into<'k>(
     is_open
 }
 
-/// A request that [`try_fast_path`] has not admitted. It is an [`AdmissionContext`] without counters, because it may fall under
-/// several rules.
+/// A request that the fast path ([`try_fast_path`]) has not admitted. Unlike an [`AdmissionContext`] it has no counters, because
+/// it may match several rules.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaitingRequest<'a> {
     pub(crate) wait_limit: &'a WaitLimit,
@@ -305,7 +311,7 @@ pub(crate) struct WaitingRequest<'a> {
 }
 
 impl<'a> WaitingRequest<'a> {
-    /// Compares the tokens, raises marks, and waits for older writes, or until `client_left` ends.
+    /// Compares the tokens, raises marks, and waits for older writes. The wait also ends when `client_left` completes.
     pub(crate) fn wait<'k>(
         self,
         keeper: &'k Arc<Keeper>,
@@ -329,7 +335,8 @@ impl<'a> WaitingRequest<'a> {
         )
     }
 
-    /// Only starts the raises and joins. They go on by themselves, and keep no place of `max_waiting` from others.
+    /// Starts the request's raises and joins without waiting for them. They continue in the background, and don't
+    /// count towards `max_waiting`.
     pub(crate) fn begin(
         self,
         keeper: &Arc<Keeper>,
@@ -345,8 +352,8 @@ impl<'a> WaitingRequest<'a> {
     }
 }
 
-/// The part of [`admit`] that takes time. It counts nothing. A protocol needs it if its commands can fall
-/// under several rules at once.
+/// The waiting part of [`admit`]. It updates no counter. A protocol calls it directly if its commands can match
+/// several rules at once.
 ///
 /// # Errors
 /// The request may not go through.
@@ -362,7 +369,7 @@ pub async fn wait<'k>(
     let mut client_left = pin!(client_left);
     let waited = poll_fn(|cx| match admission.poll(cx) {
         Poll::Ready(outcome) => Poll::Ready(Ok(outcome)),
-        // This frees its `max_waiting` place.
+        // Ending the wait frees the request's place in `max_waiting`.
         Poll::Pending if client_left.as_mut().poll(cx).is_ready() => Poll::Ready(Err(Refusal::new(
             Reason::Draining,
             "the client left while it waited",

@@ -1,4 +1,7 @@
-//! Why a request does not go through, in texts that are the same for every protocol.
+//! Builds the [`Refusal`] for a request that may not go through: a reason, a text for people, and the resource and
+//! tokens involved. The texts are the same for every protocol. Each gate wraps them in its own error format.
+//!
+//! Some refusals come from a *floor*: the lowest token that is accepted for resources whose marks were forgotten.
 
 use std::net::IpAddr;
 
@@ -14,20 +17,20 @@ use crate::observe::{Metrics, events};
 /// The end of the text of each refusal by a floor.
 const FORGOTTEN: &str = "has no mark, but may have had one that was forgotten (forget_after)";
 
-/// A refusal, and what is known of it.
+/// A refused request: the reason, and the resource and tokens as far as they are known.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
-    /// Why.
+    /// The reason, as a fixed code.
     pub reason: Reason,
-    /// The same for people.
+    /// The reason, as a text for people.
     pub detail: String,
-    /// The resource that it is about.
+    /// The resource that the refusal is about.
     pub resource: Option<String>,
-    /// The token that was presented, as the rule writes it.
+    /// The token that was presented, in the rule's format.
     pub token: Option<String>,
-    /// The highest token seen, as the rule writes it.
+    /// The highest token seen, in the rule's format.
     pub highest: Option<String>,
-    /// Which of the request's resources it is about.
+    /// The index of that resource among the request's claims.
     pub index: Option<usize>,
 }
 
@@ -45,7 +48,7 @@ impl Refusal {
         }
     }
 
-    /// For a request that its rule refuses, whatever the marks are.
+    /// The refusal for a request that its rule rejects, whatever the marks are.
     #[must_use]
     pub fn invalid(invalid: InvalidClaims, resource_claims: &[FenceClaim<'_>]) -> Refusal {
         let refusal = Refusal::new(invalid.reason, invalid.detail);
@@ -55,7 +58,7 @@ impl Refusal {
         }
     }
 
-    /// For a request to which the rules object. `claims` are the request's.
+    /// The refusal for a request to which the rules object. `claims` are the request's claims.
     pub(crate) fn from_objection(objection: RuleObjection, claims: &RequestClaims) -> Refusal {
         let claim = objection.claim.and_then(|index| claims.get(index));
         // Another claim on the same resource may have had a token.
@@ -74,7 +77,7 @@ impl Refusal {
         }
     }
 
-    /// For a request that was not admitted.
+    /// The refusal for a request that the keeper has not admitted.
     #[must_use]
     pub fn refused(refused: AdmissionError, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
         let refusal = Refusal::from_marks(refused, resource_claims, keeper);
@@ -86,7 +89,7 @@ impl Refusal {
         }
     }
 
-    /// The same where no floor counts, as under a rule that only observes.
+    /// Like [`Refusal::refused`], but ignores floors, as a rule that only observes does.
     pub(super) fn from_marks(
         refused: AdmissionError,
         resource_claims: &[FenceClaim<'_>],
@@ -126,7 +129,7 @@ impl Refusal {
         }
     }
 
-    /// For a request that was admitted, and may not go on.
+    /// The refusal for a request that was admitted, and was then cut before it was sent completely.
     #[must_use]
     pub fn cut(cut: FlightCut, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
         match cut {
@@ -142,7 +145,8 @@ impl Refusal {
         }
     }
 
-    /// For a request that has waited for `drain_timeout`: for older writes, or for the store of the marks.
+    /// The refusal for a request that has waited until `drain_timeout`: either for older writes, or for the ledger to
+    /// save the mark.
     #[must_use]
     pub fn late(waits_for_the_store: bool, resource_claims: &[FenceClaim<'_>]) -> Refusal {
         let (reason, detail) = match waits_for_the_store {
@@ -155,7 +159,8 @@ impl Refusal {
         Refusal::new(reason, detail).about(resource_claims, 0)
     }
 
-    /// Adds what a late request has waited for. A client learns no name of a gate, a host or a session.
+    /// Adds what a request was waiting for when it timed out. The text names no gate, host or session, because the
+    /// client sees it.
     pub(super) fn with_cause(mut self, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
         let mut all = resource_claims
             .iter()
@@ -181,14 +186,14 @@ impl Refusal {
         self.about(resource_claims, index)
     }
 
-    /// This instance is not the owner, so it may not let fenced requests through.
+    /// The refusal of an instance that is not the owner, and so may not let fenced requests through.
     #[must_use]
     pub fn not_owner(keeper: &Keeper) -> Refusal {
         let (reason, detail) = keeper.why_no_owner();
         Refusal::new(reason, detail)
     }
 
-    /// Adds the resource and the token of one of the asks.
+    /// Adds the resource and the token of the claim with this index.
     #[must_use]
     pub fn about(mut self, resource_claims: &[FenceClaim<'_>], index: usize) -> Refusal {
         if let Some(resource_claim) = resource_claims.get(index) {
@@ -202,7 +207,7 @@ impl Refusal {
         self
     }
 
-    /// For the log, and for those who listen to events. The gate adds what only its protocol knows.
+    /// The refusal as the log and the event stream report it. The gate then adds the fields of its protocol.
     #[must_use]
     pub fn event<'a>(
         &'a self,
@@ -239,12 +244,12 @@ impl Refusal {
         self.detail.ends_with(FORGOTTEN)
     }
 
-    /// Whether `highest` is above the tokens of the resource's lock service.
+    /// Whether `highest` is above the tokens that the resource's lock service issues now, as after its restore.
     pub(crate) fn is_by_token_regression(&self) -> bool {
         self.detail.starts_with(WENT_BACK)
     }
 
-    /// Names the lock service, if its tokens went back.
+    /// Names the lock service in the text, if its tokens have gone backwards.
     fn with_token_regression(
         mut self,
         refused: AdmissionError,
@@ -261,7 +266,7 @@ impl Refusal {
         self
     }
 
-    /// Names the floor, if the refusal comes from a floor and not from a mark.
+    /// Names the floor in the text, if the refusal comes from a floor and not from a mark.
     fn with_floor(mut self, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
         let Some(resource_claim) = self.index.and_then(|index| resource_claims.get(index)) else {
             return self;
@@ -290,7 +295,7 @@ impl Refusal {
         .about(resource_claims, index)
     }
 
-    /// For a token that does not fit the highest one seen: a stale one, or one that is too far above it.
+    /// The refusal for a token that is lower than the highest one seen, or too far above it.
     fn compared(reason: Reason, resource_claims: &[FenceClaim<'_>], index: usize, highest: Token) -> Refusal {
         let resource_claim = resource_claims.get(index);
         let mut refusal = Refusal::new(reason, "").about(resource_claims, index);

@@ -1,8 +1,11 @@
-//! Names that move. A name can have several addresses, and it can lead to another server after a failover. So a
-//! question about a session goes to the address that the session's connection had.
+//! Chooses the address at which the gate probes for an old session, to get proof that the session is gone.
 //!
-//! A record of a session can be old, or come from another gate. Its address alone never decides where a password goes:
-//! see [`SessionProber::may_use`]. It also never shows who answers there, so each protocol compares the server's run too.
+//! A host name can have several addresses, and it can lead to another server after a failover. So the probe goes to
+//! the address that the session's connection had, which is recorded with the session.
+//!
+//! That record can be old, or come from another gate. So its address alone never decides where the gate sends a
+//! password: see [`SessionProber::may_use`]. An address also doesn't identify the server that answers there, so each
+//! protocol checks that it is the same run of the server.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -17,13 +20,13 @@ use super::route::{ConnDestination, UpstreamRoute};
 use crate::config::{UpstreamConfig, UpstreamTarget, UpstreamUrl};
 use crate::decide::proof::ProbeFinding;
 
-/// Looks for recorded sessions of one server of the configuration.
+/// Probes one configured server for recorded sessions.
 pub(crate) struct SessionProber<'a> {
-    /// The server, by its name.
+    /// The server, with its host name.
     pub(crate) server: &'a UpstreamConfig,
     pub(crate) route: Option<&'a Arc<UpstreamRoute>>,
     pub(crate) deadline: Instant,
-    /// The finding if the server doesn't answer in time.
+    /// The reason to report if the server doesn't answer in time.
     pub(crate) silent: &'static str,
 }
 
@@ -31,22 +34,22 @@ pub(crate) struct SessionProber<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct RecordedAddress {
     pub(crate) address: IpAddr,
-    /// The record has the same name for the server as the [`SessionProber`].
+    /// The record has the same host name for the server as [`SessionProber::server`].
     pub(crate) is_of_this_name: bool,
 }
 
-/// One look at some sessions.
+/// One address to probe, and the sessions to probe for there.
 pub(crate) struct ProbeTarget {
     /// Where to connect. The certificate is still checked against the name.
     pub(crate) server: UpstreamConfig,
-    /// The name no longer has this address.
+    /// The host name no longer resolves to this address.
     pub(crate) is_former: bool,
-    /// The places of the sessions in the list of [`SessionProber::probe`].
+    /// The indexes of the sessions in the list that [`SessionProber::probe`] was given.
     pub(crate) indexes: Vec<usize>,
 }
 
 impl UpstreamConn {
-    /// `upstream` with the address that this connection has. Its name may lead to other servers too.
+    /// A copy of `upstream` that is pinned to this connection's address, because its name may lead to other servers too.
     #[must_use]
     pub fn same_server(&self, upstream: &UpstreamConfig) -> UpstreamConfig {
         let server = upstream.at(self.server().unwrap_or(&upstream.url));
@@ -58,27 +61,28 @@ impl UpstreamConn {
         }
     }
 
-    /// The server that it leads to, if its backend can be several.
+    /// The server that this connection leads to, if its backend can be several.
     pub(crate) fn server(&self) -> Option<&UpstreamUrl> {
         Some(&self.registration.as_ref()?.to.server)
     }
 
-    /// The same with its address.
+    /// The server that this connection leads to, and its address, if its backend can be several.
     pub(crate) fn destination(&self) -> Option<ConnDestination> {
         Some(self.registration.as_ref()?.to.clone())
     }
 
-    /// The address for the record of a session. `None` unless the server has a name.
+    /// The address to record with a session. `None` unless the server is configured by a host name.
     pub(crate) fn resolved_address(&self) -> Option<IpAddr> {
         Some(self.registration.as_ref()?.to.address?.ip())
     }
 }
 
 impl SessionProber<'_> {
-    /// Gives a finding for each session. `recorded` has their addresses. `query` gives a finding for each place of a visit.
+    /// Returns a finding for each session. `recorded` has the sessions' addresses. `query` probes one target, and returns
+    /// a finding for each of its sessions.
     ///
-    /// If an address says nothing about a session, the name is tried: this gate may reach the same server in
-    /// another way than the gate that has made the record.
+    /// If a session's address gives no information, the host name is tried next. This gate may reach the same server at
+    /// another address than the gate that made the record.
     pub(crate) async fn probe<F: Future<Output = Vec<ProbeFinding>>>(
         &self,
         recorded: &[Option<RecordedAddress>],
@@ -108,7 +112,7 @@ impl SessionProber<'_> {
             indexes: (0..recorded.len()).filter(is_open).collect(),
         };
         for (index, finding) in self.probe_target(by_name, self.deadline, &query).await {
-            // The reason from the session's own address says more.
+            // If both probes fail to see the session, keep the more specific reason from its own address.
             if findings[index].is_none() || !finding.is_inconclusive() {
                 findings[index] = Some(finding);
             }
@@ -117,7 +121,7 @@ impl SessionProber<'_> {
         findings.into_iter().map(|it| it.unwrap_or_else(silent)).collect()
     }
 
-    /// A visit for each address, and its deadline.
+    /// One target for each recorded address, with its deadline.
     fn targets(&self, recorded: &[Option<IpAddr>], present: &[IpAddr]) -> Vec<(ProbeTarget, Instant)> {
         let Some((_, port)) = name_in(&self.server.url) else {
             return Vec::new();
@@ -131,7 +135,7 @@ impl SessionProber<'_> {
             let deadline = match is_former {
                 true => self.deadline.min(now + FORMER_ADDRESS_TIMEOUT),
                 false if present == [address] => self.deadline,
-                // The rest of the time is for the name.
+                // The rest of the time is kept for the probe by host name.
                 false => now + self.deadline.saturating_duration_since(now) * 3 / 4,
             };
             let indexes = (0..recorded.len()).filter(|index| recorded[*index] == Some(address));
@@ -145,8 +149,11 @@ impl SessionProber<'_> {
         addresses.into_iter().map(target).collect()
     }
 
-    /// Whether the gate may log in at this address. Either it was recorded for this name and the server must show a
-    /// certificate for that, or the name leads there, or it has led this gate there a short while ago.
+    /// Whether the gate may log in at a recorded address. One of these must be true:
+    ///
+    /// - The address was recorded for this host name, and TLS will check the server's certificate for that name.
+    /// - The name resolves to the address now.
+    /// - The name has led this gate to the address a short while ago.
     fn may_use(&self, recorded: RecordedAddress, present: &[IpAddr]) -> bool {
         let address = recorded.address;
         let was_reached = |route: &Arc<UpstreamRoute>| route.has_reached(&self.server.url, address);
@@ -171,7 +178,7 @@ impl SessionProber<'_> {
     }
 }
 
-/// The server at one of its addresses. Its certificate is still checked against its name.
+/// A copy of `server` that is pinned to one address. Its certificate is still checked against its name.
 pub(super) fn at_address(server: &UpstreamConfig, address: SocketAddr) -> UpstreamConfig {
     let host = match address {
         SocketAddr::V6(local) if local.scope_id() != 0 => format!("{}%{}", local.ip(), local.scope_id()),
@@ -182,7 +189,7 @@ pub(super) fn at_address(server: &UpstreamConfig, address: SocketAddr) -> Upstre
     server
 }
 
-/// The host and the port, unless the host is an address itself.
+/// The URL's host name and port. `None` if the host is an IP address, or for a Unix socket.
 pub(super) fn name_in(url: &UpstreamUrl) -> Option<(&str, u16)> {
     match &url.target {
         UpstreamTarget::Tcp { host, port } if host.parse::<IpAddr>().is_err() => Some((host, *port)),
@@ -190,7 +197,7 @@ pub(super) fn name_in(url: &UpstreamUrl) -> Option<(&str, u16)> {
     }
 }
 
-/// The addresses that the URL's name has now, in their order. Empty if it has no name, or the lookup fails.
+/// Resolves the URL's host name, in the resolver's order. Empty if the URL has no name, or if the lookup fails.
 pub(super) async fn addresses_of(url: &UpstreamUrl) -> Vec<IpAddr> {
     let Some(name) = name_in(url) else {
         return Vec::new();
@@ -201,6 +208,7 @@ pub(super) async fn addresses_of(url: &UpstreamUrl) -> Vec<IpAddr> {
     }
 }
 
-/// A server that was replaced may be silent for ever, and must not hold up the looks at the new one.
+/// The timeout for an address that the name no longer has. A replaced server may never answer, and must not delay
+/// the probes at the new one.
 const FORMER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 const LOOKUP_MAX: Duration = Duration::from_millis(500);

@@ -1,4 +1,7 @@
-//! Opens a connection to the backend.
+//! Opens one connection to a backend, by TCP, TLS or a Unix socket. The pool and the gate's own probes use this.
+//!
+//! A TCP socket is set up so that closing it sends a reset. Otherwise the kernel could still deliver the rest of
+//! an old holder's write after the gate has dropped the connection.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,8 +13,8 @@ use tokio::net::{TcpSocket, UnixStream};
 use crate::config::{UpstreamConfig, UpstreamTarget};
 use crate::net::{NetStream, dial_with};
 
-/// Connects. The name is resolved anew each time, and the first of its addresses that answers counts.
-/// The connection is outside every pool and limit, so it is not for the requests of clients.
+/// Connects to the backend. Its name is resolved each time, and the first address that answers is used. The
+/// connection counts towards no pool or limit, so it is not for the requests of clients.
 ///
 /// # Errors
 /// No address could be connected within `connect_timeout`.
@@ -47,8 +50,8 @@ async fn connect_to(upstream: &UpstreamConfig, address: SocketAddr) -> io::Resul
     }
 }
 
-/// A socket for this address that is reset when it is closed, also by kill -9: the kernel then drops what it
-/// has not sent. That is set before it is connected, so it holds from the first byte on.
+/// A socket for this address that is reset when it is closed, even by kill -9. The kernel then drops the bytes that
+/// it has not sent. The option is set before the socket connects, so it holds from the first byte on.
 pub(super) fn resetting_socket(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;

@@ -1,4 +1,5 @@
-//! Tells the idle sessions of a backend that a new holder waits for a place among `max_connections`.
+//! Signals a backend's idle sessions when all `max_connections` are in use and a new lock holder waits for one.
+//! A session that watches this signal can then give up its connection, so that the holder isn't kept out.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,23 +12,23 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub(crate) struct SlotDemand {
     waiting: AtomicUsize,
-    /// A session enters before it looks at `waiting`, and a new holder wakes them after adding to that. The lock
-    /// orders both, so one of them sees the other.
+    /// The wakers of the sessions. A session registers here before it reads `waiting`, and a new holder wakes all of
+    /// them after incrementing `waiting`. The mutex orders the two, so no wake-up is lost.
     watchers: Mutex<HashMap<usize, Waker>>,
     next_number: AtomicUsize,
 }
 
-/// One new holder's part of the demand. It ends when this is dropped.
+/// Counts one new holder as waiting, until it is dropped.
 pub(crate) struct DemandGuard<'d>(&'d SlotDemand);
 
-/// One session's place among the watchers.
+/// One session's registration for wake-ups. Dropping it unregisters the session.
 pub(crate) struct DemandWatch {
     demand: Arc<SlotDemand>,
     number: usize,
 }
 
 impl SlotDemand {
-    /// Wakes all watchers.
+    /// Counts one more waiting holder, and wakes all sessions that watch.
     pub(crate) fn announce(&self) -> DemandGuard<'_> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         self.watchers.lock().values().for_each(Waker::wake_by_ref);

@@ -1,13 +1,14 @@
-//! One core's idle connections. The reserved ones have their own stack, so that no request has to search.
+//! The idle backend connections in one core's pool. Some connections are *reserved* for lock holders and their
+//! fenced writes. These have their own stack, so that no request has to search for a connection that it may use.
 
 use parking_lot::Mutex;
 
 use super::UpstreamConn;
 
-/// Other threads lock it only to count the connections, or to close one whose slot they need.
+/// One core's idle connections. Other threads lock them only to count them, or to close one whose slot they need.
 pub(super) type SharedIdleConns = Mutex<IdleConns>;
 
-/// In each stack, the connection that was used last is at the end.
+/// Two stacks of idle connections. In each, the connection that was used last is at the end.
 #[derive(Debug, Default)]
 pub(super) struct IdleConns {
     pub(super) common: Vec<UpstreamConn>,
@@ -19,7 +20,7 @@ impl IdleConns {
         self.stack(conn.is_reserved()).push(conn);
     }
 
-    /// Prefers a reserved connection, if the request may have one.
+    /// Takes the connection that was used last. It prefers a reserved one, if the request may have that.
     pub(super) fn pop_newest(&mut self, may_be_reserved: bool) -> Option<UpstreamConn> {
         let is_reserved = may_be_reserved && !self.reserved.is_empty();
         self.stack(is_reserved).pop()

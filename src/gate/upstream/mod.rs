@@ -1,15 +1,16 @@
-//! The backend's side: connecting, keeping idle connections, sending.
+//! The gate's connections to the backend: connecting, pooling and sending.
 //!
-//! All bytes for a backend leave by the methods of [`UpstreamConn`]. These take the [`Flight`], so that forwarding
-//! without an admission doesn't compile, and they ask the flight before each system call that could carry the
-//! last byte. A connection that is dropped is reset, so that the kernel sends nothing more of it (S6).
+//! All bytes for a backend leave through the methods of [`UpstreamConn`]. These need a [`Flight`], the record of an admitted
+//! request, so forwarding without an admission doesn't compile. Before each system call that could carry a write's
+//! last byte, they *commit* the flight: this fails if a higher token has cut it, and afterwards it can't be cut.
+//! A connection that is dropped is reset, so that the kernel sends no more of it (S6 in `contributing/design.md`).
 //!
-//! A backend may pause reading for any time. `silence.rs` gives up one that acknowledges nothing. A stopped
-//! process resets nothing, so where another instance could take over, committed bytes must not wait in the
+//! A backend may pause reading for any time. `silence.rs` gives up on a backend that acknowledges nothing. A paused
+//! gate can't reset its connections. So if another instance could take over, committed bytes must not wait in the
 //! kernel: see [`NetStream::keep_to_window`].
 //!
 //! A backend can be several servers. `primary.rs` finds their primary, and `route.rs` resets the connections to an
-//! old one. `address.rs` finds a session's server again after its name has moved.
+//! old one. `address.rs` finds a session's server again after its host name has moved to another address.
 
 mod address;
 mod connect;
@@ -43,7 +44,7 @@ pub(crate) use self::route::{ConnDestination, UpstreamRoute};
 pub(crate) use self::slots::ReservePriority;
 pub use self::slots::{ConnPurpose, ConnSlot, ConnSlots, limit_connections};
 pub(crate) use self::writable::{PostgresTimeline, ServerRole, search_writable};
-// The name that the first release had for it.
+// The first release used this name.
 use self::silence::SilenceWatch;
 use crate::base::ByteBuf;
 use crate::marks::keeper::{Flight, FlightCut};
@@ -54,36 +55,36 @@ pub use crate::released::names::gate::upstream::*;
 /// One connection to the backend.
 #[derive(Debug)]
 pub struct UpstreamConn {
-    /// These two stand before the stream, so that they are dropped first.
+    /// `silence` and `registration` are declared before `stream`, so that they are dropped before the socket closes.
     silence: Option<SilenceWatch>,
     registration: Option<Box<RouteRegistration>>,
     stream: NetStream,
-    /// How long the backend may owe an acknowledgement.
+    /// How long the backend may leave sent bytes unacknowledged.
     ack_timeout: Duration,
     /// The present request or session has committed a write, and another instance could take over.
     has_leased_write: bool,
-    /// Bytes that came and were not taken yet.
+    /// Bytes that were received and not consumed yet.
     pub inbox: ByteBuf,
     /// How many bytes of the present request the socket took.
     sent: u64,
-    /// It carried a request before this one.
+    /// The connection has carried an earlier request.
     reused: bool,
-    /// It belongs to one client.
+    /// The connection belongs to one client: see [`UpstreamConn::bind`].
     is_bound: bool,
     idle_since: Instant,
-    /// After this moment it doesn't go back to the pool.
+    /// After this moment the connection doesn't go back to the pool.
     retires_at: Option<Instant>,
     slot: ConnSlot,
 }
 
-/// One of several requests that stand behind each other in one outbox: see [`UpstreamConn::send_queued`].
+/// One of several pipelined requests in one outbox: see [`UpstreamConn::send_queued`].
 #[derive(Debug)]
 pub struct QueuedRequest<'k> {
     /// The flight of this request.
     pub flight: Flight<'k>,
-    /// The position of its first byte among all bytes that the connection takes.
+    /// The offset of the request's first byte among all bytes that the connection sends.
     pub begins: u64,
-    /// The position behind its last byte; `u64::MAX` while that is not known.
+    /// The offset after its last byte; `u64::MAX` while that is not known.
     pub ends: u64,
 }
 
@@ -94,12 +95,12 @@ const AGE_MAX: Duration = Duration::from_secs(60);
 /// A connection that was idle for longer is checked by a system call before it is used.
 const IDLE_CHECK_AFTER: Duration = Duration::from_millis(10);
 
-/// What became of an attempt to send.
+/// The outcome of an attempt to send.
 #[derive(Debug)]
 pub enum SendOutcome {
-    /// Everything that was given has been taken.
+    /// The socket has taken all bytes.
     All,
-    /// A part was taken; there is more to do at once.
+    /// The socket has taken a part. The caller should send again at once.
     Part,
     /// The socket takes nothing now.
     Blocked,
@@ -124,11 +125,11 @@ impl SendOutcome {
 }
 
 impl UpstreamConn {
-    /// Sends from the front of `outbox`. `last` says that the request ends with it; `first_byte` that the
-    /// request is committed from its first byte on.
+    /// Sends from the front of `outbox`. `last` says that the request ends with these bytes. `first_byte` says that the
+    /// request can take effect from its first byte on, and not only with its last.
     ///
-    /// The flight commits before a system call that could carry the deciding byte. If the socket did not take
-    /// that byte, the commit is taken back right after the call: nothing is awaited in between.
+    /// The flight commits before a system call that could carry that deciding byte. If the socket did not take the
+    /// byte, the commit is undone right after the call. Nothing is awaited in between.
     pub fn send(
         &mut self,
         flight: &mut Flight<'_>,
@@ -160,13 +161,13 @@ impl UpstreamConn {
         })
     }
 
-    /// Takes back an early commit, because the backend can't carry out what it has got.
+    /// Undoes an early commit, because the bytes sent so far are not enough for the backend to carry out the request.
     pub(crate) fn uncommit(&mut self, flight: &mut Flight<'_>) {
         self.has_leased_write = false;
         flight.uncommit();
     }
 
-    /// As [`UpstreamConn::send`], for bytes in a pipe of the kernel's. A pipe that is dropped sends nothing of them.
+    /// Like [`UpstreamConn::send`], for bytes in a kernel pipe. If the pipe is dropped, none of its bytes are sent.
     pub fn send_spliced(
         &mut self,
         flight: &mut Flight<'_>,
@@ -179,7 +180,8 @@ impl UpstreamConn {
         })
     }
 
-    /// `write` makes one system call, and tells whether all its bytes were taken.
+    /// Makes one write, with the commit before it and the undo after it. `write` makes the system call, and also returns
+    /// whether all its bytes were taken.
     fn write_once(
         &mut self,
         flight: &mut Flight<'_>,
@@ -209,14 +211,15 @@ impl UpstreamConn {
         SendOutcome::of(result, all_taken)
     }
 
-    /// Sends from the front of `outbox`, in which these requests stand one behind the other, in this order.
-    /// Each request commits before a system call that could carry its last byte. If the socket did not take
-    /// that byte, the commit is taken back right after the call. Where a request may not commit, only the
-    /// bytes before it are sent. Once it stands at the front, the result is [`SendOutcome::Cut`].
+    /// Sends from the front of `outbox`, which holds these pipelined requests in this order.
     ///
-    /// With TLS, a record that the socket has taken in part can't be changed any more. If a request that ends
-    /// in it may not commit, nothing more of the record may be sent: the result is [`SendOutcome::Cut`] too.
-    /// [`NetStream::sealed`] tells whether this is the case. The connection must be dropped then.
+    /// Each request commits before a system call that could carry its last byte. If the socket did not take that byte,
+    /// the commit is undone right after the call. If a request may not commit, only the bytes before it are sent. Once
+    /// that request is at the front, the result is [`SendOutcome::Cut`].
+    ///
+    /// With TLS, a record can't be changed after the socket has taken a part of it ([`NetStream::sealed`]). If a request
+    /// that ends in such a record may not commit, the rest of the record must not be sent. The result is then
+    /// [`SendOutcome::Cut`] too, and the connection must be dropped.
     pub fn send_queued<'r, 'k: 'r>(
         &mut self,
         requests: impl Iterator<Item = &'r mut QueuedRequest<'k>>,
@@ -230,7 +233,7 @@ impl UpstreamConn {
     /// is faster, and harmless before the commit point.
     #[inline]
     fn set_send_mode(&mut self, commits_leased_write: bool) {
-        // An earlier request was answered, so none of its bytes counts any more.
+        // If `sent` is 0, a new request begins. The earlier one was answered, so its commit no longer matters.
         self.has_leased_write = commits_leased_write || self.has_leased_write && self.sent > 0;
         match self.has_leased_write {
             true => self.stream.keep_to_window(self.ack_timeout),
@@ -245,8 +248,8 @@ impl UpstreamConn {
         }
     }
 
-    /// Sends from the front of a session's `outbox`. Every byte may take effect, so the flight is asked each
-    /// time.
+    /// Sends from the front of a session's `outbox`. Any byte of a session may take effect, so the flight is checked
+    /// before each write.
     pub fn carry(&mut self, flight: &mut Flight<'_>, outbox: &mut ByteBuf) -> SendOutcome {
         if outbox.is_empty() {
             return SendOutcome::All;
@@ -257,8 +260,7 @@ impl UpstreamConn {
         }
     }
 
-    /// As [`UpstreamConn::carry`], for bytes that stand in a pipe of the kernel's. A pipe that is dropped sends
-    /// nothing of them.
+    /// Like [`UpstreamConn::carry`], for bytes in a kernel pipe. If the pipe is dropped, none of its bytes are sent.
     pub fn pour(&mut self, flight: &mut Flight<'_>, pipe: &mut SplicePipe) -> SendOutcome {
         match flight.go_on() {
             Ok(()) => self.send_spliced(flight, pipe, false, true),
@@ -269,7 +271,7 @@ impl UpstreamConn {
     /// Sends a whole request, and waits while the socket takes nothing.
     ///
     /// # Errors
-    /// Those of the socket; also where the flight was cut. The connection must be dropped.
+    /// The socket has failed, or the flight was cut. The connection must be dropped.
     pub async fn send_whole(&mut self, flight: &mut Flight<'_>, outbox: &mut ByteBuf) -> io::Result<()> {
         loop {
             match self.send(flight, outbox, true, false) {
@@ -282,10 +284,10 @@ impl UpstreamConn {
         }
     }
 
-    /// Waits until more has come, and reads it into the inbox.
+    /// Waits for more bytes, and reads them into the inbox.
     ///
     /// # Errors
-    /// Those of the socket, and `UnexpectedEof` where the backend has closed its side.
+    /// The socket's errors, and `UnexpectedEof` if the backend has closed its side.
     pub async fn read_more(&mut self) -> io::Result<()> {
         match self.stream.read(&mut self.inbox).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -296,7 +298,7 @@ impl UpstreamConn {
     /// Reads into the inbox.
     ///
     /// # Errors
-    /// Those of the socket, `WouldBlock` among them.
+    /// The socket's errors, including `WouldBlock`.
     pub fn read(&mut self) -> io::Result<usize> {
         self.stream.try_read(&mut self.inbox, usize::MAX)
     }
@@ -304,7 +306,7 @@ impl UpstreamConn {
     /// Reads at most `max` bytes into another buffer. The inbox must be empty.
     ///
     /// # Errors
-    /// Those of the socket, `WouldBlock` among them.
+    /// The socket's errors, including `WouldBlock`.
     pub fn read_into(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
         debug_assert!(self.inbox.is_empty());
         self.stream.try_read(buf, max)
@@ -316,7 +318,7 @@ impl UpstreamConn {
         self.sent
     }
 
-    /// Whether it carried a request before the present one. Then the backend may have closed it meanwhile.
+    /// Whether the connection has carried an earlier request. If so, the backend may have closed it meanwhile.
     #[must_use]
     pub fn is_reused(&self) -> bool {
         self.reused
@@ -328,26 +330,25 @@ impl UpstreamConn {
         &self.stream
     }
 
-    /// Makes it ready for another request of the client that it belongs to. False where it can't be used any
-    /// more.
+    /// Prepares a bound connection for its client's next request. Returns false if it can't be used any more.
     pub fn again(&mut self) -> bool {
         self.sent = 0;
         self.is_fresh(Duration::MAX)
     }
 
-    /// From now on it belongs to one client, because the backend has authenticated the connection and not the
-    /// request.
+    /// Binds the connection to one client. This is needed if the backend has authenticated the connection, and not the
+    /// single request.
     pub fn bind(&mut self) {
         self.is_bound = true;
     }
 
-    /// Whether it belongs to one client.
+    /// Whether the connection is bound to one client.
     #[must_use]
     pub fn is_own(&self) -> bool {
         self.is_bound
     }
 
-    /// Notes that its last answer has come whole.
+    /// Marks the connection as idle, after its last response has arrived completely.
     pub fn rest(&mut self, now: Instant) {
         self.reused = true;
         self.idle_since = now;
@@ -359,21 +360,21 @@ impl UpstreamConn {
             return false;
         }
         let idle = self.idle_since.elapsed();
-        // After a short pause the runtime knows whether something has come, and the check costs no system
-        // call. After a longer one the kernel is asked: a system call is cheap then, and a write on a closed
-        // connection is not.
+        // After a short pause, the runtime's readiness state shows whether something has arrived, without a system call.
+        // After a longer pause the kernel is queried: a system call is cheap then, compared with a write on a closed
+        // connection.
         idle <= idle_max && self.stream.is_silent(idle >= IDLE_CHECK_AFTER)
     }
 
     /// Starts TLS on a connection of [`UpstreamPool::without_tls`]. The caller has to limit the time.
     ///
     /// # Errors
-    /// The handshake failed, or unencrypted bytes came before it. Anybody on the way could have sent those.
+    /// The handshake failed, or unencrypted bytes came before it. Anybody on the network path could have sent those.
     pub async fn start_tls(mut self, tls: &ClientTls) -> io::Result<UpstreamConn> {
         if !self.inbox.is_empty() {
             return Err(io::Error::other("unencrypted data came before the TLS handshake"));
         }
-        // A handshake that fails closes the socket.
+        // Unregister the socket first, because a handshake that fails closes it.
         self.silence = None;
         self.registration
             .iter()
@@ -393,25 +394,26 @@ impl UpstreamConn {
         Ok(self)
     }
 
-    /// Whether it is one of the connections that are reserved for fenced writes.
+    /// Whether this is one of the connections that are reserved for fenced writes.
     #[must_use]
     pub fn is_reserved(&self) -> bool {
         self.slot.is_reserved
     }
 
-    /// Ends our side of a tunnel or a session.
+    /// Shuts down the sending side of a tunnel or a session.
     ///
     /// # Errors
-    /// Those of the socket.
+    /// The socket's errors.
     pub fn end_writes(&mut self) -> io::Result<()> {
         self.stream.end_writes().inspect(|()| self.record_write())
     }
 
-    /// For a connection that stays open although its flight ends. From now on a backend that pauses reading
-    /// loses it, so that bytes which wait in the kernel don't outlast a doubt.
+    /// Makes the kernel abort the connection if the backend pauses reading. This is for a connection that stays open
+    /// after its flight ends. Otherwise bytes that wait in the kernel could arrive after their write stopped being in
+    /// doubt.
     pub(crate) fn allow_no_pause(&self) {
         self.stream.give_up_after(self.ack_timeout);
-        // The kernel looks at that limit with its next probe, and after a long pause this comes too late.
+        // The kernel checks that limit only with its next window probe. After a long pause, that would be too late.
         let is_paused = |info: TcpInfo| info.unsent > 0 && info.since_sent >= self.ack_timeout / 2;
         if let Some(socket) = self.stream.tcp_socket()
             && self.stream.tcp_info().is_some_and(is_paused)
@@ -420,19 +422,19 @@ impl UpstreamConn {
         }
     }
 
-    /// Whether bytes, or the end of our side, still wait in the kernel.
+    /// Whether bytes, or the shutdown of the sending side, still wait in the kernel.
     pub(crate) fn has_unsent(&self) -> bool {
         self.stream.tcp_info().is_some_and(|info| info.unsent > 0)
     }
 
-    /// After the backend's end: whether it has acknowledged all bytes, and has sent no reset. A Unix socket that is
-    /// closed with unread bytes gives an error in place of an end.
+    /// After the backend has closed its side: whether it has acknowledged all bytes, and has sent no reset. This is
+    /// always true for a Unix socket, because a close with unread bytes gives an error there, and no clean end.
     pub(crate) fn has_delivered_all(&self) -> bool {
         let is_delivered = |info: TcpInfo| info.is_alive && !info.has_queue();
         self.stream.tcp_socket().is_none() || self.stream.tcp_info().is_some_and(is_delivered)
     }
 
-    /// Closes a connection in order, instead of resetting it. Nothing may be under way on it.
+    /// Closes the connection gracefully, instead of resetting it. Nothing may be under way on it.
     pub fn close(mut self) {
         (self.silence, self.registration) = (None, None);
         self.stream.give_up_after(self.ack_timeout);
@@ -441,8 +443,9 @@ impl UpstreamConn {
     }
 }
 
-/// Stays below `settle_after`, so that bytes without an acknowledgement are dropped before a doubt could end
-/// (A4). It is never zero, which the kernel would take for no limit.
+/// How long a backend may leave bytes unacknowledged. This stays below `settle_after`, so that such bytes are dropped
+/// while their write is still in doubt (A4 in `docs/guarantees.md`). It is never zero, which the kernel would take
+/// for no limit.
 fn ack_timeout(settle_after: Duration) -> Duration {
     (settle_after * 3 / 4).max(Duration::from_millis(1))
 }

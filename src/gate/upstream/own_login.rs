@@ -1,21 +1,22 @@
-//! Whether the gate's own user can do its work at a backend.
+//! The result of testing the gate's own login at a backend (`upstream.username`). The gate needs that user to end
+//! old sessions. The test shows a wrong password or a missing right before a raise depends on it.
 
 use super::PollError;
 
-/// The result of one trial.
+/// The result of one test of the gate's own login.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum OwnLoginStatus {
-    /// The listener has no such user.
+    /// The listener has no user of its own.
     Absent,
     Works,
     /// The server has not answered.
     Unknown,
-    /// What is wrong, and its cure.
+    /// The login fails, or lacks rights. The text has the problem and a hint.
     Fails(String),
 }
 
 impl OwnLoginStatus {
-    /// For a login that has failed.
+    /// The result for a login that has failed with this error.
     pub(crate) fn from_error(error: PollError) -> OwnLoginStatus {
         match error {
             PollError::Refused(_) | PollError::UserLimit(_) => {
@@ -25,7 +26,7 @@ impl OwnLoginStatus {
         }
     }
 
-    /// For a user who has logged in, and lacks these rights.
+    /// The result for a user that has logged in, and lacks these rights. The list may be empty.
     pub(crate) fn lacking(rights: &[String]) -> OwnLoginStatus {
         match rights {
             [] => OwnLoginStatus::Works,

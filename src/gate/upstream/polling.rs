@@ -1,5 +1,7 @@
-//! Asks one server again and again what it is. Each server has a task and a connection of its own, so a server
-//! that hangs delays no other's answer. Listeners with the same server and login share both.
+//! Polls one server for its role, such as primary or replica. The search for a listener's primary builds on this.
+//!
+//! Each server has its own task and its own connection, so a server that hangs doesn't delay the responses of the
+//! others. Listeners with the same server and the same login share that task and connection.
 
 use std::fmt;
 use std::io;
@@ -14,13 +16,13 @@ use tokio::time::{sleep, timeout};
 use crate::base::backoff::Backoff;
 use crate::config::{SharedValues, UpstreamUrl};
 
-/// A server, and the gate's own login there.
+/// A server that can be polled, together with the gate's own login there. Each protocol implements this.
 pub(crate) trait PolledServer: Send + Sync + 'static {
     /// A connection after its login.
     type Link: Send;
     type Answer: Clone + Send + Sync + 'static;
 
-    /// Whether both would get the same answers, and the same errors.
+    /// Whether polling `other` would give the same responses and the same errors, so that both can share a task.
     fn is_like(&self, other: &Self) -> bool;
 
     fn open(&self) -> impl Future<Output = Result<Self::Link, PollError>> + Send;
@@ -30,55 +32,55 @@ pub(crate) trait PolledServer: Send + Sync + 'static {
         connection: &mut Self::Link,
     ) -> impl Future<Output = Result<Self::Answer, PollError>> + Send;
 
-    /// Notifies `hurry` whenever the server announces news, for ever.
+    /// Notifies `hurry` whenever the server announces a change, so that the next poll begins early. It never returns.
     fn listen(&self, _hurry: &Notify) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
 }
 
-/// Why a server has given no answer.
+/// Why a poll got no response.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum PollError {
-    /// Nothing listens at its address, so it takes no writes.
+    /// Nothing listens at the server's address, so it takes no writes.
     #[error("nothing listens there")]
     Down,
-    /// It runs, and refuses the gate's login or question. The text has the cure.
+    /// The server runs, but refuses the gate's login or query. The text has a hint.
     #[error("{0}")]
     Refused(String),
-    /// It runs, and the gate's user has all the connections that it may have. That can pass.
+    /// The server runs, but the gate's user has reached its limit of connections. This may be temporary.
     #[error("{0}; raise this user's limit of connections")]
     UserLimit(String),
-    /// It may run or not.
+    /// It is not known whether the server runs.
     #[error("{0}")]
     NoResponse(String),
 }
 
-/// One answer.
+/// The result of one poll.
 #[derive(Clone, Debug)]
 pub(crate) struct PollResult<A> {
     pub(crate) response: Result<A, PollError>,
-    /// The answer shows the server's state at this moment, or a later one.
+    /// When the poll began. The response shows the server's state at this moment, or at a later one.
     pub(crate) sent_at: Instant,
 }
 
-/// How a server is asked.
+/// The timing of the polls.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PollTimes {
-    /// The pause between an answer and the next question.
+    /// The pause between a response and the next query.
     pub(crate) pause: Duration,
-    /// After so long without an answer, the server counts as silent.
+    /// After this time without a response, the poll's result is [`PollError::NoResponse`].
     pub(crate) timeout: Duration,
 }
 
 impl PollTimes {
-    /// For a server that may become the primary, or knows of it.
+    /// The timing for a server that may become the primary, or that knows which server is the primary.
     pub(crate) fn of_search(timeout: Duration) -> PollTimes {
         let pause = Duration::from_millis(250);
         PollTimes { pause, timeout }
     }
 }
 
-/// The task that asks one member. It ends when this is dropped.
+/// The task that polls one server. It ends when this is dropped.
 struct PollTask<M: PolledServer> {
     server: Arc<M>,
     times: PollTimes,
@@ -86,8 +88,8 @@ struct PollTask<M: PolledServer> {
     _task: JoinSet<()>,
 }
 
-/// Sends each answer with this label, until nobody takes them. `server` gives the login of this moment, because a
-/// password can change.
+/// Sends each poll result to the channel, together with `label`, until the receiver is dropped. `server` is called
+/// repeatedly for the server's current login, because a password can change.
 pub(crate) async fn keep_polling<M: PolledServer, L: Clone + Send>(
     common: Arc<SharedValues>,
     server: impl Fn() -> M,
@@ -131,7 +133,7 @@ impl<M: PolledServer> PollTask<M> {
     }
 }
 
-/// Asks for ever. `wake` ends a pause.
+/// Polls the server forever. A notification on `wake` ends the pause before the next poll.
 async fn poll<M: PolledServer>(
     server: &M,
     times: PollTimes,
@@ -142,7 +144,7 @@ async fn poll<M: PolledServer>(
     loop {
         let sent_at = Instant::now();
         let silent = || Err(PollError::NoResponse("no answer within connect_timeout".into()));
-        // A late answer is still awaited, because MySQL blocks a host that breaks off many logins.
+        // A late response is still awaited, because MySQL blocks a host that aborts many logins.
         let mut querying = pin!(timeout(
             times.timeout.max(RECONNECT_AFTER),
             query(server, connection.take())
@@ -165,7 +167,7 @@ async fn poll<M: PolledServer>(
         };
         let pause = match response {
             Err(PollError::Refused(_)) => Backoff::jittered(times.pause * REFUSED_PAUSES),
-            // It doesn't grow, because this server may be the next primary.
+            // No backoff here, because this server may be the next primary.
             Err(PollError::Down | PollError::UserLimit(_) | PollError::NoResponse(_)) => {
                 Backoff::jittered(times.pause)
             }
@@ -180,13 +182,13 @@ async fn poll<M: PolledServer>(
     }
 }
 
-/// Takes the answers of a member, each with a label.
+/// The channel for a server's poll results, each with a label.
 type PollResultSender<L, M> = mpsc::Sender<(L, PollResult<<M as PolledServer>::Answer>)>;
 
 /// A connection, and when it was opened.
 type OpenPollConnection<M> = (<M as PolledServer>::Link, Instant);
 
-/// Asks on the open connection, or else on a new one.
+/// Queries the server on the open connection. Opens a new one if there is none, or if it fails or is too old.
 async fn query<M: PolledServer>(
     server: &M,
     kept: Option<OpenPollConnection<M>>,
@@ -202,19 +204,19 @@ async fn query<M: PolledServer>(
     }
     match (server.open().await, spare) {
         (Ok(mut connection), _) => Ok((server.query(&mut connection).await?, (connection, Instant::now()))),
-        // A server without a free connection still has its role.
+        // The response from the old connection is valid, even if the server has no room for a new connection.
         (Err(PollError::UserLimit(_) | PollError::NoResponse(_)), Some(spare)) => Ok(spare),
         (Err(error), _) => Err(error),
     }
 }
 
 impl PollError {
-    /// A sentence about this server.
+    /// The error as a sentence that names the server.
     pub(crate) fn of(&self, server: &UpstreamUrl) -> String {
         format!("{server}: {self}")
     }
 
-    /// A server's own words, at a length that fits into a log line.
+    /// A server's own message, without control characters and short enough for a log line.
     pub(crate) fn quoted(text: impl fmt::Display) -> String {
         let text = text.to_string();
         text.chars()
@@ -238,7 +240,7 @@ impl From<io::Error> for PollError {
     }
 }
 
-/// After so long without an answer, a new connection is tried.
+/// After so long without a response, a new connection is tried.
 const RECONNECT_AFTER: Duration = Duration::from_secs(15);
-/// A refused login fills the server's log, so it is repeated only after so many pauses.
+/// Each refused login adds to the server's log, so the pause after it is this many times longer.
 const REFUSED_PAUSES: u32 = 8;

@@ -1,4 +1,7 @@
-//! Idle connections of one core to one backend, and the way to new ones.
+//! The connection pool of one core for one backend. It keeps idle connections, and opens new ones.
+//!
+//! Each open connection occupies a *slot* of [`ConnSlots`], which enforces `max_connections` across all cores. If the
+//! backend has several servers, new connections follow the listener's [`UpstreamRoute`] to the primary.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,7 +23,7 @@ use crate::net::NetStream;
 /// How long an idle connection is kept. Many servers close one after 5 s.
 const IDLE_MAX: Duration = Duration::from_secs(4);
 
-/// One core's connections to one backend. Nearly always only this core takes its lock, so that costs little.
+/// One core's connections to one backend. Other cores rarely take its mutex, so locking is cheap.
 #[derive(Debug)]
 pub struct UpstreamPool {
     listener: Arc<str>,
@@ -31,19 +34,19 @@ pub struct UpstreamPool {
     idle: Arc<SharedIdleConns>,
 }
 
-/// Why there is no connection.
+/// Why the pool can't provide a connection.
 #[derive(Debug, thiserror::Error)]
 pub enum PoolError {
     /// `max_connections` are open.
     #[error("max_connections are open")]
     Full,
-    /// It could not be connected.
+    /// The attempt to connect has failed.
     #[error("the gate can't connect to the store: {0}")]
     Unreachable(#[from] io::Error),
 }
 
 impl UpstreamPool {
-    /// To the backend of this listener, without connections yet.
+    /// An empty pool for the backend of this listener.
     #[must_use]
     pub fn new(listener: &ListenerConfig, slots: Arc<ConnSlots>) -> UpstreamPool {
         let idle = slots.new_idle_list();
@@ -57,18 +60,18 @@ impl UpstreamPool {
         }
     }
 
-    /// Its connections go where the route leads, and are reset when that changes.
+    /// Makes new connections go to the route's server. They are reset when the route switches to another.
     pub(crate) fn with_route(self, route: Option<&Arc<UpstreamRoute>>) -> UpstreamPool {
         let route = route.cloned();
         UpstreamPool { route, ..self }
     }
 
-    /// Its connections go where another connection of its route has gone, wherever the name leads now.
+    /// Pins new connections to the server and address of an existing one, wherever the host name leads now.
     pub(crate) fn only_to(self, only_to: Option<ConnDestination>) -> UpstreamPool {
         UpstreamPool { only_to, ..self }
     }
 
-    /// For connections to this address, which count towards the same limit.
+    /// A pool for connections to this address. They count towards the same limit as this pool's.
     pub(crate) fn at(&self, address: SocketAddr) -> UpstreamPool {
         UpstreamPool {
             listener: Arc::clone(&self.listener),
@@ -80,7 +83,7 @@ impl UpstreamPool {
         }
     }
 
-    /// For a protocol that begins without TLS, and then calls [`UpstreamConn::start_tls`].
+    /// Makes the pool connect without TLS, for a protocol that calls [`UpstreamConn::start_tls`] later.
     #[must_use]
     pub fn without_tls(self) -> UpstreamPool {
         UpstreamPool {
@@ -95,7 +98,7 @@ impl UpstreamPool {
         &self.upstream
     }
 
-    /// The connection that was used last, if one for this use is idle and still good.
+    /// Takes the idle connection that was used last, if one for this purpose is still usable.
     #[must_use]
     pub fn take(&self, purpose: ConnPurpose) -> Option<UpstreamConn> {
         self.take_for(match purpose {
@@ -104,7 +107,7 @@ impl UpstreamPool {
         })
     }
 
-    /// As [`UpstreamPool::take`]. A holder first gets the connections of [`UpstreamPool::keep_for`].
+    /// Like [`UpstreamPool::take`], but a lock holder first gets the connections that [`UpstreamPool::keep_for`] has reserved.
     pub(crate) fn take_for(&self, priority: ReservePriority) -> Option<UpstreamConn> {
         let may_be_reserved = self.slots.lends_reserve_to(priority);
         let mut idle = self.idle.lock();
@@ -176,8 +179,7 @@ impl UpstreamPool {
         Ok((stream, Some(Box::new(registration))))
     }
 
-    /// Logs that the backend can't be connected. Each request notices it, so most of these lines are left
-    /// out.
+    /// Logs that the backend is unreachable. Every request would report this, so the lines are rate-limited.
     pub fn record_unreachable(&self, error: &io::Error) {
         if let Some(left_out) = self.slots.unreachable.next() {
             let left_out = Some(left_out).filter(|lines| *lines > 0);
@@ -186,7 +188,7 @@ impl UpstreamPool {
         }
     }
 
-    /// For a few connections that don't count towards `max_connections`.
+    /// Turns this into a pool of *spare* connections: a few extra ones that don't count towards `max_connections`.
     pub(crate) fn into_spare(self) -> UpstreamPool {
         let slots = self.slots.spare();
         UpstreamPool { slots, ..self }
@@ -202,7 +204,7 @@ impl UpstreamPool {
         Arc::ptr_eq(&self.slots, &conn.slot.slots)
     }
 
-    /// Makes a spare connection one of this pool, for fenced writes. It waits up to `timeout` for a slot.
+    /// Moves a spare connection into this pool's limit, for fenced writes. It waits up to `timeout` for a slot.
     pub(crate) async fn take_over(
         &self,
         conn: &mut UpstreamConn,
@@ -213,12 +215,12 @@ impl UpstreamPool {
         Ok(())
     }
 
-    /// A slot for a spare connection, if one is free now.
+    /// Takes a slot to which a spare connection can move, if one is free now.
     pub(crate) fn free_slot(&self, purpose: ConnPurpose) -> Option<ConnSlot> {
         self.slots.try_take(purpose)
     }
 
-    /// The same, but it waits up to `connect_timeout`.
+    /// Like [`UpstreamPool::free_slot`], but waits up to `connect_timeout`.
     pub(crate) async fn next_slot(&self, purpose: ConnPurpose) -> Option<ConnSlot> {
         self.slots.take(purpose, self.upstream.connect_timeout).await
     }
@@ -228,7 +230,7 @@ impl UpstreamPool {
         &self.slots.demand
     }
 
-    /// Takes a connection back. Its last answer must have come whole.
+    /// Returns a connection to the pool. Its last response must have arrived completely.
     pub fn put(&self, mut conn: UpstreamConn, now: Instant) {
         if conn.retires_at.is_some_and(|at| at <= now) {
             return conn.close();
@@ -238,7 +240,7 @@ impl UpstreamPool {
         self.slots.announce_idle();
     }
 
-    /// As [`UpstreamPool::put`]. If a holder has used the connection, it is kept for holders.
+    /// Like [`UpstreamPool::put`]. If a lock holder has used the connection, it becomes reserved for holders if there is room.
     #[inline]
     pub(crate) fn keep_for(&self, priority: ReservePriority, mut conn: UpstreamConn, now: Instant) {
         conn.slot.reserve_for(priority);

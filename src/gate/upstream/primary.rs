@@ -1,5 +1,8 @@
-//! Keeps a listener on its primary. A protocol's search asks the servers, and tells its [`SearchHandle`] what it has
-//! found. The guide moves the route, and reports each change to health, the log, the events and the metrics.
+//! Keeps a listener connected to the primary among its servers.
+//!
+//! Each protocol supplies a [`PrimarySearch`]: a task that polls the servers. The search reports its conclusion to a
+//! [`SearchHandle`]. That handle switches the listener's [`UpstreamRoute`] to the new primary, and reports each change to the health
+//! checks, the log, the events and the metrics. [`PrimaryTracker`] owns the task.
 
 mod known;
 mod shared;
@@ -23,51 +26,52 @@ use crate::config::{ListenerConfig, UpstreamConfig, UpstreamUrl};
 use crate::marks::ledger::{MetadataError, MetadataStore};
 use crate::observe::{Metrics, UpstreamChange, UpstreamState};
 
-/// Asks the servers of a listener for ever.
+/// A task that polls the servers of a listener forever, to find the primary.
 pub type PrimarySearch = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// What is known about a listener's servers.
+/// The status of a listener's servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpstreamStatus {
     pub(crate) state: UpstreamState,
     /// The server that gets the connections.
     pub(crate) server: Option<UpstreamUrl>,
-    /// What is wrong, and its cure. It has no part that changes by itself, because each change is logged.
+    /// The problem and a hint. The text has no part that changes by itself, because each change is logged.
     pub(crate) error: Option<String>,
 }
 
-/// A search's handle on its listener.
+/// The handle through which a search reports what it has found.
 #[derive(Clone, Debug)]
 pub struct SearchHandle {
     pub(crate) listener: Arc<ListenerConfig>,
     pub(crate) route: Arc<UpstreamRoute>,
     state: Arc<SearchState>,
-    /// Without them, nothing is reported.
+    /// Without metrics, no change is reported.
     metrics: Option<Arc<Metrics>>,
 }
 
-/// What outlasts a reload that keeps `upstream.url`.
+/// The state of a search. It outlasts a reload that keeps `upstream.url`.
 #[derive(Debug)]
 struct SearchState {
-    /// The latest finding, and the last server that was used.
+    /// The latest status, and the last server that was used.
     latest: Mutex<(UpstreamStatus, Option<UpstreamUrl>)>,
-    /// What the search has learned about older and newer primaries, and [`KnownPrimaries::overruled`] when it began.
+    /// The search's own history of older and newer primaries, with the value of [`KnownPrimaries::overruled`] at which that
+    /// history began.
     history: Mutex<Option<(Box<dyn Any + Send>, u64)>>,
-    /// Only a running gate's listener with several servers has it.
+    /// The knowledge shared with other gates. It exists only in a running gate, for a listener with several servers.
     shared: Option<Arc<SharedPrimaries>>,
 }
 
-/// A listener's route, and the task that searches its primary. The task ends when this is dropped.
+/// A listener's route, and the task that searches for its primary. The task ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct PrimaryTracker {
     search_handle: SearchHandle,
     task: Option<AbortHandle>,
-    /// What is wrong with the gate's own login.
+    /// The problem with the gate's own login, if there is one.
     login_error: Mutex<Option<String>>,
 }
 
 impl PrimaryTracker {
-    /// Starts the search, if there is one. It takes the place of `before`, that of the listener's last gate.
+    /// Starts the search, if the protocol has one. `before` belongs to the listener's previous gate, and is stopped.
     pub(crate) fn start(
         listener: &Arc<ListenerConfig>,
         process: Option<(&Arc<Metrics>, &Arc<MetadataStore>)>,
@@ -113,7 +117,7 @@ impl PrimaryTracker {
         &self.search_handle.route
     }
 
-    /// The latest finding. `None` if the gate doesn't ask its servers.
+    /// The latest status. `None` if the gate doesn't poll its servers.
     pub(crate) fn status(&self) -> Option<UpstreamStatus> {
         self.task.as_ref()?;
         let latest = self.search_handle.state.latest.lock().0.clone();
@@ -127,7 +131,7 @@ impl PrimaryTracker {
         }
     }
 
-    /// The one server that the backend has, or its primary. It waits for a search that has just begun.
+    /// The backend's only server, or its primary. If the search has just begun, this waits for it.
     ///
     /// # Errors
     /// There is no primary.
@@ -138,7 +142,7 @@ impl PrimaryTracker {
             if let Some(server) = &status.server {
                 return Ok(upstream.at(server));
             }
-            // Sentinels are asked first, and then the server that they name.
+            // Allow several timeouts, because Sentinels are polled first, and then the server that they name.
             if status.state != UpstreamState::Searching || began.elapsed() > 3 * upstream.connect_timeout {
                 let problem = status
                     .error
@@ -150,7 +154,8 @@ impl PrimaryTracker {
         }
     }
 
-    /// Drops what all gates know about older and newer primaries. It blocks the thread. `None` for a single server.
+    /// Makes all gates forget which servers were older and newer primaries. It blocks the thread. `None` for a single
+    /// server.
     pub(crate) fn forget_primaries(&self) -> Option<Result<(), MetadataError>> {
         Some(self.search_handle.state.shared.as_ref()?.forget())
     }
@@ -197,15 +202,16 @@ impl UpstreamStatus {
         }
     }
 
-    /// No server may be used.
+    /// The status if no server may be used.
     pub(crate) fn no_primary(errors: impl IntoIterator<Item = String>) -> UpstreamStatus {
         UpstreamStatus::of(UpstreamState::NoPrimary, None, errors)
     }
 }
 
 impl SearchHandle {
-    /// Lets `decide` use what this search has learned, also before a reload, and what all gates know. Only answers to
-    /// questions after the given moment are surely newer than that. `None` until the memo has been read.
+    /// Calls `decide` with this search's own history, which outlasts a reload, and with the knowledge of all gates. The
+    /// third argument is a moment: only polls that began after it are surely newer than the shared knowledge. Returns
+    /// `None` until that knowledge has been read from the ledger.
     pub(crate) fn with_history<M: Any + Default + Send, T>(
         &self,
         decide: impl FnOnce(&mut M, &mut KnownPrimaries, Instant) -> T,
@@ -230,12 +236,12 @@ impl SearchHandle {
         decision
     }
 
-    /// The server in use, or else the one that was left last.
+    /// The server in use, or else the one that was used last.
     pub(crate) fn last_used(&self) -> Option<UpstreamUrl> {
         self.state.latest.lock().1.clone()
     }
 
-    /// Acts on a finding, if it is new.
+    /// Applies a status if it differs from the last one: switches the route, and reports the change.
     pub(crate) fn report(&self, status: UpstreamStatus) {
         let metadata_error = self.state.shared.as_ref().and_then(|shared| shared.error());
         let status = UpstreamStatus::of(

@@ -1,5 +1,7 @@
-//! Tests once, for the log, whether a backend is there. It sends no data. A server by plain TCP has no
-//! connection to accept: the last packet of TCP's handshake is held back, and a reset is sent in its place.
+//! Tests whether a backend is reachable, without sending it any data. The result only informs the operator.
+//!
+//! With plain TCP the server doesn't even get a connection to accept. The probe holds back the last packet of TCP's
+//! handshake, and sends a reset in its place.
 
 use std::error::Error;
 use std::io;
@@ -13,19 +15,18 @@ use super::connect::{connect, resetting_socket};
 use crate::config::{UpstreamConfig, UpstreamTarget};
 use crate::net::dial_with;
 
-/// What is wrong with a backend, and what would be right.
+/// Why a backend can't be used, with a hint for the operator.
 #[derive(Debug, thiserror::Error)]
 #[error("{problem}{advice}")]
 pub struct UpstreamProbeError {
-    /// What was found.
+    /// The problem that was found.
     pub problem: Box<dyn Error + Send + Sync>,
-    /// What to do about it: a text that follows the problem's. Empty where the problem's text says it
-    /// already.
+    /// The hint, which is appended to the problem's text. Empty if that text has a hint already.
     pub advice: &'static str,
 }
 
-/// Whether the backend is there: something listens at its address and, if the gate speaks TLS to it, shows a
-/// certificate that is accepted.
+/// Tests that something listens at the backend's address. If the gate speaks TLS to the backend, its certificate
+/// must be valid too.
 ///
 /// # Errors
 /// [`UpstreamProbeError`].
@@ -46,7 +47,7 @@ pub async fn probe(upstream: &UpstreamConfig) -> Result<(), UpstreamProbeError> 
 }
 
 impl UpstreamProbeError {
-    /// For a backend that can't be connected. `uses_tls`: the gate speaks TLS to it.
+    /// The error for a backend that can't be connected. `uses_tls` says that the gate speaks TLS to it.
     #[must_use]
     pub fn unreachable(error: io::Error, uses_tls: bool) -> UpstreamProbeError {
         let advice = match error.kind() {
@@ -71,7 +72,7 @@ impl UpstreamProbeError {
     }
 }
 
-/// A Unix socket can't be tested for a listener without connecting to it, so this only looks for the socket.
+/// Checks only that the file is a socket. Testing whether a server listens there would need a connection.
 fn is_socket(path: &Path) -> io::Result<()> {
     match path.metadata()?.file_type().is_socket() {
         true => Ok(()),
@@ -81,7 +82,7 @@ fn is_socket(path: &Path) -> io::Result<()> {
 
 async fn try_connect(address: SocketAddr) -> io::Result<()> {
     let socket = resetting_socket(address)?;
-    // The kernel then waits for bytes to send its last packet with, and sends a reset instead.
+    // The kernel then delays the handshake's last packet to send it with data. The drop below sends a reset instead.
     socket.set_tcp_quickack(false)?;
     let connected = TcpSocket::from_std_stream(socket.into()).connect(address).await;
     connected.map(drop)

@@ -1,6 +1,9 @@
-//! Sends requests that stand behind each other in one outbox. Each has its own commit point: see [`UpstreamConn::send_queued`].
+//! Sends pipelined requests from one outbox: see [`UpstreamConn::send_queued`].
 //!
-//! The socket and the flights are behind traits, so that the simulation of a Redis session runs this very code.
+//! Each request has its own *commit point*, the moment before its last byte is sent. Until then a higher token can
+//! cut the request. So one system call may carry only requests that have committed, and the start of the next one.
+//!
+//! The socket and the flights are behind traits, so that the simulation of a Redis session runs this same code.
 
 use std::io;
 use std::ops::Range;
@@ -20,7 +23,7 @@ pub(crate) trait CommitPoint {
 
 /// The sending side of a connection.
 pub(crate) trait SendSocket {
-    /// How many bytes it has taken in all.
+    /// How many bytes the socket has taken in all.
     fn sent(&self) -> u64;
     /// See [`crate::net::NetStream::sealed`].
     fn sealed(&self) -> usize;
@@ -30,7 +33,8 @@ pub(crate) trait SendSocket {
     fn write(&mut self, bytes: &[u8], commits_leased_write: bool) -> io::Result<usize>;
 }
 
-/// Each request comes with its flight, and with its place among all bytes for the socket.
+/// Makes one write from the front of `outbox`. Each request comes as its flight and its range among all bytes for
+/// the socket.
 #[inline]
 pub(crate) fn send<'r, F: CommitPoint + 'r>(
     socket: &mut impl SendSocket,
@@ -68,7 +72,7 @@ pub(crate) fn send<'r, F: CommitPoint + 'r>(
         }
     }
     if sealed == 0 && !committed.is_empty() {
-        // With several TLS records, the backend could get a request whose commit is taken back below.
+        // With several TLS records, the backend could get a request whose commit is undone below.
         len = socket.exact_len(len);
     }
     let result = socket.write(&outbox.filled()[..len], commits_leased_write);
@@ -84,7 +88,7 @@ pub(crate) fn send<'r, F: CommitPoint + 'r>(
 }
 
 impl UpstreamConn {
-    /// As [`UpstreamConn::send_queued`], but each request is a flight and its place.
+    /// Like [`UpstreamConn::send_queued`], but each request is given as its flight and its range of bytes.
     #[inline]
     pub(crate) fn send_in_order<'r, 'k: 'r>(
         &mut self,
@@ -95,7 +99,7 @@ impl UpstreamConn {
     }
 }
 
-/// It is private, because it writes without a flight.
+/// A [`UpstreamConn`] as a [`SendSocket`]. It must stay private, because it can write without a flight.
 struct ConnSocket<'c>(&'c mut UpstreamConn);
 
 impl SendSocket for ConnSocket<'_> {
@@ -138,5 +142,5 @@ impl CommitPoint for Flight<'_> {
     }
 }
 
-/// How many bytes are written at once. Each request among them commits, and may then have to be in doubt.
+/// The most bytes of one write. Each request in a write commits, and would be in doubt if the connection broke.
 const BYTES_MAX: usize = 64 * 1024;

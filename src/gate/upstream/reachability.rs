@@ -1,8 +1,8 @@
-//! Whether the last attempt to connect to a backend has succeeded. Only the metrics depend on it: no client is
-//! refused because of an earlier failure.
+//! Remembers whether the last attempt to connect to a backend has succeeded. Only the metrics depend on this: no
+//! client is refused because of an earlier failure.
 //!
-//! The next client may come hours later, so the gate itself tries an unreachable backend again. It never tries a
-//! reachable one.
+//! The next client may come hours later, so the gate itself retries an unreachable backend (`gate/recheck.rs`). It
+//! never rechecks a reachable one.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 /// The pause between two of the gate's own attempts.
 const RECHECK_PAUSE: Duration = Duration::from_secs(2);
 
-/// All cores share it, also across reloads.
+/// The reachability of one backend. All cores share it, also across reloads.
 #[derive(Debug, Default)]
 pub(crate) struct Reachability {
-    /// `None` while the backend is reachable.
+    /// When the next retry is due. `None` while the backend is reachable.
     recheck_at: Mutex<Option<Instant>>,
 }
 

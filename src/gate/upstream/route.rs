@@ -1,8 +1,8 @@
-//! Which server a listener's connections go to, and which connections are open to it.
+//! A listener's *route*: the server that its new connections go to, and the list of sockets that are open to it.
 //!
-//! When the server is left, all its connections are reset in the kernel, from whichever thread learns of it.
-//! Their sessions then see an ordinary broken connection: nothing more is sent, and what was under way is in
-//! doubt (S6). So no request pays anything for this.
+//! After a failover, nothing more may reach the old primary. So the thread that learns of the failover resets all
+//! those sockets in the kernel. Their sessions then see an ordinary broken connection: nothing more is sent, and
+//! writes under way are in doubt (S6 in `contributing/design.md`). So requests never have to check the route.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,11 +17,12 @@ use tokio::sync::Notify;
 use crate::config::UpstreamUrl;
 use crate::net::NetStream;
 
-/// The way from a listener to its server. It outlasts a reload that keeps `upstream.url`.
+/// The current server of a listener. A route outlasts a reload that keeps `upstream.url`.
 #[derive(Debug)]
 pub struct UpstreamRoute {
     follows_primary: bool,
-    /// False between two fixed servers: a session then stays with its own.
+    /// Whether a switch also resets the connections of the listener's earlier routes. False if a reload goes from one
+    /// fixed server to another: a session then stays with its own server.
     ends_earlier: bool,
     state: Mutex<UpstreamRouteState>,
     found: Notify,
@@ -30,15 +31,15 @@ pub struct UpstreamRoute {
 #[derive(Debug, Default)]
 struct UpstreamRouteState {
     server: Option<UpstreamUrl>,
-    /// Grows when a server is left.
+    /// Grows each time the route leaves a server.
     generation: u64,
     left_at: Option<Instant>,
-    /// The sockets of this term, by the numbers of their registrations.
+    /// The sockets that are open to the current server, by the numbers of their registrations.
     open: HashMap<u64, RawFd>,
     next: u64,
     /// The listener's routes before a reload changed its URL. Their sessions must not stay on an old primary.
     earlier: Vec<Weak<UpstreamRoute>>,
-    /// Where names have led, and when a connection there began or ended last. The latest is at the end.
+    /// The addresses that host names have led to, each with the last time a connection there began or ended. Latest last.
     reached: Vec<(ConnDestination, Instant)>,
 }
 
@@ -60,7 +61,8 @@ pub(super) struct RouteRegistration {
 }
 
 impl UpstreamRoute {
-    /// To the server of this URL, or to none yet if it names several. `before` is the listener's last route.
+    /// Creates a route to the server of this URL. If the URL names several, the route has no server yet. `before` is the
+    /// listener's previous route.
     pub(crate) fn new(url: &UpstreamUrl, before: Option<&Arc<UpstreamRoute>>) -> Arc<UpstreamRoute> {
         let mut earlier = before.map_or_else(Vec::new, |before| before.state.lock().earlier.clone());
         earlier.extend(before.map(Arc::downgrade));
@@ -80,17 +82,17 @@ impl UpstreamRoute {
         Arc::new(route)
     }
 
-    /// Whether the server is the primary among several.
+    /// Whether the route follows the primary among several servers.
     pub(crate) fn follows_primary(&self) -> bool {
         self.follows_primary
     }
 
-    /// The server of this moment.
+    /// The current server.
     pub(crate) fn server(&self) -> Option<UpstreamUrl> {
         self.state.lock().server.clone()
     }
 
-    /// The server, unless clients may still think that they have sessions on another one.
+    /// The current server, or `None` soon after a failover, while clients may still count on sessions at the old one.
     pub(crate) fn stable_server(&self) -> Option<UpstreamUrl> {
         let state = self.state.lock();
         let is_stable = state.left_at.is_none_or(|at| at.elapsed() > FAILOVER_WINDOW);
@@ -106,7 +108,7 @@ impl UpstreamRoute {
         })
     }
 
-    /// New connections go to this server from now on. Resets all connections to others, and gives their number.
+    /// Sends new connections to this server from now on. Resets all connections to others, and returns their number.
     pub(super) fn switch_to(&self, server: Option<&UpstreamUrl>) -> usize {
         let mut state = self.state.lock();
         let mut closed = 0;
@@ -125,7 +127,7 @@ impl UpstreamRoute {
         closed
     }
 
-    /// Waits for a server, and gives the registration for a new connection to it. The caller has to limit the time.
+    /// Waits for a server, and returns the registration for a new connection to it. The caller has to limit the time.
     pub(super) async fn registration(self: &Arc<Self>) -> RouteRegistration {
         loop {
             let found = self.found.notified();
@@ -180,10 +182,10 @@ impl UpstreamRouteState {
 }
 
 impl RouteRegistration {
-    /// From now on this connection is reset when its server is left.
+    /// Adds the connection's socket to the route, so that it is reset when the route leaves its server.
     ///
     /// # Errors
-    /// The server has been left already. The connection must be dropped.
+    /// The route has left the server already. The connection must be dropped.
     pub(super) fn attach(&self, stream: &NetStream) -> io::Result<()> {
         let mut state = self.route.state.lock();
         if state.generation != self.generation {
@@ -212,7 +214,7 @@ impl Drop for RouteRegistration {
 
 /// How long after a failover a client may still not have noticed the end of its session.
 const FAILOVER_WINDOW: Duration = Duration::from_secs(60);
-/// After this time, an address that a name has lost may belong to a stranger.
+/// How long a reached address is trusted. Later, an address that the name has lost may belong to a stranger.
 const REACHED_AGE_MAX: Duration = Duration::from_secs(600);
-/// The oldest of more addresses is forgotten.
+/// How many reached addresses are remembered. The oldest is dropped first.
 const REACHED_MAX: usize = 32;

@@ -1,9 +1,10 @@
-//! Gives up a backend that acknowledges nothing (S6). A backend that only pauses reading keeps its
-//! connection, because its kernel still answers the probes of ours.
+//! Resets the connection to a *silent* backend: one whose host acknowledges no TCP packets. Otherwise the kernel
+//! could deliver a write after it has stopped being in doubt (S6 in `contributing/design.md`). A backend that only
+//! pauses reading keeps its connection, because its kernel still answers TCP's window probes.
 //!
-//! `TCP_USER_TIMEOUT` can't tell the two apart. So one thread asks the kernel about each connection that has
-//! bytes on their way. It runs until the process ends. A write costs no system call for this, and it doesn't
-//! matter what the connection's task waits for.
+//! `TCP_USER_TIMEOUT` can't tell the two apart. So one thread periodically reads `TCP_INFO` of each connection that
+//! has bytes on their way. The thread runs until the process ends. A write costs no extra system call for this, and
+//! the check works whatever the connection's task is waiting for.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
@@ -17,9 +18,10 @@ use socket2::SockRef;
 use crate::net::{NetStream, TcpInfo};
 use crate::observe::paced;
 
-/// A lost packet is sent again after 200 ms, and then needs some time for its answer.
+/// The shortest timeout. A lost packet is sent again after 200 ms, and its acknowledgement needs some time too.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// Linux answers at most one probe in 500 ms. So two answers of a healthy backend can be 1.2 s apart.
+/// The shortest timeout for window probes. Linux answers at most one probe in 500 ms, so two responses of a healthy
+/// backend can be 1.2 s apart.
 const PROBES_TIMEOUT_MIN: Duration = Duration::from_millis(1500);
 
 /// The registration of one connection. It must be dropped before the connection's socket is closed.
@@ -28,7 +30,7 @@ pub(super) struct SilenceWatch(Arc<SilenceEntry>);
 
 #[derive(Debug)]
 struct SilenceEntry {
-    /// Bytes were written since the last look, or were still on their way then.
+    /// Bytes were written since the last check, or were still on their way then.
     is_busy: AtomicBool,
     /// `None` once the registration is dropped.
     watched: Mutex<Option<WatchedSocket>>,
@@ -41,10 +43,10 @@ struct WatchedSocket {
     probes_often: bool,
 }
 
-/// What the thread has not picked up yet.
+/// The new registrations that the thread has not picked up yet.
 struct NewSilenceEntries {
     entries: Vec<Arc<SilenceEntry>>,
-    /// The time between two looks. `None` until the thread runs.
+    /// The time between two checks. `None` until the thread runs.
     period: Option<Duration>,
 }
 
@@ -55,7 +57,8 @@ static NEW_ENTRIES: Mutex<NewSilenceEntries> = Mutex::new(NewSilenceEntries {
 static PERIOD_SHORTENED: Condvar = Condvar::new();
 
 impl SilenceWatch {
-    /// The connection is reset if its peer owes an acknowledgement for `timeout`. `None` for a Unix socket.
+    /// Registers a connection. It is reset if its peer leaves bytes unacknowledged for `timeout`. Returns `None` for a
+    /// Unix socket.
     pub(super) fn start(stream: &NetStream, timeout: Duration) -> io::Result<Option<SilenceWatch>> {
         let Some(socket) = stream.tcp_socket() else {
             return Ok(None);
@@ -69,7 +72,7 @@ impl SilenceWatch {
                 probes_often: false,
             })),
         });
-        // Three looks can be lost around the patience. Together they must stay within `settle_after`.
+        // The reset can come up to three periods after the timeout. The sum must stay within `settle_after`.
         let period = (timeout / 12).min(Duration::from_secs(1));
         let mut new_entries = NEW_ENTRIES.lock();
         if new_entries.period.is_none() {
@@ -83,10 +86,10 @@ impl SilenceWatch {
         Ok(Some(SilenceWatch(entry)))
     }
 
-    /// To be called after each write.
+    /// Flags the connection for the next check. Call it after each write.
     #[inline]
     pub(super) fn record_write(&self) {
-        // Pairs with the swap in `SilenceEntry::check`, whose question to the kernel then sees this write.
+        // Pairs with the swap in `SilenceEntry::check`, whose query to the kernel then sees this write.
         self.0.is_busy.store(true, Ordering::Release);
     }
 }
@@ -110,7 +113,7 @@ fn watch() {
 }
 
 impl SilenceEntry {
-    /// Resets the connection if its peer is silent. False if the registration was dropped.
+    /// Resets the connection if its peer is silent. Returns false if the registration was dropped.
     fn check(&self) -> bool {
         let mut watched = self.watched.lock();
         let Some(watched) = &mut *watched else {
@@ -124,7 +127,7 @@ impl SilenceEntry {
 }
 
 impl WatchedSocket {
-    /// Returns whether bytes are still on their way.
+    /// Checks the socket, and resets it if its peer is silent. Returns whether bytes are still on their way.
     fn check(&mut self) -> bool {
         // SAFETY: the socket is open while it is registered, and the caller holds the registration's lock.
         let socket = unsafe { BorrowedFd::borrow_raw(self.socket) };
@@ -140,17 +143,17 @@ impl WatchedSocket {
     }
 }
 
-/// Measures for how long a peer has owed an acknowledgement.
+/// Measures how long a peer has left bytes or window probes unacknowledged.
 #[derive(Debug)]
 struct SilenceTimer {
     timeout: Duration,
-    /// The first look that found the peer in debt, with no acknowledgement since.
+    /// The first check that found an acknowledgement missing, if none has come since.
     since: Option<Instant>,
 }
 
 impl SilenceTimer {
     fn is_too_long(&mut self, info: &TcpInfo, now: Instant) -> bool {
-        // A peer that is short of memory drops bytes and closes its window. It then answers each repetition.
+        // A peer that is short of memory drops bytes and closes its window. It still answers each retransmission.
         let has_declined = info.window == Some(0) && info.since_acknowledged <= info.since_sent;
         let owes_bytes = info.unacknowledged > 0 && !has_declined;
         // A single probe may be lost.
@@ -165,7 +168,7 @@ impl SilenceTimer {
     }
 }
 
-/// The kernel drops all bytes that it has. The connection's task wakes up and gets an error.
+/// Resets the connection. The kernel drops its unsent bytes, and the connection's task wakes up with an error.
 fn reset(socket: BorrowedFd<'_>) {
     let peer = SockRef::from(&socket).peer_addr().ok();
     if rustix::net::connect_unspec(socket).is_ok() {
@@ -180,7 +183,7 @@ fn reset(socket: BorrowedFd<'_>) {
     }
 }
 
-/// Limits the time between two probes, which otherwise doubles up to two minutes. It needs Linux 6.15.
+/// Limits the time between two window probes, which otherwise doubles up to two minutes. It needs Linux 6.15.
 fn probe_every(socket: BorrowedFd<'_>, pause: Duration) {
     const TCP_RTO_MAX_MS: libc::c_int = 44;
     let millis = pause.as_millis().clamp(1000, 120_000) as libc::c_int;
@@ -199,7 +202,7 @@ mod tests {
 
     use super::{SilenceTimer, TcpInfo};
 
-    /// Looks each second for a minute, with a patience of 6 s. Gives the second at which it gives up.
+    /// Checks once a second for a minute, with a timeout of 6 s. Returns the second at which the timer gives up.
     fn gives_up(info_at: impl Fn(u64) -> TcpInfo) -> Option<u64> {
         let (timeout, start) = (seconds(6), Instant::now());
         let mut silence = SilenceTimer { timeout, since: None };

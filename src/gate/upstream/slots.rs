@@ -1,11 +1,11 @@
-//! The limits on the connections of all cores.
+//! Enforces `max_connections` across all cores. Each open backend connection occupies one [`ConnSlot`].
 //!
-//! A part of each backend's connections is reserved for fenced writes, so that clients that read their
-//! answers slowly can't keep a holder from the store. There is also a limit for all backends together,
-//! because each connection is an open file.
+//! A part of each backend's slots, the *reserve*, is for fenced writes. So clients that read their responses slowly
+//! can't keep a lock holder from the store. The other slots are *common*. There is also a limit for all backends
+//! together, because each connection is an open file.
 //!
-//! A holder's connection moves into the reserve when it becomes idle. Otherwise a burst of readers would take it, and
-//! the holder's new connection would wait in the backend's accept queue behind theirs.
+//! A holder's connection moves into the reserve when it becomes idle. Otherwise a burst of readers would take it,
+//! and the holder's new connection would wait behind theirs in the backend's accept queue.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -24,10 +24,10 @@ use crate::observe::{LogRateLimiter, SlotOccupancy, UpstreamLevels};
 
 /// One connection of so many is reserved for fenced writes.
 const RESERVED_ONE_IN: usize = 8;
-/// So many connections of [`ConnSlots::spare`] can be open beside `max_connections`.
+/// How many spare connections ([`ConnSlots::spare`]) can be open in addition to `max_connections`.
 const SPARE_MAX: usize = 4;
 
-/// What a connection is wanted for.
+/// The purpose of a connection. It decides whether a reserved slot may be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnPurpose {
     /// A write that is bound to a fence, a session that makes such writes, or the first request of a new
@@ -38,7 +38,7 @@ pub enum ConnPurpose {
 }
 
 impl ConnPurpose {
-    /// For the request of this flight.
+    /// The purpose for the request of this flight.
     #[must_use]
     pub fn of(flight: &Flight<'_>) -> ConnPurpose {
         match flight.is_fenced_write() {
@@ -55,18 +55,18 @@ pub(crate) enum ReservePriority {
     FencedWrite,
     /// A read with the present token. It uses at most half of the reserve, so that slow reads can't shut writes out.
     HolderRead,
-    /// It gets no reserved connection.
+    /// Any other request. It gets no reserved connection.
     Other,
 }
 
 /// Counts the connections of all cores to one backend, and limits them.
 #[derive(Debug)]
 pub struct ConnSlots {
-    /// For every use.
+    /// The slots for any purpose.
     common: SlotCounter,
-    /// For fenced writes, and for the idle connections of holders.
+    /// The slots for fenced writes, and for the idle connections of holders.
     reserved: SlotCounter,
-    /// The idle connections of each core. One of them is closed where another core needs its slot.
+    /// The idle connections of each core. One of them is closed if another core needs its slot.
     idle: Mutex<Vec<Weak<SharedIdleConns>>>,
     /// Limits the log lines that say that the backend can't be connected.
     pub(super) unreachable: LogRateLimiter,
@@ -103,7 +103,7 @@ impl SlotCounter {
             .is_ok()
     }
 
-    /// Gives whether it was full.
+    /// Counts one connection less. Returns whether the limit had been reached.
     fn release(&self) -> bool {
         self.open.fetch_sub(1, Ordering::AcqRel) >= self.open_max.load(Ordering::Relaxed)
     }
@@ -133,7 +133,7 @@ pub fn limit_connections(open_max: usize) {
     ALL.open_max.store(open_max, Ordering::Relaxed);
 }
 
-/// The place of one open connection among the counted ones. Dropping it frees the place.
+/// The permit for one open connection. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct ConnSlot {
     pub(super) slots: Arc<ConnSlots>,
@@ -141,8 +141,8 @@ pub struct ConnSlot {
 }
 
 impl ConnSlots {
-    /// For the connections to this backend. `before` are the backend and the slots of the listener's last
-    /// gate. If the backend is the same, the connections of both gates count together.
+    /// The slots for this backend. `before` are the backend and the slots of the listener's previous gate. If the
+    /// backend is the same, the connections of both gates count together.
     #[must_use]
     pub fn of(
         upstream: &UpstreamConfig,
@@ -162,7 +162,7 @@ impl ConnSlots {
         Arc::clone(slots)
     }
 
-    /// For at most `open_max` connections.
+    /// Creates the slots for at most `open_max` connections.
     #[must_use]
     pub fn new(open_max: usize) -> Arc<ConnSlots> {
         let reserved = reserved_of(open_max);
@@ -194,7 +194,7 @@ impl ConnSlots {
         }
     }
 
-    /// A list for one core's idle connections, in which the other cores can close one.
+    /// Creates the list for one core's idle connections, and registers it so that other cores can close one of them.
     pub(super) fn new_idle_list(&self) -> Arc<SharedIdleConns> {
         let idle = Arc::new(SharedIdleConns::default());
         for lists in [&self.idle, &ALL_IDLE] {
@@ -206,7 +206,7 @@ impl ConnSlots {
         idle
     }
 
-    /// The slots of the spare connections.
+    /// The slots for the few spare connections, which don't count towards `max_connections`.
     pub(super) fn spare(&self) -> Arc<ConnSlots> {
         Arc::clone(self.spare.get_or_init(|| ConnSlots::new(SPARE_MAX)))
     }
@@ -232,7 +232,7 @@ impl ConnSlots {
     pub(super) fn try_take(self: &Arc<Self>, purpose: ConnPurpose) -> Option<ConnSlot> {
         loop {
             let Some(is_reserved) = self.try_count(purpose) else {
-                // This frees its slot.
+                // Closing an idle connection frees its slot.
                 pop_idle(&self.idle, purpose == ConnPurpose::FencedWrite)?.close();
                 continue;
             };
@@ -251,7 +251,7 @@ impl ConnSlots {
             .all(|counter| counter.open.load(Ordering::Relaxed) == 0)
     }
 
-    /// Counts one more connection, if there is room. Gives whether it is a reserved one.
+    /// Counts one more connection, if there is room. Returns whether it got a reserved slot.
     fn try_count(&self, purpose: ConnPurpose) -> Option<bool> {
         if self.common.try_acquire() {
             return Some(false);
@@ -266,7 +266,7 @@ impl ConnSlots {
         }
     }
 
-    /// Whether such a request may take an idle connection of the reserve now.
+    /// Whether a request of this priority may take an idle connection of the reserve now.
     #[inline]
     pub(super) fn lends_reserve_to(&self, priority: ReservePriority) -> bool {
         match priority {
@@ -301,7 +301,7 @@ fn reserved_of(open_max: usize) -> usize {
     open_max.div_ceil(RESERVED_ONE_IN).min(open_max - 1)
 }
 
-/// An old idle connection. A reserved one is the last choice.
+/// Removes an old idle connection from one of the lists. A reserved connection is the last choice.
 fn pop_idle(lists: &Mutex<Vec<Weak<SharedIdleConns>>>, may_be_reserved: bool) -> Option<UpstreamConn> {
     let lists = lists.lock();
     let oldest = |is_reserved| {
@@ -315,7 +315,7 @@ fn pop_idle(lists: &Mutex<Vec<Weak<SharedIdleConns>>>, may_be_reserved: bool) ->
 }
 
 impl ConnSlot {
-    /// Moves into the reserve, if that has room for such a request. This frees a common place.
+    /// Moves this slot into the reserve, if the reserve has room for this priority. That frees a common slot.
     #[inline]
     pub(super) fn reserve_for(&mut self, priority: ReservePriority) {
         let slots = &self.slots;
@@ -325,7 +325,7 @@ impl ConnSlot {
         }
     }
 
-    /// The connection counts here from now on, and its earlier place is free.
+    /// Makes this the connection's slot, and frees its earlier one.
     pub(crate) fn give_to(self, conn: &mut UpstreamConn) {
         conn.slot = self;
     }

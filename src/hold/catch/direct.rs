@@ -1,4 +1,7 @@
-//! `--direct`: the other servers that the job may reach at a caught port. It never exempts a caught address.
+//! `hold --direct`: the other servers that the job may reach on a port number that `--catch` also names.
+//!
+//! With this option, `hold` refuses a connection to such a port if neither option names its host. So the job can't
+//! reach the store under an address that the user has forgotten. A caught address is never exempted.
 
 use std::net::SocketAddr;
 
@@ -11,10 +14,10 @@ use crate::hold::say::say;
 /// The addresses of all `--direct` together.
 pub(in crate::hold) struct DirectAddresses(Vec<AddressSet>);
 
-/// The same with their names resolved.
+/// The addresses of [`DirectAddresses`], with their host names resolved.
 pub(super) struct AllowedServers(Vec<ResolvedAddresses>);
 
-/// The job has tried to connect to an address that neither option names.
+/// The job has tried to connect to an address that neither `--catch` nor `--direct` names.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "its connection to {address} was refused, because neither --catch nor --direct names that address. If it is \
@@ -28,7 +31,7 @@ pub(super) struct UnlistedAddressError {
 }
 
 impl DirectAddresses {
-    /// `None` if the option isn't given.
+    /// Parses the values of all `--direct` options. `None` if there is none.
     pub(in crate::hold) fn read(lists: &[String]) -> Result<Option<DirectAddresses>, CatchError> {
         let all = lists.iter().flat_map(|list| items(list));
         let (nones, others): (Vec<_>, Vec<_>) = all.partition(|item| *item == "none");
@@ -57,7 +60,7 @@ impl DirectAddresses {
 }
 
 impl AllowedServers {
-    /// If no server has this canonical address, the names are resolved again first.
+    /// Checks that `--direct` names this canonical address. Before it fails, it resolves the host names again.
     pub(super) fn check(&mut self, address: SocketAddr) -> Result<(), UnlistedAddressError> {
         if self.0.iter().any(|servers| servers.contains(address)) {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Why `--catch` can't begin. No message shows text that could not be read: it may be a part of a login.
+//! The errors for which `hold --catch` can't start: invalid arguments, or a system without the needed seccomp
+//! features. No message quotes an argument that could not be parsed, because it may be a part of a login.
 
 use std::io;
 

@@ -1,5 +1,7 @@
-//! The seccomp filter of the job. It reports `connect`, and closes the other ways to open a TCP connection. These
-//! fail as on a kernel that lacks them, so programs fall back to `connect`.
+//! Builds and installs the seccomp BPF filter for `hold --catch`, which redirects the job's connections to a gate.
+//!
+//! The filter hands each `connect` of the job to `hold`. It blocks the other ways to open a TCP connection: TCP Fast
+//! Open and io_uring. They fail as on a kernel that lacks them, so programs fall back to `connect`.
 
 use std::io;
 use std::mem::offset_of;
@@ -20,18 +22,18 @@ const ARCHITECTURE: Option<(u32, &[c_long])> = if cfg!(target_arch = "x86_64") {
 } else {
     None
 };
-/// The calls of x32 programs begin here.
+/// The lowest system call number of the x32 ABI.
 const X32: u32 = 0x4000_0000;
 
-/// Whether a program of this architecture has made the call.
+/// Whether a 64-bit program of this machine's architecture has made the call.
 pub(super) fn is_native(call: &seccomp_data) -> bool {
     ARCHITECTURE.is_some_and(|(own, _)| own == call.arch)
 }
 
-/// What the filter reports beside `connect`.
+/// The system calls that the filter hands to `hold`, besides `connect`.
 #[derive(Clone, Copy)]
 pub(super) struct InterceptedCalls {
-    /// The calls that [`super::sockets`] needs to make the job's sockets.
+    /// `socket`, `bind` and `listen`. [`super::sockets`] needs them if it creates the job's sockets itself.
     pub(super) new_sockets: bool,
     /// `getpeername`.
     pub(super) peer_names: bool,
@@ -91,7 +93,7 @@ fn program(intercepted: InterceptedCalls) -> io::Result<BpfProgram> {
     .concat())
 }
 
-/// Puts the calling thread under the filter, and returns the descriptor that gets its reports.
+/// Puts the calling thread under the filter, and returns the descriptor that receives its notifications.
 pub(super) fn install(mut intercepted: InterceptedCalls) -> Result<OwnedFd, CatchError> {
     // With this flag of Linux 5.19, no signal interrupts a call that `hold` has begun to serve.
     let mut flags = libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
@@ -107,7 +109,8 @@ pub(super) fn install(mut intercepted: InterceptedCalls) -> Result<OwnedFd, Catc
         match error.raw_os_error() {
             Some(libc::EINVAL) if flags != 0 => {
                 flags = 0;
-                // `hold` could write the answer into memory that an interrupted thread uses for something else.
+                // Without the flag, a signal can interrupt the call. `hold` could then write the result of
+                // `getpeername` into memory that the thread already uses for something else.
                 intercepted.peer_names = false;
             }
             Some(libc::EACCES) if std::mem::take(&mut may_gain_privileges) => {
@@ -157,7 +160,7 @@ fn return_action(action: u32) -> BpfProgram {
     instruction(libc::BPF_RET, action, 0)
 }
 
-/// Skips `then`, unless the loaded value passes the test.
+/// A conditional block: runs `then` only if the loaded value passes the test.
 fn when(test: u32, value: u32, then: &[sock_filter]) -> BpfProgram {
     let skipped = u8::try_from(then.len()).expect("the program is short");
     [&instruction(libc::BPF_JMP | test, value, skipped), then].concat()

@@ -1,4 +1,7 @@
-//! The system calls that the filter has stopped: seccomp_unotify(2).
+//! A wrapper around seccomp's user-space notifications; see seccomp_unotify(2).
+//!
+//! Under `hold --catch`, a seccomp filter suspends some system calls of the job, such as `connect`. This file receives
+//! those calls, reads their arguments from the job's memory, and tells the kernel how each should end.
 
 use std::fs::File;
 use std::io;
@@ -13,11 +16,11 @@ use libc::c_long;
 use super::filter;
 use crate::hold::processes::inspect;
 
-/// The filter's listener. When it is closed, all calls that the filter reports fail.
+/// The descriptor that receives the filter's notifications. After it is closed, all intercepted calls fail.
 #[derive(Clone)]
 pub(super) struct SeccompListener(Arc<OwnedFd>);
 
-/// A call whose thread waits for a [`SyscallReply`].
+/// A system call of the job, whose thread is suspended until it gets a [`SyscallReply`].
 #[derive(Clone)]
 pub(super) struct SuspendedCall {
     listener: SeccompListener,
@@ -25,19 +28,20 @@ pub(super) struct SuspendedCall {
 }
 
 pub(super) enum SyscallReply {
-    /// The kernel carries the call out.
+    /// The kernel executes the call as usual.
     Continue,
     Return(i32),
-    /// With this `errno`.
+    /// The call fails with this `errno`.
     Fail(i32),
-    /// A copy of the call gets the reply.
+    /// No reply is sent now. A clone of the [`SuspendedCall`] sends it later.
     Later,
 }
 
 impl SeccompListener {
     pub(super) fn new(listener: OwnedFd) -> io::Result<SeccompListener> {
         const SYNC_WAKE_UP: libc::c_ulong = 1;
-        // SAFETY: this request takes a number. With it, Linux 6.6 serves a call on the core of its thread.
+        // SAFETY: this request takes a number. With this flag, Linux 6.6 wakes `hold` on the core of the calling
+        // thread.
         unsafe {
             libc::ioctl(
                 listener.as_raw_fd(),
@@ -46,7 +50,7 @@ impl SeccompListener {
             )
         };
         let calls = SeccompListener(listener.into());
-        // This is the newest request that is needed. A kernel that knows it finds no such call.
+        // Probe for the newest ioctl that `hold` needs. A kernel that supports it fails with "no such call".
         let tried = calls
             .empty_call()
             .add_descriptor(std::os::fd::AsFd::as_fd(&calls.0), true);
@@ -56,7 +60,7 @@ impl SeccompListener {
         }
     }
 
-    /// Waits for a call. `Ok(None)` if the time is over, or if a signal has ended the wait or the call.
+    /// Waits for the next call. `Ok(None)` after a timeout, or if a signal has interrupted the wait or the call.
     ///
     /// # Errors
     /// No process has the filter any more.
@@ -82,7 +86,7 @@ impl SeccompListener {
     }
 
     fn empty_call(&self) -> SuspendedCall {
-        // SAFETY: it consists of numbers.
+        // SAFETY: the struct has only integers, so all zeros is valid.
         let report = unsafe { std::mem::zeroed() };
         SuspendedCall {
             listener: self.clone(),
@@ -94,7 +98,7 @@ impl SeccompListener {
     /// `T` must be the type that the kernel expects for this request.
     unsafe fn request<T>(&self, request: libc::Ioctl, argument: &mut T) -> io::Result<i32> {
         loop {
-            // SAFETY: see above.
+            // SAFETY: the caller guarantees that `T` fits the request.
             let result = unsafe { libc::ioctl(self.0.as_raw_fd(), request, std::ptr::from_mut(argument)) };
             match (result, io::Error::last_os_error()) {
                 (0.., _) => return Ok(result),
@@ -106,7 +110,7 @@ impl SeccompListener {
 }
 
 impl SuspendedCall {
-    /// Which system call it is. `None` for that of a 32-bit program.
+    /// The number of the system call. `None` if a 32-bit program has made it.
     pub(super) fn number(&self) -> Option<c_long> {
         filter::is_native(&self.notification.data).then_some(self.notification.data.nr.into())
     }
@@ -125,7 +129,7 @@ impl SuspendedCall {
         self.notification.data.args[at]
     }
 
-    /// The address of a `connect`. `None` if it is no IP address.
+    /// The destination of a `connect`, read from the thread's memory. `None` if it is not an IP address.
     pub(super) fn address(&self) -> io::Result<Option<SocketAddr>> {
         let mut bytes = [0_u8; 24];
         let len = usize::try_from(self.argument(2)).unwrap_or(0).min(bytes.len());
@@ -145,14 +149,14 @@ impl SuspendedCall {
         Ok(Some((ip, u16::from_be_bytes([p0, p1])).into()))
     }
 
-    /// Whether the thread still waits. If so, no other thread has got its id since the call was made.
+    /// Whether the thread is still suspended. If so, its id has not been reused since the call was made.
     pub(super) fn is_waiting(&self) -> bool {
         let mut id = self.notification.id;
         // SAFETY: the request has this type.
         unsafe { self.listener.request(libc::SECCOMP_IOCTL_NOTIF_ID_VALID, &mut id) }.is_ok()
     }
 
-    /// Gives the thread a copy of this descriptor, and returns the number that it has there.
+    /// Installs a copy of this descriptor in the calling process, and returns its number there.
     pub(super) fn add_descriptor(
         &self,
         descriptor: BorrowedFd<'_>,

@@ -1,7 +1,8 @@
-//! Warns when the job uses an address that a caught name no longer has. The address stays caught, because clients
-//! cache it. But another server may have got it, and that server's traffic then goes to the store.
+//! Warns when the job connects to an IP address that a host name of `--catch` no longer resolves to.
 //!
-//! A separate thread looks the name up after the connection, so neither the job nor the lease waits for a resolver.
+//! Such an address stays caught, because clients cache addresses. But it may belong to another server now, and the
+//! job's traffic for that server then goes to the store. A separate thread resolves the name after the connection is
+//! made, so that neither the job nor the renewal of the lock waits for DNS.
 
 use std::collections::HashSet;
 use std::io;
@@ -24,11 +25,11 @@ pub(super) struct OldAddressChecker {
 
 #[derive(Default)]
 struct LookupQueue {
-    /// One entry for each address at most, and the number of caught addresses is limited.
+    /// The addresses to check. Each is here at most once, and the number of caught addresses is limited.
     waiting: Vec<UsedAddress>,
-    /// The entries whose names are being looked up.
+    /// The entries whose names are being resolved right now.
     in_progress: Vec<UsedAddress>,
-    /// These have had their warning.
+    /// The addresses that were already reported as outdated.
     old: HashSet<SocketAddr>,
     has_job_ended: bool,
 }
@@ -37,14 +38,14 @@ struct LookupQueue {
 #[derive(Clone)]
 pub(super) struct UsedAddress {
     pub(super) address: SocketAddr,
-    /// The name for which it is caught.
+    /// The host name because of which the address is caught.
     pub(super) name: AddressSet,
-    /// The rest of that `--catch`. The nodes of a cluster may exchange their addresses.
+    /// The other addresses of the same `--catch`. They count too, because the nodes of a cluster may swap addresses.
     pub(super) others: Vec<AddressSet>,
 }
 
 impl OldAddressChecker {
-    /// The thread ends with the process, because a lookup can't be cancelled.
+    /// Starts the checking thread. It is never joined, because a DNS lookup can't be cancelled.
     pub(super) fn start() -> io::Result<Arc<OldAddressChecker>> {
         let shared = Arc::new(OldAddressChecker::default());
         let own = Arc::clone(&shared);
@@ -131,7 +132,7 @@ impl UsedAddress {
     }
 }
 
-/// After [`BURST`] rounds of lookups in a row, the resolver gets one round in this time.
+/// The rate limit for DNS: after [`BURST`] rounds of lookups in a row, there is one round in each interval.
 const INTERVAL: Duration = Duration::from_secs(1);
 const BURST: u32 = 20;
 const FINISH_MAX: Duration = Duration::from_secs(3);

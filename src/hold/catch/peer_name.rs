@@ -1,5 +1,6 @@
-//! Answers `getpeername` for a caught socket with the address that the job has asked for. A client of FTP connects to
-//! another port of that host for each file.
+//! Emulates `getpeername` for a socket that `hold --catch` has redirected to a local port. The job gets the
+//! address that it passed to `connect`, and not 127.0.0.1. FTP clients need this: they connect to another port of
+//! that host for each file.
 
 use std::fs::File;
 use std::io;
@@ -11,7 +12,7 @@ use super::sockets;
 use crate::hold::processes::inspect;
 use crate::hold::via::CaughtPorts;
 
-/// After an error, the kernel has to answer.
+/// Handles one `getpeername`. After an error, the caller lets the kernel execute the call.
 pub(super) fn emulate(call: &SuspendedCall, ports: &CaughtPorts) -> io::Result<SyscallReply> {
     let peer = match ports.peer_of(sockets::inode(call)?) {
         None => return Ok(SyscallReply::Continue),
@@ -26,7 +27,8 @@ pub(super) fn emulate(call: &SuspendedCall, ports: &CaughtPorts) -> io::Result<S
     let memory = inspect(call.thread(), || {
         File::options().read(true).write(true).open(&path)
     })?;
-    // Only now is it known that the file is that of this thread. It waits until it gets a reply, or is killed.
+    // Check after the `open` that the thread id was not reused, so the file is this thread's memory. The thread stays
+    // suspended until it gets a reply or is killed.
     if !call.is_waiting() {
         return Ok(SyscallReply::Continue);
     }

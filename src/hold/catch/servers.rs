@@ -1,4 +1,5 @@
-//! One `ADDRESS` of `--catch` or `--direct`, with the IP addresses that it stands for.
+//! Resolves one `ADDRESS` of `hold --catch` or `--direct`, and matches the destinations of the job's connections
+//! against it. An `ADDRESS` is a host name, an IP address, a network or `*`, with a port or a range of ports.
 
 use std::collections::HashSet;
 use std::io;
@@ -8,16 +9,16 @@ use crate::base::addresses::{AddressSet, HostSet, canonical};
 
 pub(super) struct ResolvedAddresses {
     pub(super) given: AddressSet,
-    /// All addresses that its name has had. The job may still use an old one.
+    /// All IP addresses that the name has had so far. The job may have cached an old one.
     pub(super) resolved: HashSet<IpAddr>,
 }
 
 impl ResolvedAddresses {
-    /// Waits for the resolver.
+    /// Resolves the host name, if there is one. This blocks on DNS.
     pub(super) fn look_up(given: &AddressSet) -> io::Result<ResolvedAddresses> {
         let ip = |address| canonical(address).ip();
         let resolved = match &given.hosts {
-            // curl and browsers know both addresses of this name without a resolver.
+            // curl and browsers use both loopback addresses for this name, without asking a resolver.
             HostSet::Name(name) if name == "localhost" => {
                 [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()].into()
             }
@@ -34,7 +35,8 @@ impl ResolvedAddresses {
         })
     }
 
-    /// Adds the name's present addresses, if it has this port and the resolver answers.
+    /// Resolves the name again and adds its current addresses. It does nothing for another port, or if the lookup
+    /// fails.
     pub(super) fn refresh(&mut self, port: u16) {
         if self.given.has_port(port)
             && let Ok(present) = ResolvedAddresses::look_up(&self.given)
@@ -43,7 +45,7 @@ impl ResolvedAddresses {
         }
     }
 
-    /// Whether it has this canonical address, or has had it.
+    /// Whether this canonical address matches now, or has matched earlier.
     pub(super) fn contains(&self, address: SocketAddr) -> bool {
         self.given.contains(address)
             || self.given.has_port(address.port()) && self.resolved.contains(&address.ip())

@@ -1,8 +1,9 @@
-//! Gives `hold` a copy of a socket of the job. A new socket in its place would lose its options, and its entry in
-//! an epoll set.
+//! Gives `hold --catch` a duplicate descriptor of a job's socket, so that `hold` can connect that socket to a local
+//! port. Replacing the socket with a new one would lose its options, and its entry in an epoll set.
 //!
-//! `pidfd_getfd` makes such a copy, but containers and systemd usually forbid it. There `hold` makes the job's TCP
-//! sockets itself, and keeps its copy until the socket connects, listens or is closed.
+//! `pidfd_getfd` makes such a duplicate, but containers and systemd usually forbid it. There `hold` intercepts
+//! `socket` and creates the job's TCP sockets itself. It keeps its own descriptor until the socket connects,
+//! listens or is closed.
 
 use std::collections::HashMap;
 use std::fs;
@@ -21,7 +22,7 @@ use crate::hold::system_calls::is_fatal;
 
 pub(super) struct JobSockets {
     are_created_here: bool,
-    /// By their inodes.
+    /// The sockets that `hold` has created for the job, by inode.
     created: HashMap<u64, CreatedSocket>,
     swept_at: Instant,
 }
@@ -29,12 +30,12 @@ pub(super) struct JobSockets {
 struct CreatedSocket {
     socket: Socket,
     process: i32,
-    /// The job's descriptor.
+    /// The number of the socket's descriptor in the job's process.
     number: RawFd,
 }
 
 impl JobSockets {
-    /// Tries with a child process what this system allows.
+    /// Finds out what this system allows, by trying the needed calls on a child process.
     pub(super) fn new() -> io::Result<JobSockets> {
         let may_try_copy = !is_fatal(libc::SYS_pidfd_open)? && !is_fatal(libc::SYS_pidfd_getfd)?;
         let (reader, writer) = rustix::pipe::pipe()?;
@@ -78,7 +79,7 @@ impl JobSockets {
         self.are_created_here
     }
 
-    /// Serves a call of `socket` for IPv4 or IPv6.
+    /// Handles a `socket` call for IPv4 or IPv6. A stream socket is created here, and passed to the job.
     pub(super) fn create(&mut self, call: &SuspendedCall) -> io::Result<SyscallReply> {
         let [family, kind, protocol] = [0, 1, 2].map(|at| call.argument(at));
         let is_stream = kind & !(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK) == libc::SOCK_STREAM;
@@ -103,7 +104,7 @@ impl JobSockets {
         Ok(SyscallReply::Return(number))
     }
 
-    /// A copy of the socket of this call.
+    /// A duplicate of the socket that is this call's first argument.
     pub(super) fn take(&mut self, call: &SuspendedCall) -> io::Result<Socket> {
         if !self.are_created_here {
             return Ok(copy(process_of(call.thread())?, call.argument(0))?.into());
@@ -115,7 +116,8 @@ impl JobSockets {
         })
     }
 
-    /// Gives up the copy of this call's socket. It would keep a connection open after the job has closed it.
+    /// Removes `hold`'s own descriptor of this call's socket. It would keep the connection open after the job has
+    /// closed it.
     pub(super) fn release(&mut self, call: &SuspendedCall) -> Option<Socket> {
         if self.created.is_empty() {
             return None;
@@ -123,14 +125,14 @@ impl JobSockets {
         Some(self.created.remove(&inode(call).ok()?)?.socket)
     }
 
-    /// Closes the sockets that the job has closed. Until then, they keep the ports that they are bound to.
+    /// Closes `hold`'s descriptors of the sockets that the job has closed. Until then, their ports stay bound.
     pub(super) fn sweep(&mut self) {
         self.created
             .retain(|inode, made| inode_of(made.process, made.number).ok() == Some(*inode));
         self.swept_at = Instant::now();
     }
 
-    /// Sweeps if it is time, and says when to call again.
+    /// Calls [`JobSockets::sweep`] if it is due. Returns the time until the next call, or `None` if no socket is kept.
     pub(super) fn sweep_if_due(&mut self) -> Option<Duration> {
         if self.swept_at.elapsed() >= SWEEP_AFTER {
             self.sweep();
@@ -139,7 +141,7 @@ impl JobSockets {
     }
 }
 
-/// Whether the call's socket makes no connection. Resolvers connect such sockets to sort a name's addresses.
+/// Whether the call's socket is UDP, raw or ping. Resolvers `connect` such sockets only to sort a name's addresses.
 pub(super) fn is_for_datagrams(call: &SuspendedCall) -> io::Result<bool> {
     let name = protocol_of(call)?;
     Ok(["UDP", "RAW", "PING"].iter().any(|kind| name.starts_with(kind)))
@@ -149,7 +151,7 @@ pub(super) fn is_ipv6(call: &SuspendedCall) -> io::Result<bool> {
     Ok(protocol_of(call)?.contains("v6"))
 }
 
-/// The kernel's name for it, as `TCP` or `UDPv6`.
+/// The kernel's name for the protocol of the call's socket, such as `TCP` or `UDPv6`.
 fn protocol_of(call: &SuspendedCall) -> io::Result<String> {
     let mut name = [0_u8; 32];
     let socket = path(call.thread(), call.argument(0));
@@ -159,7 +161,7 @@ fn protocol_of(call: &SuspendedCall) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&name[..len]).into_owned())
 }
 
-/// Whether the call's thread can reach the local ports.
+/// Whether the calling thread is in the network namespace of `hold`, and so can reach the local ports.
 pub(super) fn shares_network(call: &SuspendedCall) -> io::Result<bool> {
     let network = inspect(call.thread(), || {
         fs::read_link(format!("/proc/{}/ns/net", call.thread()))

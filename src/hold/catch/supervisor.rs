@@ -1,4 +1,8 @@
-//! Decides each call that the filter has stopped. A `connect` whose address can't be read fails.
+//! The thread of `hold --catch` that handles each system call that the seccomp filter has suspended.
+//!
+//! A `connect` to a caught address is redirected to a local port of `hold`, which adds the token and forwards to a
+//! gate. Other connections continue unchanged, unless `--direct` forbids them. A `connect` whose address can't be
+//! read fails, because it might go to the store.
 
 use std::collections::HashSet;
 use std::io;
@@ -17,7 +21,7 @@ use crate::hold::via::{CaughtAddress, CaughtPorts};
 
 pub(super) struct SeccompSupervisor {
     table: CatchTable,
-    /// `None` without `--direct`.
+    /// The servers of `--direct`. `None` without that option.
     allowed: Option<AllowedServers>,
     sockets: JobSockets,
     ports: CaughtPorts,
@@ -25,7 +29,7 @@ pub(super) struct SeccompSupervisor {
     warnings: HashSet<String>,
 }
 
-/// What `hold` needs to know after the job.
+/// The results that this thread shares with the main thread, which reads them after the job.
 #[derive(Clone)]
 pub(super) struct CatchFindings {
     /// The first connection that `--direct` has refused.
@@ -122,13 +126,14 @@ impl SeccompSupervisor {
         if socket.take_error()?.is_some() {
             return Ok(REFUSED);
         }
-        // This thread must not wait for a port whose queue is full.
+        // Connect without blocking, because this thread must not wait for a local port whose accept queue is full.
         let is_blocking = !socket.nonblocking()?;
         socket.set_nonblocking(true)?;
         let connected = self.ports.connect(&socket, caught);
         socket.set_nonblocking(!is_blocking)?;
         match connected.as_ref().map_err(io::Error::raw_os_error) {
-            // The kernel must not go on with the call: if the socket has failed by then, it would connect directly.
+            // Never reply with `Continue` here. If the socket had failed by then, the kernel would connect it to the
+            // store directly.
             Err(Some(libc::EINPROGRESS | libc::EALREADY)) if is_blocking => {
                 let call = call.clone();
                 let reply = |has_connected| {
@@ -165,7 +170,8 @@ impl SeccompSupervisor {
         error.into()
     }
 
-    /// Decides on an address that only shares its port with a caught one.
+    /// Handles an address that is not caught, but has the port number of a caught one. Without `--direct`, it only
+    /// warns.
     fn check_uncaught(&mut self, address: SocketAddr) -> Result<(), UnlistedAddressError> {
         if let Some(allowed) = &mut self.allowed {
             return allowed.check(address);

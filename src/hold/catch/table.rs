@@ -1,4 +1,5 @@
-//! Finds the `--catch` for an address.
+//! The lookup table of `hold --catch`. For the destination of a job's `connect`, it finds the `--catch` option that
+//! covers it, and so the gate that gets the connection. The most specific entry wins.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -13,9 +14,9 @@ use crate::hold::via::CaughtAddress;
 use crate::wire::destination::PrefaceDestination;
 
 pub(super) struct CatchTable {
-    /// The narrowest first.
+    /// Sorted from the most specific entry to the least specific.
     entries: Vec<CatchEntry>,
-    /// When the names were last resolved in vain for an address.
+    /// A negative cache: when the host names were last resolved again because of each unknown address.
     missed: HashMap<SocketAddr, Instant>,
 }
 
@@ -23,7 +24,7 @@ struct CatchEntry {
     servers: ResolvedAddresses,
     /// The index of its `--catch`.
     catch: usize,
-    /// No other host or port is caught for its gate.
+    /// Whether this is the only host and port that is caught for its gate.
     is_only: bool,
 }
 
@@ -31,7 +32,7 @@ impl CatchTable {
     pub(super) fn new(catches: &[CatchSpec]) -> Result<CatchTable, CatchError> {
         let mut entries: Vec<CatchEntry> = Vec::new();
         for (index, catch) in catches.iter().enumerate() {
-            // Two names may lead to one gate, so only the ports tell gates apart.
+            // Two host names may lead to the same gate, so gates are told apart only by their ports.
             let port = |catch: &CatchSpec| catch.gate.hosts[0].host_and_port().1;
             let for_gate = || {
                 catches
@@ -74,7 +75,8 @@ impl CatchTable {
             .any(|entry| entry.servers.given.has_port(port))
     }
 
-    /// If no host has this canonical address, the names are resolved again first: a node may have moved.
+    /// Finds the entry for a canonical address. If no entry for a single host matches, the host names are resolved
+    /// again first, because a node may have moved.
     pub(super) fn find(&mut self, address: SocketAddr) -> Option<CaughtAddress> {
         self.missed.retain(|_, at| at.elapsed() < MISS_CACHE_TIME);
         let is_known = self
@@ -103,7 +105,8 @@ impl CatchTable {
         })
     }
 
-    /// A port of a range may be open for one connection only, as in FTP. A single port of the same host stands for it.
+    /// The port at which to check whether this host's server is alive. A port of a range may be open for one connection
+    /// only, as in FTP. So a single caught port of the same host is used instead, if there is one.
     fn lasting_port(&self, entry: &CatchEntry, address: SocketAddr) -> u16 {
         let is_single = |one: &CatchEntry| one.servers.given.ports.len() == 1;
         let others = self
@@ -123,7 +126,7 @@ impl CatchTable {
             .unwrap_or(address.port())
     }
 
-    /// `None` unless this address is caught because a name has had it.
+    /// The details for the check in `old_addresses.rs`. `None` unless this address is caught because of a host name.
     pub(super) fn by_name(&self, address: SocketAddr) -> Option<UsedAddress> {
         let entry = self.entry(address)?;
         let name = &entry.servers.given;
@@ -140,7 +143,7 @@ impl CatchTable {
         })
     }
 
-    /// The caught addresses that include one of these hosts, or this whole network.
+    /// Finds a caught entry that includes one of these hosts, or this whole network.
     pub(super) fn covering(&self, servers: &ResolvedAddresses) -> Option<&AddressSet> {
         let covers = |caught: &&ResolvedAddresses| match (&caught.given.hosts, &servers.given.hosts) {
             _ if !caught.given.shares_port(&servers.given) => false,
@@ -163,5 +166,5 @@ impl CatchTable {
     }
 }
 
-/// All connections of the job wait while a name is resolved, so that is not done for each of them.
+/// How long the negative cache holds. All connections of the job wait while a name is resolved, so that must be rare.
 const MISS_CACHE_TIME: Duration = Duration::from_secs(1);

@@ -1,9 +1,10 @@
-//! Which processes belong to the job, and how a signal reaches each of them once.
+//! Decides which processes belong to the job that `hold` runs, and delivers a signal to each of them exactly once.
 //!
-//! `timeout` and shells with job control put their processes into other groups, but these belong to the job too.
-//! Daemons, which have left the session, don't. Only a lost lock ends them as well. But a process in another session
-//! whose parent still runs is a worker, as under `su -c`. It dies with `hold`. If a signal comes, it gets that signal,
-//! and is waited for from then on.
+//! - All descendants in the session of `hold` belong to the job, even if `timeout` or a shell with job control has put
+//!   them into another process group.
+//! - A *daemon* has left the session, and doesn't belong to the job. It is terminated only if the lock is lost.
+//! - A *worker* is in another session, but its parent still runs, as under `su -c`. It dies with `hold`. When a signal
+//!   comes, the worker gets it too, and belongs to the job from then on.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -19,21 +20,21 @@ pub(super) struct JobProcesses {
     command: i32,
     /// The process group of the command.
     group: i32,
-    /// Otherwise the group is that of `hold` and its caller, and is never signalled as a whole.
+    /// If false, the group is shared with `hold` and its caller, and is never signalled as a whole.
     has_own_group: bool,
     /// The sessions whose processes belong to the job.
     sessions: HashSet<i32>,
-    /// The sessions of workers, and when each was last seen as one.
+    /// The sessions of workers, each with the time when a worker was last seen in it.
     workers: HashMap<i32, Instant>,
     includes_daemons: bool,
-    /// Processes that get a signal when the leader of their group has ended. Until then the leader alone has
-    /// got it: `timeout`, for example, passes signals on to its group itself.
+    /// Process ids with a signal that they get when the leader of their group has exited. Until then only the
+    /// leader has got it, because a leader such as `timeout` passes signals on to its group itself.
     deferred_signals: Vec<(i32, i32)>,
 }
 
 pub(super) struct ProcessScan {
     pub(super) running: Vec<ProcessInfo>,
-    /// They don't belong to the job yet.
+    /// The workers in other sessions, which don't belong to the job yet.
     pub(super) workers: Vec<ProcessInfo>,
 }
 
@@ -54,7 +55,7 @@ impl JobProcesses {
         self.command
     }
 
-    /// Lists the processes, and notes the workers among them.
+    /// Lists the job's running processes and its workers, and records the workers' sessions.
     pub(super) fn scan(&mut self) -> ProcessScan {
         let all = processes::descendants();
         let workers = self.sessions_of_workers(&all);
@@ -89,7 +90,7 @@ impl JobProcesses {
         }
     }
 
-    /// Signals the processes that the job has at this moment. Those that it starts later may be its way to clean up.
+    /// Signals the processes that the job has at this moment. Later ones are spared, because they may do its clean-up.
     pub(super) fn signal_all(&mut self, signal: JobSignal) {
         let all = match signal.number {
             libc::SIGKILL => processes::descendants(),
@@ -102,7 +103,7 @@ impl JobProcesses {
         let (own, others): (Vec<&ProcessInfo>, _) =
             running.iter().partition(|process| process.group == self.group);
         if self.has_own_group && !own.is_empty() {
-            // This also reaches a process that is being started.
+            // A signal to the group also reaches a process that is just being forked.
             send(-self.group, signal.number);
         } else if !signal.has_reached_group {
             for process in own {
@@ -117,8 +118,9 @@ impl JobProcesses {
         }
     }
 
-    /// Kills the job, but sends only TERM to the parents of processes that `hold` may not signal. sudo passes that on, and
-    /// KILL would leave its command running. Does nothing and returns false if there is no such parent.
+    /// Kills the job, but sends TERM instead to each parent of a process that `hold` may not signal. sudo passes
+    /// TERM on, whereas KILL would leave its command running. If there is no such parent, this does nothing and
+    /// returns false.
     pub(super) fn kill_through_parents(&self) -> bool {
         let running = self.running();
         let (own, foreign): (Vec<&ProcessInfo>, Vec<_>) =
@@ -140,7 +142,7 @@ impl JobProcesses {
         true
     }
 
-    /// Sends the signals that were held back, where the leader of the group has ended.
+    /// Sends each deferred signal whose process no longer has a running group leader.
     pub(super) fn send_deferred(&mut self, running: &[ProcessInfo]) {
         // The list may lack a process whose parent has just ended, so each one is looked up.
         self.deferred_signals
@@ -154,10 +156,10 @@ impl JobProcesses {
             });
     }
 
-    /// Stops all processes, also those that don't obey the signal.
+    /// Suspends all processes. They get `signal` first, and STOP after a short time.
     pub(super) fn stop(&mut self, signal: JobSignal) {
         self.signal_all(signal);
-        // An editor, for example, restores the terminal before it stops itself.
+        // Give them time to suspend themselves. An editor, for example, restores the terminal first.
         let deadline = Instant::now() + STOP_TIMEOUT;
         while Instant::now() < deadline && !self.running().iter().all(|process| process.is_stopped) {
             std::thread::sleep(STOP_POLL_INTERVAL);
@@ -165,7 +167,8 @@ impl JobProcesses {
         stop_all();
     }
 
-    /// A signal may end a parent. Its worker in another session would look like a daemon after that.
+    /// Makes the current workers part of the job. If a signal ended a worker's parent first, the worker would look
+    /// like a daemon.
     pub(super) fn adopt_workers(&mut self) {
         self.adopt(&processes::descendants_without_inner_jobs());
     }
@@ -226,7 +229,7 @@ fn send(id: i32, signal: i32) {
     unsafe {
         libc::kill(id, signal);
         if matches!(signal, libc::SIGTERM | libc::SIGHUP) {
-            // A stopped process would get the signal only when it goes on.
+            // A suspended process would handle the signal only when it continues.
             libc::kill(id, libc::SIGCONT);
         }
     }
@@ -241,7 +244,8 @@ fn has_running_leader(process: &ProcessInfo, running: &[ProcessInfo]) -> bool {
     process.group != process.id && running.iter().any(|other| other.id == process.group)
 }
 
-/// Ctrl-C reaches a worker's parent directly, which may end before `hold` has read the signal.
+/// How long a session is still remembered as a worker's. Ctrl-C reaches the worker's parent directly, and that parent
+/// may exit before `hold` has read the signal.
 const WORKER_MEMORY: Duration = Duration::from_millis(500);
 const STOP_TIMEOUT: Duration = Duration::from_millis(200);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);

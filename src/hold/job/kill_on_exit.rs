@@ -1,9 +1,12 @@
-//! Makes the kernel kill the job when `hold` ends, also by KILL.
+//! Makes the kernel kill the job when `hold` exits, even if `hold` gets SIGKILL. Otherwise the job would run on without
+//! its lock.
 //!
-//! The parent-death signal reaches only the command, which loses it when it changes its user. So `hold` also keeps both
-//! ends of a pipe. When one of them closes, the other sends its owner a signal: the owner is a process group or a
-//! process of the job, and the signal KILL. The command gets its pipe before it starts. Other groups, and the other
-//! processes in a group that the job shares with its caller, get theirs when `hold` has seen them.
+//! The parent-death signal is not enough: it reaches only the command, and is cleared when that changes its user. So
+//! `hold` also keeps both ends of a pipe, set up with `O_ASYNC`, `F_SETOWN` and `F_SETSIG` (see fcntl(2)). When one end
+//! closes, the other sends KILL to its owner, which is a process group or a process of the job.
+//!
+//! The command gets its pipe before it starts. Other process groups get theirs when `hold` first sees them. In a group
+//! that the job shares with the caller of `hold`, each process of the job gets its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,13 +17,13 @@ use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_sig
 
 use crate::hold::processes::{ProcessInfo, own_group};
 
-/// The job is killed when this is dropped, too.
+/// The pipes that kill the job when `hold` exits. Dropping this value kills the job too.
 pub(super) struct KillOnExit {
     of_command: Option<KillPipe>,
     of_others: BTreeMap<SignalOwner, KillPipe>,
 }
 
-/// As `F_SETOWN` takes it: the id of a process, or the negative id of a group.
+/// The receiver of the signal, as `F_SETOWN` takes it: a process id, or a negated process group id.
 type SignalOwner = i32;
 
 struct KillPipe([OwnedFd; 2]);
@@ -33,8 +36,8 @@ impl KillOnExit {
         })
     }
 
-    /// A function for the command's process between fork and exec. It takes that process's parent, and whether it
-    /// leads a group of its own.
+    /// Returns a function that the command's process calls between fork and exec. Its arguments are the parent's
+    /// id, and whether the process leads a group of its own.
     pub(super) fn pre_exec_hook(&self) -> impl Fn(Pid, bool) -> io::Result<()> + use<> {
         let ends = self.of_command.as_ref().map(KillPipe::numbers);
         move |parent, leads_group| {
@@ -46,7 +49,7 @@ impl KillOnExit {
         }
     }
 
-    /// Covers these processes from now on, and no others but the command and its own group.
+    /// Arms a pipe for each of these processes, and disarms all others. The command's own pipe always stays armed.
     pub(super) fn cover<'p>(&mut self, running: impl Iterator<Item = &'p ProcessInfo>) {
         let shared = own_group();
         let owner_of = |process: &ProcessInfo| match process.group == shared {
@@ -55,7 +58,7 @@ impl KillOnExit {
         };
         let owners: BTreeSet<SignalOwner> = running.map(owner_of).collect();
         for (_, pipe) in self.of_others.extract_if(.., |owner, _| !owners.contains(owner)) {
-            // The process may live on as a daemon.
+            // Disarm before the pipe is dropped, because the process may live on as a daemon.
             pipe.disarm();
         }
         for owner in owners {
@@ -102,7 +105,7 @@ pub(super) fn die_with(parent: Pid) -> io::Result<()> {
     }
 }
 
-/// Nobody knows which end the kernel closes first, so both get the owner.
+/// Makes the pipe send KILL to `owner` when it is closed. Both ends are armed, because either may be closed first.
 fn arm(ends: [RawFd; 2], owner: SignalOwner) {
     for end in ends {
         // SAFETY: no memory is involved.
@@ -115,5 +118,5 @@ fn arm(ends: [RawFd; 2], owner: SignalOwner) {
 }
 
 const F_SETSIG: libc::c_int = 10;
-/// The local ports need their share of the open files.
+/// The most pipes at one time. The local ports need open files too.
 const PIPES_MAX: usize = 64;

@@ -1,8 +1,9 @@
-//! The process that becomes the parent of the job's orphans, so that the whole job stays below it.
+//! The subreaper of the job: the process that adopts the job's orphans, so that `hold` can find all of the job's
+//! processes below it. See `PR_SET_CHILD_SUBREAPER` in prctl(2).
 //!
-//! Usually that is `hold` itself. But a shell may leave `hold` its own children, as in `tunnel & exec hold` or
-//! `hold > >(tee log)`. Their orphans would look like those of the job. So a separate reaper then stands between `hold`
-//! and the command, and reports the command's id and end through a pipe.
+//! Usually `hold` itself is the subreaper. But `hold` may inherit children from a shell, as in `tunnel & exec hold` or
+//! `hold > >(tee log)`, and their orphans would look like those of the job. Then a separate reaper process stands
+//! between `hold` and the command. It reports the command's process id and exit status through a pipe.
 
 use std::io;
 use std::mem::zeroed;
@@ -25,26 +26,27 @@ use crate::locks;
 pub(super) enum Reaper {
     Hold,
     Separate {
-        /// Known once it runs. It is never reaped while the job is in use, so that no other process gets this id.
+        /// The reaper's process id, once it runs. It is not reaped while the job is in use, so that this id can't
+        /// be reused.
         id: Option<Pid>,
         reader: OwnedFd,
         writer: OwnedFd,
     },
 }
 
-/// What one look at the child processes has shown.
+/// The result of one [`Reaper::reap`].
 pub(super) struct ReapResult {
-    /// The command has ended in this way.
+    /// The command's exit status, if it has just been collected.
     pub(super) status: Option<ExitStatus>,
-    /// The reaper's children before the look.
+    /// The children that the reaper had before this call.
     pub(super) children: Vec<u32>,
-    /// The separate reaper has ended. If somebody has killed it, the job's processes can't be found any more.
+    /// The separate reaper has exited. If it was killed, the job's processes can't be found any more.
     pub(super) has_lost_track: bool,
 }
 
 impl Reaper {
     pub(super) fn new() -> io::Result<Reaper> {
-        // The command of an `exec:` may just be answering.
+        // The helper command of an `exec:` lock may be running right now. It is not an inherited child.
         let is_inherited = |id: u32| !locks::is_helper(id) && processes::find(id.cast_signed()).is_some();
         if !processes::own_children().into_iter().any(is_inherited) {
             let _since_linux_3_4 = set_child_subreaper(Some(getpid()));
@@ -58,8 +60,9 @@ impl Reaper {
         })
     }
 
-    /// A function for a child of `hold` between fork and exec. It returns in the process that is going to run the
-    /// command, and gives that process's parent.
+    /// Returns a function that the child of `hold` calls between fork and exec. With a separate reaper, the
+    /// function forks again. It returns only in the process that is going to run the command, and gives that
+    /// process's parent.
     pub(super) fn pre_exec_hook(&self) -> impl Fn() -> io::Result<Pid> + use<> {
         let hold = getpid();
         let reports = match self {
@@ -69,7 +72,7 @@ impl Reaper {
         move || reports.map_or(Ok(hold), |reports| become_reaper(hold, reports))
     }
 
-    /// Takes the child that `hold` has started, and returns the id of the command.
+    /// Records the child that `hold` has started, and returns the command's process id.
     pub(super) fn record_start(&mut self, child: &Child) -> io::Result<i32> {
         let Reaper::Separate { id, reader, .. } = self else {
             return Ok(child.id().cast_signed());
@@ -79,8 +82,8 @@ impl Reaper {
         next_report(reader).ok_or_else(|| io::Error::other("it was killed at its start"))
     }
 
-    /// Frees the entries of all children of `hold` that have ended. As the first process of a container, `hold` also has
-    /// those of others.
+    /// Reaps all exited children of `hold`. As the first process of a container, `hold` also inherits the orphans of
+    /// other programs.
     pub(super) fn reap(&self, command: i32) -> ReapResult {
         let mut reaped = ReapResult {
             status: None,
@@ -110,10 +113,11 @@ impl Reaper {
         reaped
     }
 
-    /// Whether it has got no further child since it had these.
+    /// Whether the reaper has no other children than these, which an earlier [`Reaper::reap`] has returned.
     pub(super) fn has_only(&self, children: &[u32]) -> bool {
         if self.separate().is_some() && children.is_empty() {
-            // It reaps while a list is read, so that list may lack a child. But it ends with its last one.
+            // A separate reaper reaps while its children are listed, so the list may lack one. But it exits with
+            // its last child.
             return self.has_ended();
         }
         processes::can_list() && processes::top_level().iter().all(|id| children.contains(id))
@@ -149,7 +153,8 @@ fn next_report(reader: &OwnedFd) -> Option<i32> {
     (read(reader, &mut bytes) == Ok(4)).then(|| i32::from_ne_bytes(bytes))
 }
 
-/// Forks, and returns only in the new process. From here on, only system calls are allowed.
+/// Turns this process into the separate reaper. It forks, and returns only in the child. Only system calls are
+/// allowed here.
 fn become_reaper(hold: Pid, reports: RawFd) -> io::Result<Pid> {
     let own = getpid();
     die_with(hold)?;
@@ -169,7 +174,8 @@ fn become_reaper(hold: Pid, reports: RawFd) -> io::Result<Pid> {
 
 fn reap_job(hold: Pid, command: i32, reports: BorrowedFd<'_>, signals: &libc::sigset_t) -> ! {
     let _hold_reads_it = write(reports, &command.to_ne_bytes());
-    // These are the files of `hold`. Its lock's connection, for one, must close when it dies.
+    // Close the files inherited from `hold`. The connection to the lock service, for example, must close when
+    // `hold` dies.
     close_all_but(reports.as_raw_fd());
     loop {
         // SAFETY: all zeros is a valid `siginfo_t`, and it lives through the call.
@@ -180,7 +186,7 @@ fn reap_job(hold: Pid, command: i32, reports: BorrowedFd<'_>, signals: &libc::si
         if number == libc::SIGCHLD {
             reap_ended(command, reports);
         }
-        // The command means `hold` if it signals its parent.
+        // Forward SIGCHLD, and each signal of the command: a command that signals its parent means `hold`.
         if number == libc::SIGCHLD || number > 0 && sender == command {
             // SAFETY: no memory is involved.
             unsafe { libc::kill(hold.as_raw_pid(), number) };
@@ -188,7 +194,7 @@ fn reap_job(hold: Pid, command: i32, reports: BorrowedFd<'_>, signals: &libc::si
     }
 }
 
-/// Ends this process if no child is left.
+/// Reaps the exited children, and reports the command's status. This process exits if no child is left.
 fn reap_ended(command: i32, reports: BorrowedFd<'_>) {
     loop {
         match wait(WaitOptions::NOHANG) {
@@ -207,16 +213,16 @@ fn close_all_but(kept: RawFd) {
     for (first, last) in [(0, kept - 1), (kept + 1, RawFd::MAX)] {
         // SAFETY: this process uses none of these descriptors any more.
         if unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } != 0 {
-            // That call needs Linux 5.9.
+            // `close_range` needs Linux 5.9. On older kernels, close each descriptor.
             let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
             let limit = RawFd::try_from(limit).unwrap_or(RawFd::MAX).min(DESCRIPTORS_MAX);
             for descriptor in first..=last.min(limit) {
-                // SAFETY: as above.
+                // SAFETY: this process uses none of these descriptors any more.
                 unsafe { libc::close(descriptor) };
             }
         }
     }
 }
 
-/// `hold` has few files open when it starts the job, and they have the lowest free numbers.
+/// The highest descriptor that the fallback closes. `hold` has few files open at the job's start, all with low numbers.
 const DESCRIPTORS_MAX: RawFd = 65_536;

@@ -1,4 +1,5 @@
-//! `--at-most`: when a job that still runs gets TERM, and when KILL.
+//! The state machine of `hold --at-most`. A job that still runs at the limit gets TERM, and KILL after the grace
+//! period. The caller passes the time in, and sends the signals.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ enum TimeLimitState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum TimeLimitAction {
     Terminate,
-    /// It is due again and again, because a process may have started another one before it was killed.
+    /// Send KILL. This is due again and again, because a process may have forked just before it was killed.
     Kill,
 }
 
@@ -34,11 +35,11 @@ impl TimeLimit {
         }
     }
 
-    /// What a job needs that still runs now.
+    /// The signal that is due now for a job that still runs.
     pub(super) fn due(&mut self, now: Moment) -> Option<TimeLimitAction> {
         match self.state {
             TimeLimitState::Running { until } if now >= until => {
-                // After a pause of this process, the job still gets its whole grace.
+                // Count from now, so that the job gets its whole grace period even if `hold` was suspended.
                 let kill_at = now.plus(self.grace);
                 self.state = TimeLimitState::Terminated { kill_at };
                 Some(TimeLimitAction::Terminate)

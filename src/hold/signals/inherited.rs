@@ -1,4 +1,5 @@
-//! The signals that the caller of this program has ignored or blocked. The job gets them in the same state.
+//! Records which signals were ignored or blocked when `hold` was started, for example by `nohup`. `hold` changes both
+//! for itself, and restores the original state for the job between fork and exec.
 
 use std::mem::zeroed;
 use std::ptr::{null, null_mut};
@@ -13,7 +14,7 @@ struct InheritedSignals {
 
 static INHERITED: OnceLock<InheritedSignals> = OnceLock::new();
 
-/// The loader calls this before `main`, because Rust's runtime ignores PIPE.
+/// The loader calls this before `main`, because Rust's runtime sets SIGPIPE to ignored at its start.
 #[used]
 #[unsafe(link_section = ".init_array")]
 static RECORD: extern "C" fn() = record;
@@ -42,10 +43,10 @@ pub(super) fn is_ignored(number: i32) -> bool {
     INHERITED.get().is_some_and(has)
 }
 
-/// Gives a new process that state. It may be called between fork and exec.
+/// Restores the inherited signal state in this process. It may be called between fork and exec.
 pub(in crate::hold) fn restore() {
     for number in all_numbers() {
-        // With CHLD ignored, a program couldn't learn how its children have ended. flock resets it too.
+        // With CHLD ignored, a program couldn't get the exit status of its children. flock(1) resets it too.
         let action = match is_ignored(number) && number != libc::SIGCHLD {
             true => libc::SIG_IGN,
             false => libc::SIG_DFL,

@@ -1,19 +1,21 @@
-//! Tells a signal to the process group of `hold` from a signal to `hold` alone. The kernel doesn't say which it was.
+//! Finds out whether a signal was sent to the whole process group of `hold`, or to `hold` alone. The kernel doesn't
+//! report that.
 //!
-//! At a terminal the job is in that group, so after `kill %1` it has its signal already. A worker would take a second
-//! one for the order to drop its task. So `hold` keeps an idle process in the group, in which the signals are blocked
-//! and stay pending. The kernel signals the newest member of a group first, so that process has a signal before `hold`.
+//! At a terminal the job is in that group, so after `kill %1` it has the signal already. If `hold` passed the
+//! signal on, a worker could take the second one as the order to drop its task. So `hold` keeps an idle process in
+//! the group, the *witness*. Its signals are blocked and stay pending, where `/proc` shows them. The kernel
+//! signals the newest member of a group first, so the witness has a signal before `hold` does.
 //!
-//! It is `cat`, and no copy of this program, which `pkill fencegate` would hit too.
+//! The witness is `cat`, and not a copy of this program, because `pkill fencegate` would signal that copy too.
 
 use std::process::{Child, Command, Stdio};
 
 use crate::hold::processes::{self, SignalSet};
 
 pub(super) struct GroupSignalWitness {
-    /// `None` if there is no `cat`.
+    /// The idle process. `None` if `cat` could not be started.
     process: Option<Child>,
-    /// What earlier processes have got, and `hold` has not yet read.
+    /// The signals that earlier witness processes have received, and that `hold` has not yet read itself.
     unread: SignalSet,
 }
 
@@ -31,7 +33,8 @@ impl GroupSignalWitness {
         self.unread.remove(number)
     }
 
-    /// Drops the signals that only the idle process has got, as from `killall cat`. They would swallow later ones.
+    /// Drops the signals that only the witness has got, as from `killall cat`. A later signal would pass for one
+    /// to the group.
     pub(super) fn forget_strays(&mut self) {
         self.collect();
         if processes::pending(std::process::id().cast_signed()) == SignalSet::default() {
@@ -46,7 +49,7 @@ impl GroupSignalWitness {
             .map(|child| processes::pending(child.id().cast_signed()));
         if let Some(pending) = pending.filter(|pending| *pending != SignalSet::default()) {
             self.unread.add(pending);
-            // Only a new process has no pending signal.
+            // Pending signals can't be cleared from outside, so the witness is replaced.
             self.end();
             self.process = spawn();
         }
@@ -67,7 +70,7 @@ impl Drop for GroupSignalWitness {
     }
 }
 
-/// It inherits the blocked signals. If `hold` is killed, it ends with its input.
+/// Starts the witness. It inherits the blocked signals. If `hold` is killed, it exits at the end of its input.
 fn spawn() -> Option<Child> {
     let mut command = Command::new("cat");
     command.stdin(Stdio::piped());

@@ -1,4 +1,7 @@
-//! Why a job's success isn't shown, and the words in which the user reads it.
+//! The reasons why `hold` doesn't accept a job's exit code 0, and the warnings that it prints while the job runs. This
+//! file has their texts.
+//!
+//! A *route* is one `--via` or `--catch`. A failed write is *repeated* if the job sends it again later.
 
 use std::fmt;
 
@@ -7,7 +10,7 @@ use crate::base::Moment;
 use crate::hold::printable::printable;
 use crate::report::GateRefusal;
 
-/// `route` is the label of a `--via` or `--catch`.
+/// Why the job's success is refuted or unknown. In each variant, `route` is the label of a `--via` or `--catch`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(in crate::hold) enum VerdictCause {
     #[error("{}{}", first.describe(route), more_writes(*more))]
@@ -41,12 +44,12 @@ pub(in crate::hold) enum VerdictCause {
         "{NO_EVIDENCE}: no request at {route} has gone through to the store, except any with action: pass; {ELSEWHERE}"
     )]
     NoResponse { route: String },
-    /// It changes no exit code.
+    /// Only explains why a job has failed. It changes no exit code.
     #[error("its last request at {route} has failed: {why}")]
     LastRequest { route: String, why: String },
 }
 
-/// What only `--exact` objects to.
+/// A failed write without an exact repetition. It fails the job only under `--exact`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(in crate::hold) enum UnrepeatedWrite {
     #[error(
@@ -63,7 +66,7 @@ pub(in crate::hold) enum UnrepeatedWrite {
     TooMany { route: String },
 }
 
-/// A failed write that `--exact` takes for repeated, without being sure. It changes no exit code.
+/// A failed write that `--exact` counts as repeated, although `hold` saw only its start. It only causes a warning.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "{} at {route} has failed before hold had seen all its values or data. The same command line then sent a write that \
@@ -75,10 +78,10 @@ pub(in crate::hold) struct AssumedRepetition {
     pub(super) what: String,
 }
 
-/// Writes that the gate or `hold` has turned away.
+/// Writes that the gate has refused or reset, or that `hold` has dropped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::hold) struct RejectedWrites {
-    /// The name of the first one.
+    /// The description of the first of these writes.
     what: String,
     pub(super) kind: RejectionKind,
     at: Moment,
@@ -87,7 +90,7 @@ pub(in crate::hold) struct RejectedWrites {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum RejectionKind {
-    /// For its token, or for this host.
+    /// The gate has refused the write because of its token, or because this host is not allowed.
     Refused {
         why: String,
     },
@@ -99,19 +102,20 @@ pub(super) enum RejectionKind {
     SessionWaits,
 }
 
-/// A sign that a stale holder could write.
+/// A sign that the job is not protected, so that a stale holder could write.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(in crate::hold) enum ProtectionGap {
     #[error("{NO_GATE}")]
     NoGate,
     #[error("{UNFENCED}: {}: {why}", printable(what))]
     Unfenced { what: String, why: &'static str },
-    /// From the gate's answer to a question.
+    /// The reason comes from the gate's response to a query of `hold`.
     #[error("{0}")]
     Reported(String),
 }
 
-/// A way that has not led the job to a gate.
+/// A route on which no request of the job is known to have reached a gate. The job may have written to the store
+/// directly.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(in crate::hold) enum UnconfirmedRoute {
     #[error(
@@ -127,16 +131,16 @@ pub(in crate::hold) enum UnconfirmedRoute {
     Unconfirmed { route: String },
 }
 
-/// A message while the job runs.
+/// A message for the user while the job runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::hold) struct JobWarning {
-    /// Only the first warning with this start is shown.
+    /// The first part of the text. Of several warnings with the same start, only the first is shown.
     pub(in crate::hold) start: String,
     pub(in crate::hold) rest: String,
 }
 
 impl VerdictCause {
-    /// Names the first rejection, and counts the others. A refusal says more than a reset, so it comes before it.
+    /// Names the first rejection, and counts the others. A refusal says more than a reset, so it is preferred.
     pub(super) fn of_rejections<'r>(
         all: impl Iterator<Item = (&'r str, &'r RejectedWrites)>,
     ) -> Option<VerdictCause> {
@@ -208,7 +212,8 @@ impl JobWarning {
         }
     }
 
-    /// `why` is the refusal with its cure. `write` names the request, if it counts.
+    /// The warning for a refusal. `why` is its text with the hint. `write` describes the request, if that counts
+    /// as a write.
     pub(super) fn of_refusal(refusal: &GateRefusal, why: &str, write: Option<&str>) -> JobWarning {
         let reason = printable(refusal.heading());
         let rest = match (why.strip_prefix(&reason).unwrap_or_default(), write) {

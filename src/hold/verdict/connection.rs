@@ -1,5 +1,8 @@
-//! Keeps the requests of one connection until they have ended, and passes each end on: to the [`GateTracker`] with its
-//! gate, and under `--strict` to its [`TransactionTracker`] and its [`WriteTracker`].
+//! Tracks the requests on one of the job's connections to a local port of `hold`, and matches each with its response.
+//! The results later decide whether the job's exit code 0 stays.
+//!
+//! Each result goes to the [`GateTracker`] of the connection's gate. Under `--strict` it also goes to the connection's
+//! [`TransactionTracker`] and [`WriteTracker`], which track whether failed writes are repeated.
 
 use std::collections::VecDeque;
 
@@ -18,24 +21,26 @@ use super::writes::{WriteContext, WriteTracker};
 use crate::base::Moment;
 
 pub(in crate::hold) struct ConnectionTracker {
-    /// The requests without an answer, the oldest first.
+    /// The requests without a response, the oldest first.
     waiting: VecDeque<SentRequest>,
-    /// Those behind them. The oldest request is never among these.
+    /// Pipelined requests that follow those in `waiting`, and are not parsed yet. The oldest request is never
+    /// among them.
     unread: VecDeque<UnparsedRequests>,
-    /// The bytes are not requests and answers. Only a reset tells the gate that they are not whole.
+    /// The connection is a plain byte stream, without requests and responses. Only a reset tells the gate that it
+    /// is incomplete.
     is_opaque: bool,
     has_client_ended: bool,
     is_closed: bool,
     transaction: TransactionTracker,
     writes: WriteTracker,
-    /// For plain TCP under `--strict`.
+    /// Set only for plain TCP under `--strict`.
     tcp_writes: Option<TcpWriteTracker>,
 }
 
-/// What an event can change beside its connection, and when it has happened.
+/// The state outside the connection that an event can change, and the time of the event.
 pub(super) struct EventContext<'w> {
     pub(super) gate: &'w mut GateTracker,
-    /// Only under `--strict`.
+    /// Set only under `--strict`.
     pub(super) evidence: Option<&'w mut StrictEvidence>,
     pub(super) now: Moment,
 }
@@ -76,7 +81,7 @@ impl ConnectionTracker {
         self.read_oldest(context);
     }
 
-    /// Takes up to `count` unread requests that stand right behind the oldest one, because they have succeeded.
+    /// Removes up to `count` unparsed requests that directly follow the oldest one. Call this when they have succeeded.
     pub(super) fn skip_behind_oldest(&mut self, count: usize) -> Option<(UnparsedRequests, CommandLineHash)> {
         (count > 0 && self.waiting.len() == 1).then_some(())?;
         Some((self.take_unread(count)?, self.transaction.command))
@@ -94,7 +99,7 @@ impl ConnectionTracker {
         }
     }
 
-    /// Notes up to `count` unread requests, as of the time when they were sent.
+    /// Parses and records up to `count` requests of a pipeline, with the time at which they were sent.
     fn read_next(&mut self, count: usize, context: &mut EventContext<'_>) {
         let Some(requests) = self.take_unread(count) else {
             return;
@@ -166,7 +171,7 @@ impl ConnectionTracker {
         }
     }
 
-    /// Whether the oldest request is a write whose data has not all come. It is known only under `--strict`.
+    /// Whether the oldest request is a write whose data has not all arrived. This is known only under `--strict`.
     pub(in crate::hold) fn is_oldest_incomplete(&self) -> bool {
         self.writes.is_oldest_incomplete()
     }
@@ -183,7 +188,7 @@ impl ConnectionTracker {
         self.has_client_ended
     }
 
-    /// Whether the rest of the answers can change the verdict, although the client has gone.
+    /// Whether the remaining responses can change the verdict, although the client has gone.
     pub(in crate::hold) fn needs_responses(&self, is_strict: bool) -> bool {
         let matters = |SentRequest { request, .. }: &SentRequest| {
             request.is_write || is_strict && request.effect.fingerprint().is_some()
@@ -194,8 +199,8 @@ impl ConnectionTracker {
         }
     }
 
-    /// Whether the client's last bytes have arrived only if the store is still alive. They count as lost until
-    /// [`ConnectionEvent::Probed`] says so.
+    /// Whether `hold` must check that the store is alive. The client's last bytes of plain TCP have no response,
+    /// and count as lost until [`ConnectionEvent::Probed`] reports a live store.
     pub(in crate::hold) fn needs_probe(&self) -> bool {
         self.is_closed
             && self
@@ -227,7 +232,8 @@ impl ConnectionTracker {
     }
 
     fn send(&mut self, sent: SentRequest, context: &mut EventContext<'_>) {
-        // It may never get an answer. If its token is stale, the gate refuses it at once.
+        // A blocking pop may never get a response, so it counts as answered now. The gate refuses a stale token at
+        // once.
         if let RequestEffect::Pop(_) = sent.request.effect {
             context.gate.record_response(&sent);
         }
@@ -245,7 +251,7 @@ impl ConnectionTracker {
         }
     }
 
-    /// If the client leaves now, nobody has to wait for the rest of a long result.
+    /// Records that a response has begun. If the client leaves now, `hold` need not wait for the rest of a long result.
     fn begin_response(&mut self, context: &mut EventContext<'_>) {
         let Some(sent) = self.waiting.front_mut() else {
             return;
@@ -281,8 +287,8 @@ impl ConnectionTracker {
         context.gate.record_outcome(sent.as_ref(), outcome, now)
     }
 
-    /// A request that was taken for a write has only read. So its failure doesn't count, and its success makes up only
-    /// for a try of which the gate has said nothing.
+    /// Handles a request that `hold` took for a write, but the gate for a read. Its failure doesn't count. Its
+    /// success only cancels an earlier try that got no response from the gate.
     fn reclassify_as_read(
         &mut self,
         sent: &mut SentRequest,
@@ -298,7 +304,7 @@ impl ConnectionTracker {
         sent.request.effect = RequestEffect::Read;
     }
 
-    /// The bytes may be the start of a write.
+    /// Records that `hold` has dropped the client's last bytes. They may be the start of a write, so that is a failure.
     fn drop_unsent(&mut self, context: &mut EventContext<'_>) {
         let now = context.now;
         let unsent = SentRequest {
@@ -379,7 +385,7 @@ impl ConnectionTracker {
 }
 
 impl EventContext<'_> {
-    /// `None` without `--strict`, and for plain TCP.
+    /// The context for [`WriteTracker`]. `None` without `--strict`, and for plain TCP.
     fn write_context<'c>(&'c mut self, transaction: &'c TransactionTracker) -> Option<WriteContext<'c>> {
         Some(WriteContext {
             repetitions: self.evidence.as_mut()?.repetitions.as_mut()?,

@@ -1,4 +1,7 @@
-//! Hashes the data of a write as it passes, so that `hold` knows the same write again without keeping its bytes.
+//! Hashes the data of a write while it streams through `hold`. So `--exact` can recognise the repetition of a failed
+//! write without keeping its bytes.
+//!
+//! A write may be cut off in the middle. Hashes of prefixes then show whether a later write begins in the same way.
 
 use std::hash::{Hash, Hasher};
 
@@ -6,32 +9,33 @@ use siphasher::sip::SipHasher13;
 
 use super::request::WriteFingerprint;
 
-/// A part of a write of the newest request. A request can have several writes, and data can still come after its answer.
+/// A piece of a write in the newest request. A request can have several writes, and data can still come after its
+/// response.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::hold) enum WritePart<'d> {
-    /// Begins a write. It stands for all that precedes the data, such as a statement's text.
+    /// Begins a write. The hash covers all that precedes the data, such as a statement's text.
     Head(WriteFingerprint),
     Data(&'d [u8]),
-    /// Without it, the write was cut.
+    /// Ends a write. A write without this part was cut off.
     End,
     /// The request only prepares a write with this head. If it fails, the client may never send the values.
     Prepared(WriteFingerprint),
 }
 
-/// A hash that doesn't depend on how its bytes are split.
+/// An incremental hash that doesn't depend on how its input is split.
 #[derive(Clone, Default)]
 pub(in crate::hold) struct StreamHasher(SipHasher13);
 
-/// A write, as far as it has come.
+/// The hashes of a write's data, as far as it has arrived.
 pub(super) struct WriteContent {
     pub(super) head: WriteFingerprint,
     pub(super) len: u64,
     digest: StreamHasher,
     /// The hashes at the length 0, and at each power of two from [`CHECKPOINT_MIN`] on.
     checkpoints: Vec<WriteFingerprint>,
-    /// The lengths at which earlier writes with this head were cut, in ascending order.
+    /// The lengths at which earlier writes with this head were cut off, in ascending order.
     cuts: Vec<u64>,
-    /// The hashes at those lengths.
+    /// This write's hashes at the lengths in `cuts`.
     at_cuts: Vec<WriteFingerprint>,
 }
 
@@ -91,7 +95,7 @@ impl WriteContent {
         *self.checkpoints.last().expect("the length 0 has one")
     }
 
-    /// The hashes by which a cut write can recognise this one.
+    /// The hashes of this write's prefixes. They are compared with earlier writes that were cut off.
     pub(super) fn into_prefixes(mut self) -> Vec<WriteFingerprint> {
         self.checkpoints.append(&mut self.at_cuts);
         self.checkpoints

@@ -1,4 +1,7 @@
-//! All that a local port can report.
+//! The events that the local ports of `hold` report while they relay the job's traffic to a gate. The
+//! [`JobJudge`](super::JobJudge) collects them, and decides after the job whether its writes have reached the store.
+//!
+//! The events are the same for all protocols. A *route* is one `--via` or `--catch`.
 
 use std::time::Duration;
 
@@ -7,11 +10,12 @@ use super::request::{JobRequest, JobRequestTarget, RequestEffect, WriteFingerpri
 use crate::report::{GateRefusal, RefusalKind};
 use crate::wire::report::FencingStatus;
 
-/// One local port.
+/// Identifies one local port.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::hold) struct PortId {
     pub(in crate::hold) route: usize,
-    /// A way has several gates if its client chooses among the URL's hosts. The nodes of a cluster share one.
+    /// The gate's index in its route. There are several if the client chooses among the URL's hosts. A cluster's
+    /// nodes share one.
     pub(in crate::hold) gate: usize,
     pub(in crate::hold) number: u16,
 }
@@ -19,18 +23,18 @@ pub(in crate::hold) struct PortId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::hold) struct JobConnectionId {
     pub(in crate::hold) port: PortId,
-    /// No two connections have the same.
+    /// A number that is unique among all connections.
     pub(in crate::hold) serial: u64,
 }
 
-/// What happens on one connection. Requests are answered in the order in which they were sent.
+/// An event on one connection. Requests are answered in the order in which they were sent.
 #[derive(Clone, Debug)]
 pub(in crate::hold) enum ConnectionEvent {
     /// The client has connected.
     Opened,
     /// `hold` has needed this long to reach the gate, and has read no request meanwhile.
     Delayed(Duration),
-    /// The client's command line. See [`super::JobJudge::wants_command`].
+    /// The hash of the client's command line. See [`super::JobJudge::wants_command`].
     Command(WriteFingerprint),
     /// The oldest request is a login to this database, which is the target of all later requests.
     LogsIn {
@@ -38,49 +42,49 @@ pub(in crate::hold) enum ConnectionEvent {
         effect: RequestEffect,
     },
     Sent(JobRequest),
-    /// The newest request has got a further part. `what` is a better name for it.
+    /// The newest request has got a further message. `what` is a better description of the request, if there is one.
     Extended {
         what: Option<String>,
         effect: RequestEffect,
     },
-    /// The answer to the oldest request has begun, and may be long.
+    /// The response to the oldest request has begun, and may be long.
     ResponseBegan,
-    /// The answer to the oldest request shows that its path exists.
+    /// The response to the oldest request shows that its path exists.
     PathExists,
     /// The oldest request has a rule with `action: pass`.
     Exempt,
-    /// The gate takes the oldest request for a write, with this effect.
+    /// The gate counts the oldest request as a write, with this effect.
     IsWrite(RequestEffect),
-    /// The gate takes the oldest request for a read.
+    /// The gate counts the oldest request as a read.
     IsRead,
     /// The oldest request has ended.
     Finished(RequestOutcome),
     /// `hold` resets the connection, and has not forwarded the client's last bytes.
     Unsent,
-    /// The client or the store has given the open transaction up.
+    /// The client or the store has rolled the open transaction back.
     RolledBack,
     /// The open transaction can't commit, because a part of it has failed.
     Aborted,
 
-    /// The rest of the connection is not made of requests and answers.
+    /// The connection has switched its protocol, and no longer has requests and responses.
     Upgraded,
-    /// The whole connection is plain TCP. `has_begun` if the gate has said that it has reached the store.
+    /// The whole connection is plain TCP. `has_begun` is true if the gate has confirmed that it has reached the store.
     Plain {
         what: String,
         has_begun: bool,
     },
     BytesSent,
     BytesReceived,
-    /// The answer to [`super::ConnectionTracker::needs_probe`].
+    /// The result of the check that [`super::ConnectionTracker::needs_probe`] asks for.
     Probed {
         is_store_alive: bool,
     },
 
-    /// The client has said goodbye in its protocol.
+    /// The client has sent its protocol's message for closing, such as `COM_QUIT`.
     Goodbye,
     /// The client sends no more, and the gate has got all that it has sent.
     ClientEnded,
-    /// No more answers come. The client may still send requests.
+    /// No more responses come. The client may still send requests.
     GateEnded {
         is_broken: bool,
         is_reset: bool,
@@ -92,22 +96,25 @@ pub(in crate::hold) enum ConnectionEvent {
 /// How a request has ended.
 #[derive(Clone, Debug)]
 pub(in crate::hold) enum RequestOutcome {
-    /// It has succeeded, and no transaction is open.
+    /// The request has succeeded, and no transaction is open.
     Done,
-    /// It takes effect with a later [`RequestOutcome::Done`].
+    /// The request has succeeded inside a transaction. It takes effect with a later [`RequestOutcome::Done`].
     Uncommitted,
-    /// The store's own error. That is the job's business.
+    /// The store has answered with an error of its own. Handling that is left to the job.
     Declined,
-    /// The same, but the store may not have looked at the request. So this repeats no write.
+    /// The store has answered with an error, but may not have processed the request. So it is no repetition of a
+    /// failed write.
     Unavailable,
-    /// The store has refused a login. That is the job's business, and shows nothing about the store.
+    /// The store has refused a login. Handling that is left to the job, and it is no evidence that the store was
+    /// reached.
     NoSession,
-    /// The answer is neither the store's nor a refusal with a reason. A proxy gives such answers, or a check of logins.
+    /// The response is neither the store's nor a gate's refusal with a reason. It comes from a proxy, or from a
+    /// login check.
     Intercepted(RequestFailure),
-    /// The gate has refused its login, with this detail. Many clients send the right one only after such an answer.
+    /// The gate has refused the login, with this detail. Many clients send the right one only after such a response.
     WrongLogin(String),
     Refused(RefusalWithHint),
-    /// It got no answer.
+    /// The request got no response.
     Failed(RequestFailure),
 }
 
@@ -115,9 +122,9 @@ pub(in crate::hold) enum RequestOutcome {
 #[derive(Clone, Debug)]
 pub(in crate::hold) struct RefusalWithHint {
     pub(in crate::hold) refusal: GateRefusal,
-    /// What the user can do, as the end of a message.
+    /// A hint that says what the user can do, as the end of a message.
     pub(in crate::hold) hint: &'static str,
-    /// A refusal for the token counts also if the request is no write.
+    /// Whether a refusal for the token counts against the job even if the request is not a write.
     pub(in crate::hold) counts_for_reads: bool,
 }
 
@@ -126,28 +133,30 @@ pub(in crate::hold) struct RefusalWithHint {
 pub(in crate::hold) struct RelayEnd {
     /// The client has ended its side before the gate.
     pub(in crate::hold) is_by_client: bool,
-    /// The connection to the gate has not ended in good order.
+    /// The connection to the gate has not ended cleanly.
     pub(in crate::hold) is_broken: bool,
 }
 
-/// What happens at a local port, apart from the requests of a connection. `what` names a request or a session.
+/// An event at a local port that doesn't belong to the requests of a connection. `what` describes a request or a
+/// session.
 #[derive(Clone, Debug)]
 pub(in crate::hold) enum PortEvent {
     /// The job has connected.
     Used,
-    /// The gate takes no connection.
+    /// The connection to the gate could not be opened.
     Unreachable {
         why: String,
     },
-    /// The gate has closed a connection whose client waited for an answer.
+    /// The gate has closed a connection whose client waited for a response.
     Disconnected,
-    /// A request has passed. `fencing` is what its answer says, if that is a gate's.
+    /// A request was not refused. `fencing` is the gate's statement whether it was fenced, or `None` if the
+    /// response has none.
     Passed {
         what: String,
         fencing: Option<FencingStatus>,
         has_token: bool,
     },
-    /// `hold` itself has dropped a write, because it could not tell whose it was.
+    /// `hold` itself has dropped a write, because it could not check which process had sent it.
     Dropped {
         what: String,
     },
@@ -157,12 +166,12 @@ pub(in crate::hold) enum PortEvent {
     },
 }
 
-/// The start of a session of plain TCP under `--catch`.
+/// A step in the start of a plain TCP session under `--catch`, to one node of the store.
 #[derive(Clone, Debug)]
 pub(in crate::hold) enum NodeEvent {
     /// `hold` asks the gate for the session, while the job's `connect` waits.
     Asked,
-    /// The gate has not answered yet, but `connect` has succeeded. The job may take what it writes now for sent.
+    /// The gate has not answered yet, but `connect` has succeeded. The job may believe that its writes are sent.
     Late,
     Opened,
     Refused(RefusalWithHint),
@@ -171,7 +180,7 @@ pub(in crate::hold) enum NodeEvent {
 }
 
 impl RequestOutcome {
-    /// `None` if the store has answered.
+    /// The kind of the failure. `None` if the store has answered.
     pub(super) fn failure_kind(&self) -> Option<RefusalKind> {
         match self {
             RequestOutcome::Done

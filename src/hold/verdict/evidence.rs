@@ -1,5 +1,8 @@
-//! What exit code 0 needs of one way under `--strict`: a request has reached the store, and no write is missing.
-//! A failed write is *missing* until the job repeats it.
+//! Collects the evidence that `hold --strict` needs to keep the job's exit code 0, for one route (a `--via` or
+//! `--catch`). At least one request must have reached the store, and no write may be missing.
+//!
+//! A failed write is *missing* until the job repeats it. A failed *setup request*, such as a login or a `BEGIN`, counts
+//! as missing too, because the client may have given up a write that `hold` never saw.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,18 +17,18 @@ pub(super) struct StrictEvidence {
     missing: HashMap<WriteFingerprint, MissingWrite>,
     /// More writes have failed than can be kept.
     pub(super) has_overflowed: bool,
-    /// When the store's latest answered writes were sent.
+    /// For each recent write that the store has answered, when it was last sent.
     answered: HashMap<WriteFingerprint, Moment>,
-    /// The same for the targets of successful writes.
+    /// For each path, key or database, when its last successful write was sent.
     pub(super) written: HashMap<JobRequestTarget, Moment>,
     pub(super) last_write: Option<Moment>,
-    /// Paths that exist at the store, without a last slash.
+    /// Paths that are known to exist at the store, without a trailing slash.
     folders: HashSet<String>,
     /// The local ports whose node or gate has served its latest session.
     alive: HashSet<u16>,
-    /// The command lines that have found the store down, and have had no session since.
+    /// The hashes of the command lines that have found the store down, and have had no session since.
     pub(super) waiting_commands: HashSet<WriteFingerprint>,
-    /// For the rule of `--exact`. Plain TCP has none.
+    /// The stricter comparison of `--exact`. `None` for plain TCP.
     pub(super) repetitions: Option<RepetitionTracker>,
 }
 
@@ -34,7 +37,7 @@ pub(super) struct WriteRecord {
     pub(super) fingerprint: WriteFingerprint,
     pub(super) target: Option<JobRequestTarget>,
     pub(super) is_new_folder: bool,
-    /// Otherwise it may be a read.
+    /// Whether it is certainly a write. Otherwise it may be a read.
     pub(super) is_certain: bool,
     pub(super) sent_at: Moment,
 }
@@ -45,14 +48,14 @@ pub(super) struct MissingWrite {
     pub(super) repetition: RepetitionRule,
     /// Only a write that is sent after this can be the repetition.
     pub(super) since: Moment,
-    /// The local port, if only a prelude has failed and the client may turn to another node.
+    /// The local port, if only a setup request has failed and the client may turn to another node.
     pub(super) node: Option<u16>,
-    /// The client's command line, if only a prelude has failed and the store was down. It would have failed without the
-    /// gate too. So it was only a wait for the store if the same command gets a session later.
+    /// The client's command line, if only a setup request has failed and the store was down. If the same command gets a
+    /// session later, it was only waiting for the store to start, as it would without a gate.
     pub(super) command: Option<WriteFingerprint>,
 }
 
-/// Which later write makes up for a missing one.
+/// Which later write counts as the repetition of a missing one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RepetitionRule {
     SameWrite,
@@ -68,7 +71,7 @@ impl StrictEvidence {
         }
     }
 
-    /// Whether a write may wait for its repetition.
+    /// Whether some failed write may still lack its repetition.
     pub(super) fn has_failures(&self) -> bool {
         !self.missing.is_empty()
             || self
@@ -82,15 +85,15 @@ impl StrictEvidence {
         self.repetitions.take()
     }
 
-    /// Forgets the missing writes that need no question to a gate. Returns the others.
+    /// Returns the writes that are still missing, as far as that is known without a query to a gate.
     pub(super) fn take_missing(&mut self, has_led: bool) -> Vec<MissingWrite> {
         self.drop_repeated();
         let all = std::mem::take(&mut self.missing).into_values();
-        // A command that never led had no reason to write.
+        // Under `--follow`, a command that never led had no reason to write. So its failed setup requests don't count.
         all.filter(|missing| has_led || missing.node.is_none()).collect()
     }
 
-    /// The store has this path, and so each folder above it.
+    /// Records that this path exists at the store, and so each folder above it.
     pub(super) fn record_existing(&mut self, path: &str) {
         if self.folders.len() >= KEPT_MAX {
             self.drop_repeated();
@@ -111,7 +114,8 @@ impl StrictEvidence {
         }
     }
 
-    /// Returns whether another node still answers. Clients also try nodes that are down.
+    /// Records that a node is down, and returns whether another one still answers. Clients also try nodes that are
+    /// down.
     pub(super) fn record_down(&mut self, node: u16) -> bool {
         self.alive.remove(&node);
         !self.alive.is_empty()
@@ -126,7 +130,7 @@ impl StrictEvidence {
         }
     }
 
-    /// The store has answered the write, perhaps with an error.
+    /// Records that the store has answered the write, perhaps with an error.
     pub(super) fn record_answered(&mut self, write: WriteFingerprint, sent_at: Moment) {
         if self.answered.len() >= RECENT_MAX {
             self.drop_repeated();
@@ -139,7 +143,8 @@ impl StrictEvidence {
         *latest = sent_at.max(*latest);
     }
 
-    /// The gate has answered this request as a read. An earlier try without any answer may have been the same.
+    /// Records that the gate has answered this request as a read. An earlier try that got no response is then no
+    /// longer missing.
     pub(super) fn record_read(&mut self, read: &WriteRecord) {
         let missing = self.missing.get(&read.fingerprint);
         if missing.is_some_and(|missing| missing.failure.is_unanswered && missing.since < read.sent_at) {

@@ -1,4 +1,6 @@
-//! Why the store has not answered a request: a refusal of the gate, or what `hold` has seen itself.
+//! Describes why a request of the job got no response from the store: the gate has refused it, or `hold` has seen
+//! a broken connection, a timeout or a wrong login. Under `--strict`, the kind of failure decides which later
+//! write counts as its repetition.
 
 use crate::hold::printable::printable;
 use crate::report::{GateRefusal, RefusalKind};
@@ -21,7 +23,7 @@ impl RequestFailure {
     }
 
     pub(in crate::hold) fn of(refusal: &GateRefusal) -> RequestFailure {
-        // A job may begin such a statement's work again in other words, as after "try again".
+        // After an interrupted statement, a job may redo the work with other statements, as after a "try again".
         let kind = match refusal.is_interruption() {
             true => RefusalKind::Temporary,
             false => refusal.kind(),

@@ -1,5 +1,8 @@
-//! What one gate has done with the job's requests: which writes it has turned away, and whether it fences the others.
-//! A command may not show a refusal, and even report success. This is followed also without `--strict`.
+//! Tracks what one gate has done with the job's requests: which writes it has refused or reset, and whether it fences
+//! the others.
+//!
+//! A command may hide a refusal and even exit with 0, so `hold` tracks this itself, also without `--strict`. The
+//! results decide the exit code after the job.
 
 use std::collections::HashMap;
 
@@ -22,27 +25,28 @@ pub(in crate::hold) struct GateTracker {
     has_refusal: bool,
     /// The latest refusal or failed connection, unless the store has answered since.
     pub(super) last_error: Option<String>,
-    /// The first write that was refused for its token or its host, or dropped. It stands for all of them.
+    /// The first write that was refused for its token or its host, or dropped by `hold`. It also counts the later ones.
     refused: Option<RejectedWrites>,
-    /// The writes that got a reset as their answer, and were not repeated with success.
+    /// The writes that got a connection reset and no response, and were not repeated with success.
     reset: HashMap<String, Moment>,
-    /// A caught session that has failed, unless a later one could begin.
+    /// A TCP session under `--catch` that could not begin. A later session that does begin clears it.
     unopened: Option<RejectedWrites>,
     has_opened: bool,
     pub(super) logins: RefusedLogins,
 }
 
-/// Decides whether a failed caught session counts.
+/// The likely cause of a failed TCP session under `--catch`. It decides whether the failure counts against the job.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FailureSource {
-    /// The clients of a cluster also try nodes that are down. So it counts only if no session at all begins.
+    /// One node of the store. Cluster clients also try nodes that are down, so this counts only if no session
+    /// begins at all.
     Node,
-    /// It counts, unless a later session begins.
+    /// The gate. The failure counts, unless a later session begins.
     Gate,
 }
 
 impl GateTracker {
-    /// Whether no answer has shown what is at the gate's address.
+    /// Whether no response has shown yet if there is a gate at the address.
     pub(in crate::hold) fn is_unknown(&self) -> bool {
         !self.is_reached && self.gap.is_none()
     }
@@ -65,7 +69,8 @@ impl GateTracker {
         self.is_reached = false;
     }
 
-    /// A refusal before it has said more.
+    /// Records that the gate has closed a connection without a response. An earlier error is kept, because it says
+    /// more.
     pub(super) fn record_disconnected(&mut self) -> Option<JobWarning> {
         if self.last_error.is_some() {
             return None;
@@ -83,7 +88,7 @@ impl GateTracker {
     ) -> Option<JobWarning> {
         self.is_reached = fencing.is_some();
         let gap = match fencing {
-            // Before its term, a command has no token that a rule could read.
+            // Under `--follow`, a command that doesn't lead yet has no token that a rule could read.
             Some(FencingStatus::Unread) if !has_token => return None,
             Some(fencing) => ProtectionGap::Unfenced {
                 what,
@@ -96,7 +101,7 @@ impl GateTracker {
         Some(warning)
     }
 
-    /// `sent` is `None` if the gate has answered although no request waited.
+    /// Records how a request has ended. `sent` is `None` if the gate has answered although no request was waiting.
     pub(super) fn record_outcome(
         &mut self,
         sent: Option<&SentRequest>,
@@ -107,7 +112,7 @@ impl GateTracker {
             RequestOutcome::Refused(refused) => {
                 let counts_for_reads = refused.counts_for_reads && !refused.refusal.is_for_host();
                 let counts = counts_for_reads || sent.is_some_and(|sent| sent.request.is_write);
-                // The gate has checked the login before this.
+                // The gate checks the login first, so this refusal shows that the login was right.
                 sent.inspect(|sent| self.logins.record_accepted(&sent.request));
                 let write = sent.filter(|_| counts).map(|sent| &*sent.request.what);
                 return Some(self.record_refusal(write, refused, now));
@@ -134,8 +139,8 @@ impl GateTracker {
         self.count(what, RejectionKind::Dropped, now);
     }
 
-    /// The gate has reset the connection of a write. That can have other reasons than the token. They are
-    /// ruled out if the same write is sent again and gets an answer.
+    /// Records that the gate has reset the connection of a write. A stale token is only one possible reason. So
+    /// the reset no longer counts if the same write is sent again and gets a response.
     pub(super) fn record_reset(&mut self, write: &JobRequest, now: Moment) {
         if self.reset.len() < KEPT_MAX || self.reset.contains_key(&write.what) {
             self.reset.insert(write.what.clone(), now);
@@ -174,21 +179,23 @@ impl GateTracker {
         self.refused.iter().chain(&self.unopened).cloned().chain(resets)
     }
 
-    /// `write` names the request, unless it is a read that doesn't count.
+    /// Records a refusal. `write` describes the request; it is `None` for a read, which doesn't count against the job.
     fn record_refusal(&mut self, write: Option<&str>, refused: &RefusalWithHint, now: Moment) -> JobWarning {
         self.has_refusal = true;
         let refusal = refused.refusal.cause_first();
         let why = printable(&refusal.to_string()) + refused.hint;
         self.last_error = Some(why.clone());
         let warning = JobWarning::of_refusal(&refusal, &why, write);
-        // curl and redis-cli exit with 0 after a refusal, and no write of a refused host is a harmless probe.
+        // Count the write, because curl and redis-cli exit with 0 after a refusal. A write from a refused host is
+        // never a harmless probe.
         if let Some(what) = write.filter(|_| refusal.is_for_token() || refusal.is_for_host()) {
             self.count(what, RejectionKind::Refused { why }, now);
         }
         warning
     }
 
-    /// The command may end while its session waits.
+    /// Records that a session waits for the gate. That counts as a failure if the command exits before the session
+    /// begins.
     fn record_waiting(&mut self, what: &str, failure_source: FailureSource, now: Moment) {
         if self.counts(failure_source) && self.unopened.is_none() {
             self.unopened = Some(RejectedWrites::new(what, RejectionKind::SessionWaits, now));

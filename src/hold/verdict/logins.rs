@@ -1,5 +1,7 @@
-//! Tells a wrong login from a challenge. git, for one, first tries an empty password, and asks for the right one only
-//! after a refusal. So a refused login is worth a warning only if its request doesn't get in later.
+//! Decides when `hold` warns that the gate has refused the job's login.
+//!
+//! A refusal can be a normal authentication challenge. git, for example, first tries an empty password, and sends the
+//! right one only after a refusal. So there is a warning only if the same request is not accepted later.
 
 use std::time::Duration;
 
@@ -21,7 +23,8 @@ struct RefusedLogin {
 }
 
 impl RefusedLogins {
-    /// A service may never end. So it gets the warning as soon as its refusals have gone on for a while.
+    /// Records a refused login. If refusals go on for a while, it returns the warning now, because a service may
+    /// never exit.
     pub(super) fn record_refused(
         &mut self,
         request: &JobRequest,
@@ -43,7 +46,7 @@ impl RefusedLogins {
         self.refused.retain(|login| login.request != identify(request));
     }
 
-    /// There is at most one.
+    /// The warning about the oldest refused login. It is returned at most once.
     pub(super) fn take_warning(&mut self) -> Option<JobWarning> {
         let first = self.refused.first().filter(|_| !self.has_warned)?;
         self.has_warned = true;
@@ -51,7 +54,8 @@ impl RefusedLogins {
     }
 }
 
-/// The target has the query too, which is all that tells git's push from its fetch.
+/// Identifies a request across tries. The target includes the query string, which alone tells git's push from its
+/// fetch.
 fn identify(request: &JobRequest) -> WriteFingerprint {
     WriteFingerprint::of((&request.what, &request.target))
 }

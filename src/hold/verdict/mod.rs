@@ -1,26 +1,28 @@
-//! Decides whether a job that has exited with 0 keeps that code, or gets 76. [`JobReview::verdict`] has all the reasons.
-//! `hold` also exits with 76 if it loses its lock or a claim is stale, but then the job has not run to its end.
+//! Decides whether a job of `hold` that has exited with 0 keeps that code, or gets 76 because a write may not have
+//! reached the store. [`JobReview::verdict`] has all the reasons. (`hold` also exits with 76 if it loses its lock or a
+//! claim is stale, but then the job has not run to its end.)
 //!
-//! This module is pure. The local ports tell a [`JobJudge`] what happens (`event.rs`), and pass the time. After the job, the
-//! judge gives a [`JobReview`]. That may have questions for a gate, and then has the [`JobVerdict`].
+//! This module is pure: it has no I/O and no clock. The local ports report their events (`event.rs`) to a [`JobJudge`],
+//! with the time. After the job, the judge returns a [`JobReview`]. That may need some queries to a gate, and then gives
+//! the [`JobVerdict`].
 //!
-//! A *way* is one `--via` or `--catch`. Each has its own state (`route.rs`):
+//! A *route* is one `--via` or `--catch`. Each has its own state (`route.rs`):
 //!
-//! | file | follows | needs `--strict` |
+//! | file | tracks | needs `--strict` |
 //! | --- | --- | --- |
 //! | `gate_tracker.rs` | what one gate has refused, and whether it protects the job | no |
-//! | `logins.rs` | the logins that it has refused, for a warning | no |
-//! | `connection.rs` | the requests of one connection that have no answer yet | no |
-//! | `series.rs` | the requests of a long pipeline, which are read only after a failure | no |
-//! | `transaction.rs` | which of them have arrived, and which have failed | yes |
-//! | `tcp_writes.rs` | the same for plain TCP, whose bytes can't be read | yes |
+//! | `logins.rs` | the logins that a gate has refused, for a warning | no |
+//! | `connection.rs` | the requests of one connection that have no response yet | no |
+//! | `series.rs` | the requests of a long pipeline, which are parsed only after a failure | no |
+//! | `transaction.rs` | which writes of a connection have committed, and which have failed | yes |
+//! | `tcp_writes.rs` | the same for plain TCP, whose bytes can't be parsed | yes |
 //! | `evidence.rs` | the failed writes of all connections, until the job repeats them | yes |
 //! | `search.rs` | whether a write to another path or key was such a repetition | yes |
 //! | `content.rs` | the data of a write, as a hash | yes |
 //! | `writes.rs` | each single write of one connection, with that hash | yes |
-//! | `repetitions.rs` | whether the job has sent the same write again | yes |
+//! | `repetitions.rs` | whether the job has sent exactly the same write again | yes |
 //!
-//! The last three are the rule of `--exact`, which only adds reasons for 76. With `--strict` alone, they give a warning.
+//! The last three implement `--exact`, which only adds reasons for 76. With `--strict` alone, they give a warning.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
@@ -64,12 +66,12 @@ use crate::report::RefusalKind;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum JobVerdict {
     Shown,
-    /// A write was turned away, and the job has not repeated it.
+    /// A write was refused or has failed, and the job has not repeated it.
     Refuted(VerdictCause),
     Unknown(VerdictCause),
 }
 
-/// What exit code 0 needs. Each level includes those before it.
+/// How much evidence exit code 0 needs: the default, `--strict` or `--exact`. Each level includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Strictness {
     Lenient,
@@ -77,16 +79,16 @@ pub(super) enum Strictness {
     Exact,
 }
 
-/// Follows a job while it runs.
+/// Collects the events of all local ports while the job runs.
 pub(super) struct JobJudge {
     strictness: Strictness,
     routes: Vec<RouteTracker>,
 }
 
-/// What is known of a job that has ended.
+/// The findings about a job that has ended. The verdict is computed from them.
 pub(super) struct JobReview {
     strictness: Strictness,
-    /// False for a command of `--follow` that never led. It had no reason to write.
+    /// False under `--follow` if the command never became the leader. It had no reason to write then.
     has_led: bool,
     /// Why `--direct` has refused a connection.
     refused_connection: Option<String>,
@@ -105,7 +107,7 @@ impl JobVerdict {
 }
 
 impl JobReview {
-    /// The first check that fails gives the cause.
+    /// Runs the checks in their order. The first one that fails gives the cause.
     pub(super) fn verdict(&self) -> JobVerdict {
         if let Some(cause) =
             VerdictCause::of_rejections(self.routes.iter().flat_map(RouteFindings::rejections))
@@ -148,12 +150,13 @@ impl JobReview {
         }
     }
 
-    /// What `--exact` objects to, or would object to: at most one for each way.
+    /// The failed writes without an exact repetition, at most one for each route. Only `--exact` fails the job for
+    /// them.
     pub(super) fn unrepeated(&self) -> impl Iterator<Item = &UnrepeatedWrite> {
         self.routes.iter().filter_map(|route| route.unrepeated.as_ref())
     }
 
-    /// What `--exact` can't know: at most one for each way.
+    /// The writes that `--exact` counts as repeated without being sure, at most one for each route.
     pub(super) fn assumptions(&self) -> impl Iterator<Item = &AssumedRepetition> {
         let routes = self
             .routes
@@ -186,7 +189,7 @@ impl JobReview {
             .then_some(JobVerdict::Unknown(VerdictCause::NoResponse { route }))
     }
 
-    /// What may have made a job fail, if `hold` has seen it.
+    /// The likely cause of a job's failure, if `hold` has seen one.
     pub(super) fn cause_of_failure(&self) -> Option<VerdictCause> {
         match self.verdict() {
             JobVerdict::Refuted(cause)
@@ -199,7 +202,7 @@ impl JobReview {
         }
     }
 
-    /// What the user should know after the job, whatever its exit code is.
+    /// The warnings that are printed after the job, whatever its exit code is.
     pub(super) fn warnings(&self, has_succeeded: bool) -> impl Iterator<Item = String> {
         let routes = self.routes.iter();
         let logins =
@@ -210,7 +213,7 @@ impl JobReview {
         )
     }
 
-    /// The ways that have not led the job to a gate. The job may have written to the store directly.
+    /// The routes on which the job is not known to have reached a gate. It may have written to the store directly.
     fn unconfirmed_routes(&self, has_succeeded: bool) -> impl Iterator<Item = cause::UnconfirmedRoute> {
         let routes = self
             .routes
@@ -219,24 +222,25 @@ impl JobReview {
         routes.filter_map(move |route| route.unconfirmed(has_succeeded))
     }
 
-    /// A way, and a path or key whose resources its gate has to name. Without the answer, a write stays missing.
+    /// The next query that the verdict needs: a route's index, and a path or key whose resources the gate should name.
+    /// Without the response, a failed write keeps counting as not repeated.
     pub(super) fn query(&self) -> Option<(usize, &JobRequestTarget)> {
         let mut routes = self.routes.iter().enumerate();
         let (route, findings) = routes.find(|(_, route)| route.search.first_missing().is_some())?;
         Some((route, findings.search.query()?))
     }
 
-    /// Takes the answer to [`JobReview::query`]. It is empty if no gate can tell.
+    /// Records the response to [`JobReview::query`]. `resources` is empty if no gate has answered.
     pub(super) fn record_resources(&mut self, route: usize, resources: Vec<String>) {
         self.routes[route].search.record_resources(resources);
     }
 
-    /// The gate says after the job that it no longer fences the sessions of this way.
+    /// Records that the gate says after the job that it no longer fences the sessions of this route.
     pub(super) fn record_gap(&mut self, route: usize, gap: ProtectionGap) {
         self.routes[route].gap.get_or_insert(gap);
     }
 
-    /// `--may-skip`: it is no fault if the job has made no connection to this way.
+    /// Applies `--may-skip`: the job doesn't fail for having made no connection on this route.
     pub(super) fn allow_unused(&mut self, route: usize) {
         self.routes[route].is_skippable = true;
     }
@@ -254,7 +258,8 @@ impl JobJudge {
         }
     }
 
-    /// Returns the way's index, for [`PortId::route`]. `label` is its name in messages. Only plain TCP is not readable.
+    /// Adds a route, and returns its index for [`PortId::route`]. `label` is its name in messages. Only plain TCP is
+    /// not readable.
     pub(super) fn add_route(
         &mut self,
         label: String,
@@ -267,7 +272,7 @@ impl JobJudge {
         self.routes.len() - 1
     }
 
-    /// Returns what the user should know at once.
+    /// Records an event of a port. Returns a warning that the user should see at once.
     pub(super) fn record_at_port(
         &mut self,
         port: PortId,
@@ -277,7 +282,7 @@ impl JobJudge {
         self.routes[port.route].record_at_port(port, event, now)
     }
 
-    /// The first event begins a connection. Returns what the user should know at once.
+    /// Records an event of a connection; the first one begins it. Returns a warning that the user should see at once.
     pub(super) fn record(
         &mut self,
         id: JobConnectionId,
@@ -291,18 +296,20 @@ impl JobJudge {
         self.routes[id.port.route].record_part(id, part, now);
     }
 
-    /// The same as [`ConnectionEvent::Sent`] and the parts of each request, for a connection that has reported an event.
+    /// Records many pipelined requests, like one [`ConnectionEvent::Sent`] with its parts for each. The connection must be
+    /// known already.
     pub(super) fn record_series(&mut self, id: JobConnectionId, series: RequestSeries, now: Moment) {
         self.routes[id.port.route].record_series(id, series, now);
     }
 
-    /// The same as [`RequestOutcome::Done`] for the oldest `count` requests.
+    /// Records [`RequestOutcome::Done`] for the oldest `count` requests.
     pub(super) fn record_done(&mut self, id: JobConnectionId, count: usize, now: Moment) {
         self.routes[id.port.route].record_done(id, count, now);
     }
 
-    /// Whether [`ConnectionEvent::Command`] should come before this event. It takes long to find a client's command line.
-    /// `--exact` needs it also of a client that leaves before its failure.
+    /// Whether the caller should report [`ConnectionEvent::Command`] before the event `next`. Finding a client's command
+    /// line is slow, so it is done only on demand. `--exact` always needs it, because a client may exit before its
+    /// failure is known.
     pub(super) fn wants_command(&self, id: JobConnectionId, next: &ConnectionEvent) -> bool {
         self.strictness == Strictness::Exact || self.routes[id.port.route].wants_command(id, next)
     }
@@ -315,7 +322,7 @@ impl JobJudge {
         self.routes[id.port.route].connection(id)
     }
 
-    /// The job has ended. A connection that has not reported its end counts as broken.
+    /// Sums up after the job has ended. A connection that has not reported its end counts as broken.
     pub(super) fn review(&mut self, has_led: bool, now: Moment) -> JobReview {
         JobReview {
             strictness: self.strictness,

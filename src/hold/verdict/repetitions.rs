@@ -1,12 +1,14 @@
-//! The rule of `--exact` for one way: a failed write is missing until the job sends the same write again.
+//! Implements `hold --exact` for one route (a `--via` or `--catch`): a failed write is missing until the job sends the
+//! same write again. Writes are compared by the hashes of their content.
 //!
-//! | `hold` has seen | its repetition |
+//! | `hold` has seen of the failed write | this counts as its repetition |
 //! | --- | --- |
 //! | the whole write | a later attempt with the same content. Each attempt repeats one write. If it fails too, it is missing in its place |
 //! | only its start, or its preparation | a later write of the same command line, which begins in the same way and reaches the store. Its rest may differ, so `hold` warns |
-//! | only a login or a `BEGIN` | a later one of the same command line |
+//! | only a setup request, such as a login or a `BEGIN` | a later setup request of the same command line |
 //!
-//! A write may fail only after its repetition has ended. So both are collected, and compared from time to time.
+//! The failure of a write may become known only after its repetition has ended. So failures and attempts are both
+//! collected, and compared from time to time.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -18,17 +20,18 @@ use crate::base::Moment;
 #[derive(Default)]
 pub(super) struct RepetitionTracker {
     lost: Vec<(RepetitionKey, LostWrite)>,
-    /// The latest whole writes that have arrived or failed, and have repeated none yet. Each with its time of sending.
+    /// Recent complete writes that have arrived or failed, and are not yet used as a repetition. Each has its time
+    /// of sending.
     attempts: Vec<(WriteFingerprint, Moment)>,
-    /// The latest prefixes and preludes that have arrived, each hashed with its command line.
+    /// Recent prefixes of writes and setup requests that have arrived, each hashed with its client's command line.
     starts: Vec<(WriteFingerprint, Moment)>,
-    /// For each head, the lengths at which writes were cut.
+    /// For each head of a write, the lengths at which such writes were cut off.
     cuts: HashMap<WriteFingerprint, BTreeSet<u64>>,
     /// How many entries are newer than the last comparison.
     uncompared: usize,
     /// More writes have failed than can be kept.
     pub(super) has_overflowed: bool,
-    /// The name of a loss that counts as repeated, although its repetition has data that it didn't show.
+    /// The description of a failed write that counts as repeated, although `hold` saw only a part of its data.
     pub(super) assumed: Option<String>,
 }
 
@@ -46,22 +49,23 @@ pub(super) struct WriteAttempt {
 pub(super) struct LostWrite {
     pub(super) what: String,
     pub(super) failure: RequestFailure,
-    /// Only what is sent after this can be the repetition.
+    /// Only a write that is sent after this can be the repetition.
     pub(super) since: Moment,
     pub(super) new_folder: Option<String>,
 }
 
-/// A client's command line, if `hold` has found it.
+/// The hash of a client's command line, if `hold` has found it.
 pub(super) type CommandLineHash = Option<WriteFingerprint>;
 
-/// What repeats a loss.
+/// The hash that a later write must have to count as the repetition of a failed one.
 #[derive(Clone, Copy)]
 enum RepetitionKey {
     Whole(WriteFingerprint),
-    /// A write that began before `known_at` has no hash at the length of `seen`. For it, `checkpoint` is enough.
+    /// The failed write was cut off, and `seen` is the hash of its start. A write that began before `known_at` has
+    /// no hash at that length, so for such a write a match of the shorter `checkpoint` is enough.
     Prefix {
         seen: WriteFingerprint,
-        /// A repetition with this as its whole content has nothing unseen.
+        /// The hash of the data that was seen. If it is a repetition's whole content, nothing has to be assumed.
         content: WriteFingerprint,
         checkpoint: WriteFingerprint,
         known_at: Moment,
@@ -69,7 +73,7 @@ enum RepetitionKey {
     SetupRequest(WriteFingerprint),
 }
 
-/// Entries that can be searched by their hash and time. The number tells equal ones apart.
+/// Entries that can be searched by their hash and time. The `usize` keeps equal entries apart.
 struct FingerprintIndex(BTreeSet<(WriteFingerprint, Moment, usize)>);
 
 impl RepetitionTracker {
@@ -78,7 +82,7 @@ impl RepetitionTracker {
         WriteContent::new(head, cuts.copied().collect())
     }
 
-    /// The store has answered the write, perhaps with an error of its own.
+    /// Records that the store has answered the write, perhaps with an error of its own.
     pub(super) fn record_arrived(&mut self, attempt: WriteAttempt, command: CommandLineHash) {
         if attempt.is_whole {
             self.attempts
@@ -126,7 +130,8 @@ impl RepetitionTracker {
         self.count();
     }
 
-    /// A login can fail before it has named its database. Then one to any database repeats it.
+    /// Records a setup request that has arrived. It is recorded a second time without its database, because it
+    /// also repeats a login that failed before it had named one.
     pub(super) fn record_setup_request(
         &mut self,
         command: CommandLineHash,
@@ -153,19 +158,19 @@ impl RepetitionTracker {
         self.count();
     }
 
-    /// Whether a loss may wait for its repetition.
+    /// Whether some failed write may still lack its repetition.
     pub(super) fn has_losses(&self) -> bool {
         !self.lost.is_empty()
     }
 
-    /// A write that creates a folder is not missing if the folder exists.
+    /// Forgets failed writes that only create a folder, if that folder exists.
     pub(super) fn drop_existing_folders(&mut self, exists: impl Fn(&str) -> bool) {
         self.lost
             .retain(|(_, loss)| !loss.new_folder.as_deref().is_some_and(&exists));
     }
 
-    /// The oldest loss without a repetition. A write says more than a prelude, and a command that never led had no reason
-    /// to write after its prelude.
+    /// The oldest failed write without a repetition. A real write is preferred to a setup request. Setup requests don't
+    /// count at all if the command never led, because it had no reason to write.
     pub(super) fn first_missing(&mut self, has_led: bool) -> Option<LostWrite> {
         self.compare();
         let all = self
@@ -177,7 +182,7 @@ impl RepetitionTracker {
         Some(first.clone())
     }
 
-    /// False if later writes get no further hash at this length.
+    /// Asks that later writes with this head are also hashed at this length. Returns false if that is not done.
     fn keep_cut(&mut self, content: &WriteContent) -> bool {
         if content.len == 0 || self.cuts.len() >= RECENT_MAX {
             return false;
@@ -203,7 +208,7 @@ impl RepetitionTracker {
         }
     }
 
-    /// Forgets the losses that were repeated, and the attempts that have repeated them.
+    /// Forgets the failed writes that were repeated, and the attempts that have repeated them.
     fn compare(&mut self) {
         if self.lost.is_empty() {
             return self.cuts.clear();
@@ -212,7 +217,8 @@ impl RepetitionTracker {
         let wholes = FingerprintIndex::of(&self.attempts);
         let starts = FingerprintIndex::of(&self.starts);
         let mut setup_requests = BTreeSet::new();
-        // The latest loss has the fewest repetitions to choose from, and can stand for earlier ones of the same prelude.
+        // Match the latest failure first. It has the fewest candidates, and can stand for earlier ones of the same
+        // setup request.
         self.lost.sort_by_key(|(_, loss)| std::cmp::Reverse(loss.since));
         self.lost.retain(|(key, loss)| match *key {
             RepetitionKey::Whole(content) => !attempts.take_next(content, loss.since),
@@ -262,6 +268,6 @@ impl FingerprintIndex {
 }
 
 pub(super) const KEPT_MAX: usize = 100_000;
-/// A write may fail only after its repetition has succeeded. So that many answered writes are remembered.
+/// How many answered writes are remembered. A failure may become known only after its repetition has succeeded.
 pub(super) const RECENT_MAX: usize = 10_000;
 const CUTS_MAX: usize = 64;

@@ -1,4 +1,5 @@
-//! What `hold` keeps of a request until its answer has come.
+//! The protocol-independent description of a job's request, which `hold` keeps until the response has come. It says
+//! whether the request writes, and has a hash by which `--strict` recognises a repetition of a failed write.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -6,51 +7,54 @@ use crate::base::Moment;
 
 #[derive(Clone, Debug)]
 pub(in crate::hold) struct JobRequest {
-    /// For messages, as `PUT /a/b`. It has nothing secret.
+    /// A description for messages, as `PUT /a/b`. It has nothing secret.
     pub(in crate::hold) what: String,
-    /// A refusal for its token fails the job, also without `--strict`. This is coarser than `effect`.
+    /// If true, a refusal for the token fails the job, also without `--strict`. This is coarser than `effect`.
     pub(in crate::hold) is_write: bool,
     pub(in crate::hold) effect: RequestEffect,
     pub(in crate::hold) target: Option<JobRequestTarget>,
-    /// The gate has said that it needs no fence. So its success is no evidence, and repeats only itself.
+    /// The gate has said that the request needs no fence. So its success is no evidence, and repeats only the same
+    /// request.
     pub(in crate::hold) is_exempt: bool,
-    /// The gate has said that it only reads, whatever `effect` is.
+    /// The gate has said that the request only reads, whatever `effect` is.
     pub(in crate::hold) is_read: bool,
 }
 
-/// A request that waits for its answer.
+/// A request that waits for its response.
 #[derive(Clone, Debug)]
 pub(in crate::hold) struct SentRequest {
     pub(in crate::hold) request: JobRequest,
     pub(in crate::hold) at: Moment,
 }
 
-/// What a request means for `--strict`.
+/// How `--strict` counts a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::hold) enum RequestEffect {
-    /// It is no evidence, and its failure doesn't count.
+    /// Its success is no evidence that the store was reached, and its failure doesn't count.
     None,
-    /// A login, a `BEGIN` or the like. If it fails, the client may give up a write that `hold` never sees.
+    /// A setup request, such as a login or a `BEGIN`. If it fails, the client may give up a write that `hold`
+    /// never sees.
     SetupRequest,
     Read,
     Write(WriteFingerprint),
-    /// It can't be read for sure. If it fails, it counts as a write. If it succeeds, it repeats only itself.
+    /// The request may or may not write. Its failure counts as that of a write. Its success repeats only the same
+    /// request.
     Unknown(WriteFingerprint),
-    /// A write that waits for data. An idle worker always has one without an answer.
+    /// A blocking write that waits for data, such as `BLPOP`. An idle worker always has one without a response.
     Pop(WriteFingerprint),
     /// A write that changes nothing if its folder or bucket exists.
     NewFolder(WriteFingerprint),
 }
 
-/// Stays the same if a client sends a write again.
+/// A hash that stays the same if a client sends a write again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(in crate::hold) struct WriteFingerprint(pub(super) u64);
 
-/// A path, a key or a database. Only the gate knows its resource.
+/// The path, key or database that a request goes to. Only the gate knows which resource that is.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(in crate::hold) struct JobRequestTarget {
     pub(in crate::hold) name: String,
-    /// For HTTP.
+    /// The `Host` of an HTTP request.
     pub(in crate::hold) host: Option<String>,
 }
 
@@ -80,7 +84,7 @@ impl JobRequest {
 }
 
 impl RequestEffect {
-    /// `Some` for each kind of write.
+    /// The fingerprint, if the effect is any kind of write.
     pub(in crate::hold) fn fingerprint(self) -> Option<WriteFingerprint> {
         match self {
             RequestEffect::Write(own)
@@ -91,7 +95,7 @@ impl RequestEffect {
         }
     }
 
-    /// The effect of a request with both parts. The first write stands for all.
+    /// The combined effect of a request that has both parts. The first write's fingerprint stands for all.
     pub(in crate::hold) fn and(self, next: RequestEffect) -> RequestEffect {
         match (self, next) {
             (_, RequestEffect::None) | (RequestEffect::Read, RequestEffect::SetupRequest) => self,
@@ -109,7 +113,7 @@ impl WriteFingerprint {
         WriteFingerprint(hasher.finish())
     }
 
-    /// Only the start of a long message is always at hand.
+    /// Hashes the first 1024 bytes, because only the start of a long message is always buffered.
     pub(in crate::hold) fn of_start(bytes: &[u8]) -> WriteFingerprint {
         WriteFingerprint::of(&bytes[..bytes.len().min(1024)])
     }

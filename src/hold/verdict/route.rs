@@ -1,4 +1,7 @@
-//! The state of one `--via` or `--catch`, and what is left of it after the job.
+//! The state that `hold` keeps for one *route*: a `--via` or `--catch` through which the job reaches a gate.
+//!
+//! While the job runs, a [`RouteTracker`] passes each event to the tracker of its connection or its gate. After the job, it is
+//! summed up as [`RouteFindings`], from which the exit code is decided.
 
 use std::collections::BTreeMap;
 
@@ -21,12 +24,12 @@ pub(super) struct RouteTracker {
     label: String,
     kind: RouteKind,
     is_used: bool,
-    /// One for each gate.
+    /// One tracker for each gate of the route.
     gates: Vec<GateTracker>,
     connections: BTreeMap<JobConnectionId, ConnectionTracker>,
-    /// Only under `--strict`.
+    /// Set only under `--strict`.
     evidence: Option<StrictEvidence>,
-    /// It is empty while a failed request waits for its repetition.
+    /// Successful requests that are not parsed yet. This is empty while a failed request waits for its repetition.
     succeeded: UnparsedSuccesses,
 }
 
@@ -36,7 +39,7 @@ pub(in crate::hold) enum RouteKind {
     Catch,
 }
 
-/// A way after the job.
+/// The summary of a route after the job.
 pub(super) struct RouteFindings {
     /// `$NAME`, or `--catch ADDRESS`.
     pub(super) label: String,
@@ -130,7 +133,8 @@ impl RouteTracker {
 
     pub(super) fn record_done(&mut self, id: JobConnectionId, mut count: usize, now: Moment) {
         while count > 0 {
-            // The oldest request ends last, and has the usual effects on its connection.
+            // Skip the requests after the oldest one in bulk. The oldest ends last, with the usual effects on its
+            // connection.
             let skipped = self
                 .connections
                 .get_mut(&id)
@@ -177,7 +181,7 @@ impl RouteTracker {
         }
     }
 
-    /// Whether this event is a failure, or may belong to the repetition of one.
+    /// Whether the client's command line is needed before this event: it is a failure, or may belong to a repetition.
     pub(super) fn wants_command(&self, id: JobConnectionId, next: &ConnectionEvent) -> bool {
         let Some(evidence) = &self.evidence else {
             return false;
@@ -251,12 +255,13 @@ impl RouteTracker {
 }
 
 impl RouteFindings {
-    /// A job that has connected has wanted the store, so it still needs an answer.
+    /// Whether `--may-skip` excuses this route. It doesn't if the job has connected, because the job then wanted
+    /// the store.
     pub(super) fn is_skipped(&self) -> bool {
         self.is_skippable && !self.is_used
     }
 
-    /// Each with the way's label.
+    /// The rejected writes, each with the route's label.
     pub(super) fn rejections(&self) -> impl Iterator<Item = (&str, &RejectedWrites)> {
         self.rejections.iter().map(|rejection| (&*self.label, rejection))
     }

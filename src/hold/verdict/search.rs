@@ -1,5 +1,8 @@
-//! Finds out whether a later write went to the resource of a missing one. Only the gate knows the resource of a path
-//! or a key. So it is asked after the job, and only if the job has not written the same path or key again.
+//! Finds out after the job whether a failed write was made up for by a later write to the same resource. For temporary
+//! failures, `hold --strict` accepts that as a repetition.
+//!
+//! Only the gate knows the resource of a path or a key. So this file produces queries for the gate, and processes the
+//! responses. That is needed only if the job has not written the same path or key again.
 
 use std::collections::HashMap;
 
@@ -9,11 +12,11 @@ use crate::base::Moment;
 
 #[derive(Default)]
 pub(super) struct ResourceSearch {
-    /// The last one is searched for now. The search ends at the first write that was not repeated.
+    /// The failed writes. The last one is being checked. The search ends at the first write that was not repeated.
     missing: Vec<MissingWrite>,
-    /// The resources of that write, once the gate has named them.
+    /// The resources of the write that is being checked, once the gate has named them.
     needed_resources: Option<Vec<String>>,
-    /// The written targets that were not asked for yet. The latest is the last.
+    /// The successfully written targets whose resources are not known yet. The latest write is at the end.
     unasked: Vec<(JobRequestTarget, Moment)>,
     /// When each resource was last written.
     written: HashMap<String, Moment>,
@@ -23,7 +26,7 @@ pub(super) struct ResourceSearch {
 impl ResourceSearch {
     pub(super) fn new(mut evidence: StrictEvidence, has_led: bool) -> ResourceSearch {
         let mut missing = evidence.take_missing(has_led);
-        // Those that need no question are looked at first.
+        // The list is used from its end. Writes that no query can help are checked first.
         missing.sort_by_key(|one| {
             (
                 one.repetition == RepetitionRule::SameResource,
@@ -46,7 +49,7 @@ impl ResourceSearch {
         self.missing.last()
     }
 
-    /// `None` if no answer could show that the first missing write was repeated.
+    /// The next target whose resources the gate should name. `None` if no response could show a repetition.
     pub(super) fn query(&self) -> Option<&JobRequestTarget> {
         let missing = self.first_missing()?;
         if missing.repetition != RepetitionRule::SameResource || self.last_write <= Some(missing.since) {

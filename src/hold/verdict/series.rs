@@ -1,7 +1,8 @@
-//! Keeps the requests of a long pipeline as bytes, and reads one only if the verdict may need it.
+//! A fast path for long pipelines of the job. A *series* is a run of pipelined requests that is kept as raw bytes, and
+//! parsed only if the verdict on the job's writes may need it.
 //!
-//! A request that has succeeded counts only as the repetition of a failed one. Usually none fails, and then most
-//! requests of a series are never read. The rules are the same as for single requests.
+//! A successful request matters only as the repetition of a failed one. Usually none fails, and then most requests of
+//! a series are never parsed. The verdict is the same as for single requests.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -25,22 +26,22 @@ pub(in crate::hold) struct RequestSeries {
     pub(in crate::hold) reader: Box<dyn SeriesParser>,
 }
 
-/// Knows the protocol of a [`RequestSeries`].
+/// Parses single requests of a [`RequestSeries`]. The protocol implements it.
 pub(in crate::hold) trait SeriesParser: Send + Sync {
     fn request(&self, bytes: &[u8]) -> JobRequest;
 
-    /// Tells the parts of a write.
+    /// Passes each part of a write to `on_part`.
     fn parts(&self, bytes: &[u8], on_part: &mut dyn FnMut(WritePart<'_>));
 }
 
-/// Some requests of a series.
+/// A range of a series' requests that are not parsed yet.
 pub(super) struct UnparsedRequests {
     series: Arc<RequestSeries>,
     indexes: Range<usize>,
     pub(super) at: Moment,
 }
 
-/// The latest requests of one way that have succeeded without being read, the oldest first.
+/// The latest requests of one route that have succeeded without being parsed, the oldest first.
 #[derive(Default)]
 pub(super) struct UnparsedSuccesses {
     all: VecDeque<UnparsedSuccess>,
@@ -77,7 +78,7 @@ impl UnparsedRequests {
         }
     }
 
-    /// Each request, and its bytes for [`UnparsedRequests::parts`].
+    /// Parses the requests. Each comes with its bytes, for [`UnparsedRequests::parts`].
     pub(super) fn read(&self) -> impl Iterator<Item = (SentRequest, &[u8])> {
         let RequestSeries { bytes, ends, reader } = &*self.series;
         self.indexes.clone().map(|index| {
@@ -88,14 +89,14 @@ impl UnparsedRequests {
         })
     }
 
-    /// Only for a write.
+    /// Passes each part of a write to `on_part`. `bytes` must be a request that writes.
     pub(super) fn parts(&self, bytes: &[u8], on_part: &mut dyn FnMut(WritePart<'_>)) {
         self.series.reader.parts(bytes, on_part);
     }
 }
 
 impl UnparsedSuccesses {
-    /// The evidence remembers no more successes than these either.
+    /// Adds successes, and drops the oldest beyond [`RECENT_MAX`]. The [`StrictEvidence`] would not remember more either.
     pub(super) fn push(&mut self, success: UnparsedSuccess) {
         while let Some(oldest) = self
             .all
@@ -111,7 +112,7 @@ impl UnparsedSuccesses {
         self.all.is_empty()
     }
 
-    /// Reads them all, because a request has failed.
+    /// Parses and records all these requests. Call this after a failure, because one of them may be its repetition.
     pub(super) fn replay(&mut self, gates: &mut [GateTracker], mut evidence: Option<&mut StrictEvidence>) {
         for success in std::mem::take(self).all {
             success.replay(&mut gates[success.gate], evidence.as_deref_mut());

@@ -1,5 +1,7 @@
-//! Plain TCP. `hold` can't read the bytes, so all that the client sends is a write. It has arrived when the store
-//! sends something back, or when the session ends in good order.
+//! Decides for `hold --strict` whether the job's bytes on a plain TCP connection have reached the store.
+//!
+//! `hold` can't parse the bytes, so all that the client sends counts as a write. The write has arrived when the store
+//! sends something back, or when the session ends cleanly.
 
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use super::failure::RequestFailure;
 use super::request::{JobRequest, RequestEffect, SentRequest, WriteFingerprint};
 use crate::base::Moment;
 
-/// Which side of a session has sent last. The methods return the write that has ended, if one has.
+/// Tracks which side of a session has sent last. The methods return the write that has ended, if one has.
 pub(super) struct TcpWriteTracker {
     what: String,
     /// The gate has said that it has reached the store.
@@ -41,7 +43,8 @@ impl TcpWriteTracker {
         Some((self.take_unanswered()?, RequestOutcome::Done))
     }
 
-    /// The client's last bytes may be a lost write, or only a goodbye. They stay unanswered if only a probe can tell.
+    /// Handles the end of the session. The client's last bytes may be a lost write, or only a closing message.
+    /// They stay unanswered if only a check whether the store is alive can decide.
     pub(super) fn close(
         &mut self,
         end: Option<RelayEnd>,
@@ -54,17 +57,18 @@ impl TcpWriteTracker {
             Some((true, false)) if now.since(sent_at) <= PROMPT_CLOSE_MAX => self.conclude(true),
             Some((true, true)) if !self.has_response => self.conclude(false),
             Some((false, true)) | None => self.conclude(false),
-            // A store that dies ends its connections as one that has read a goodbye does.
+            // A store that dies closes its connections just like one that has read a closing message.
             Some(_) => None,
         }
     }
 
-    /// Decides about the client's last bytes.
+    /// Records whether the client's last bytes have arrived.
     pub(super) fn conclude(&mut self, have_arrived: bool) -> Option<(SentRequest, RequestOutcome)> {
         let sent = self.take_unanswered()?;
         match have_arrived {
             false => Some((sent, RequestOutcome::Failed(RequestFailure::broken()))),
-            // A goodbye must not pass for the repetition of a lost write.
+            // After an earlier response, the bytes may be only a closing message. That must not count as a
+            // repeated write.
             true => (!self.has_response).then_some((sent, RequestOutcome::Done)),
         }
     }
@@ -86,5 +90,5 @@ impl TcpWriteTracker {
     }
 }
 
-/// If the store ends a session as soon as its client has, it is not probed.
+/// If the store ends the session within this time after the client's last bytes, `hold` doesn't check that it is alive.
 const PROMPT_CLOSE_MAX: Duration = Duration::from_millis(250);

@@ -1,5 +1,8 @@
-//! Follows the writes of one connection to their commit, and tells the [`StrictEvidence`] which have arrived and which
-//! have failed.
+//! Tracks the writes on one of the job's connections until they commit or fail, and records the result in the
+//! [`StrictEvidence`]. `hold --strict` needs that to know whether a write is missing after the job.
+//!
+//! A *setup request*, such as a login or a `BEGIN`, writes nothing. But its failure counts like that of a write,
+//! because the client may give up a write that `hold` never sees.
 
 use std::time::Duration;
 
@@ -18,18 +21,19 @@ pub(super) struct TransactionTracker {
     node: u16,
     /// In SQL, the login decides the target of all statements.
     pub(super) database: Option<JobRequestTarget>,
-    /// The client has said goodbye, or has ended its side.
+    /// The client has sent its closing message, or has ended its side of the connection.
     pub(super) has_left: bool,
     pub(super) command: CommandLineHash,
-    /// That command may be one that waits for the store.
+    /// Whether the client's command line may be one that waits for the store to come up.
     pub(super) may_wait: bool,
-    /// Until the first answer, the client may have waited this much longer than its requests show.
+    /// Until the first response, the client may have waited this much longer than its requests show.
     pub(super) delay: Duration,
-    /// In SQL the first write stands for all, because a second try may get other keys.
+    /// The writes that await their commit. In SQL the first stands for all, because a second try may get other keys.
     uncommitted: Vec<WriteRecord>,
-    /// The others, each with its time of sending. They can repeat statements that were sent ahead and got no answer.
+    /// The further writes of an SQL transaction, each with its time of sending. They can repeat statements that were
+    /// pipelined and got no response.
     further: Vec<(WriteFingerprint, Moment)>,
-    /// It counts at the connection's end, unless the client goes on and shows what it wants.
+    /// A failed setup request. It counts when the connection ends, unless the client goes on with other requests.
     failed_setup_request: Option<MissingWrite>,
     pub(super) last_failure: Option<RequestFailure>,
 }
@@ -71,7 +75,7 @@ impl TransactionTracker {
         }
     }
 
-    /// The store has begun to answer.
+    /// Records that the store has begun to answer this request.
     pub(super) fn record_response(&mut self, sent: &SentRequest, evidence: &mut StrictEvidence) {
         self.delay = Duration::ZERO;
         let effect = sent.request.effect;
@@ -99,7 +103,7 @@ impl TransactionTracker {
         }
     }
 
-    /// The transaction fails with the request.
+    /// Records a failed request. The open transaction fails with it.
     pub(super) fn fail(
         &mut self,
         sent: &SentRequest,
@@ -118,7 +122,7 @@ impl TransactionTracker {
         self.fail_uncommitted(failure, evidence, now);
     }
 
-    /// The transaction can't commit. That counts if the gate has refused a part of it.
+    /// Records that the transaction can't commit. Its writes count as missing if the gate has refused a part of it.
     pub(super) fn abort(&mut self, evidence: &mut StrictEvidence, now: Moment) {
         match self.last_failure.take() {
             Some(failure) => self.fail_uncommitted(&failure, evidence, now),
@@ -131,8 +135,8 @@ impl TransactionTracker {
         self.further.clear();
     }
 
-    /// The client has left, and this was its last request. If it has waited for the answer in vain, it may have given up
-    /// a write. A late answer doesn't change that.
+    /// Records that the client has left after the request `sent`. If that is a setup request and the client seems
+    /// to have timed out, it may have given up a write. A late response doesn't change that.
     pub(super) fn give_up(&mut self, sent: &SentRequest, evidence: &mut StrictEvidence, now: Moment) {
         if sent.request.effect == RequestEffect::SetupRequest
             && now.since(sent.at) + self.delay >= TIMEOUT_MIN
@@ -142,9 +146,9 @@ impl TransactionTracker {
         }
     }
 
-    /// No more answers come, and these requests have none.
+    /// Records that no more responses come, and that these requests have none.
     pub(super) fn lose(&mut self, unanswered: &[SentRequest], evidence: &mut StrictEvidence, now: Moment) {
-        // A database's session ends with its refusal.
+        // A refusal ends an SQL session, so it is the cause for the later requests too.
         let refusal = self.last_failure.clone().filter(|_| self.database.is_some());
         let failure = refusal.unwrap_or_else(RequestFailure::broken);
         // If the store is down, the gate refuses only the first command of a pipeline, and closes.
@@ -154,7 +158,8 @@ impl TransactionTracker {
             .filter(|last| last.kind == RefusalKind::Unreachable);
         for sent in unanswered {
             match sent.request.effect {
-                // An idle worker always has one. It is all that could repeat a failed pop.
+                // An idle worker always has an unanswered blocking pop. Nothing else could repeat a pop that has
+                // failed.
                 RequestEffect::Pop(_) => self.record_repetition(sent, evidence),
                 RequestEffect::SetupRequest if self.has_left => {}
                 RequestEffect::SetupRequest => {
@@ -211,7 +216,7 @@ impl TransactionTracker {
         self.last_failure = Some(failure.clone());
     }
 
-    /// The request has written nothing, but makes up for an earlier try of itself.
+    /// Records a request that has written nothing, but counts as the repetition of an earlier try of itself.
     fn record_repetition(&self, sent: &SentRequest, evidence: &mut StrictEvidence) {
         if let Some(write) = self.write_of(sent) {
             evidence.record_answered(write.fingerprint, write.sent_at);
@@ -253,7 +258,8 @@ impl TransactionTracker {
         }
     }
 
-    /// Stands for the write that may have followed. After a final refusal, nothing repeats it.
+    /// A placeholder for the write that may have followed a failed setup request. After a final refusal, nothing
+    /// repeats it.
     fn missing_setup_request(
         &mut self,
         sent: &SentRequest,
@@ -282,6 +288,6 @@ impl TransactionTracker {
     }
 }
 
-/// A little less than a client's usual shortest timeout. A client that leaves sooner is taken for a port check,
-/// or for a pool whose program has ended.
+/// A client that leaves after this time has timed out. It is a little less than the shortest usual timeout. A client
+/// that leaves sooner is taken for a port check, or for a connection pool whose program has ended.
 const TIMEOUT_MIN: Duration = Duration::from_millis(800);

@@ -1,4 +1,6 @@
-//! Follows each write of one connection until it has arrived, has failed or was given up, and tells the [`RepetitionTracker`].
+//! Tracks each single write on one of the job's connections, with the hash of its data, until it has arrived, has
+//! failed or was rolled back. The results go to [`RepetitionTracker`], which checks for `hold --exact` that the job has
+//! repeated each failed write exactly.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,21 +15,21 @@ use crate::report::RefusalKind;
 
 #[derive(Default)]
 pub(super) struct WriteTracker {
-    /// The writes that wait for their answer or their commit, each with the number of its request. The oldest is first.
+    /// The writes that wait for their response or their commit, each with the number of its request. The oldest is first.
     unsettled: VecDeque<(u64, WriteAttempt)>,
     /// The newest write, while more of its data may come.
     open: Option<StreamingWrite>,
-    /// The writes that a request without an answer prepares, and doesn't run. Each counts as the start of a write.
+    /// The writes that an unanswered request only prepares, and doesn't run. Each counts as the start of a write.
     prepared: VecDeque<(u64, WriteAttempt)>,
     /// The number of the newest request. The first one has 1.
     sent: u64,
     /// The number of the latest request that has ended.
     ended: u64,
-    /// The latest request with a write for which there was no room.
+    /// The latest request with a write that was not kept, because the queue was full.
     forgotten: Option<u64>,
     last_write_at: Option<Moment>,
     has_session: bool,
-    /// The answers have ended before the client has left.
+    /// The responses have ended before the client has left.
     is_cut: bool,
 }
 
@@ -41,13 +43,13 @@ struct StreamingWrite {
 #[derive(Clone)]
 enum WriteResult {
     Arrived,
-    /// By the job or the store. It is not missing, and repeats nothing.
+    /// The job or the store has given the write up. It is not missing, and repeats nothing.
     GivenUp,
-    /// With the time after which its repetition can be sent.
+    /// The write has failed. Only a write that is sent after this time can be its repetition.
     Lost(RequestFailure, Moment),
 }
 
-/// What [`WriteTracker`] needs of its connection at an event.
+/// The state of the connection that [`WriteTracker`] needs for one event.
 pub(super) struct WriteContext<'c> {
     pub(super) repetitions: &'c mut RepetitionTracker,
     pub(super) command: CommandLineHash,
@@ -64,7 +66,7 @@ impl WriteTracker {
         self.sent += 1;
     }
 
-    /// `request` is the newest one, unless that has ended.
+    /// Records a part of a write. `request` is the newest request, unless that has ended.
     pub(super) fn record_part(
         &mut self,
         part: WritePart<'_>,
@@ -93,7 +95,7 @@ impl WriteTracker {
             .is_some_and(|open| open.request == self.ended + 1)
     }
 
-    /// The oldest request has ended. If it has failed, `context` has its failure.
+    /// Records that the oldest request has ended. If it has failed, `context` has the failure.
     pub(super) fn finish(
         &mut self,
         sent: &SentRequest,
@@ -117,7 +119,7 @@ impl WriteTracker {
                 return self.abort(context);
             }
         }
-        // In Redis and HTTP, a session may have no login.
+        // The first response counts as a successful setup request too, because Redis and HTTP may have no login.
         let is_first = !std::mem::replace(&mut self.has_session, true);
         if is_first || sent.request.effect == RequestEffect::SetupRequest {
             context
@@ -126,18 +128,18 @@ impl WriteTracker {
         }
     }
 
-    /// The oldest request is no write after all.
+    /// Forgets the writes of the oldest request, which has turned out to be a read.
     pub(super) fn give_up_oldest(&mut self, context: &mut WriteContext<'_>) {
         self.settle(self.ended + 1..self.ended + 2, &WriteResult::GivenUp, context);
     }
 
-    /// The open transaction can't commit. Its writes are missing if a request has failed.
+    /// Records that the open transaction can't commit. Its writes are missing if a request has failed.
     pub(super) fn abort(&mut self, context: &mut WriteContext<'_>) {
         let Some(failure) = context.last_failure else {
             return self.roll_back(context);
         };
-        // A client that has not waited for the refusal may have begun its next try. Behind unread data, `hold` can't see
-        // whether it has left.
+        // A client that has not waited for the refusal may have begun its next try. While a write's data is still
+        // unread, `hold` can't see whether the client has left.
         let has_waited = !context.has_left && failure.kind != RefusalKind::InDoubt && self.open.is_none();
         let since = self.last_write_at.filter(|_| !has_waited).unwrap_or(context.now);
         self.settle(
@@ -151,11 +153,11 @@ impl WriteTracker {
         self.settle(0..self.ended + 1, &WriteResult::GivenUp, context);
     }
 
-    /// No more answers come, and these requests have none.
+    /// Records that no more responses come, and that these requests have none.
     pub(super) fn lose(&mut self, unanswered: &[SentRequest], context: &mut WriteContext<'_>) {
         for sent in unanswered {
             self.ended += 1;
-            // An idle worker always has one. It is all that could repeat a failed pop.
+            // An idle worker always has an unanswered blocking pop. Nothing else could repeat a pop that has failed.
             if let RequestEffect::Pop(_) = sent.request.effect {
                 self.settle(self.ended..self.ended + 1, &WriteResult::Arrived, context);
             }
@@ -172,7 +174,7 @@ impl WriteTracker {
         self.settle(0..self.ended + 1, &WriteResult::Lost(failure, since), context);
     }
 
-    /// No more of the newest write comes.
+    /// Records that no more data of the newest write comes.
     pub(super) fn end_data(&mut self, context: &mut WriteContext<'_>) {
         let Some(open) = self.open.take() else { return };
         match open.result {
@@ -190,7 +192,7 @@ impl WriteTracker {
     ) {
         self.end_data(context);
         let attempt = self.attempt(head, request, context);
-        // The write stands for its preparation.
+        // If the same request has prepared this write, the write replaces that entry.
         self.prepared
             .pop_back_if(|(_, prepared)| prepared.content.head == attempt.content.head);
         self.open = Some(StreamingWrite {
@@ -233,7 +235,7 @@ impl WriteTracker {
     }
 }
 
-/// For a write that has reached the store outside a transaction. `parts` tells its parts.
+/// Records a write that has reached the store outside a transaction. `parts` passes each of its parts to a callback.
 pub(super) fn record_arrived(
     sent: &SentRequest,
     parts: impl FnOnce(&mut dyn FnMut(WritePart<'_>)),
@@ -254,7 +256,7 @@ pub(super) fn record_arrived(
 }
 
 impl WriteContext<'_> {
-    /// Takes the writes of these requests from the queue.
+    /// Removes the writes of these requests from the queue, and records `result` for each.
     fn record_all(
         &mut self,
         queue: &mut VecDeque<(u64, WriteAttempt)>,

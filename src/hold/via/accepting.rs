@@ -1,4 +1,5 @@
-//! Opens a local port, and accepts its connections until the command has ended.
+//! The accept loop of a local port of `hold`. After the command has exited, it still accepts the queued connections,
+//! because they may carry the command's last writes.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,7 +28,7 @@ pub(super) async fn accept(listener: TcpListener, port: Arc<LocalPort>) {
     };
     tokio::select! {
         () = accept_all(&listener, &port) => {}
-        // What is still queued is unknown, and may be a write.
+        // A connection that is still queued may carry a write, so it counts as dropped.
         () = too_late => port.report(PortEvent::Dropped { what: "a connection".into() }),
     }
 }
@@ -53,7 +54,8 @@ async fn accept_all(listener: &TcpListener, port: &Arc<LocalPort>) {
     }
 }
 
-/// Asks the kernel, because tokio may not have seen the connection yet. `WouldBlock` means that none is queued.
+/// Accepts directly from the kernel, because tokio may not have seen the connection yet. `WouldBlock` means none
+/// is queued.
 fn accept_now(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (client, peer) = SockRef::from(listener).accept()?;
     let peer = peer.as_socket().ok_or(io::ErrorKind::InvalidData)?;
@@ -106,7 +108,8 @@ mod tests {
         );
     }
 
-    /// The limit of files holds for the whole process. So the test runs again in a process of its own, and goes on only there.
+    /// The limit of open files applies to the whole process. So the test reruns itself in a new process, where
+    /// this returns true.
     fn is_alone() -> bool {
         const ALONE: &str = "FENCEGATE_TEST_ALONE";
         if std::env::var_os(ALONE).is_some() {
@@ -120,7 +123,7 @@ mod tests {
         false
     }
 
-    /// Gives the limit as it was.
+    /// Lowers the limit of open files, and returns the old limit.
     fn allow_no_more_files() -> Rlimit {
         let usual = getrlimit(Resource::Nofile);
         let none = Rlimit {

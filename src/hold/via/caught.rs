@@ -1,5 +1,8 @@
-//! The local ports of `--catch`. Each caught address gets its own, so that a client which learns the local port
-//! from its socket, and connects there again, reaches the same node.
+//! The local ports of `hold --catch`. When the job connects to a caught address, its socket is connected to one of
+//! these ports instead, which adds the token and forwards to a gate.
+//!
+//! Each caught address gets its own port. So a client that learns the local port from its socket, and connects there
+//! again, reaches the same node of the store.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,9 +19,9 @@ use super::{CaughtAddress, LocalPort, PortPurpose, peer, tcp_node};
 use crate::endpoint::UrlProtocol;
 use crate::hold::verdict::PortEvent;
 
-/// Opens ports from another thread than that of the runtime.
+/// Opens the ports on demand. It is used by the seccomp supervisor's thread, outside the async runtime.
 pub(in crate::hold) struct CaughtPorts {
-    /// For each `--catch`, the port that the others are copies of. It doesn't listen.
+    /// For each `--catch`, the template that its ports are copied from. A template doesn't listen.
     templates: Vec<Arc<LocalPort>>,
     open: HashMap<(usize, SocketAddr), Arc<LocalPort>>,
     runtime: Handle,
@@ -41,7 +44,7 @@ impl CaughtPorts {
         address.ip() == Ipv4Addr::LOCALHOST && (is_of_via || is_of_catch)
     }
 
-    /// Connects a socket of the job, which must not block, to the port for this address.
+    /// Connects a non-blocking socket of the job to the local port for this address.
     pub(in crate::hold) fn connect(&mut self, socket: &Arc<Socket>, caught: CaughtAddress) -> io::Result<()> {
         let port = self.port(caught)?;
         let mut ip = IpAddr::from(Ipv4Addr::LOCALHOST);
@@ -54,7 +57,7 @@ impl CaughtPorts {
         if waits_for_node {
             socket.set_ttl_v4(IGNORED_TTL)?;
         }
-        // The lock is held, because the port may accept the connection before `connect` returns.
+        // Hold the mutex across `connect`, because the port may accept the connection before that returns.
         let mut own = port.own_clients.lock();
         let connected = socket.connect(&SocketAddr::new(ip, port.id.number).into());
         let has_begun = connected
@@ -76,7 +79,8 @@ impl CaughtPorts {
         connected
     }
 
-    /// The socket with this inode, if it leads to one of the ports. `hold` has a copy only until it is connected.
+    /// The job's socket with this inode, if it leads to one of the ports. `hold` keeps its duplicate only until it
+    /// is connected.
     pub(in crate::hold) fn find(&self, inode: u64) -> Option<Weak<Socket>> {
         self.open.values().find_map(|port| {
             let own = port.own_clients.lock();
@@ -84,7 +88,8 @@ impl CaughtPorts {
         })
     }
 
-    /// What `getpeername` would say if the socket with this inode were not caught. `None` if it isn't.
+    /// The result of `getpeername` that the job should see for the socket with this inode. `None` if it is not
+    /// redirected.
     pub(in crate::hold) fn peer_of(&self, inode: u64) -> Option<io::Result<SocketAddr>> {
         self.open.iter().find_map(|((_, address), port)| {
             let own = port.own_clients.lock();
@@ -98,7 +103,7 @@ impl CaughtPorts {
         })
     }
 
-    /// Calls `then` when the socket has connected or failed, and says whether it has connected.
+    /// Calls `then` when the socket has connected (with true) or failed (with false).
     pub(in crate::hold) fn on_connect_result(
         &self,
         socket: Arc<Socket>,
@@ -120,7 +125,7 @@ impl CaughtPorts {
     fn port(&mut self, caught: CaughtAddress) -> io::Result<Arc<LocalPort>> {
         let template = &self.templates[caught.catch];
         let key = (caught.catch, caught.destination.address);
-        // Another process may have got the number of a port that was closed.
+        // After the ports are closed, another process may have got the number of one. So refuse the connection.
         if template.nodes.have_ended() {
             return Err(io::Error::from_raw_os_error(libc::ECONNREFUSED));
         }

@@ -1,4 +1,6 @@
-//! One direction of a forwarded connection.
+//! One direction of a connection that `hold` relays between the job and a gate: the requests, or the responses.
+//!
+//! It buffers the sender's bytes, so that the code of a protocol can inspect or edit them before it passes them on.
 
 use std::io;
 use std::sync::Arc;
@@ -20,20 +22,21 @@ pub(super) struct RelayDirection {
     to: WriteHalf<AsyncIoAdapter>,
     sender: Arc<SideHealth>,
     receiver: Arc<SideHealth>,
-    /// If the receiver has left, the bytes are thrown away. Answers are still read for refusals then.
+    /// If true and the receiver has left, bytes are discarded without an error. So responses are still read for
+    /// refusals.
     outlives_receiver: bool,
-    /// It is settled for all bytes that come.
+    /// If set, each read waits until it is known whether the job has a token. See [`RelayDirection::resolve_token_on_receive`].
     term: Option<Arc<HolderTerm>>,
-    /// How many bytes have come since other tasks last got their turn.
+    /// How many bytes were read since this task last yielded.
     since_yield: usize,
 }
 
-/// What both directions know of one side. The kernel reports an error only once, to a read or to a write.
+/// The state of one side's socket. Both directions share it, because the kernel reports an error only once.
 #[derive(Default)]
 pub(super) struct SideHealth {
     is_broken: AtomicBool,
     is_reset: AtomicBool,
-    /// It gets nothing more, although the other side is still read.
+    /// This side gets no more bytes, although the other side is still read.
     is_dismissed: AtomicBool,
     dismissal: Notify,
 }
@@ -42,12 +45,12 @@ pub(super) struct SideHealth {
 pub(super) enum BrokenSide {
     Sender,
     Receiver,
-    /// Neither. `hold` can't give the requests the token that they need, and resets both sides.
+    /// Neither side broke. `hold` can't give the requests the token that they need, and resets both sides.
     ByHold,
 }
 
 impl RelayDirection {
-    /// The directions of the requests and of the answers.
+    /// Splits the two connections into the direction of the requests and that of the responses.
     pub(super) fn pair(client: RelaySocket, gate: RelaySocket) -> (RelayDirection, RelayDirection) {
         let (from_client, to_client) = split(client.into_duplex());
         let (from_gate, to_gate) = split(gate.into_duplex());
@@ -71,7 +74,7 @@ impl RelayDirection {
         )
     }
 
-    /// The connections to the client and to the gate.
+    /// Joins both directions again, and returns the connections to the client and to the gate.
     pub(super) fn unpair(requests: RelayDirection, responses: RelayDirection) -> (NetStream, NetStream) {
         (
             requests.from.unsplit(responses.to).into_stream(),
@@ -83,20 +86,20 @@ impl RelayDirection {
         Arc::clone(&self.sender)
     }
 
-    /// From now on, [`HolderTerm::presented`] is true for all bytes that were received.
+    /// Makes each later read wait for [`HolderTerm::resolve_token`]. So [`HolderTerm::presented`] is up to date for all received bytes.
     pub(super) fn resolve_token_on_receive(&mut self, term: &Arc<HolderTerm>) {
         self.term = Some(Arc::clone(term));
     }
 
     /// Waits for more bytes. False if the sender has ended its side.
     pub(super) async fn receive(&mut self) -> Result<bool, BrokenSide> {
-        // A sender that is faster than `hold` never lets it wait, and the lock is renewed on this thread.
+        // Yield now and then. A fast sender would never let this task wait, and the lock is renewed on the same thread.
         if self.since_yield >= YIELD_AFTER_BYTES {
             self.since_yield = 0;
             tokio::task::yield_now().await;
         }
         self.received.reserve(BUF_BYTES);
-        // A read that is given up has taken no byte.
+        // No byte is lost if the other branch wins, because a cancelled read has taken none.
         let len = tokio::select! {
             biased;
             len = self.from.read_buf(&mut self.received) => len,
@@ -129,8 +132,8 @@ impl RelayDirection {
         self.pass_watched(left, 0, |_, _| {}).await
     }
 
-    /// As [`RelayDirection::pass_next`]. `watch` sees each piece before it is sent, and whether it is the last one.
-    /// It doesn't get the first `seen` bytes, which must have come.
+    /// Like [`RelayDirection::pass_next`], but `watch` sees each piece before it is sent, and whether it is the last one.
+    /// `watch` doesn't get the first `seen` bytes, which must be in the buffer already.
     pub(super) async fn pass_watched(
         &mut self,
         mut left: usize,
@@ -165,9 +168,11 @@ impl RelayDirection {
         }
     }
 
-    /// Passes on messages, whose length `len_of` reads from their first bytes. `is_wanted` sees each one, up to
-    /// `start_max` bytes. If it is true, the message stays at the front, and its length is returned. `None` if the sender ends
-    /// its side.
+    /// Passes on messages until `is_wanted` is true for one. That message stays at the front of the buffer, and
+    /// its length is returned. `None` if the sender ends its side first.
+    ///
+    /// `len_of` reads a message's length from its first bytes. `is_wanted` sees up to `start_max` bytes of each
+    /// message.
     pub(super) async fn pass_until(
         &mut self,
         len_of: impl Fn(&[u8]) -> Option<usize>,
@@ -218,7 +223,7 @@ impl RelayDirection {
 }
 
 impl SideHealth {
-    /// Ends the direction to this side. The next bytes for it fail.
+    /// Shuts down the direction towards this side. Sending more bytes to it fails.
     pub(super) fn dismiss(&self) {
         self.is_dismissed.store(true, Relaxed);
         self.dismissal.notify_one();
@@ -228,7 +233,7 @@ impl SideHealth {
         self.is_broken.load(Relaxed)
     }
 
-    /// Whether it has reset the connection without ending it first.
+    /// Whether this side has reset the connection without closing it first.
     pub(super) fn is_reset(&self) -> bool {
         self.is_reset.load(Relaxed)
     }
@@ -242,7 +247,7 @@ impl SideHealth {
 
 pub(super) const BUF_BYTES: usize = 64 * 1024;
 const YIELD_AFTER_BYTES: usize = 4 * BUF_BYTES;
-/// So much of a message shows what it is.
+/// The number of bytes at the start of a message that are enough to classify it.
 pub(super) const START_BYTES: usize = 1024;
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
-//! Recognises the drivers that insist on TLS by default, by a text in the client's program.
+//! Recognises the database drivers that insist on TLS by default, so that a local port of `hold` can offer TLS only to
+//! them. The offer would break some other drivers.
 //!
-//! A local port must offer TLS before the client has named its driver, and the offer would break some other drivers.
+//! The port has to decide before the client has named its driver. So this searches the client's executable and
+//! libraries for a text that only that driver has.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,7 +27,7 @@ pub(super) enum TlsOnlyDriver {
 type FileVersion = (u64, u64, i64);
 
 impl TlsOnlyDriver {
-    /// False also if the process is unknown, or hides its files.
+    /// Whether the process contains this driver. Also false if the process is unknown, or its files can't be read.
     pub(super) async fn is_in(self, process: Option<i32>) -> bool {
         let Some(process) = process else {
             return false;
@@ -40,7 +42,8 @@ impl TlsOnlyDriver {
     fn possible_files(self, process: i32) -> Vec<File> {
         match self {
             TlsOnlyDriver::LibPq => Vec::from_iter(peer::program(process)),
-            // Under an emulator or a loader, the process's own program is that one.
+            // Search the mapped files. Under an emulator or a loader, the process's executable is not the client
+            // program.
             TlsOnlyDriver::MariadbProgram => {
                 peer::mapped_code(process, &["maria", "mysql"]).unwrap_or_default()
             }
@@ -60,10 +63,11 @@ impl TlsOnlyDriver {
             .or_insert(contains(file, self.text().as_bytes())?))
     }
 
-    /// Our own program must not contain it in one piece.
+    /// The text that identifies the driver. It is stored with underscores, so that our own executable doesn't
+    /// contain it.
     fn text(self) -> String {
         let text = match self {
-            // The error that it gives without TLS.
+            // The driver's error for a server without TLS.
             TlsOnlyDriver::LibPq => "pq:_SSL_is_not_enabled_on_the_server",
             // The help for --ssl-fp, which is as old as their demand for TLS.
             TlsOnlyDriver::MariadbProgram => "Server_certificate_fingerprint",

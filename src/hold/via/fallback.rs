@@ -1,5 +1,8 @@
-//! Tells a client that insists on TLS from one that only prefers it. pgx, for one, closes its connection if TLS doesn't
-//! work, and connects again without it. That first try is no failure.
+//! Tells a client that insists on TLS from one that only prefers it, at a local port of `hold` that offers no
+//! usable TLS.
+//!
+//! Some clients, such as pgx, close their connection if TLS doesn't work, and connect again without it. That first
+//! attempt must not count as a failure of the job. So `hold` waits a moment for a new connection of the same process.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -15,11 +18,12 @@ use super::{LocalPort, NO_TLS, peer};
 use crate::hold::verdict::{RequestFailure, RequestOutcome};
 use crate::report::RefusalKind;
 
-/// The connections of one port that have asked for TLS, and whose clients may still come again.
+/// The TLS attempts at one port whose clients may still reconnect without TLS.
 #[derive(Default)]
 pub(super) struct TlsFallbacks {
     awaited: Mutex<Vec<(ClientProcess, oneshot::Sender<()>)>>,
-    /// The latest clients that have come again. A pool of theirs may close between its two tries.
+    /// The latest clients that have reconnected. Their later attempts are excused, because a connection pool may
+    /// close between its two tries.
     known: Mutex<VecDeque<ClientProcess>>,
 }
 
@@ -31,11 +35,11 @@ pub(super) struct TlsAttempt<'p> {
     has_come_again: oneshot::Receiver<()>,
 }
 
-/// The process. All clients whose process `hold` can't find count as one.
+/// The client's process id. All clients whose process `hold` can't find count as one.
 type ClientProcess = Option<i32>;
 
 impl<'p> TlsAttempt<'p> {
-    /// Call this before the client gets an answer.
+    /// Registers the attempt. Call this before the client gets a response, because it may reconnect at once.
     pub(super) async fn begin(socket: &RelaySocket, port: &'p LocalPort) -> TlsAttempt<'p> {
         let client = peer::process_of(socket, port).await;
         let (sender, has_come_again) = oneshot::channel();
@@ -54,12 +58,13 @@ impl<'p> TlsAttempt<'p> {
         self.client
     }
 
-    /// The client's address. Its socket no longer has it after a reset.
+    /// The client's address. It is saved, because the socket no longer has it after a reset.
     pub(super) fn peer(&self) -> Option<SocketAddr> {
         self.peer
     }
 
-    /// The try has failed, and the client knows it. Waits whether the same process connects without TLS.
+    /// Waits a moment, and returns whether the same process connects without TLS. Call this when the client has
+    /// seen the failure.
     pub(super) async fn falls_back(self) -> bool {
         let mut finishing = self.port.nodes.finishing.clone();
         tokio::select! {
@@ -71,8 +76,8 @@ impl<'p> TlsAttempt<'p> {
         self.port.fallbacks.known.lock().contains(&self.client)
     }
 
-    /// The client has left before its first request, which the session expects. Unless the client comes again, that
-    /// request has failed, and the user learns what `hold` has `seen`.
+    /// Ends the session of a client that has left before its first request. Unless the client reconnects, that request
+    /// counts as failed, and the user gets `seen` as a warning.
     pub(super) async fn end<N>(self, seen: &str, session: &RelaySession<'_, N>) {
         if self.falls_back().await {
             session.finish(RequestOutcome::NoSession);
@@ -83,7 +88,7 @@ impl<'p> TlsAttempt<'p> {
     }
 }
 
-/// A client has begun a connection, and has not asked for TLS.
+/// Records that a client has connected without asking for TLS. This excuses the open TLS attempts of its process.
 pub(super) async fn record_plaintext_client(socket: &RelaySocket, port: &LocalPort) {
     let TlsFallbacks { awaited, known } = &port.fallbacks;
     if awaited.lock().iter().all(|(_, sender)| sender.is_closed()) {

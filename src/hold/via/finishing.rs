@@ -1,5 +1,6 @@
-//! How long the connections may take after the command has ended. The time doesn't run out while a gate still reads
-//! what the command has sent.
+//! Limits how long `hold` keeps relaying after the command has exited, so that the command's last writes reach the
+//! gate. The limit is extended for as long as a gate still reads that data, which the TCP statistics of the socket
+//! show.
 
 use std::convert::Infallible;
 use std::os::fd::BorrowedFd;
@@ -28,7 +29,7 @@ impl FinishLimit {
         self.0.lock().filter(|until| *until > Instant::now())
     }
 
-    /// Extends the limit while this gate reads.
+    /// After the command has exited, extends the limit while the gate at this socket reads. It never returns.
     pub(super) async fn extend_while_reading(
         &self,
         gate: Option<BorrowedFd<'_>>,
@@ -39,7 +40,7 @@ impl FinishLimit {
         loop {
             sleep(POLL_INTERVAL).await;
             let info = gate.and_then(|socket| TcpInfo::of(socket).ok());
-            // A gate has large buffers, as a client has.
+            // `SlowReader` is made for clients, but fits here too: a gate has large buffers, as a client has.
             if reader.client_reads(info, FINISH_MAX) {
                 let mut until = self.0.lock();
                 *until = (*until).max(Some(reader.deadline(Instant::now())));
@@ -48,6 +49,6 @@ impl FinishLimit {
     }
 }
 
-/// Some gates don't end a connection after its client has.
+/// The basic limit. It is needed because some gates don't end a connection after its client has.
 const FINISH_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,8 +1,8 @@
-//! Keeps a caught `connect` unanswered until the gate has reached the node. Many clients try their next node only if
-//! `connect` itself fails.
+//! Delays the TCP handshake of a `connect` that `hold --catch` has redirected, until the gate has reached the store's
+//! node. Many clients try their next node only if `connect` itself fails.
 //!
-//! The job's SYN gets a TTL that the local port ignores. To let the connection begin, a second socket with the port's
-//! address connects to the job's socket: TCP calls that a simultaneous open.
+//! The job's SYN gets a TTL so low that the local port ignores it (`IP_MINTTL`). To complete the handshake, a second
+//! socket with the port's address connects to the job's socket. TCP calls that a simultaneous open.
 
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr};
@@ -14,18 +14,18 @@ use socket2::{SockRef, Socket};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-/// A socket of the job that waits for the answer to its SYN. If this is dropped, its `connect` fails.
+/// A socket of the job that waits for the response to its SYN. If this is dropped, its `connect` fails.
 pub(super) struct DelayedHandshake {
     pub(super) socket: Option<Arc<Socket>>,
     pub(super) peer: SocketAddr,
-    /// What the socket had before.
+    /// The socket's original TTL, which is restored afterwards.
     pub(super) ttl: u32,
 }
 
 pub(super) const IGNORED_TTL: u32 = 1;
 
 pub(super) fn prepare(listener: &TcpListener) -> io::Result<()> {
-    // Only now: before `bind`, this option could give the listener the port of another one.
+    // Set this only after `bind`. Before it, the option could give the listener the port of another one.
     SockRef::from(listener).set_reuse_port(true)?;
     let (descriptor, least) = (listener.as_raw_fd(), IGNORED_TTL + 1);
     // SAFETY: the kernel reads four bytes.
@@ -44,7 +44,7 @@ pub(super) fn prepare(listener: &TcpListener) -> io::Result<()> {
 }
 
 impl DelayedHandshake {
-    /// If this fails, the port's listener takes the job's next SYN.
+    /// Completes the handshake by a simultaneous open. If that fails, the port's listener accepts the job's next SYN.
     pub(super) async fn complete(mut self, port: u16) -> io::Result<TcpStream> {
         let peer = self.peer;
         let opening = async {

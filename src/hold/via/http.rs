@@ -1,9 +1,9 @@
-//! HTTP: adds the header fields with the token to each request (`fields.rs`), and finds the gate's refusals
-//! among the answers.
+//! Relays an HTTP connection from the job to a gate, at a local port of `hold`. It adds the header fields with the
+//! token to each request (`fields.rs`), and reports the gate's refusals, which decide the job's exit code.
 //!
-//! The client knows the store by the local port, and the store knows itself by the gate's name. `names.rs`
-//! translates between the two, in the requests (`head.rs`) and in the answers (`responses.rs`). A signature
-//! forbids that (`signed.rs`).
+//! The client knows the store by the local port, and the store knows itself by the gate's name. `names.rs` translates
+//! URLs between the two, in the requests (`head.rs`) and in the responses (`answers.rs`). A signed request can't be
+//! translated (`signed.rs`).
 
 mod access;
 mod effect;
@@ -38,21 +38,21 @@ struct HttpRelay {
     names: UrlTranslator,
 }
 
-/// What the reader of an answer has to know about its request.
+/// The facts about a request that are needed when its response comes.
 #[derive(Default)]
 struct HttpRequestMeta {
     is_head: bool,
-    /// Until the answer has come.
+    /// Whether `hold` has taken the request for a write. It is removed when the response comes.
     assumption: Option<AccessAssumption>,
-    /// A success shows that the path exists.
+    /// Whether a successful response shows that the path exists.
     needs_path: bool,
     /// The client's name for the store, if that is not the local port: it uses the port as a proxy, or was caught.
     proxied_host: Option<String>,
-    /// The request has a signature for the local port, so its `Host` has stayed.
+    /// Set if the request has a signature for the local port. Its `Host` was then left unchanged.
     signature: Option<signed::SignatureLocation>,
-    /// Learns whether the connection has changed its protocol.
+    /// Tells the request side whether the response has switched the protocol.
     upgrade: Option<oneshot::Sender<bool>>,
-    /// The request was not sent. The client gets this when the gate has answered all earlier ones.
+    /// Set if the request was not sent. The client gets this response when the gate has answered all earlier requests.
     own_response: Option<Vec<u8>>,
 }
 
@@ -94,7 +94,7 @@ async fn expect_unsent(client: &mut RelaySocket, session: &RelaySession<'_, Http
     report_unsent(bytes, body, session);
 }
 
-/// Reports as much of a write as has come.
+/// Reports a write that is not forwarded, with as much of its body as has arrived.
 fn report_unsent(bytes: &[u8], body: &[u8], session: &RelaySession<'_, HttpRequestMeta>) {
     let head = RawHttpHead::read(bytes);
     let framing =
@@ -111,7 +111,7 @@ fn request(head: &RawHttpHead, is_write: bool) -> JobRequest {
     JobRequest::new(what, is_write).with(effect, Some(target))
 }
 
-/// The first request of a client that has left, if that is a write.
+/// Describes the first request of a client that has left, if that is a write.
 pub(super) async fn unread_write(client: &mut RelaySocket) -> Option<String> {
     let bytes = client.remains().await;
     let (what, is_write) = RawHttpHead::read(&bytes[..find_head_end(bytes, 0)?]).describe();
@@ -183,7 +183,7 @@ impl RelayProtocol for HttpRelay {
 }
 
 impl HttpRelay {
-    /// Makes the head that the gate gets.
+    /// Adds the token to the head and translates its URLs. Returns the request's description and metadata.
     async fn prepare(
         &self,
         head: &mut RawHttpHead,
@@ -191,7 +191,8 @@ impl HttpRelay {
         presented: Option<&PresentedTokens>,
         port: &LocalPort,
     ) -> (JobRequest, HttpRequestMeta) {
-        // Before the names are translated, as for a request that can't be sent.
+        // Describe the request before its URLs are translated, so that it matches an earlier try that could not be
+        // sent.
         let mut request = request(head, assumption.is_write);
         let is_for_port = head.field("host").is_some_and(|host| self.names.is_local(host));
         let is_proxied = !is_for_port && (head.is_absolute() || port.is_caught());
@@ -217,7 +218,8 @@ impl HttpRelay {
     }
 }
 
-/// For a request that is not sent, because nobody knows whether it needs a number.
+/// Answers with 503 in place of the gate. Under `--follow`, the election has not said whether the request needs a
+/// token.
 fn meta_for_election_timeout(error: &ElectionTimeoutError) -> HttpRequestMeta {
     let text = format!("fencegate hold: {error}");
     HttpRequestMeta {
@@ -230,7 +232,7 @@ fn meta_for_election_timeout(error: &ElectionTimeoutError) -> HttpRequestMeta {
     }
 }
 
-/// As [`receive_head`]. The gate refuses a head that is too long, so that request counts too.
+/// Like [`receive_head`]. A write whose head is too long is reported too, because the gate is going to refuse it.
 async fn receive_request(
     requests: &mut RelayDirection,
     session: &RelaySession<'_, HttpRequestMeta>,
@@ -276,7 +278,7 @@ async fn pass_body(bytes: &mut RelayDirection, framing: BodyFraming) -> Result<b
     Ok(true)
 }
 
-/// An answer of `hold` itself, which ends the connection.
+/// A response of `hold` itself, which ends the connection.
 fn own_response(status: &str, kind: &str, body: &str) -> Vec<u8> {
     let len = body.len() + 1;
     format!("HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {len}\r\nConnection: close\r\n\r\n{body}\n").into()

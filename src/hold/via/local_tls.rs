@@ -1,4 +1,5 @@
-//! TLS at a local port, for clients that insist on it. Its certificate is made anew in each process, and names no host.
+//! Terminates TLS at a local port of `hold`, for database clients that insist on TLS but check no certificate. The
+//! certificate is self-signed, is generated anew in each process, and names no host.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -13,7 +14,7 @@ use tokio::net::TcpStream;
 use super::opening::RelaySocket;
 use crate::net::{NetStream, TlsSession};
 
-/// Makes the handshake with a client that has asked for it.
+/// Runs the TLS handshake with a client that has asked for it, and replaces `client` with the encrypted connection.
 pub(super) async fn accept(client: &mut RelaySocket) -> io::Result<()> {
     static CONFIG: LazyLock<Option<Arc<ServerConfig>>> = LazyLock::new(server_config);
     let config = CONFIG.clone().ok_or(io::ErrorKind::Unsupported)?;
@@ -37,12 +38,12 @@ fn server_config() -> Option<Arc<ServerConfig>> {
     let mut config = builder
         .with_single_cert(vec![certificate.into()], key.into())
         .ok()?;
-    // libpq needs it for `sslnegotiation=direct`. MariaDB's programs name no protocol.
+    // libpq needs this ALPN protocol for `sslnegotiation=direct`. MariaDB's programs send no ALPN.
     config.alpn_protocols = vec![b"postgresql".into()];
     Some(Arc::new(config))
 }
 
-/// The smallest certificate of RFC 5280, in DER.
+/// Builds a minimal self-signed X.509 certificate (RFC 5280), in DER.
 fn self_signed(key: &Ed25519KeyPair) -> Vec<u8> {
     const VERSION_3_SERIAL_1: &[u8] = b"\xA0\x03\x02\x01\x02\x02\x01\x01";
     const ED25519: &[u8] = b"\x30\x05\x06\x03\x2B\x65\x70";

@@ -1,4 +1,6 @@
-//! What `hold` puts into the login of PostgreSQL or MySQL: the token, its lock or a list, and the holder.
+//! Computes what `hold` adds to a job's login to PostgreSQL or MySQL: the token, the name of its lock (or a list of
+//! several locks and tokens), and the holder. They travel as startup options in PostgreSQL, and as connection
+//! attributes in MySQL. The gate reads them there.
 
 use super::LocalPort;
 use crate::decide::rules::database::LoginLabel;
@@ -6,12 +8,13 @@ use crate::hold::presented::PresentedTokens;
 
 /// The changes to a login's startup options or connection attributes.
 pub(super) struct LoginChanges {
-    /// The client's own settings with these names have to go.
+    /// The names of the client's own settings that must be removed.
     pub(super) removed: Vec<Vec<u8>>,
     pub(super) added: Vec<(String, String)>,
 }
 
-/// `token` is the token's usual name, and the other names begin with `prefix`. `own` are the client's settings.
+/// The changes for one login. `token` is the usual name of the token's setting, and the names of the other
+/// settings begin with `prefix`. `own` are the settings that the client has sent.
 pub(super) fn changes(
     (port, presented): (&LocalPort, Option<&PresentedTokens>),
     token: &str,
@@ -35,7 +38,8 @@ pub(super) fn changes(
             added: (!has_holder).then_some(holder).into_iter().collect(),
         };
     };
-    // The client's locks go with its token. If it has none in this place, they belong to another fence's token.
+    // If our token replaces one of the client, the client's lock names are removed with it. Otherwise they belong to a
+    // token under another name, and stay.
     let replaces = own
         .iter()
         .any(|(name, _)| name.eq_ignore_ascii_case(token.as_bytes()));

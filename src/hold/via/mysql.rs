@@ -1,5 +1,7 @@
-//! MySQL and MariaDB: adds the token as a connection attribute to the login, and to each `COM_CHANGE_USER`, and
-//! finds the gate's errors among the answers. The gate offers no compression.
+//! Relays a MySQL or MariaDB connection from the job to a gate, at a local port of `hold`.
+//!
+//! It adds the token as a connection attribute to the login, and to each `COM_CHANGE_USER`. It also reports the gate's
+//! refusals, which decide the job's exit code. Packets are never compressed, because the gate offers no compression.
 
 mod commands;
 mod responses;
@@ -36,13 +38,13 @@ use crate::wire::mysql::{
 };
 use crate::wire::report::{FENCING, FENCING_PARAMETER, FencingStatus, QUESTION_ATTRIBUTE};
 
-/// The login of one connection.
+/// The state of one relayed connection. Most of it is set during the login.
 #[derive(Default)]
 struct MysqlRelay {
     /// The next sequence number on the client's side.
     sequence: u8,
     login: Option<LoginPacket>,
-    /// On the gate's side.
+    /// Whether the connection to the gate has TLS.
     has_tls: bool,
     has_client_tls: bool,
     /// The client has logged in, but may still refuse the local port's certificate.
@@ -129,7 +131,8 @@ async fn pass_responses(
             continue;
         }
         if let Some(why) = refusal(&packets.received[HEADER..len.min(packets.received.len())])
-            // A silent port reports nothing, so it needn't wait to see who has refused.
+            // A port for `hold`'s own clients reports nothing, so it needn't wait to see whether the error is the
+            // gate's.
             && (session.port.warnings.is_silent() || is_of_gate(&why, packets, len).await)
         {
             responses::report_refusal(why, session);
@@ -141,14 +144,15 @@ async fn pass_responses(
     Ok(())
 }
 
-/// A `SIGNAL` can make the same error. But only the gate ends the session behind these `len` bytes.
+/// Whether an error packet of `len` bytes really comes from the gate. SQL's `SIGNAL` can imitate a refusal for the
+/// token, but only the gate closes the session right after it.
 async fn is_of_gate(refusal: &GateRefusal, packets: &mut RelayDirection, len: usize) -> bool {
     !refusal.cause_first().is_for_token()
         || packets.received.len() <= len
             && matches!(timeout(END_MAX, packets.receive()).await, Ok(Ok(false) | Err(_)))
 }
 
-/// Notes what the gate has added to the OK of a login, and returns the server's own part.
+/// Reports the fencing status that the gate has appended to the OK of a login, and returns the payload without it.
 fn without_fencing<'p>(success: &'p [u8], port: &LocalPort) -> &'p [u8] {
     let at = memchr::memmem::rfind(success, FENCING_PARAMETER);
     port.report_fencing(
@@ -166,14 +170,14 @@ fn refusal(payload: &[u8]) -> Option<GateRefusal> {
 }
 
 impl MysqlRelay {
-    /// `None` if the client has left before its login.
+    /// The failure to record for a login that could not be relayed. `None` if the client has left before its login.
     fn failure(&self, why: &RelayOpenError, port: &LocalPort) -> Option<RequestFailure> {
         match why {
             // A gate sends no greeting while its server is down.
             RelayOpenError::Unreachable(error) if self.sequence == 0 && outage::is_closed(error) => Some(
                 RequestFailure::new(RefusalKind::Unreachable, &outage::explain(&port.gate, error)),
             ),
-            // A client may lose its patience while the gate lets its login wait.
+            // The client may have timed out while the gate let its login wait.
             RelayOpenError::ClientLeft => self.login.as_ref().map(|_| RequestFailure::timed_out()),
             _ => why.failure(port),
         }
@@ -187,14 +191,15 @@ impl MysqlRelay {
     ) -> Result<RelaySocket, RelayOpenError> {
         let port = session.port;
         let attempt = || async {
-            // The client may be gone after the wait.
+            // Find the client's command line now, because the client may be gone after the wait for a restart.
             connect(&port.gate.hosts, EndpointHost::connect)
                 .await
                 .inspect_err(|_| session.report_command_line())
         };
         let (mut gate, place) = port.connect_with_retries(|| client.has_left(), attempt).await?;
         if gate.peek(HEADER + 1).await?[HEADER] == ERR {
-            // No session begins, so none is older than the term. A reset would hide the error.
+            // No session begins, so none must be reset when a `--follow` term starts. A reset would hide the
+            // gate's error.
             self.has_token = true;
             return Ok(gate);
         }
@@ -248,7 +253,8 @@ impl MysqlRelay {
         }
         while commands.fill(HEADER).await? {
             let (mut len, sequence) = header(&commands.received).expect("the header has come whole");
-            // A command has number 0. But the numbers of a long file for `LOAD DATA LOCAL` come back to 0 too.
+            // A command has the sequence number 0. But the numbers of a long file for `LOAD DATA LOCAL` wrap
+            // around to 0 too.
             let is_command = sequence == 0 && !wraps;
             wraps = sequence == u8::MAX && len > 0;
             let start = HEADER + len.min(whole_max);
@@ -311,7 +317,7 @@ impl MysqlRelay {
             .await?;
         let mut payload = self.read_client(client).await?;
         if LoginPacket::asks_for_tls(&payload) {
-            // This is no mere look at the port, so a failure counts.
+            // This client wants a session, and doesn't only check the port. So a failure counts against the job.
             if offer != TlsOffer::Made || local_tls::accept(client).await.is_err() {
                 return Err(MalformedError(offer.advice()).into());
             }
@@ -325,8 +331,8 @@ impl MysqlRelay {
         Ok(LoginPacket::parse(&payload, greeting)?)
     }
 
-    /// Returns when the client has got the gate's OK or error. The client gets `switch` in place of a request for
-    /// its password.
+    /// Relays the authentication until the client has got the gate's OK or error. If `switch` is set, the client
+    /// gets it in place of the request for its plain password.
     async fn relay_password_check(
         &mut self,
         (client, gate): (&mut RelaySocket, &mut RelaySocket),
@@ -337,7 +343,7 @@ impl MysqlRelay {
         let mut has_early_command = false;
         let mut has_switched = false;
         loop {
-            // Not every packet of the gate needs an answer. Neither branch loses a byte if the other one wins.
+            // Not every packet of the gate needs a response. Neither branch loses a byte if the other one wins.
             tokio::select! {
                 payload = read(gate) => {
                     let mut payload = payload?;
@@ -385,7 +391,8 @@ impl MysqlRelay {
         client.send(&bytes).await.map_err(client_left)
     }
 
-    /// Sends the client's last packet. On each side, a request for TLS has taken one number.
+    /// Forwards the client's latest packet with the gate's sequence number. On each side, a request for TLS has
+    /// used one number.
     async fn send_gate(&self, gate: &mut RelaySocket, payload: &[u8]) -> io::Result<()> {
         let without_tls = self.sequence.wrapping_sub(1 + u8::from(self.has_client_tls));
         let sequence = without_tls.wrapping_add(self.has_tls.into());
@@ -400,7 +407,8 @@ fn is_of_dump(login: &LoginPacket) -> bool {
         .any(|(name, value)| name == b"program_name" && matches!(&value[..], b"mysqldump" | b"mariadb-dump"))
 }
 
-/// A client that has nothing to do would send `COM_QUIT`.
+/// Whether the client closes without any command. That hints at a refused certificate; an idle client would send
+/// `COM_QUIT`.
 async fn ends_without_command(commands: &mut RelayDirection) -> Result<bool, BrokenSide> {
     match commands.fill(1).await {
         Ok(has_command) => Ok(!has_command),
@@ -434,9 +442,11 @@ fn add_token(login: &mut LoginPacket, port: &LocalPort) {
     }
 }
 
-/// Oracle's C library would use TLS by itself. Without it, `caching_sha2_password` sends a password only with
-/// `--get-server-public-key`. Its plugin `sha256_password` always asks for the key, and encrypts in the same way.
-/// This is the payload that switches to it. Later versions may lack that plugin.
+/// The payload that switches Oracle's C library to the plugin `sha256_password`. `None` for other clients.
+///
+/// That library would normally use TLS, which the local port lacks. Without TLS, `caching_sha2_password` sends a
+/// password only with `--get-server-public-key`. `sha256_password` always asks for the key, and encrypts in the same
+/// way. Versions after 9 may lack that plugin.
 fn switch_to_key(login: &LoginPacket) -> Option<Vec<u8>> {
     let said = |name: &[u8]| login.attributes.iter().find(|(other, _)| other == name);
     let name = &said(b"_client_name")?.1;
@@ -450,5 +460,5 @@ const LEFT_AFTER_LOGIN: &str =
     "a client has left right after its login, perhaps because of the certificate: ";
 const LOGIN: &str = "the login";
 const SHA256_ASKS_FOR_KEY: [u8; 1] = [1];
-/// The gate closes the connection right behind its error.
+/// How long to wait for the gate to close the connection, which it does right after its refusal.
 const END_MAX: Duration = Duration::from_secs(2);

@@ -1,4 +1,7 @@
-//! The start of a connection to a gate of MySQL, and a question that needs no more than that: see `wire/mysql/report_query.rs`.
+//! Opens a connection from `hold` to a MySQL gate, up to the server's greeting.
+//!
+//! It also sends the query by which `hold` asks the gate what it would do with a write. That query is a special login,
+//! and the gate answers it in an error packet; see `wire/mysql/report_query.rs`.
 
 use std::io;
 
@@ -14,7 +17,7 @@ use crate::wire::mysql::{
 };
 use crate::wire::report::QUESTION_ATTRIBUTE;
 
-/// Connects to the first gate that greets. The last one may also send an error.
+/// Connects to the first gate that sends a greeting. The last gate is returned even if it sends an error.
 pub(super) async fn connect<'p, F: Future<Output = io::Result<NetStream>>>(
     places: &'p [EndpointHost],
     open: impl Fn(&'p EndpointHost) -> F,
@@ -40,7 +43,7 @@ pub(super) async fn read(from: &mut RelaySocket) -> io::Result<Vec<u8>> {
     Ok(from.take(HEADER + len).await?.split_off(HEADER))
 }
 
-/// Returns the text of the login's error. It is empty if a server has let `user` in.
+/// Sends the query, and returns the text of the login's error. The text is empty if a real server has let `user` in.
 pub(super) async fn query_gate(
     gate: &Endpoint,
     (user, database): (&str, &str),
@@ -71,7 +74,7 @@ async fn open(place: &EndpointHost) -> io::Result<NetStream> {
     place.connect_with(&[REPORT_QUERY_START]).await
 }
 
-/// Only a server asks for a password. It gets an empty one.
+/// Reads to the end of the login. Only a real server asks for a password, and it gets an empty one.
 async fn end_login(mut socket: RelaySocket) -> io::Result<String> {
     loop {
         let sequence = socket.peek(HEADER).await?[HEADER - 1];
@@ -84,7 +87,7 @@ async fn end_login(mut socket: RelaySocket) -> io::Result<String> {
     }
 }
 
-/// An error has a number, and after the greeting also `#` and an SQLSTATE.
+/// The message of an error packet. It follows the error number, and after the greeting also `#` and an SQLSTATE.
 fn text_of(error: &[u8]) -> String {
     let text = match error {
         [_, _, _, b'#', _, _, _, _, _, text @ ..] | [_, _, _, text @ ..] => text,

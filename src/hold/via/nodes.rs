@@ -1,5 +1,8 @@
-//! More local ports, for the other listeners of a Redis Cluster. A port is opened when a reply first names its
-//! listener, and is like the port through which the reply has come.
+//! Opens further local ports of `hold` while the job runs, one for each node of a Redis Cluster.
+//!
+//! The gate has a listener for each node, and names them in its replies. When a reply first names a listener,
+//! `hold` opens a port for it, with the settings of the port through which the reply has come. `--catch` opens its
+//! ports here too.
 
 use std::collections::HashMap;
 use std::io;
@@ -37,7 +40,7 @@ pub(super) enum OpenPortError {
     Listening(#[from] io::Error),
 }
 
-/// Each port is an open file, and a process often may have only 1024.
+/// The most ports. Each is an open file, and a process often may have only 1024.
 const PORTS_MAX: usize = 256;
 
 impl NodePorts {
@@ -51,7 +54,7 @@ impl NodePorts {
         }
     }
 
-    /// Notes a port that the user has asked for, so that its listener gets no second one.
+    /// Registers a port of `--via`, so that its listener gets no second port.
     pub(super) fn add(&self, port: &LocalPort) {
         let (host, number) = port.gate.hosts[0].host_and_port();
         self.numbers
@@ -67,7 +70,8 @@ impl NodePorts {
         self.accepting.lock().is_none()
     }
 
-    /// For another thread: what `start` starts is ended with the ports.
+    /// Calls `start` unless the ports have ended. The mutex is held, so a task that another thread starts is ended
+    /// with them.
     pub(super) fn unless_ended(&self, start: impl FnOnce()) {
         let accepting = self.accepting.lock();
         if accepting.is_some() {
@@ -75,17 +79,18 @@ impl NodePorts {
         }
     }
 
-    /// Opens no more ports, and gives the tasks of the open ones.
+    /// Forbids new ports, and returns the tasks of the open ones.
     pub(super) fn end(&self) -> JoinSet<()> {
         self.accepting.lock().take().unwrap_or_default()
     }
 }
 
 impl LocalPort {
-    /// The local port for a listener that a reply at this port names. Without a host, it has that of this port's gate.
+    /// Finds or opens the local port for a listener that a reply names. Without `host`, the host of this port's
+    /// gate is used.
     ///
     /// # Errors
-    /// Why there is none.
+    /// There are too many ports, the address is invalid, or the port can't be opened.
     pub(super) fn for_listener(&self, host: Option<&str>, port: u16) -> Result<u16, OpenPortError> {
         let host = host.map_or_else(|| self.gate.hosts[0].host_and_port().0, str::to_ascii_lowercase);
         let nodes = &self.nodes;
@@ -104,7 +109,7 @@ impl LocalPort {
         Ok(number)
     }
 
-    /// Opens a port that belongs to the same way and gate as this one.
+    /// Opens a port that leads to `gate`. For the verdict it belongs to the same route and gate as this one.
     pub(super) fn open_copy(&self, gate: Endpoint, purpose: PortPurpose) -> io::Result<Arc<LocalPort>> {
         let nodes = &self.nodes;
         let mut accepting = nodes.accepting.lock();

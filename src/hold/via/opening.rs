@@ -1,4 +1,7 @@
-//! The start of a connection, in which `hold` reads whole messages of both sides.
+//! The first phase of a connection at a local port of `hold`: connecting to the gate, and the login of a database.
+//!
+//! In this phase `hold` reads whole messages from both sides through a [`RelaySocket`]. If the phase fails, the client gets an
+//! error in its own protocol. Otherwise `relay.rs` takes over.
 
 use std::io;
 use std::time::Duration;
@@ -15,13 +18,13 @@ use crate::net::{AsyncIoAdapter, DeadlineTimer, NetStream, TlsFailure, linger};
 use crate::report::RefusalKind;
 use crate::wire::MalformedError;
 
-/// The connection to the client or to the gate.
+/// A connection to the client or to the gate, with a buffer for received bytes.
 pub(super) struct RelaySocket {
     pub(super) stream: NetStream,
     inbox: ByteBuf,
 }
 
-/// Why a connection is not forwarded.
+/// Why a client's connection can't be relayed to the gate.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RelayOpenError {
     #[error("the client has left")]
@@ -37,7 +40,7 @@ pub(super) enum RelayOpenError {
 }
 
 impl RelayOpenError {
-    /// `None` if the client has given up by itself.
+    /// The failure to record for the verdict. `None` if the client has left by itself.
     pub(super) fn failure(&self, port: &LocalPort) -> Option<RequestFailure> {
         let why = match self {
             RelayOpenError::ClientLeft => return None,
@@ -47,7 +50,8 @@ impl RelayOpenError {
         Some(RequestFailure::new(RefusalKind::Temporary, &why))
     }
 
-    /// The libraries of Redis and MySQL connect again after a lost connection, but not after an error.
+    /// Whether to close without an error reply. Redis and MySQL libraries reconnect after a lost connection, not
+    /// after an error.
     fn is_shown_as_lost(&self, port: &LocalPort) -> bool {
         matches!(self, RelayOpenError::Unreachable(error) if outage::is_unavailable(error) || TlsFailure::is_denial(error))
             && matches!(port.gate.protocol, UrlProtocol::Redis | UrlProtocol::Mysql)
@@ -62,14 +66,14 @@ impl RelaySocket {
     }
 
     pub(super) fn of_client(socket: tokio::net::TcpStream) -> RelaySocket {
-        // Without this, the second part of an answer could wait 40 ms for an acknowledgement.
+        // Without this, the second part of a response could wait 40 ms for an acknowledgement.
         let _best_effort = socket.set_nodelay(true);
         let mut stream = NetStream::tcp(socket);
         stream.reset_on_drop();
         RelaySocket::new(stream)
     }
 
-    /// The next `len` bytes. They stay in the inbox. If the caller gives up the wait, no byte is lost.
+    /// Waits for the next `len` bytes, and leaves them in the buffer. This is cancel safe.
     pub(super) async fn peek(&mut self, len: usize) -> io::Result<&[u8]> {
         if len > MESSAGE_MAX {
             return Err(io::Error::other("it speaks another protocol"));
@@ -77,7 +81,7 @@ impl RelaySocket {
         self.stream.fill(&mut self.inbox, len).await
     }
 
-    /// As [`RelaySocket::peek`], but the bytes leave the inbox.
+    /// Waits for the next `len` bytes, and removes them from the buffer.
     pub(super) async fn take(&mut self, len: usize) -> io::Result<Vec<u8>> {
         let bytes = self.peek(len).await?.to_vec();
         self.inbox.consume(len);
@@ -98,7 +102,7 @@ impl RelaySocket {
         self.inbox.filled()
     }
 
-    /// What a client sends at once. `None` if it leaves without a byte.
+    /// The bytes that a client sends right after connecting. `None` if it leaves without a byte.
     pub(super) async fn first_bytes(&mut self) -> Option<&[u8]> {
         if let Ok(Err(_has_left)) = timeout(FIRST_BYTE_MAX, self.peek(1)).await {
             return None;
@@ -107,7 +111,8 @@ impl RelaySocket {
         Some(self.inbox.filled())
     }
 
-    /// Tells the client why its connection is not forwarded. `response` writes that in its protocol.
+    /// Tells the client why its connection is not relayed, and closes it. `response` encodes the error in the
+    /// client's protocol.
     pub(super) async fn refuse(
         mut self,
         why: RelayOpenError,
@@ -125,7 +130,7 @@ impl RelaySocket {
             }
             RelayOpenError::ElectionTimeout(error) => (Reason::StoreUnavailable, error.to_string()),
         };
-        // The clients of a cluster also try nodes that are down.
+        // An unreachable node of a cluster is not reported, because its clients also try nodes that are down.
         if reason == Reason::UpstreamUnreachable && port.purpose != PortPurpose::FromReply {
             port.report(PortEvent::Unreachable { why: message.clone() });
         }
@@ -133,7 +138,7 @@ impl RelaySocket {
             say!("{message}");
         }
         let response = response(reason, &format!("fencegate hold: {message}"));
-        // Without an answer, only a reset shows that something is wrong.
+        // Plain TCP has no error response. Dropping the socket sends a reset, which shows that something is wrong.
         if response.is_empty() {
             return;
         }
@@ -148,12 +153,12 @@ impl RelaySocket {
     }
 }
 
-/// Marks an error of the client's connection. All other errors count as the gate's.
+/// Converts an error of the client's connection. All unconverted I/O errors count as the gate's.
 pub(super) fn client_left(_: io::Error) -> RelayOpenError {
     RelayOpenError::ClientLeft
 }
 
-/// Connects to the gate of a URL that can have only one.
+/// Connects to the gate, for a protocol whose URL has only one host. It waits a few seconds for a restarting gate.
 pub(super) async fn connect(port: &LocalPort, client: &RelaySocket) -> Result<RelaySocket, RelayOpenError> {
     let reaching = port.connect_with_retries(|| client.has_left(), || port.gate.hosts[0].connect());
     Ok(RelaySocket::new(reaching.await?))
@@ -165,7 +170,7 @@ pub(super) async fn close(client: NetStream) {
     linger::close(client, &mut DeadlineTimer::default()).await;
 }
 
-/// How long a gate may take for its first answer, if the URL has another host to try.
+/// How long a gate may take for its first response, if the URL has another host to try.
 pub(super) const HOST_MAX: Duration = Duration::from_secs(5);
 const MESSAGE_MAX: usize = 256 * 1024;
 const FIRST_BYTE_MAX: Duration = Duration::from_secs(1);

@@ -1,5 +1,6 @@
-//! Waits a few seconds for a gate that is away, as in a restart. Only the start of a connection is tried again, before
-//! the gate has got a request of the job. So no request is sent twice.
+//! Lets a local port of `hold` wait a few seconds for an unreachable gate, so that a restart of the gate doesn't fail
+//! the job. Only the start of a connection is retried, before the gate has received a request of the job. So no request
+//! is sent twice.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::base::backoff::Backoff;
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
 
-/// Since when a gate is away. The connections of a port share it, so that a gate which stays away delays a job only once.
+/// Tracks since when a gate is unreachable. A port's connections share it, so that a long outage delays a job only
+/// once.
 #[derive(Default)]
 pub(in crate::hold) struct GateOutage(Mutex<Option<FailurePeriod>>);
 
@@ -23,7 +25,8 @@ struct FailurePeriod {
 }
 
 impl GateOutage {
-    /// Call this after a failed attempt. It pauses before the next one, or gives false if the time is over.
+    /// Call this after a failed attempt. It pauses and returns true, or returns false if the outage has lasted too
+    /// long.
     pub(in crate::hold) async fn wait(&self) -> bool {
         let may_return = self.record_failure(Instant::now()) < OUTAGE_MAX;
         if may_return {
@@ -32,7 +35,8 @@ impl GateOutage {
         may_return
     }
 
-    /// Gives the length of the absence. After a long time without an attempt, the gate may have been back.
+    /// Records a failure, and returns the length of the outage. After a long time without an attempt, a new outage
+    /// begins.
     fn record_failure(&self, now: Instant) -> Duration {
         let mut failures = self.0.lock();
         let recent = failures.filter(|known| now - known.last < OUTAGE_MAX);
@@ -43,7 +47,8 @@ impl GateOutage {
 }
 
 impl LocalPort {
-    /// Repeats `attempt` while the gate is away. The wait ends early with the job, or if the client `gives_up`.
+    /// Repeats `attempt` while the gate is unreachable. The retries end early with the job, or if the client
+    /// `gives_up`.
     pub(super) async fn connect_with_retries<T, F: Future<Output = io::Result<T>>>(
         &self,
         gives_up: impl Fn() -> bool,
@@ -62,8 +67,8 @@ impl LocalPort {
     }
 }
 
-/// Whether no gate has answered. The other errors are about TLS, the protocol or our own rights, and would come again.
-/// A name may be unknown while its container restarts, and that error has no kind.
+/// Whether the error means that no gate has answered. The excluded kinds are about TLS, the protocol or permissions,
+/// and would come again. A DNS error counts: it has no kind, and a name may be unknown while its container restarts.
 pub(super) fn is_unavailable(error: &io::Error) -> bool {
     use ErrorKind::{InvalidData, InvalidInput, Other, PermissionDenied, Unsupported};
     !matches!(
@@ -72,12 +77,12 @@ pub(super) fn is_unavailable(error: &io::Error) -> bool {
     )
 }
 
-/// An attempt that has timed out has waited long enough.
+/// Whether a retry is worthwhile. It isn't after a timeout, because that attempt has waited long enough.
 fn may_be_restarting(error: &io::Error) -> bool {
     is_unavailable(error) && error.kind() != ErrorKind::TimedOut
 }
 
-/// The same for a question or a claim. Both can be sent twice. The errors of HTTP have no kind.
+/// Whether to retry a query or a claim after this error. Both are safe to send twice. The errors of HTTP have no kind.
 pub(in crate::hold) fn is_retryable(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable(cause) => may_be_restarting(cause),

@@ -1,4 +1,7 @@
-//! Checks the process at the other end of a connection on this machine.
+//! Identifies the local process that has connected to a port of `hold`, and decides whether it may use the port.
+//!
+//! A port adds the lock's token to every request, so it must not serve other users, or the leftovers of an older job.
+//! The client's socket is found by sock_diag(7) or in `/proc`, and its process by the open files in `/proc`.
 
 mod descriptors;
 
@@ -45,7 +48,7 @@ pub(super) enum ClientDeniedError {
 /// Decides which clients may use the local ports. A check takes microseconds.
 #[derive(Debug)]
 pub(super) struct ClientFilter {
-    /// The lock's number, the list of several locks, or the mark of a followed command.
+    /// The value that this job has in its environment: its token, its list of tokens, or the random text of `--follow`.
     token: String,
     other_jobs: Mutex<OtherJobs>,
 }
@@ -67,8 +70,8 @@ impl ClientFilter {
 
     /// Checks that the client at `peer`, which has connected to the local `port`, is a process of this user or of the job.
     ///
-    /// A process that an earlier `hold` left behind may still write to its old port, which can belong to this
-    /// `hold` now. Such a process has another number in its environment, and is refused.
+    /// A process that an earlier `hold` left behind may still write to its old port number, which can belong to
+    /// this `hold` now. Such a process has another token in its environment, and is refused.
     ///
     /// # Errors
     /// Why the client is refused.
@@ -88,12 +91,13 @@ impl ClientFilter {
         }
     }
 
-    /// Finds a process that has this socket open and the token of another lock, and was not started by this
-    /// process. Processes with another number are rare, so this costs little.
+    /// Finds a process outside this job that has this socket open, and has another token in its environment. Such
+    /// processes are rare and their list is cached, so this costs little.
     fn find_other_job(&self, inode: u64) -> Option<i32> {
         let mut known = self.other_jobs.lock();
         if known.found_at.is_none_or(|at| at.elapsed() > CACHE_TIME) {
-            // `verify` opens a port for each of its requests. On a busy host, the searches would outlast its lease.
+            // Skip the search for our own clients. `verify` opens a port for each request, and on a busy host the
+            // searches would outlast its lease.
             let own_id = std::process::id().cast_signed();
             if has_open(own_id, inode) {
                 return None;
@@ -122,17 +126,17 @@ pub(super) async fn process_of(client: &RelaySocket, port: &LocalPort) -> Option
     spawn_blocking(move || process_of_job(peer, port)).await.ok()?
 }
 
-/// The file of a process's program.
+/// Opens the executable of a process.
 pub(super) fn program(id: i32) -> Option<fs::File> {
     inspect(id, || fs::File::open(format!("/proc/{id}/exe"))).ok()
 }
 
-/// A process's program and libraries with one of these words in their paths.
+/// Opens the executable and the libraries of a process whose paths have one of these words.
 pub(super) fn mapped_code(id: i32, words: &[&str]) -> Option<Vec<fs::File>> {
     let maps = inspect(id, || fs::read(format!("/proc/{id}/maps"))).ok()?;
     let maps = String::from_utf8_lossy(&maps);
     let code = maps.lines().filter(|line| line.contains(" r-xp "));
-    // After an upgrade, the new file stands for the deleted one.
+    // After a package upgrade the mapped file is deleted, so the new file at its path is used.
     let paths = code.filter_map(|line| Some(line.split_once('/')?.1.trim_end_matches(" (deleted)")));
     let wanted = paths.filter(|path| words.iter().any(|word| path.contains(word)));
     let open = |path| inspect(id, || fs::File::open(format!("/proc/{id}/root/{path}"))).ok();
@@ -162,8 +166,8 @@ fn find(peer: SocketAddr, port: u16) -> io::Result<Option<ClientSocket>> {
     Ok(socket.filter(|socket| socket.inode != 0))
 }
 
-/// This is slower than [`query_sock_diag`]: the tables have a line for each connection of the machine. They are read
-/// below `/proc/self`, because systemd's `ProcSubset=pid` hides `/proc/net`.
+/// Finds the socket in the kernel's TCP tables. This is slower than [`query_sock_diag`], because they have a line for each
+/// connection of the machine. They are read below `/proc/self`, because systemd's `ProcSubset=pid` hides `/proc/net`.
 fn search_tables(peer: SocketAddrV4, port: u16) -> io::Result<Option<ClientSocket>> {
     let own = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
     // A table can skip a line if other sockets are closed while it is read.
@@ -216,7 +220,8 @@ fn query_sock_diag(peer: SocketAddrV4, port: u16) -> io::Result<Option<ClientSoc
     }
 }
 
-/// A process that has changed its user without starting a program may hide its files. Then only the users are compared.
+/// Whether the process has this socket open. A process that has changed its user without an exec may hide its files.
+/// Then only the users of the process and the socket are compared.
 fn may_have(pid: i32, socket: ClientSocket) -> bool {
     match find_in_job(pid, socket.inode) {
         Ok(descriptor) => descriptor.is_some(),
@@ -226,7 +231,7 @@ fn may_have(pid: i32, socket: ClientSocket) -> bool {
     }
 }
 
-/// The lock's number, or the list of several locks, that a process got in its environment.
+/// The token, the list of tokens or the `--follow` text in a process's environment.
 fn token_of(pid: i32) -> Option<Vec<u8>> {
     let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
     let value_of = |name: &str| {
@@ -239,13 +244,13 @@ fn token_of(pid: i32) -> Option<Vec<u8>> {
     Some(list.unwrap_or(token).to_vec())
 }
 
-/// An address as the table `tcp` has it. The kernel prints each four bytes as they are in memory.
+/// Formats an address as `/proc/net/tcp` does. The kernel prints each four bytes as they are in memory.
 fn as_ipv4(address: SocketAddrV4) -> String {
     let ip = u32::from_ne_bytes(address.ip().octets());
     format!("{ip:08X}:{:04X}", address.port())
 }
 
-/// The same address as the table `tcp6` has it.
+/// Formats an IPv4-mapped address as `/proc/net/tcp6` does.
 fn as_ipv6(address: SocketAddrV4) -> String {
     let prefix = u32::from_ne_bytes([0, 0, 0xFF, 0xFF]);
     format!("{prefix:024X}{}", as_ipv4(address))
@@ -254,7 +259,7 @@ fn as_ipv6(address: SocketAddrV4) -> String {
 /// Finds the socket with these two ends in a table.
 fn find_line(table: &[u8], [local, remote]: [String; 2]) -> Option<ClientSocket> {
     let ends = format!(" {local} {remote} ");
-    // There may be thousands of lines.
+    // Search the bytes and don't parse each line, because there may be thousands.
     let at = memmem::find(table, ends.as_bytes())?;
     let line = table[at + ends.len()..].split(|byte| *byte == b'\n').next()?;
     let mut words = str::from_utf8(line).ok()?.split_ascii_whitespace();
@@ -264,7 +269,7 @@ fn find_line(table: &[u8], [local, remote]: [String; 2]) -> Option<ClientSocket>
     Some(ClientSocket { user, inode })
 }
 
-/// After this time, new processes with another number are noticed.
+/// How long the list of processes with another token is cached.
 const CACHE_TIME: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

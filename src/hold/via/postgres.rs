@@ -1,5 +1,7 @@
-//! PostgreSQL: puts the token into the options of the startup packet, and finds the gate's errors among the
-//! answers. A session that is older than the command's term gets the token by a `SET`.
+//! Relays a PostgreSQL connection from the job to a gate, at a local port of `hold`.
+//!
+//! It adds the token to the options of the startup packet, and reports the gate's refusals, which decide the job's exit
+//! code. Under `--follow`, a session may begin before the command leads. It then gets the token later, by a `SET`.
 
 mod batches;
 pub(super) mod direct;
@@ -34,19 +36,19 @@ use crate::wire::postgres::{
 };
 use crate::wire::report::{FENCING_PARAMETER, FencingStatus, QUESTION_OPTION};
 
-/// A ReadyForQuery ends the answer to a request.
+/// The state of one relayed session. Each ReadyForQuery message ends the response to one request.
 #[derive(Default)]
 struct PostgresRelay {
     has_token: bool,
     is_psql: bool,
     database: Option<JobRequestTarget>,
-    /// What the last ReadyForQuery has said.
+    /// The transaction status in the last ReadyForQuery.
     is_in_transaction: AtomicBool,
     /// The client has got an error for a request, and waits for a ReadyForQuery or for the end.
     awaits_ready: AtomicBool,
 }
 
-/// A connection whose first packet the gate has got.
+/// A connection whose first packet was sent to the gate.
 struct OpenedPostgresRelay {
     gate: RelaySocket,
     protocol: PostgresRelay,
@@ -54,7 +56,8 @@ struct OpenedPostgresRelay {
     uses_sasl: bool,
 }
 
-/// A query of `hold` itself has this, and learns by it whether it has succeeded.
+/// The metadata of a request. It is set only for a query that `hold` sends itself, and passes back whether that
+/// succeeded.
 type OwnQueryResult = Option<oneshot::Sender<bool>>;
 
 pub(super) async fn serve(client: RelaySocket, port: &LocalPort) {
@@ -83,7 +86,8 @@ pub(super) async fn serve(client: RelaySocket, port: &LocalPort) {
     relay(&opened.protocol, &session, client, opened.gate).await;
 }
 
-/// The error counts only if the client doesn't try again without TLS.
+/// Sends `error` to the client and closes. That counts against the job only if the client doesn't try again
+/// without TLS.
 async fn end_tls_attempt(
     tls: TlsAttempt<'_>,
     mut client: RelaySocket,
@@ -133,7 +137,8 @@ impl RelayProtocol for PostgresRelay {
         session: &RelaySession<'_, OwnQueryResult>,
     ) -> Result<(), BrokenSide> {
         let ended = self.pass_responses(messages, session).await;
-        // If psql sees the end together with an answer, it drops the rest of its script. Its next statement must count.
+        // If psql sees the close together with a response, it silently drops the rest of its script. So wait for
+        // its next statement, which then counts as failed.
         if self.is_psql && session.port.is_strict && !self.awaits_ready.load(Relaxed) {
             let _is_idle = timeout(NEXT_STATEMENT_MAX, session.client_goes_on()).await;
         }
@@ -203,7 +208,8 @@ impl PostgresRelay {
         session.finish(RequestOutcome::Refused(session.port.refused(refusal, true)));
     }
 
-    /// Gives the token to an open session. A transaction may have read before the older writes had settled.
+    /// Gives the token to a session that began before the term. A session in a transaction is reset instead,
+    /// because it may have read before the older writes had settled.
     async fn set_token(
         &self,
         own: &PresentedTokens,
@@ -213,7 +219,7 @@ impl PostgresRelay {
         if self.is_in_transaction.load(Relaxed) || !session.is_idle() {
             return Err(session.outdated("it is in a transaction"));
         }
-        // No name and no value has a quote of its kind.
+        // No escaping is needed: the name has no double quote, and the values have no single quote.
         let lock = own.name().map(|name| format!("SET fencegate.lock = '{name}'; "));
         let name = session.port.token_name(TOKEN).replace('.', "\".\"");
         let query = format!("{}SET \"{name}\" = '{}'\0", lock.unwrap_or_default(), own.token());
@@ -233,7 +239,8 @@ impl PostgresRelay {
     }
 }
 
-/// Reports and forwards messages up to one at whose kind it `stops`. False if the client ends its side before.
+/// Reports and forwards the client's messages, until `stops` is true for a message's type. False if the client
+/// ends first.
 async fn pass_requests(
     messages: &mut RelayDirection,
     batches: &mut PostgresRequestTracker,
@@ -261,7 +268,7 @@ async fn pass_requests(
     }
 }
 
-/// The oldest request has its whole answer. `is_undone` after an error or a rollback.
+/// Reports that the oldest request has its whole response. `is_undone` is true after an error or a rollback.
 fn report_ready(status: u8, is_undone: bool, session: &RelaySession<'_, OwnQueryResult>) {
     if session.is_idle() {
         return;
@@ -280,7 +287,7 @@ fn report_ready(status: u8, is_undone: bool, session: &RelaySession<'_, OwnQuery
     }
 }
 
-/// `error` is the store's own.
+/// Classifies a login that the store itself has answered with `error`.
 fn outcome_of_login(error: &[u8]) -> RequestOutcome {
     match is_unavailable(error) {
         true => RequestOutcome::Failed(RequestFailure::new(
@@ -291,17 +298,18 @@ fn outcome_of_login(error: &[u8]) -> RequestOutcome {
     }
 }
 
-/// Whether an error says that no session can begin now.
+/// Whether an error has the SQLSTATE 57P03 (`cannot_connect_now`).
 fn is_unavailable(error: &[u8]) -> bool {
     error.split(|byte| *byte == 0).any(|field| field == b"C57P03")
 }
 
-/// After a malformed header, nothing can be read any more.
+/// The length of the next message. After a malformed header, the whole rest of the stream counts as one message.
 fn len_of(bytes: &[u8]) -> Option<usize> {
     header(bytes).map_or(Some(usize::MAX), |header| Some(header?.1))
 }
 
-/// The reason and the detail, if the gate has sent this error. SQL can raise any code and text, but not as FATAL.
+/// The refusal, if the gate has sent this error. SQL code can raise any SQLSTATE and text, but not with the
+/// severity FATAL.
 fn refusal(fields: &[u8]) -> Option<GateRefusal> {
     let field = |kind: u8| {
         fields
@@ -330,7 +338,8 @@ async fn open(
     }
 }
 
-/// Only the gate with this session knows the key. Each one closes the connection.
+/// Sends a cancel request to all gates, because only the one with the session knows its key. Each closes the
+/// connection.
 async fn cancel(packet: &[u8], port: &LocalPort) -> Result<RelaySocket, RelayOpenError> {
     let (last, others) = port.gate.hosts.split_last().expect("a URL has a host");
     for place in others {
@@ -396,7 +405,7 @@ fn effect_of_login(startup: &StartupMessage) -> RequestEffect {
     }
 }
 
-/// Tries the gates in their order. As libpq does, it leaves one that can't take a session now.
+/// Tries the gates in their order. Like libpq, it skips one that can't accept a session now.
 async fn first_that_serves(
     others: &[EndpointHost],
     last: &EndpointHost,

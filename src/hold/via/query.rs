@@ -1,5 +1,8 @@
-//! Asks one gate what it would do with a write: see `wire/report.rs`. A store at that address gets nothing that
-//! could change it.
+//! Asks a gate what it would do with a write, without sending one. The gate's response is a [`GateReport`], which names
+//! the write's resources and says whether they are fenced. Each protocol has its own form of the query (see
+//! `wire/report.rs`), and none can change a real store at that address.
+//!
+//! This file also has [`InternalPort`], a local port for database clients inside this process.
 
 use std::io;
 use std::sync::Arc;
@@ -17,23 +20,24 @@ use crate::net::{NetStream, dial};
 use crate::report::{GateRefusal, GateReport, LoginKind};
 use crate::wire::report::{LOGIN_FIELD, QUESTION_FIELD, QUESTION_OPTION, REPORT_FIELD, WRITE};
 
-/// A write.
+/// Describes the write that the gate is asked about.
 #[derive(Clone, Copy)]
 pub(crate) struct ReportQuery<'q> {
-    /// An encoded path, a key, or a database. Plain TCP has the resource of its URL.
+    /// An encoded path, a key, or a database. Plain TCP ignores it, and uses the resource in the gate's URL.
     pub(crate) name: &'q str,
-    /// Redis knows only `PUT` and `DELETE`. Other protocols than HTTP ignore it.
+    /// The HTTP method. For Redis, `DELETE` stands for `DEL` and any other for `SET`. The other protocols ignore it.
     pub(crate) method: &'q str,
-    /// For HTTP, if it is not the gate's name.
+    /// The HTTP `Host`, if it is not the gate's name.
     pub(crate) host: Option<&'q str>,
 }
 
-/// Why there is no report.
+/// Why a query has brought no report.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ReportQueryError {
     #[error("{NO_GATE}")]
     NoGate,
-    /// The connection has ended without an answer. A store may do that, and so does a balancer whose gate is away.
+    /// The connection has ended without a response. A store may do that, and so does a load balancer whose gate is
+    /// down.
     #[error("{NO_GATE}")]
     Closed,
     #[error("the gate refuses to say what it fences: {0}")]
@@ -46,7 +50,7 @@ pub(crate) enum ReportQueryError {
 }
 
 impl ReportQueryError {
-    /// Whether a gate that restarts would explain it.
+    /// Whether a restart of the gate would explain the error, so that a retry may help.
     pub(in crate::hold) fn is_retryable(&self) -> bool {
         match self {
             ReportQueryError::Closed => true,
@@ -56,7 +60,7 @@ impl ReportQueryError {
     }
 }
 
-/// A local port for the clients in this process. It prints nothing.
+/// A local port for clients in this process. It adds the token as a port of `--via` does, but prints no warnings.
 pub(crate) struct InternalPort {
     pub(crate) number: u16,
     ports: LocalPorts,
@@ -82,19 +86,19 @@ impl InternalPort {
 
     pub(crate) fn without_token(gate: &Endpoint) -> io::Result<InternalPort> {
         let term = HolderTerm::awaited("fencegate".as_ref());
-        // No request waits for the answer of an election.
+        // Mark all queries as answered, so that no request waits for an election.
         term.record_not_leading(u64::MAX - 1);
         InternalPort::open(gate, &Arc::new(term), DEFAULT_HEADER)
     }
 
-    /// Only for a gate whose marks end with it.
+    /// Opens a port that presents the token 1 without a lock. Use it only for a temporary gate whose marks end with it.
     pub(crate) fn with_made_up_token(gate: &Endpoint, lock: Option<&str>) -> io::Result<InternalPort> {
         let program = "fencegate-init".as_ref();
         let term = HolderTerm::of(PresentedTokens::made_up(lock, program), program);
         InternalPort::open(gate, &Arc::new(term), DEFAULT_HEADER)
     }
 
-    /// If the port could not reach the gate, that is the cause of a client's error.
+    /// Replaces a client's error with the port's own, if the port could not reach the gate.
     pub(crate) fn cause_of(&self, error: ClientError) -> ClientError {
         let own = self.ports.ports[0].connect_error.lock().take();
         own.map_or(error, ClientError::at_connect)
@@ -121,12 +125,12 @@ impl<'q> ReportQuery<'q> {
         }
     }
 
-    /// The URL has one host.
+    /// Sends the query without a login. The URL of `gate` must have only one host.
     pub(crate) async fn send(self, gate: &Endpoint) -> Result<GateReport, ReportQueryError> {
         self.send_with_login(gate, &[]).await
     }
 
-    /// Asks each host, and waits a few seconds if all are away.
+    /// Sends the query to each host. It retries for a few seconds while all are unreachable.
     pub(in crate::hold) async fn send_to_all(
         self,
         hosts: &[Endpoint],
@@ -143,7 +147,8 @@ impl<'q> ReportQuery<'q> {
         }
     }
 
-    /// As [`ReportQuery::send`], with the job's login, if the gate checks logins. Only then does it say how large its marks are.
+    /// Like [`ReportQuery::send`], but with the job's login if the gate checks logins. Only then does the report show
+    /// how large the gate's marks are.
     pub(crate) async fn send_as_job(self, gate: &Endpoint) -> Result<GateReport, ReportQueryError> {
         let report = self.send(gate).await?;
         match report.logins.is_empty() {
@@ -157,7 +162,7 @@ impl<'q> ReportQuery<'q> {
         gate: &Endpoint,
         logins: &[LoginKind],
     ) -> Result<GateReport, ReportQueryError> {
-        // Before the time limit begins, because the source of a role has its own.
+        // Get the login before the timeout starts, because fetching a role's keys has its own timeout.
         let login = gate
             .http_login(logins)
             .await
@@ -250,7 +255,8 @@ impl<'q> ReportQuery<'q> {
             self.name
         };
         let query = format!("{WRITE}{}", login.user.unwrap_or_default());
-        // If the login reaches a server, it fails there. `connection_control` delays a name longer after each failure.
+        // Use a random user, whose login fails at a real server. `connection_control` delays a name longer after
+        // each failure.
         let user = format!("{NOBODY}_{:08x}", getrandom::u32().unwrap_or_default());
         let asking = mysql_greeting::query_gate(gate, (&user, database), &query);
         let error = asking.await.map_err(ClientError::at_connect)?;
@@ -261,7 +267,8 @@ impl<'q> ReportQuery<'q> {
     }
 }
 
-/// The inner error is for a server that has not answered as a gate.
+/// The outer error is a failed connection or a refusal. The inner error is for a server that has not answered as a
+/// gate.
 type ReportQueryResult = Result<Result<GateReport, ReportQueryError>, ClientError>;
 
 async fn over_tcp(gate: &Endpoint) -> ReportQueryResult {
@@ -278,7 +285,8 @@ fn read(text: Option<&str>) -> Result<GateReport, ReportQueryError> {
     text.and_then(GateReport::read).ok_or(ReportQueryError::NoGate)
 }
 
-/// A database's gate answers in an error. Another server has its own errors, or closes the connection.
+/// Extracts the report from an error, in which a database's gate sends it. A real server sends its own error, or
+/// closes.
 fn report_in(error: ClientError) -> ReportQueryResult {
     match error {
         ClientError::Rejected { message, .. } => Ok(read(Some(&message))),

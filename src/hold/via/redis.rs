@@ -1,8 +1,11 @@
-//! Redis: sends the token before the first command, and again after each `RESET`, because the gate forgets it
-//! then. `CLIENT REPLY SKIP` suppresses the answer to the token, so that the client gets no reply that it
-//! doesn't expect.
+//! Relays a Redis connection from the job to a gate, at a local port of `hold`.
 //!
-//! `hold` carries out the client's own `CLIENT REPLY` itself. Otherwise the gate would keep its refusals back.
+//! It sends the token in a `FENCE` command before the client's first command. It does so again after each `RESET`,
+//! because the gate forgets the token then. `CLIENT REPLY SKIP` suppresses the reply, which the client wouldn't
+//! expect.
+//!
+//! `hold` emulates the client's own `CLIENT REPLY`, and doesn't forward it. Otherwise the gate would suppress its
+//! refusals too, and `hold` needs these to decide the job's exit code.
 
 mod cluster;
 mod commands;
@@ -33,7 +36,7 @@ use crate::wire::resp::{CommandParser, CommandStatus};
 use crate::wire::steps::WHOLE_MAX;
 
 struct RedisRelay<'p> {
-    /// The token that the gate has got at the start.
+    /// The token that was sent to the gate when the connection opened.
     presented: Option<&'p PresentedTokens>,
 }
 
@@ -66,8 +69,9 @@ pub(super) async fn serve(mut client: RelaySocket, port: &LocalPort) {
     }
 }
 
-/// Connects and sends the token. The gate's push shows that it has taken the connection. Until then the client's
-/// commands stay here, so that a connection which is closed at once can be tried again.
+/// Connects to the gate, sends the token, and waits for the gate's push message, which shows that it has accepted
+/// the connection. No command of the client is forwarded before that, so a connection that is closed at once can
+/// be retried.
 async fn open(port: &LocalPort, presented: Option<&PresentedTokens>) -> io::Result<RelaySocket> {
     let mut gate = RelaySocket::new(port.gate.hosts[0].connect().await?);
     if port.purpose == PortPurpose::FromReply {
@@ -113,7 +117,7 @@ fn expect_unsent(mut bytes: &[u8], session: &RelaySession<'_, RedisCommandMeta>)
     }
 }
 
-/// The first write among the commands of a client that has left.
+/// Describes the first write among the commands of a client that has left.
 pub(super) async fn unread_write(client: &mut RelaySocket) -> Option<String> {
     let mut bytes = client.remains().await;
     let mut requests = CommandParser::default();
@@ -152,7 +156,7 @@ impl RelayProtocol for RedisRelay<'_> {
                 if !requests.is_passing()
                     && let len @ 1.. = finder.forward(&client.received[at..], &commands, &mut out, session)
                 {
-                    // The parser may have seen the start of the first command.
+                    // Reset the parser, because it may have seen the start of the series' first command.
                     (requests, at) = (CommandParser::default(), at + len);
                     continue;
                 }
@@ -178,7 +182,7 @@ impl RelayProtocol for RedisRelay<'_> {
             client.send(&out).await?;
             out.clear();
             if !is_readable {
-                // The gate tells the client the error.
+                // Pass the rest on unparsed. The gate sends the client the error.
                 return client.pass_all().await;
             }
             if !client.receive().await? {
@@ -259,7 +263,8 @@ fn take_command(
     Ok(Some(len))
 }
 
-/// How much of a command is kept before its start is forwarded. A script must be whole, because its hash names it.
+/// How much of a command is buffered before its start is forwarded. A script must be complete, because its hash
+/// identifies it.
 fn kept_max(requests: &CommandParser, received: &[u8]) -> usize {
     let is_eval = requests
         .word(received, 0)
@@ -271,5 +276,5 @@ fn kept_max(requests: &CommandParser, received: &[u8]) -> usize {
     }
 }
 
-/// A store sends no push, and neither does a gate before version 0.7.
+/// The longest wait for the gate's push message. A real store sends none, and neither does a gate before version 0.7.
 const PUSH_MAX: Duration = Duration::from_millis(500);

@@ -1,4 +1,7 @@
-//! Runs both directions of one connection, and reports how it ends.
+//! Runs both directions of one connection between the job and a gate, at a local port of `hold`. The protocol-specific
+//! work is behind [`RelayProtocol`].
+//!
+//! If the client leaves, the responses to its writes are still read, because a refusal decides the job's exit code.
 
 use std::future::poll_fn;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -14,12 +17,12 @@ use super::session::RelaySession;
 use super::waits::{self, DelayedRequest};
 use crate::hold::verdict::{ConnectionEvent, ConnectionTracker, RelayEnd};
 
-/// How one protocol is forwarded. Each function returns when its sender has ended its side.
+/// The protocol-specific part of the relay. Each direction's function returns when its sender has ended its side.
 pub(super) trait RelayProtocol: Sync {
-    /// What the reader of an answer has to know about its request.
+    /// The metadata of a request: the facts that are needed when its response comes.
     type Meta: Send;
 
-    /// The gate has reset the connection. If this returns true, the client's connection is reset too.
+    /// Called when the gate has reset the connection. If this returns true, the client's connection is reset too.
     fn passes_reset(&self) -> bool {
         false
     }
@@ -31,7 +34,7 @@ pub(super) trait RelayProtocol: Sync {
         session: &RelaySession<'_, Self::Meta>,
     ) -> impl Future<Output = Result<(), BrokenSide>> + Send;
 
-    /// Forwards the gate's answers, and reports them.
+    /// Forwards the gate's responses, and reports them.
     fn relay_responses(
         &self,
         responses: &mut RelayDirection,
@@ -39,7 +42,7 @@ pub(super) trait RelayProtocol: Sync {
     ) -> impl Future<Output = Result<(), BrokenSide>> + Send;
 }
 
-/// What is left to do with both connections.
+/// How both connections are closed after the relay.
 enum CloseMode {
     InOrder,
     Reset,
@@ -54,7 +57,7 @@ pub(super) async fn relay<D: RelayProtocol>(
 ) {
     let socket = gate.stream.tcp_socket().map(AsRawFd::as_raw_fd);
     let (mut requests, mut responses) = RelayDirection::pair(client, gate);
-    // SAFETY: these two own the socket, and outlive its use below.
+    // SAFETY: `requests` and `responses` own the socket, and outlive its use below.
     let socket = socket.map(|socket| unsafe { BorrowedFd::borrow_raw(socket) });
     let nodes = &session.port.nodes;
     let (end, closing) = tokio::select! {
@@ -80,7 +83,7 @@ async fn forward<D: RelayProtocol>(
     let client = requests.sender();
     let gate = responses.sender();
     let mut forwarding = pin!(forward_requests(protocol, session, requests).fuse());
-    // Only the other branches change what this one looks at, so it needs no waker.
+    // This needs no waker, because only the other branches of the `select!` change the condition.
     let abandoned = poll_fn(|_| match is_abandoned(session, &client) {
         true => Poll::Ready(()),
         false => Poll::Pending,
@@ -102,7 +105,8 @@ async fn forward<D: RelayProtocol>(
     }
     session.end_responses(gate.is_broken(), gate.is_reset());
     if session.port.is_strict && !forwarding.is_terminated() {
-        // An idle client may notice the end only after its next request. That one must count too.
+        // An idle client may notice the end only at its next request. Keep reading, so that this request counts as
+        // failed.
         responses.end().await;
         gate.dismiss();
         let mut finishing = session.port.nodes.finishing.clone();
@@ -130,19 +134,19 @@ async fn forward_requests<D: RelayProtocol>(
         Err(BrokenSide::Sender) if session.with_tracker(ConnectionTracker::is_opaque) == Some(true) => {
             return CloseMode::Reset;
         }
-        // Also if the client has left, its writes reach the gate, and their answers are read. The gate doesn't
-        // finish a write that has come in part.
+        // Even if the client has left, its writes reach the gate, and their responses are read. The gate doesn't
+        // complete a write that has arrived only in part.
         Ok(()) | Err(BrokenSide::Sender) => {
             requests.end().await;
             session.report(ConnectionEvent::ClientEnded);
         }
-        // The gate may have sent an answer before it ended the connection.
+        // The gate may have sent a response before it ended the connection.
         Err(BrokenSide::Receiver) => {}
     }
     CloseMode::InOrder
 }
 
-/// Whether the client has left, and the rest of the answers is of no use.
+/// Whether the client has left, and the remaining responses can't change the verdict.
 fn is_abandoned<N>(session: &RelaySession<'_, N>, client: &SideHealth) -> bool {
     client.is_broken()
         && session.with_tracker(|own| own.needs_responses(session.port.is_strict)) != Some(true)

@@ -1,4 +1,5 @@
-//! Passes the events of all local ports to the one [`JobJudge`], with the time.
+//! Passes the events of all local ports of `hold` to the one [`JobJudge`], which later decides the job's exit code. The
+//! judge is pure, so this adds the current time, and prints the warnings that the judge returns.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -73,7 +74,8 @@ impl LocalPort {
         self.report_on(connection, ConnectionEvent::Closed(None));
     }
 
-    /// A request has passed. `fencing` is what its answer says, if that is a gate's.
+    /// Reports a request that was not refused. `fencing` is the gate's statement whether it was fenced, if the
+    /// response has one.
     pub(super) fn report_fencing(&self, what: impl Into<String>, fencing: Option<FencingStatus>) {
         self.report(PortEvent::Passed {
             what: what.into(),
@@ -82,7 +84,7 @@ impl LocalPort {
         });
     }
 
-    /// Adds the cure to a refusal.
+    /// Adds the hint for the user to a refusal.
     pub(super) fn refused(&self, refusal: GateRefusal, counts_for_reads: bool) -> RefusalWithHint {
         RefusalWithHint {
             hint: self.term.hint(&refusal.cause_first()),
@@ -91,7 +93,7 @@ impl LocalPort {
         }
     }
 
-    /// Whether no answer has shown what is at the gate's address.
+    /// Whether no response has shown yet if there is a gate at the address.
     pub(super) fn is_gate_unknown(&self) -> bool {
         self.reporter.judge().gate(self.id).is_unknown()
     }

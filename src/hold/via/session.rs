@@ -1,4 +1,8 @@
-//! What both directions of a connection share: its name at the judge, and a note for each request that waits.
+//! The state that both directions of a relayed connection share, at a local port of `hold`.
+//!
+//! One direction reports each request here, and the other its response. The reports go to the
+//! [`JobJudge`](crate::hold::verdict::JobJudge), which later decides the job's exit code. A queue keeps the protocol's
+//! metadata for each request until its response comes.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -14,18 +18,18 @@ use crate::hold::verdict::{
     RequestFailure, RequestOutcome, RequestSeries, WriteFingerprint, WritePart,
 };
 
-/// `N` is what the reader of an answer has to know about its request.
+/// One relayed connection. `N` is the metadata of a request: the facts that are needed when its response comes.
 pub(super) struct RelaySession<'p, N> {
     pub(super) port: &'p LocalPort,
     id: JobConnectionId,
-    /// Its address, until `hold` has looked for its command line. Plain TCP needs none.
+    /// The client's address, until `hold` has looked up its command line. Plain TCP needs none.
     client: Mutex<Option<SocketAddr>>,
-    /// The oldest first. The judge has the requests themselves.
+    /// The metadata of the unanswered requests, the oldest first. The judge has the requests themselves.
     metas: Mutex<VecDeque<N>>,
 }
 
 impl<'p, N> RelaySession<'p, N> {
-    /// Call [`RelaySession::close`] at the end. Until then, the judge keeps the connection.
+    /// Reports a new connection. Call [`RelaySession::close`] at its end; until then, the judge keeps its state.
     pub(super) fn open(port: &'p LocalPort, client: Option<SocketAddr>) -> Self {
         let session = RelaySession {
             port,
@@ -37,7 +41,7 @@ impl<'p, N> RelaySession<'p, N> {
         session
     }
 
-    /// For the events that neither add nor end a request.
+    /// Reports an event. Events that add or end a request have their own methods, which also update the queue.
     pub(super) fn report(&self, event: ConnectionEvent) {
         self.prepare_for(&event);
         self.port.report_on(self.id, event);
@@ -50,7 +54,7 @@ impl<'p, N> RelaySession<'p, N> {
         }
     }
 
-    /// Tells the judge the client's command line, which only `--strict` needs.
+    /// Reports the hash of the client's command line, once. Only `--strict` needs it.
     pub(super) fn report_command_line(&self) {
         let client = self.client.lock().take().filter(|_| self.port.is_strict);
         // This may search the open files of all the job's processes.
@@ -68,18 +72,18 @@ impl<'p, N> RelaySession<'p, N> {
         }
     }
 
-    /// Reports bytes that `hold` can't read as a request. They may be a write, and no other one repeats it.
+    /// Reports bytes that `hold` can't parse as a request. They may be a write, and no other connection can repeat it.
     pub(super) fn begin_unreadable_request(&self, what: &str, meta: N) {
         let effect = RequestEffect::Unknown(self.fingerprint());
         self.begin_request(JobRequest::new(what.into(), false).with(effect, None), meta);
     }
 
-    /// No other connection has the same.
+    /// A fingerprint that is unique to this connection.
     pub(super) fn fingerprint(&self) -> WriteFingerprint {
         WriteFingerprint::of(self.id.serial)
     }
 
-    /// Ends a session that has not reached the gate.
+    /// Fails all waiting requests and closes the session. This is for a session that has not reached the gate.
     pub(super) fn fail_all(&self, failure: &RequestFailure) {
         while !self.is_idle() {
             self.finish(RequestOutcome::Failed(failure.clone()));
@@ -87,7 +91,8 @@ impl<'p, N> RelaySession<'p, N> {
         self.close(None);
     }
 
-    /// The gate has ended its side. In Redis and MySQL, that may be its only sign of an outage.
+    /// Reports that the gate has closed while a request waits. In Redis and MySQL, that may be the only sign of an
+    /// outage.
     pub(super) fn report_end_of_gate(&self) {
         let waits = |own: &ConnectionTracker| {
             !own.has_client_ended()
@@ -106,14 +111,14 @@ impl<'p, N> RelaySession<'p, N> {
         self.report(ConnectionEvent::Sent(request));
     }
 
-    /// The same for many requests, each with its note.
+    /// Reports many pipelined requests at once, before they are sent. `metas` has the metadata of each.
     pub(super) fn begin_series(&self, series: RequestSeries, metas: impl Iterator<Item = N>) {
         self.metas.lock().extend(metas);
         let reporter = &self.port.reporter;
         reporter.judge().record_series(self.id, series, reporter.now());
     }
 
-    /// Reports [`RequestOutcome::Done`] for the oldest requests, as long as `is_done` is true for their notes.
+    /// Reports [`RequestOutcome::Done`] for the oldest requests, as long as `is_done` is true for their metadata.
     pub(super) fn finish_while(&self, mut is_done: impl FnMut(&N) -> bool) {
         let mut metas = self.metas.lock();
         let count = metas.iter().take_while(|meta| is_done(meta)).count();
@@ -126,13 +131,13 @@ impl<'p, N> RelaySession<'p, N> {
         }
     }
 
-    /// Reports how the oldest request has ended, before the client learns it. Returns its note.
+    /// Reports how the oldest request has ended, before the client learns it. Returns its metadata.
     pub(super) fn finish(&self, outcome: RequestOutcome) -> Option<N> {
         self.report(ConnectionEvent::Finished(outcome));
         self.metas.lock().pop_front()
     }
 
-    /// No more answers come.
+    /// Reports that no more responses come.
     pub(super) fn end_responses(&self, is_broken: bool, is_reset: bool) {
         self.metas.lock().clear();
         self.report(ConnectionEvent::GateEnded { is_broken, is_reset });
@@ -154,7 +159,8 @@ impl<'p, N> RelaySession<'p, N> {
         self.metas.lock().back_mut().map(read)
     }
 
-    /// Ends when a request is open, or the client has left. The same task reads the requests first, so this needs no waker.
+    /// Waits until the client sends a request or leaves. This needs no waker, because the same task reads the
+    /// requests first.
     pub(super) async fn client_goes_on(&self) {
         poll_fn(|_| {
             match self.is_idle() && self.with_tracker(ConnectionTracker::has_client_ended) == Some(false) {
@@ -165,17 +171,18 @@ impl<'p, N> RelaySession<'p, N> {
         .await;
     }
 
-    /// The name of the oldest request.
+    /// The description of the oldest request.
     pub(super) fn oldest_request_name(&self) -> Option<String> {
         self.with_tracker(|connection| Some(connection.oldest()?.request.what.clone()))?
     }
 
-    /// Reads what the judge knows of this connection. `None` if it is over.
+    /// Reads the judge's state of this connection. `None` if the connection is over.
     pub(super) fn with_tracker<T>(&self, read: impl FnOnce(&ConnectionTracker) -> T) -> Option<T> {
         self.port.reporter.judge().connection(self.id).map(read)
     }
 
-    /// Forwards requests that can't get a token later. If they have none, their connection ends when the term begins.
+    /// Runs `forwarding` for a protocol that takes a token only at a connection's start. Under `--follow`, a connection
+    /// without a token is reset when the command's term begins.
     pub(super) async fn until_outdated(
         &self,
         has_token: bool,
@@ -188,7 +195,7 @@ impl<'p, N> RelaySession<'p, N> {
         }
     }
 
-    /// Says why a connection that is older than the term has to end.
+    /// Warns that a connection from before the command's term is reset, and returns the error that resets it.
     pub(super) fn outdated(&self, why: &str) -> BrokenSide {
         self.port.warnings.once(
             "a connection from before the command's term is reset",

@@ -1,4 +1,8 @@
-//! Describes statements of SQL as requests, also those that a session has prepared.
+//! Describes the job's SQL statements as requests, for the verdict of `hold` on the job's writes. PostgreSQL and MySQL
+//! share this code.
+//!
+//! Under `--strict`, each statement is classified, and a write gets a fingerprint by which its repetition is
+//! recognised. Prepared statements are remembered, so that an execution can be described by the statement's text.
 
 use std::collections::HashMap;
 
@@ -11,13 +15,13 @@ use crate::wire::steps::WHOLE_MAX;
 #[derive(Clone)]
 pub(super) struct StatementInfo {
     verb: Option<String>,
-    /// [`RequestEffect::None`] without `--strict`.
+    /// Always [`RequestEffect::None`] without `--strict`.
     effect: RequestEffect,
-    /// How many it has, if it is a prepared statement of MySQL.
+    /// The number of parameters, if this is a prepared statement of MySQL.
     pub(super) parameters: usize,
-    /// Of the whole text of a write. The caller adds the rest of a long one.
+    /// The hash of a write's whole text. The caller adds the rest of a long one.
     pub(super) text: StreamHasher,
-    /// Of the values that MySQL has got ahead of the next execution.
+    /// The hash of the values that were sent to MySQL ahead of the next execution (`COM_STMT_SEND_LONG_DATA`).
     pub(super) long_data: StreamHasher,
 }
 
@@ -33,7 +37,7 @@ pub(super) struct SqlWrite {
     reads_file: bool,
 }
 
-/// Tells the judge the parts of a session's writes: their statements, values and files.
+/// Reports the parts of a session's writes for hashing: their statements, values and files.
 #[derive(Default)]
 pub(super) struct SqlWriteReporter {
     /// The latest statement, if it writes.
@@ -42,7 +46,7 @@ pub(super) struct SqlWriteReporter {
 }
 
 impl SqlWrite {
-    /// For a write whose text `hold` doesn't have.
+    /// A write whose SQL text `hold` doesn't have, such as a function call.
     pub(super) fn of_call(head: WriteFingerprint) -> SqlWrite {
         SqlWrite {
             head,
@@ -50,7 +54,7 @@ impl SqlWrite {
         }
     }
 
-    /// Tells the judge that the newest request prepares it.
+    /// Reports that the newest request prepares this write.
     pub(super) fn report_prepared<N>(self, session: &RelaySession<'_, N>) {
         session.report_part(WritePart::Prepared(self.head));
     }
@@ -66,7 +70,7 @@ impl SqlWriteReporter {
     }
 
     pub(super) fn add<N>(&mut self, data: &[u8], session: &RelaySession<'_, N>) {
-        // A later statement of the same text has asked for a file.
+        // Data after the end of a write means that a later statement in the same text has asked for a file.
         if !self.is_open {
             self.begin(self.latest, session);
         }
@@ -110,7 +114,8 @@ impl StatementInfo {
         }
     }
 
-    /// `None` if it is no write. A driver may prepare a text only after some runs, so both ways give the same.
+    /// The statement as a write, or `None` if it is none. The result is the same whether it is prepared or run
+    /// directly, because a driver may prepare a text only after some runs.
     pub(super) fn write(&self) -> Option<SqlWrite> {
         self.effect.fingerprint()?;
         Some(SqlWrite {
@@ -123,12 +128,12 @@ impl StatementInfo {
         self.verb.as_deref() == Some(verb)
     }
 
-    /// The request that runs it.
+    /// The request that runs the statement.
     pub(super) fn run(&self) -> JobRequest {
         self.request(self.effect)
     }
 
-    /// The request that only prepares it.
+    /// The request that only prepares the statement. For a write, that is a setup request.
     pub(super) fn prepare(&self) -> JobRequest {
         self.request(
             self.effect
@@ -159,7 +164,8 @@ impl PreparedStatementMap {
         self.0.get_mut(name)
     }
 
-    /// An unknown name may mean another statement in each session.
+    /// The write that executes the statement `name`. An unknown name matches only within this session, where it
+    /// has one meaning.
     pub(super) fn write<N>(&self, name: &[u8], session: &RelaySession<'_, N>) -> Option<SqlWrite> {
         match self.get(name) {
             Some(statement) => statement.write(),
@@ -170,7 +176,7 @@ impl PreparedStatementMap {
         }
     }
 
-    /// `values` has at most [`VALUES_BYTES_MAX`].
+    /// The request that executes the statement `name`. `values` has at most [`VALUES_BYTES_MAX`] bytes.
     pub(super) fn run(&self, name: &[u8], values: &[u8]) -> JobRequest {
         let with_values = |statement: Option<WriteFingerprint>| WriteFingerprint::of((statement, values));
         let Some(statement) = self.get(name) else {
@@ -190,6 +196,6 @@ pub(super) fn start_max(is_strict: bool) -> usize {
     if is_strict { WHOLE_MAX } else { START_BYTES }
 }
 
-/// A second try must begin with the same values.
+/// How many bytes of the bound values go into the fingerprint. A repetition must begin with the same ones.
 pub(super) const VALUES_BYTES_MAX: usize = 512;
 const PREPARED_MAX: usize = 10_000;

@@ -1,5 +1,7 @@
-//! Plain TCP: sends the token in a first line. The whole session is one write, and a reset is all that the gate
-//! can say about it.
+//! Relays a plain TCP connection from the job to a gate, for `hold --via`.
+//!
+//! The token goes in a first line, `FENCE RESOURCE TOKEN`, before the client's bytes. The whole session counts as one
+//! write. The gate doesn't answer that line, so it can refuse the session only by a reset.
 
 use std::io;
 
@@ -22,7 +24,7 @@ struct TcpRelay<'p> {
     presented: Option<&'p PresentedTokens>,
 }
 
-/// Until it is known whether a gate fences the sessions, a second connection asks.
+/// Serves one client. Until it is known whether a gate fences these sessions, a second connection queries that.
 pub(super) async fn serve(client: RelaySocket, port: &LocalPort) {
     let session = tcp_stream::open(port);
     let whole = JobRequest::new(session_name(port), true);
@@ -66,8 +68,8 @@ async fn query_fencing(port: &LocalPort) {
     }
 }
 
-/// A store may end the connection without an answer, and so does a gate that dies. A second try tells them apart,
-/// because a dead gate takes no connection.
+/// Sends the query, and once more if the connection ends without a response. Both a real store and a dying gate
+/// can cause that. The second try tells them apart, because a dead gate accepts no connection.
 async fn query_with_retry(gate: &Endpoint) -> io::Result<String> {
     let response = query(gate).await?;
     if !response.is_empty() {

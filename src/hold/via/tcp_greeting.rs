@@ -1,4 +1,6 @@
-//! The first lines of plain TCP that the gate answers: a session to a node, a claim and a question.
+//! Sends those `FENCE …` first lines of plain TCP that a gate answers with a line of its own. There are three: the
+//! start of a session to a given node of the store (`hold --catch`), a claim (`--claim`), and a query whether the
+//! gate fences the resource.
 
 use std::io;
 use std::pin::pin;
@@ -57,7 +59,7 @@ async fn greet_and_warn(
     greeting.await
 }
 
-/// The gate answers when the older sessions have settled.
+/// Claims the URL's resource. The gate answers when the older sessions have settled.
 pub(in crate::hold) async fn claim(
     url: &Endpoint,
     presented: &PresentedTokens,
@@ -65,7 +67,7 @@ pub(in crate::hold) async fn claim(
     Ok(greet(url, Some(presented), PrefaceDestination::CLAIM).await?.1)
 }
 
-/// The first line of the answer to a question. It is empty if the connection ends without one.
+/// Sends the query, and returns the first line of the response. That is empty if the connection ends without one.
 pub(super) async fn query(url: &Endpoint) -> io::Result<String> {
     let mut stream = url.hosts[0].connect().await?;
     let mut inbox = ByteBuf::default();
@@ -79,7 +81,7 @@ pub(super) async fn query(url: &Endpoint) -> io::Result<String> {
             .as_bytes(),
         )
         .await?;
-    // Else a store would wait for more.
+    // Close our side, or a real store at this address would wait for more.
     let _has_ended_already = stream.end_writes();
     while inbox.len() < BUF_BYTES
         && !inbox.filled().contains(&b'\n')
@@ -88,7 +90,7 @@ pub(super) async fn query(url: &Endpoint) -> io::Result<String> {
     Ok(String::from_utf8_lossy(inbox.filled().trim_ascii_end()).into_owned())
 }
 
-/// The refusal in the answer to a question, if the gate doesn't take this host.
+/// The refusal in the response to a query, if the gate doesn't allow this host.
 pub(super) fn refusal_of_host(line: &str) -> Option<GateRefusal> {
     match PrefaceResponse::read(format!("{line}\n").as_bytes())? {
         PrefaceResponse::Refused(why) => Some(GateRefusal::read(&why)).filter(GateRefusal::is_for_host),
@@ -96,7 +98,7 @@ pub(super) fn refusal_of_host(line: &str) -> Option<GateRefusal> {
     }
 }
 
-/// Sends the first line, and reads the answer.
+/// Sends the first line, and reads the response.
 async fn greet(
     url: &Endpoint,
     presented: Option<&PresentedTokens>,

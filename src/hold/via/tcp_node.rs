@@ -1,5 +1,8 @@
-//! Plain TCP under `--catch`: the first line names the node, and the gate answers it. So a refusal has a reason, and
-//! a node that has failed is not taken for a stale token.
+//! Relays a plain TCP connection from the job to a gate, for `hold --catch`.
+//!
+//! The first line has the token and the address that the job has connected to, which is one *node* of the store.
+//! Unlike under `--via`, the gate answers that line. So a refusal has a reason, and a failed node is not mistaken
+//! for a stale token.
 
 use std::io;
 use std::pin::pin;
@@ -31,10 +34,11 @@ struct CaughtTcpRelay {
     was_reset: AtomicBool,
 }
 
-/// The gate's side of a session that has begun, and the token that it has.
+/// The connection to the gate for a session that has begun, and the token that was sent on it.
 type OpenedNodeSession<'p> = (RelaySocket, Option<&'p PresentedTokens>);
 
-/// The job's `connect` fails if the session can't begin. If the gate lets it wait, it succeeds.
+/// Opens the session while the job's `connect` waits. That call fails if the session can't begin. If the gate takes
+/// longer than [`CONNECT_MAX`], the call succeeds, and the session goes on waiting.
 pub(super) async fn serve_if_reached(
     handshake: DelayedHandshake,
     port: Arc<LocalPort>,
@@ -42,7 +46,7 @@ pub(super) async fn serve_if_reached(
 ) {
     let began = Instant::now();
     let client = handshake.peer;
-    // `hold` has a copy of the socket, so only the job's open files show whether its `connect` still waits.
+    // `hold` has a duplicate of the socket, so only the job's open files show whether its `connect` still waits.
     let gives_up = || began.elapsed() >= OUTAGE_MAX || peer::process_of_job(client, port.id.number).is_none();
     let mut beginning = pin!(begin(&port, caught, gives_up));
     let early = timeout(CONNECT_MAX, &mut beginning).await;
@@ -68,7 +72,7 @@ pub(super) async fn serve_if_reached(
     }
 }
 
-/// For a client that has connected to the local port itself.
+/// Serves a client that has connected to the local port directly, and not through a redirected `connect`.
 pub(super) async fn serve(client: RelaySocket, port: &LocalPort, caught: CaughtAddress) {
     if let Some(begun) = begin(port, caught, || client.has_left()).await {
         forward(client, begun, port, caught).await;
@@ -105,7 +109,7 @@ async fn begin(
     None
 }
 
-/// Whatever the reason of a failure is, the client may turn to another node.
+/// The outcome of the session's start. Every failure counts as temporary, because the client may turn to another node.
 fn outcome_of_start(opened: &io::Result<(RelaySocket, PrefaceResponse)>, port: &LocalPort) -> RequestOutcome {
     let why = match opened {
         Ok((_, PrefaceResponse::Refused(why))) => why.clone(),
@@ -117,7 +121,7 @@ fn outcome_of_start(opened: &io::Result<(RelaySocket, PrefaceResponse)>, port: &
 
 fn refusal(why: &str, presented: Option<&PresentedTokens>) -> GateRefusal {
     match GateRefusal::read(why) {
-        // Where the resource is fixed, the gate takes a single word for a malformed token.
+        // At a listener with a fixed resource, the gate reads a line without a token as one with a malformed token.
         refusal if refusal.is_for_token() && presented.is_none() => {
             GateRefusal::read(Reason::MissingToken.as_str())
         }
@@ -160,7 +164,7 @@ async fn forward(
     let session = tcp_stream::open(port);
     relay(&node, &session, client, gate).await;
     tcp_stream::probe(&session).await;
-    // A reset has no reason. A claim shows whether the gate is there, and the token still good.
+    // A reset gives no reason. A claim shows whether the gate is still there, and whether the token is still current.
     let Some(presented) = presented.filter(|_| node.was_reset.into_inner()) else {
         return;
     };
@@ -203,7 +207,8 @@ impl RelayProtocol for CaughtTcpRelay {
     }
 }
 
-/// More than the default of the gate's `connect_timeout`.
+/// How long the job's `connect` waits for the gate. It is more than the default of the gate's `connect_timeout`.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// Less than that, so that `connect` fails if the gate stays away.
+/// How long an unreachable gate is retried. It is less than [`CONNECT_MAX`], so that `connect` fails if the gate
+/// stays down.
 const OUTAGE_MAX: Duration = Duration::from_millis(2500);

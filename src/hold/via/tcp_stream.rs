@@ -1,4 +1,7 @@
-//! Forwards the bytes of plain TCP, and reports which side has sent last.
+//! Forwards the bytes of a plain TCP session between the job and a gate, and reports which side has sent last.
+//!
+//! `hold --strict` takes bytes from the store as the sign that the job's bytes have arrived. If the last bytes got no
+//! response, this file checks afterwards whether the store is still alive.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -43,7 +46,7 @@ pub(super) async fn pass_responses(
     Ok(())
 }
 
-/// After the session's end: tells the judge whether the store is alive, if it needs to know.
+/// After the session's end, checks and reports whether the store is alive, if the verdict depends on that.
 pub(super) async fn probe(session: &RelaySession<'_, ()>) {
     if session.with_tracker(ConnectionTracker::needs_probe) == Some(true) {
         let is_store_alive = is_alive(session.port).await;
@@ -56,7 +59,7 @@ pub(super) fn session_name(port: &LocalPort) -> String {
     format!("the session for {}", port.gate.resource())
 }
 
-/// Opens an empty session.
+/// Checks whether the store is alive, by opening an empty session through the gate.
 async fn is_alive(port: &LocalPort) -> bool {
     let node = match port.purpose {
         PortPurpose::Caught(mut caught) => {
@@ -69,7 +72,7 @@ async fn is_alive(port: &LocalPort) -> bool {
         }
         PortPurpose::Given | PortPurpose::FromReply => CaughtAddress {
             catch: 0,
-            // A listener with one store takes any address.
+            // The address is a dummy, because a listener with one store accepts any.
             destination: PrefaceDestination {
                 address: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
                 is_only: true,
@@ -85,6 +88,6 @@ async fn is_alive(port: &LocalPort) -> bool {
     }
 }
 
-/// A dying process may close its listener after its connections.
+/// A pause before a check that a server is alive. A dying process may close its listener only after its connections.
 pub(super) const EXIT_DELAY: Duration = Duration::from_millis(100);
 const PROBE_MAX: Duration = Duration::from_secs(4);

@@ -1,4 +1,6 @@
-//! Tells the user what a request waits for. Only the gate can tell its own wait from a slow store, so `hold` asks it.
+//! Explains to the user why a request of the job has no response yet. A gate may hold a request back, for example
+//! until older writes have settled. Only the gate can tell that from a slow store, so `hold` queries it on another
+//! connection.
 
 use std::future::pending;
 
@@ -13,7 +15,7 @@ use crate::hold::verdict::{JobRequestTarget, SentRequest};
 use crate::hold::{RETRY, SILENT_MAX};
 use crate::report::ReportedWait;
 
-/// A request that the gate may let wait.
+/// An unanswered request that the gate may be holding back.
 #[derive(Clone)]
 pub(super) struct DelayedRequest {
     what: String,
@@ -31,7 +33,7 @@ impl DelayedRequest {
     }
 }
 
-/// Runs the start of a session, and explains its wait.
+/// Runs `starting`, the start of a session, and explains the wait if it takes long.
 pub(super) async fn during<T>(
     port: &LocalPort,
     what: &str,
@@ -49,7 +51,7 @@ pub(super) async fn during<T>(
     }
 }
 
-/// Asks once about each request that `oldest` shows for too long. It never returns.
+/// Polls `oldest`, and queries the gate once for each request that waits too long. It never returns.
 pub(super) async fn watch(port: &LocalPort, oldest: impl Fn() -> Option<DelayedRequest>) {
     let mut explained = None;
     loop {
@@ -65,7 +67,8 @@ pub(super) async fn watch(port: &LocalPort, oldest: impl Fn() -> Option<DelayedR
     }
 }
 
-/// Many connections may wait at once, and a store in the gate's place should get no questions.
+/// Limits the rate of queries, because many connections may wait at once. An address that doesn't protect the job
+/// gets none.
 fn may_ask(port: &LocalPort) -> bool {
     let now = port.reporter.now();
     let mut asked_at = port.asked_at.lock();
@@ -79,7 +82,8 @@ fn may_ask(port: &LocalPort) -> bool {
     true
 }
 
-/// Boxed, because a question to a database goes through a local port itself.
+/// Queries the gates, and prints the reason. The future is boxed, because a query to a database uses a local port
+/// itself.
 fn explain(port: &LocalPort, waiting: DelayedRequest) -> BoxFuture<'_, ()> {
     async move {
         let what = printable(&waiting.what);

@@ -1,4 +1,5 @@
-//! Shows each kind of warning about a local port once.
+//! Prints the warnings about a local port of `hold`. Many requests can have the same problem, so each warning is shown
+//! only once, and their number is limited.
 
 use std::collections::HashSet;
 
@@ -26,7 +27,7 @@ impl PortWarnings {
         }
     }
 
-    /// No later message is shown.
+    /// Suppresses all later warnings.
     pub(super) fn silence(&self) {
         self.state.lock().is_silent = true;
     }

@@ -1,4 +1,5 @@
-//! Consul's agents as a lock's client asks them: addresses, TLS, the token, and what a status means.
+//! The HTTP client for Consul's agents, which both the lock and the observer use. It adds TLS and the ACL token to
+//! each request, fails over between the URL's agents, and sorts failures into temporary and permanent ones.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
 use crate::net::{CertRules, ClientTlsFiles, HttpClient, NetStream, dial};
 
-/// Agents of one datacenter.
+/// The agents that a URL names. They belong to one datacenter.
 pub(super) struct ConsulAgents(HedgedMembers<ConsulAgent>);
 
 pub(super) struct ConsulAgent {
@@ -27,7 +28,7 @@ pub(super) struct ConsulAgent {
     tls: Option<ServiceTls>,
     token: Option<String>,
     datacenter: Option<String>,
-    /// The connection, while no question is open on it. A new one would cost up to three round trips.
+    /// The connection, while no request uses it. A new connection would cost up to three round trips.
     idle: RefCell<Option<HttpClient>>,
 }
 
@@ -59,7 +60,7 @@ impl ConsulAgents {
         )))
     }
 
-    /// The first answer of any agent. The request may arrive more than once.
+    /// Sends a hedged request, and returns the first response of any agent. The request may arrive more than once.
     pub(super) async fn call(
         &self,
         method: &str,
@@ -72,7 +73,7 @@ impl ConsulAgents {
         asking.await
     }
 
-    /// Lets any one agent carry out a renewal.
+    /// Runs `renewal` hedged over the agents. All requests of one attempt go to the same agent.
     pub(super) async fn renew<T>(
         &self,
         renewal: impl AsyncFn(&ConsulAgent) -> Result<T, LockError>,
@@ -82,8 +83,8 @@ impl ConsulAgents {
             .await
     }
 
-    /// Reads `path` when Consul has a newer index than this one, or after `most`. Only the agent that answered
-    /// last is asked.
+    /// A blocking query: reads `path` once Consul has a newer index than `index`, or after `most`. It goes only to the
+    /// agent that answered last.
     pub(super) async fn read_after(
         &self,
         path: &str,
@@ -91,14 +92,14 @@ impl ConsulAgents {
         most: Duration,
     ) -> Result<ConsulResponse, LockError> {
         let path = format!("{path}&index={index}&wait={}s", most.as_secs().max(1));
-        // Consul waits up to a sixteenth longer, so that not all questions end at once.
+        // Consul waits up to a sixteenth longer, so that not all blocking queries end at once.
         let limit = most + most / 16 + REQUEST_TIMEOUT_MAX / 2;
         within(limit, self.0.preferred().1.call("GET", &path, "")).await
     }
 }
 
 impl ConsulAgent {
-    /// Sends one request. The answer has the status 200 or 404. The caller has to limit the time.
+    /// Sends one request. Any status but 200 or 404 is an error. The caller has to set a timeout.
     pub(super) async fn call(
         &self,
         method: &str,
@@ -162,7 +163,7 @@ impl ConsulAgent {
         }
         let said = String::from_utf8_lossy(response.body());
         let text = format!("Consul answers {status}: {}", said.trim());
-        // Consul has the status 500 for many mistakes of a client.
+        // Consul responds with 500 to many client errors, so the text has to be checked too.
         let hint = match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => NEEDED_RIGHTS,
             StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => return Err(LockError::Away(text)),

@@ -1,4 +1,5 @@
-//! A lock's key as Consul shows it. Pure.
+//! Parses the responses of Consul's key-value API, and derives a lock's state and token from its key. The token is
+//! the pair of the key's `CreateIndex` and `LockIndex`. This file does no I/O.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::StatusCode;
@@ -24,7 +25,7 @@ pub(super) struct ConsulKey {
 }
 
 impl ConsulKey {
-    /// The keys in an answer. An answer that is not Consul's must not pass for an empty list.
+    /// Parses the keys in a response. A response that doesn't come from Consul is an error, and not an empty list.
     pub(super) fn all(response: &ConsulResponse) -> Result<Vec<ConsulKey>, LockError> {
         let entries = serde_json::from_slice::<Vec<Value>>(response.body());
         match (index_of(response), response.status(), entries) {
@@ -36,7 +37,7 @@ impl ConsulKey {
         }
     }
 
-    /// The answer to a question for one key.
+    /// Parses the response to a request for one key.
     pub(super) fn one(response: &ConsulResponse) -> Result<ConsulKey, LockError> {
         Ok(ConsulKey::all(response)?.pop().unwrap_or_default())
     }
@@ -63,18 +64,18 @@ impl ConsulKey {
         }
     }
 
-    /// The holders of a semaphore are in the key's value, so it looks free.
+    /// Whether the key is a semaphore. Its holders are listed in the key's value, so it would look like a free lock.
     pub(super) fn is_semaphore(&self) -> bool {
         self.flags == SEMAPHORE_FLAGS
     }
 
-    /// Whether no earlier holder can have had this number. `before` was read before the lock was taken.
+    /// Whether no earlier holder can have had this key's token. `before` is the key before the lock was acquired.
     pub(super) fn has_new_token(&self, before: &ConsulKey) -> bool {
         self.created != before.created || (1..self.locks).contains(&before.locks)
     }
 }
 
-/// The index of Consul's state. A question can wait for a later index.
+/// The index of Consul's state in a response. A blocking query can wait for a later index.
 pub(super) fn index_of(response: &ConsulResponse) -> Option<u64> {
     let field = response.headers().get("X-Consul-Index")?;
     field.to_str().ok()?.parse().ok()
@@ -87,6 +88,6 @@ pub(super) fn path_of(key: &str) -> String {
     )
 }
 
-/// `consul lock` and Consul's Go library wait for a key with these flags, and fail on any other key.
+/// The flags of a lock's key. `consul lock` and Consul's Go library wait for such a key, and fail on any other.
 pub(super) const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;

@@ -1,14 +1,14 @@
-//! A lock in Consul: a key that belongs to a session. The number is a pair: the index at which the key was
-//! made, and how often it was locked since then.
+//! A lock in Consul: a key that a session has acquired. The lock's token is a pair: the index at which the key was
+//! created, and how often the key has been locked since then.
 //!
-//! The client reads the pair after it took the lock, and uses it only if the key still belongs to its
-//! session. So the pair can't be a successor's: the key would belong to the successor's session.
+//! The client reads the pair after it has acquired the lock, and uses it only if the key still belongs to its
+//! session. So the pair can't be a successor's, because the key would then belong to the successor's session.
 //!
-//! A plain write to the key starts its count again. The next holder then makes the key anew, because its number
-//! may have been given out before.
+//! A plain write to the key resets its lock count. The next holder then deletes the key and creates it again, because
+//! its token may have been issued before.
 //!
-//! The session has no health check, which would end it early. It still ends at once when its agent's node leaves
-//! the cluster. Consul then keeps the key free for the session's lock delay, which is as long as the ttl.
+//! The session has no health check, which could end it early. It still ends at once when its agent's node leaves
+//! the cluster. Consul then grants the key to no session for the *lock delay*, which is the ttl, up to a minute.
 
 mod agents;
 mod entry;
@@ -59,26 +59,26 @@ pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
 /// A lock in Consul.
 struct ConsulLock {
     agents: ConsulAgents,
-    /// The path of the key.
+    /// The path of the key in Consul's HTTP API.
     key: String,
     ttl: Duration,
     session: Option<String>,
-    /// The client has asked for the key, so the session may have it.
+    /// The client has sent a request to acquire the key, so the session may hold it.
     may_hold: bool,
-    /// The session whose release has not ended yet, and its `may_hold`. It is not used again.
+    /// A session whose release has not finished yet, with its `may_hold`. The session is not used for anything else.
     releasing: Option<(String, bool)>,
 }
 
-/// What a renewal has shown.
+/// The result of renewing the session and then reading the key.
 struct SessionRenewal {
-    /// When it was sent. `None` if Consul doesn't know the session.
+    /// When the renewal was sent. `None` if Consul doesn't know the session.
     asked_at: Option<Moment>,
-    /// The key after the renewal, and Consul's index then.
+    /// The key as it was read after the renewal. `index` is Consul's index at that read.
     entry: ConsulKey,
     index: u64,
 }
 
-/// The end of one try.
+/// The result of one attempt to acquire the key.
 enum ConsulAttempt {
     Acquired(LockToken),
     Busy,
@@ -107,7 +107,7 @@ impl ConsulLock {
         })
     }
 
-    /// The session, made anew if there is none.
+    /// Returns the session's id. Creates a session if there is none.
     async fn session(&mut self) -> Result<String, LockError> {
         if let Some(session) = &self.session {
             return Ok(session.clone());
@@ -118,7 +118,7 @@ impl ConsulLock {
             "TTL": seconds(self.ttl),
             "Behavior": "release",
             "LockDelay": seconds(self.ttl.min(LOCK_DELAY_MAX)),
-            // The first list is for versions before 1.7.
+            // `Checks` is for versions before 1.7.
             "Checks": [],
             "NodeChecks": [],
         });
@@ -134,7 +134,7 @@ impl ConsulLock {
         Ok(id)
     }
 
-    /// `consul lock KEY` takes another key than `hold` does, which is easy to miss.
+    /// Warns if `consul lock` uses this name. It locks `KEY/.lock` and not `KEY`, so it doesn't exclude `hold`.
     async fn warn_of_consul_lock(&self) {
         let path = format!("{}/.lock?stale", self.key.trim_end_matches('/'));
         let response = self.agents.call("GET", &path, "").await;
@@ -146,8 +146,8 @@ impl ConsulLock {
         }
     }
 
-    /// A leader that was replaced may still answer a renewal, so a read through the quorum follows. If it shows
-    /// the session on the key, the session ends after that, and the lock delay begins only then.
+    /// Renews the session, and then reads the key through the quorum, because a replaced leader may still answer a
+    /// renewal. If the read shows the session on the key, the session ends later, and its lock delay begins only then.
     async fn renew_session(&self, session: &str) -> Result<SessionRenewal, LockError> {
         let renew = format!("/v1/session/renew/{session}");
         let read = self.read_path();
@@ -172,13 +172,13 @@ impl ConsulLock {
         ConsulKey::one(&self.agents.call("GET", &self.read_path(), "").await?)
     }
 
-    /// Sends `try_acquire` or `release`.
+    /// Sends `acquire` or `release`.
     async fn write(&self, action: &str, session: &str) -> Result<(), LockError> {
         let path = format!("{}?{action}={session}&flags={LOCK_FLAGS}", self.key);
         self.agents.call("PUT", &path, &own_key_value()).await.map(drop)
     }
 
-    /// Takes a key that was free when it was read as `before`.
+    /// Tries to acquire the key. `before` is the last read of the key, which showed it as free.
     async fn try_acquire(
         &mut self,
         session: &str,
@@ -195,7 +195,7 @@ impl ConsulLock {
             self.write("acquire", session).await?;
             let entry = self.read().await?;
             if entry.session != session {
-                // A client that was faster has changed the key, even if it has released it since.
+                // If a faster client has won, it has changed the key, even if it has released the key since.
                 let is_untouched = entry.session.is_empty() && entry.modified == before.modified;
                 return Ok(if is_untouched {
                     ConsulAttempt::Delayed
@@ -219,7 +219,7 @@ impl ConsulLock {
     /// Waits until the key may be free, for a part of the ttl at most.
     async fn wait_for_change(&self, SessionRenewal { entry, index, .. }: &SessionRenewal) {
         let path = self.read_path();
-        // The end of a lock delay changes nothing, and Consul doesn't wait for a change after index 0.
+        // A blocking query can't be used for the end of a lock delay, which changes no key, nor with index 0.
         let can_wait = *index > 0 && !entry.session.is_empty();
         if !can_wait || self.agents.read_after(&path, *index, self.ttl / 4).await.is_err() {
             sleep(REQUEST_TIMEOUT / 4).await;
@@ -260,7 +260,7 @@ impl LockClient for ConsulLock {
                 }
                 ConsulAttempt::Busy if wait => progress.record(WaitReason::Holder),
                 ConsulAttempt::Busy => return self.release().await.map(|()| None),
-                // A try waits too, or no machine would run the job.
+                // Even `--try` waits for the lock delay. Otherwise no machine would run the job.
                 ConsulAttempt::Delayed => {
                     warn("the last holder's session has ended; the lock is taken after Consul's lock delay");
                     progress.record(WaitReason::LockDelay);
@@ -318,7 +318,7 @@ impl LockClient for ConsulLock {
     }
 }
 
-/// The limits of Consul.
+/// The limits that Consul sets for a session's ttl and lock delay.
 const TTL_MIN: Duration = Duration::from_secs(10);
 const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);

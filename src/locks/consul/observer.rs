@@ -1,4 +1,5 @@
-//! Follows all keys below a prefix with one blocking query.
+//! The gate's read-only client for locks in Consul. It follows all keys below a prefix with one blocking query, which
+//! is Consul's form of long polling.
 
 use std::collections::HashSet;
 
@@ -13,7 +14,7 @@ use crate::base::{Token, TokenFormat};
 
 pub(super) struct ConsulObserver {
     agents: ConsulAgents,
-    /// The index of the last list; 0 before the first.
+    /// Consul's index in the last list of keys. It is 0 before the first list.
     index: u64,
     /// The locks that were held in the last list.
     held: HashSet<String>,
@@ -30,7 +31,7 @@ impl LockObserver for ConsulObserver {
         })
     }
 
-    /// A key counts its holders.
+    /// Each key counts its holders, so the ceiling of a lock is its last token plus one.
     fn ceilings<'a>(&'a mut self, locks: &'a [String]) -> Option<BoxFuture<'a, Vec<Option<Token>>>> {
         let next = |state| match state {
             LockState::Held(last) | LockState::Free(Some(last)) => {
@@ -49,14 +50,15 @@ impl LockObserver for ConsulObserver {
 
     fn changes<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, LockChanges> {
         Box::pin(async move {
-            // Each answer has all keys, so a busy prefix must not be asked without a pause.
+            // Each response lists all keys, so a prefix that changes often must not be polled without a pause.
             sleep(REQUEST_TIMEOUT / 20).await;
-            // After an error it starts at 0, because Consul may have been restored from a backup.
+            // After an error the index starts at 0 again, because Consul may have been restored from a backup.
             let known = std::mem::take(&mut self.index);
             let response = self.list_after(prefix, known).await?;
             let entries = ConsulKey::all(&response)?.into_iter();
             let mut states: Vec<_> = entries.map(|entry| (entry.key.clone(), entry.state())).collect();
-            // The list also lacks the keys that the gate may not read. A question for one key fails then.
+            // A key that has left the list is read alone. The list also omits keys that the gate may not read, and
+            // the request for such a key fails.
             let listed: HashSet<String> = states.iter().map(|(lock, _)| lock.clone()).collect();
             for lock in self.held.difference(&listed) {
                 states.push((lock.clone(), self.state_of(lock).await?));
@@ -88,7 +90,7 @@ impl ConsulObserver {
         Ok(ConsulKey::one(&response)?.state())
     }
 
-    /// Waits for a list that is newer than `index`. If that fails, any agent may give the present list.
+    /// Waits for a list that is newer than `index`. If that fails, it reads the present list from any agent.
     async fn list_after(&self, prefix: &str, index: u64) -> Result<ConsulResponse, LockError> {
         let path = path_of(prefix) + "?recurse&consistent";
         if index > 0

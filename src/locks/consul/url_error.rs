@@ -1,4 +1,4 @@
-//! What can be wrong with a URL of Consul, or with the settings beside it.
+//! The errors in a `consul://` URL, in Consul's environment variables, and in a `--ttl` that Consul doesn't accept.
 
 use std::io;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::{TTL_MAX, TTL_MIN};
 use crate::endpoint::lock_url::LockUrlError;
 use crate::net::TlsFileError;
 
-/// No variant shows a token.
+/// Why no client of Consul can be created. No variant shows an ACL token.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConsulUrlError {
     #[error(transparent)]

@@ -1,4 +1,5 @@
-//! Asks an agent for its version, unless it is known to be new, or might refuse and log the question.
+//! Warns if a Consul agent is older than the supported versions. The version costs an extra request. That request is
+//! left out if the agent is known to be new, or if the agent might refuse it and log the refusal.
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -10,7 +11,8 @@ use crate::clients::versions::ServerVersion;
 use crate::clients::warnings::check_version_once;
 use crate::net::{HttpClient, NetStream, dial};
 
-/// Call it with an answer to a request without TLS and without a token. A lock's token rarely has the right `agent:read`.
+/// Starts the check in the background. `response` must be the response to a request without TLS and without an ACL
+/// token, because a lock's ACL token rarely has the permission `agent:read`.
 pub(super) fn check(host: &str, response: &Response<Bytes>) {
     if response.status().is_success() && !response.headers().contains_key(HEADER_OF_NEW_AGENTS) {
         check_version_once(host, || fetch_version(host.to_owned()));
@@ -26,6 +28,6 @@ async fn fetch_version(host: String) -> Option<ServerVersion> {
     ServerVersion::of_consul(agent["Config"]["Version"].as_str()?)
 }
 
-/// Newer agents put it on each answer.
+/// Newer agents put this header on each response.
 const HEADER_OF_NEW_AGENTS: &str = "x-consul-default-acl-policy";
 const RESPONSE_BYTES_MAX: usize = 1 << 20;

@@ -1,4 +1,5 @@
-//! A simulated election with gaps, and the cases that chance would seldom find.
+//! Tests that the followed process gets a token only for its first term. A random simulation runs elections whose
+//! history has gaps. Fixed tests cover the cases that the simulation would seldom find.
 
 use crate::base::seeded_rng::SeededRng;
 use std::sync::LazyLock;
@@ -34,21 +35,21 @@ fn is_out(queue_view: &ElectionQueue) -> bool {
     matches!(queue_view.candidacy(), Candidacy::Ended(_))
 }
 
-/// The true history. The process is B, and so was its predecessor.
+/// The true history of the election. The followed process has the identity B, and so had its predecessor.
 #[derive(Default)]
 struct World {
     queue: Vec<ElectionEntry>,
     last_place: u64,
-    /// The last place before the process started.
+    /// The last position before the process started.
     start: u64,
-    /// The place of the process's first term.
+    /// The position of the entry that gave the process its first term.
     first_term: Option<u64>,
-    /// Two of its records have been in the queue while one of them led.
+    /// Two entries of the process have been in the queue while one of them led.
     was_twice: bool,
 }
 
 impl World {
-    /// Makes one change. Returns the record, and whether it was made.
+    /// Makes one random change. Returns the entry, and whether it was created.
     fn step(&mut self, dice: &mut SeededRng) -> (ElectionEntry, bool) {
         let change = if dice.below(5) >= self.queue.len() {
             self.last_place += 1;
@@ -84,11 +85,11 @@ impl World {
 enum Sight {
     Whole,
     Gaps,
-    /// It has gaps, and some records can't be read.
+    /// The history has gaps, and some entries can't be read.
     Poor,
 }
 
-/// Returns whether the process got a number.
+/// Returns whether the process got a token.
 fn simulate(seed: u64, sight: Sight) -> bool {
     let mut dice = SeededRng(seed);
     let mut world = World {

@@ -1,5 +1,7 @@
-//! A barrier in etcd: the parties' places are below `NAME/N/`, and the key `NAME/N` opens a round. Its value
-//! names the members, and its `create_revision` is the round's number.
+//! Stores a barrier in etcd. At a barrier, `N` processes (the parties) start together, in a *round*.
+//!
+//! Each party has a key with a lease below `NAME/N/`. The key `NAME/N` exists while a round is open. Its value names
+//! the round's members, and its `create_revision` is their token.
 
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, WatchOptions};
 
@@ -9,12 +11,12 @@ use super::EtcdLock;
 use crate::base::Moment;
 
 impl EtcdLock {
-    /// The key that opens a round.
+    /// The name of the key that exists while a round is open.
     fn round(&self) -> String {
         self.prefix.trim_end_matches('/').to_owned()
     }
 
-    /// Changes the round's key, if it still has this `create_revision`.
+    /// Applies `change` if the round's key still has the `create_revision` in `created`.
     async fn change_round(&mut self, created: i64, change: TxnOp) -> Result<(), LockError> {
         let is_unchanged = Compare::create_revision(self.round(), CompareOp::Equal, created);
         let txn = Txn::new().when([is_unchanged]).and_then([change]);
@@ -67,7 +69,7 @@ impl BarrierClient for EtcdLock {
     }
 
     async fn wait_for_change(&mut self, snapshot: &BarrierSnapshot) -> Result<(), LockError> {
-        // The round's key, and every place.
+        // This prefix covers the round's key and the keys of all parties.
         let (key, all) = (self.round(), WatchOptions::new().with_prefix());
         self.wait_for(key.as_bytes(), all, snapshot.revision).await;
         Ok(())

@@ -1,4 +1,5 @@
-//! The members of etcd as a lock's client asks them: connections, logins and leases.
+//! The etcd client that the lock, the election and the observer share. It keeps a connection and a login for each
+//! member. Requests are hedged: if one member is slow, the next gets the request too, and the first response counts.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -28,21 +29,21 @@ use crate::net::ClientTlsFiles;
 
 pub(super) struct EtcdLockCluster {
     members: HedgedMembers<EtcdLockMember>,
-    /// A connection is not used again after such a silence.
+    /// A connection that has left requests unanswered for this long is replaced.
     silence_max: Duration,
-    /// Files that can't be used fail each question. They don't keep a gate from starting.
+    /// Unusable TLS files make each request fail. They don't keep a gate from starting.
     tls: Option<ServiceTls>,
     has_user: bool,
-    /// They wait for the first connection, because a gate reads its URLs before it has a log.
+    /// Warnings that are shown at the first connection, because a gate parses its URLs before it has a log.
     warnings: Vec<String>,
-    /// How many connections were made.
+    /// How many connections were made. Each connection has its count as an id.
     connections: Cell<u64>,
     last_connection: Cell<u64>,
-    /// A member that answers was asked for the cluster's risks.
+    /// The check for old versions and alarms has been started, at the first member that answered.
     is_checked: Cell<bool>,
 }
 
-/// What open questions to one member share.
+/// The connection and the login that all requests to one member share.
 struct EtcdLockMember {
     connection: RefCell<Option<Rc<EtcdLockConnection>>>,
     login: EtcdLogin,
@@ -51,15 +52,15 @@ struct EtcdLockMember {
 struct EtcdLockConnection {
     client: Client,
     id: u64,
-    /// When the first question after its last answer was asked.
+    /// When the oldest request since the last response was sent.
     silent_since: Cell<Option<Instant>>,
 }
 
-/// What a keep-alive and the read beside it have shown.
+/// The result of a keep-alive, and of the read that was sent with it.
 pub(super) struct KeepAliveResult {
-    /// When both were sent.
+    /// When both requests were sent.
     pub(super) asked_at: Moment,
-    /// A leader has extended the lease. It may be one that was replaced.
+    /// A leader has extended the lease. That leader may already have been replaced.
     pub(super) is_extended: bool,
     /// The Raft term that the quorum has confirmed.
     pub(super) term: u64,
@@ -119,7 +120,7 @@ impl EtcdLockCluster {
         self.call(async |mut client| client.txn(txn.clone()).await).await
     }
 
-    /// `None` if this user has no right to it.
+    /// Runs a transaction. Returns `None` if etcd denies this user the permission.
     pub(super) async fn txn_if_allowed(&self, txn: &Txn) -> Result<Option<TxnResponse>, LockError> {
         self.call(async |mut client| match client.txn(txn.clone()).await {
             Err(error) if is_denied(&error) => Ok(None),
@@ -128,7 +129,7 @@ impl EtcdLockCluster {
         .await
     }
 
-    /// Runs a transaction.
+    /// Runs a transaction, and returns its revision and the results of its `get` operations.
     pub(super) async fn transact<const GETS: usize>(&self, txn: Txn) -> Result<TxnReads<GETS>, LockError> {
         let response = self.txn(&txn).await?;
         let revision = response.header().map_or(0, ResponseHeader::revision);
@@ -156,7 +157,7 @@ impl EtcdLockCluster {
             .await
     }
 
-    /// Makes the lease, unless an earlier request has made it.
+    /// Creates the lease with this id, unless an earlier request has created it.
     pub(super) async fn grant(&self, lease: i64, ttl: Duration) -> Result<(), LockError> {
         let asked = i64::try_from(ttl.as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
         let options = LeaseGrantOptions::new().with_id(lease);
@@ -189,8 +190,8 @@ impl EtcdLockCluster {
         Ok(response.header().map_or(0, ResponseHeader::raft_term))
     }
 
-    /// Sends a keep-alive, which the leader answers without asking the others, and reads the lease's key through
-    /// the quorum.
+    /// Sends a keep-alive, and reads the lease's key through the quorum. The read is needed because the leader answers
+    /// a keep-alive without asking the other members.
     pub(super) async fn renew(&self, lease: i64, key: &str) -> Result<KeepAliveResult, LockError> {
         let renewing = self.call_hedged(HedgePolicy::Renewal, async |client| {
             let asked_at = boot_now();
@@ -218,12 +219,12 @@ impl EtcdLockCluster {
             .map(drop)
     }
 
-    /// The first answer of any member. The request may arrive more than once.
+    /// Sends a hedged request, and returns the first response of any member. The request may arrive more than once.
     async fn call<T>(&self, request: impl AsyncFn(Client) -> Result<T, Error>) -> Result<T, LockError> {
         self.call_hedged(HedgePolicy::Usual, request).await
     }
 
-    /// The number of the connection that has brought the last answer.
+    /// The id of the connection that has brought the last response.
     pub(super) fn last_connection(&self) -> u64 {
         self.last_connection.get()
     }
@@ -257,7 +258,7 @@ impl EtcdLockCluster {
         asking.await
     }
 
-    /// The member's connection, or a new one, which connects with its first request.
+    /// Returns the member's connection, or creates one. A new connection connects at its first request.
     async fn connection(
         &self,
         endpoint: &str,
@@ -288,7 +289,7 @@ impl EtcdLockCluster {
     }
 }
 
-/// As for `etcdctl`: the password follows the name, or has a variable of its own.
+/// The user and the password. As for `etcdctl`, the password follows the user's name or has its own variable.
 fn login(url: &LockUrl) -> Option<(String, String)> {
     let known = variable("ETCDCTL_USER").unwrap_or_default();
     let (known_user, known_password) = known.split_once(':').unwrap_or((&known, ""));
@@ -298,7 +299,7 @@ fn login(url: &LockUrl) -> Option<(String, String)> {
     (!user.is_empty()).then(|| (user.to_owned(), password))
 }
 
-/// The files that the URL's options name, or else those that `etcdctl` uses.
+/// The TLS files that the URL's options name, or else those in the variables of `etcdctl`.
 fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<ClientTlsFiles, EtcdUrlError> {
     let file = |option: Option<&str>, name: &str| {
         let in_variable = format!("ETCDCTL_{}", name.to_ascii_uppercase());

@@ -1,8 +1,8 @@
-//! Follows an election of etcd's Go library, of `etcdctl elect` or of the election service: a queue of keys
-//! `NAME/LEASE`, whose values are the identities.
+//! Follows a leader election in etcd for `fencegate hold --follow`. It works for etcd's Go library, `etcdctl elect`
+//! and the election service. They keep a queue of keys `NAME/LEASE`, whose values are the contenders' identities.
 //!
-//! A read shows the queue as it is now. If its head is still the same, nobody else has led since the last read.
-//! Otherwise the watch tells what has happened in between, unless etcd has compacted that part of its history.
+//! A read shows the queue as it is now. If its head is unchanged, no other contender has led since the last read.
+//! Otherwise a watch replays the events in between, unless etcd has compacted that part of its history.
 
 use etcd_client::{
     EventType, GetOptions, KeyValue, ResponseHeader, Txn, TxnOp, TxnOpResponse, WatchOptions, WatchResponse,
@@ -27,19 +27,19 @@ pub(super) struct EtcdElection {
     prefix: String,
     queue: ElectionQueue,
     cluster_id: u64,
-    /// `queue` knows all that matters up to this revision.
+    /// `queue` has had all relevant changes up to this revision.
     revision: i64,
     /// The revision of the last read.
     read_at: i64,
     watch: ElectionWatch,
-    /// The application may turn out to have an election of one key.
+    /// The application may still turn out to elect its leader with a single key, which deserves a warning.
     may_be_one_key: bool,
 }
 
 enum ElectionWatch {
-    /// With the number of its connection.
+    /// A running watch, with the id of its connection.
     Open(Box<WatchStream>, u64),
-    /// A read has shown that the cluster is still the same, so a watch may go on after `revision`.
+    /// A new watch may start after `revision`, because a read has shown that the cluster is still the same.
     Due,
     Broken,
     Compacted,
@@ -49,7 +49,7 @@ enum ElectionWatch {
 struct QueueSnapshot {
     cluster_id: u64,
     revision: i64,
-    /// The oldest key is the first.
+    /// The keys, oldest first.
     keys: Vec<KeyValue>,
 }
 
@@ -122,7 +122,8 @@ impl EtcdElection {
         })
     }
 
-    /// A restored cluster may have the old id, and may have reached the old revision again.
+    /// Whether the cluster was restored or replaced. The keys are compared too, because a restored cluster may have
+    /// the old id, and may have reached the old revision again.
     fn has_gone_back(&self, now: &QueueSnapshot) -> bool {
         let is_known = |key: &KeyValue| {
             self.queue
@@ -142,7 +143,7 @@ impl EtcdElection {
         }
         within(REQUEST_TIMEOUT_MAX, self.replay(now)).await?;
         let is_compacted = matches!(self.watch, ElectionWatch::Compacted);
-        // An empty queue doesn't show that it has been empty all the time. The watch goes on from where it is.
+        // An empty queue doesn't prove that it was empty all the time. So the watch goes on from its own revision.
         let is_open_ended = now.keys.is_empty() && self.is_waiting() && !is_compacted;
         if self.revision < now.revision && !is_open_ended {
             let is_listed = |revision: &i64| now.keys.iter().any(|key| key.create_revision() == *revision);
@@ -156,8 +157,8 @@ impl EtcdElection {
         Ok(())
     }
 
-    /// Follows the history until the rest of it can't matter. etcd has no reliable way to say that a watch is up to
-    /// date, so this only waits for events that `now` proves.
+    /// Applies events of the watch until the remaining ones can't change the result. etcd can't reliably say that a
+    /// watch is up to date, so this waits only for events that must exist according to `now`.
     async fn replay(&mut self, now: &QueueSnapshot) -> Result<(), LockError> {
         let head = now.keys.first().map(position_of);
         let rewritten = now.keys.iter().filter(|key| key.version() > 1);
@@ -194,7 +195,7 @@ impl EtcdElection {
     }
 
     async fn open_watch(&mut self) -> Result<(), LockError> {
-        // A compaction can drop a deletion in its own revision, and a watch that starts there gets no error.
+        // A compaction can drop a deletion at the compacted revision itself, and a watch that starts there gets no error.
         let start = self.revision + i64::from(self.queue.entries().next().is_none());
         let options = WatchOptions::new()
             .with_prefix()
@@ -232,14 +233,14 @@ impl EtcdElection {
             }
             self.revision = key.mod_revision();
         }
-        // etcd sends this every ten minutes, and only to a watch that has had all events.
+        // This is a progress notification. etcd sends one every ten minutes, and only to a watch that has had all events.
         if response.events().is_empty() && !response.created() {
             self.revision = known.max(response.header().map_or(0, ResponseHeader::revision));
         }
     }
 
-    /// Proves that the queue has stayed empty while other keys were written, so that a compaction of these revisions
-    /// leaves no gap if the watch breaks.
+    /// Advances `revision` by reading past revisions and finding the queue empty in each. If the watch breaks later,
+    /// a compaction of these revisions then leaves no gap.
     async fn pass_empty_revisions(&mut self) -> Result<(), LockError> {
         let revisions = self.revision + 1..=self.read_at.min(self.revision + GETS_MAX);
         if revisions.is_empty() || self.queue.entries().next().is_some() {
@@ -263,7 +264,8 @@ impl EtcdElection {
         Ok(())
     }
 
-    /// Such a key need not name its holder: Python's etcd3 writes a random value.
+    /// Warns if the application locks the single key `NAME` instead of a queue. Such a lock can't be followed, because
+    /// the key need not name its holder: Python's etcd3 writes a random value.
     async fn warn_of_one_key(&mut self) -> Result<(), LockError> {
         self.may_be_one_key &= self.queue.entries().next().is_none();
         if !self.may_be_one_key {
@@ -283,7 +285,7 @@ impl EtcdElection {
         Ok(())
     }
 
-    /// The watch may hang at a member that no longer answers.
+    /// Whether the watch uses another connection than the last response. It may then hang at a member that has failed.
     fn is_watch_elsewhere(&self) -> bool {
         matches!(self.watch, ElectionWatch::Open(_, connection) if connection != self.etcd.last_connection())
     }
@@ -296,7 +298,8 @@ impl EtcdElection {
         now.keys.iter().map(|key| self.entry_of(key)).collect()
     }
 
-    /// etcd's contenders also wait for the keys of an election `NAME/OTHER`, but nobody leads `NAME` with such a key.
+    /// Converts a key into a queue entry. A key of a nested election `NAME/OTHER` gets an empty identity: etcd's
+    /// contenders wait for such a key too, but its owner doesn't lead `NAME`.
     fn entry_of(&self, key: &KeyValue) -> ElectionEntry {
         let rest = key.key().get(self.prefix.len()..).unwrap_or_default();
         if rest.starts_with(b"/") {
@@ -323,5 +326,5 @@ fn name_of(key: &KeyValue) -> String {
     key.key().escape_ascii().to_string()
 }
 
-/// etcd's default limit for a transaction is 128.
+/// The number of reads in one transaction. etcd's default limit is 128.
 const GETS_MAX: i64 = 100;

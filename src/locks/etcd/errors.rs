@@ -1,4 +1,5 @@
-//! What an error of etcd means: by gRPC's code, and by etcd's own words if one code has several meanings.
+//! Classifies the errors of etcd: the lock is lost, the request can be retried, or etcd refuses for good. The gRPC
+//! code decides. If one code has several meanings, etcd's message decides.
 
 use etcd_client::Error;
 
@@ -7,7 +8,7 @@ use crate::clients::etcd::{
     INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, code_of, error_chain, needs_login, with_causes,
 };
 
-/// Whether the error comes from etcd itself and has these words. Then the connection works.
+/// Whether the error comes from etcd itself and contains these words. Such an error shows that the connection works.
 pub(super) fn etcd_says(error: &Error, words: &str) -> bool {
     let said = |text: &str| text.starts_with("etcdserver:") && text.contains(words);
     matches!(error, Error::GRpcStatus(status) if said(status.message()))
@@ -35,7 +36,7 @@ impl From<Error> for LockError {
         };
         let text = with_causes(status.message().to_owned(), std::error::Error::source(status));
         match code_of(status) {
-            // The users were changed once more during the last login.
+            // etcd's users were changed again during the last login, so a retry can succeed.
             _ if needs_login(&error) => LockError::Away(text),
             INVALID_ARGUMENT if etcd_says(&error, "authentication failed") => LockError::Refused(format!(
                 "etcd refuses: {text}; check the user and the password in the URL, or in ETCDCTL_USER and \

@@ -1,14 +1,14 @@
-//! A lock in etcd: a queue of places below `NAME/`, which are keys that vanish with their leases. The oldest
-//! place has the lock, and its key's `create_revision` is the lock's token. `etcdctl lock NAME` and the
-//! mutex of etcd's Go library use the same queue.
+//! A lock in etcd: a queue of keys below `NAME/`, one for each client, which vanish with their leases. The oldest key
+//! holds the lock, and its `create_revision` is the lock's token. `etcdctl lock NAME` and the mutex of etcd's Go
+//! library use the same queue.
 //!
-//! The transaction that makes the key also reads the number. Revisions belong to the whole cluster and only
-//! grow, and the queue is in their order, so a later holder has a higher number.
+//! The transaction that creates the key also reads the token. Revisions belong to the whole cluster and only grow,
+//! and the queue is in their order. So a later holder has a higher token.
 //!
-//! A lease is trusted only in the Raft term in which it was made. A leader that was replaced during a pause
-//! answers keep-alives that its successor never sees, and may revoke all leases that have run out in its own
-//! view. So after an election the key moves to a new lease, which that leader doesn't know.
-//! `etcdctl lock` doesn't move its key, so it can lose its lock in this way.
+//! The client trusts a lease only in the Raft term in which it was granted. A leader that was replaced during a pause
+//! answers keep-alives that its successor never sees, and may revoke all leases that have expired in its own view.
+//! So after an election the client moves its key to a new lease, which the old leader doesn't know. `etcdctl lock`
+//! doesn't move its key, so it can lose its lock in this way.
 
 mod barrier;
 mod cluster;
@@ -58,7 +58,7 @@ pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     follow: Some(|url, identity| Ok(Box::new(election::EtcdElection::new(url, identity)?))),
     open_barrier: Some(|url, parties, ttl| {
         let mut client = EtcdLock::new(url, ttl)?;
-        // Apart from barriers of the same name for another number of parties.
+        // The count keeps this barrier apart from those with the same name and another number of parties.
         client.prefix = format!("{}{parties}/", client.prefix);
         Ok(Box::new(BarrierLock::new(client, parties)))
     }),
@@ -67,34 +67,34 @@ pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
 /// A lock in etcd.
 struct EtcdLock {
     cluster: EtcdLockCluster,
-    /// `NAME/`.
+    /// The prefix of the queue's keys, `NAME/`.
     prefix: String,
     ttl: Duration,
-    /// The leases that may have this client's key. Each is noted before the client asks for it: a call that was
-    /// dropped may have got it.
+    /// The leases to which this client's key may be attached. Each is added before it is requested, because a dropped
+    /// call may still have created it.
     leases: Vec<EtcdLease>,
-    /// The leases that are not revoked yet, and whether each is known to exist. None is used again.
+    /// The ids of the leases that still have to be revoked, and whether each is known to exist. None is used again.
     to_revoke: Vec<(i64, bool)>,
-    /// This client's place in the queue.
+    /// This client's entry in the queue.
     entry: Option<QueueKey>,
 }
 
-/// A key that vanishes with its lease.
+/// A client's key in the queue, which vanishes with its lease.
 #[derive(Clone, Debug)]
 struct QueueKey {
     lease: EtcdLease,
     key: String,
-    /// The key's `create_revision`.
+    /// The key's `create_revision`, which is the lock's token once the key is the oldest.
     token: i64,
 }
 
-/// A lease.
+/// A lease that this client has requested.
 #[derive(Clone, Copy, Debug)]
 struct EtcdLease {
     id: i64,
-    /// The Raft term before the client asked for it.
+    /// The Raft term before the client requested the lease.
     term: u64,
-    /// It lasts for its whole time from this moment.
+    /// The lease lasts for its whole ttl from this moment.
     asked_at: Moment,
 }
 
@@ -110,7 +110,7 @@ impl EtcdLock {
         })
     }
 
-    /// The place, made anew if there is none, and renewed if that is due.
+    /// Returns this client's entry in the queue. Creates it if there is none, and renews its lease if that is due.
     async fn ensure_entry(&mut self) -> Result<QueueKey, LockError> {
         loop {
             if self.entry.is_none() {
@@ -122,7 +122,7 @@ impl EtcdLock {
         }
     }
 
-    /// The place, with enough of its lease left to begin a job. `None` if it is gone.
+    /// Returns the entry, with enough of its lease left to begin a job. `None` if the entry is gone.
     async fn renewed_entry(&mut self) -> Result<Option<QueueKey>, LockError> {
         if self.until_renewal().is_zero() {
             match self.renew().await {
@@ -133,7 +133,7 @@ impl EtcdLock {
         Ok(self.entry.clone())
     }
 
-    /// How long a client that waits can leave its place alone.
+    /// The time until a waiting client has to renew the lease of its entry.
     fn until_renewal(&self) -> Duration {
         let age = self
             .entry
@@ -159,10 +159,10 @@ impl EtcdLock {
         })
     }
 
-    /// Gives the key a new lease, if it is still as it was `seen` in this term. Its number stays.
+    /// Attaches the key to a new lease, if the key is unchanged since it was `seen` in this term. Its token stays.
     async fn move_key(&mut self, key: &str, seen: &KeyValue, term: u64) -> Result<EtcdLease, LockError> {
         let lease = self.register_lease(term);
-        // A late request must not move it back.
+        // The comparison keeps a late request from moving the key back to an older lease.
         let is_unchanged = Compare::mod_revision(key, CompareOp::Equal, seen.mod_revision());
         match self.put(key, seen.value(), lease, is_unchanged).await {
             Ok(Some(own)) if own.lease() == lease.id => {
@@ -183,8 +183,8 @@ impl EtcdLock {
         EtcdLease { id, term, asked_at }
     }
 
-    /// Makes the lease, writes the key with it if `when` is true, and reads the key. If the first answer is lost
-    /// and the client asks again, it finds the key that it has written.
+    /// Creates the lease, writes the key with it if `when` is true, and reads the key. If the response is lost and the
+    /// client retries, the read finds the key that the first attempt has written.
     async fn put(
         &self,
         key: &str,
@@ -204,7 +204,7 @@ impl EtcdLock {
         Ok(own.pop())
     }
 
-    /// Forgets a place that is gone. The next one gets another key.
+    /// Forgets an entry that is gone. The next entry gets a new lease, and so another key.
     fn forget(&mut self) {
         (self.leases, self.entry) = (Vec::new(), None);
     }
@@ -212,7 +212,7 @@ impl EtcdLock {
     async fn revoke(&self, lease: i64, is_made: bool) -> Result<(), LockError> {
         match self.cluster.revoke(lease).await {
             Err(LockError::Lost(_)) if !is_made => {
-                // The request for the lease may still be on its way.
+                // The request that creates the lease may still be on its way.
                 sleep(PAUSE).await;
                 self.cluster.revoke(lease).await.ok();
                 Ok(())
@@ -222,12 +222,12 @@ impl EtcdLock {
         }
     }
 
-    /// Waits until something has changed after this revision, or until the place has to be renewed.
+    /// Waits until the key has changed after this revision, or until this client's lease has to be renewed.
     async fn wait_for(&self, key: &[u8], options: WatchOptions, revision: i64) {
         let options = options.with_start_revision(revision + 1);
         let change = async {
             if let Ok(mut watch) = self.cluster.watch(key, options).await {
-                // The first answer only says that the watch has begun.
+                // The first response only says that the watch has begun.
                 while let Ok(Some(response)) = watch.message().await
                     && !response.canceled()
                 {
@@ -259,7 +259,7 @@ impl LockClient for EtcdLock {
             let (revision, [own, older]) = self.cluster.read(gets).await?;
             progress.record(WaitReason::NoResponse);
             if created(&own) != Some(entry.token) {
-                // The lease has run out.
+                // The lease has expired, and etcd has deleted the key.
                 self.forget();
             } else if let Some(older) = older.first() {
                 if !wait {
@@ -285,7 +285,7 @@ impl LockClient for EtcdLock {
         if renewal.term != entry.lease.term || own.lease() != entry.lease.id {
             entry.lease = self.move_key(&entry.key, &own, renewal.term).await?;
         } else if renewal.is_extended {
-            // A later leader is elected after the read was sent, and begins all leases anew.
+            // Any later leader is elected after the read was sent, and restarts the ttl of all leases.
             entry.lease.asked_at = renewal.asked_at;
         } else {
             return Err(LockError::Away("etcd's leader has not renewed the lease".into()));
@@ -318,7 +318,7 @@ impl LockClient for EtcdLock {
     }
 }
 
-/// Reads the holder's key of the queue below `prefix`.
+/// The operation that reads the oldest key below `prefix`, which is the holder's.
 fn oldest(prefix: &str) -> TxnOp {
     let oldest = GetOptions::new()
         .with_prefix()

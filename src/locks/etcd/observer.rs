@@ -1,4 +1,6 @@
-//! Follows all locks below a prefix with one list and one watch. A lock is a queue, or else [one key](one_key).
+//! The gate's read-only client for locks in etcd. It lists all keys below a prefix once, and then follows them with
+//! one watch. A lock is a queue of keys below `NAME/`, whose oldest key is the holder's. If that queue is empty, the
+//! [single key](single_key) `NAME` can be the lock.
 
 use std::collections::HashMap;
 
@@ -18,17 +20,17 @@ use crate::clients::warnings::warn;
 
 pub(super) struct EtcdObserver {
     etcd: EtcdLockCluster,
-    /// The keys of each lock with their numbers. The holder's is the first.
+    /// The queue of each lock: the token and the last part of the name of each key. The holder's key is the first.
     queues: HashMap<String, Vec<(i64, Box<str>)>>,
-    /// What each key with a lease shows of the lock of its own name.
+    /// For each key with a lease, its state if it is read as a single-key lock.
     leased: HashMap<String, LockState>,
-    /// The one lock that matters. The prefix has only its queue.
+    /// The only lock that matters, if [`LockObserver::limit_to`] was called. The prefix then covers only its queue.
     only_lock: Option<String>,
-    /// The watch also has the key of `only_lock`.
+    /// The watch also covers the single key of `only_lock`, which lies outside the prefix.
     watches_lock_key: bool,
     /// The revision of `queues` and `leased`; `None` if they have to be listed.
     revision: Option<i64>,
-    /// The watch, and the number of its connection.
+    /// The watch, and the id of its connection.
     watch: Option<(WatchStream, u64)>,
 }
 
@@ -59,7 +61,7 @@ impl LockObserver for EtcdObserver {
         self.only_lock = Some(lock.to_owned());
     }
 
-    /// The end of a holder takes a revision too, so the watch's mark is not above it.
+    /// The present revision. Deleting a holder's key takes a revision too, so no mark from `watch` is above it.
     fn ceiling<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, Option<Token>> {
         Box::pin(async move {
             let (revision, [_]) = self.etcd.read([TxnOp::get(format!("{prefix}\0"), None)]).await?;
@@ -90,7 +92,7 @@ impl LockObserver for EtcdObserver {
     }
 }
 
-/// What a watch has brought.
+/// The result of waiting for the watch's next message.
 enum WatchOutcome {
     Response(WatchResponse),
     Nothing,
@@ -111,7 +113,8 @@ impl EtcdObserver {
         }
     }
 
-    /// Replaces the states of the locks without a queue. A holder that was there during both reads is found.
+    /// Looks for single-key locks where the queue is empty, and updates their `states`. A holder that existed during
+    /// both reads is found.
     async fn add_single_keys(&self, locks: &[String], states: &mut [LockState]) -> Result<(), LockError> {
         let all = locks.iter().map(String::as_str).zip(states);
         let (names, states): (Vec<_>, Vec<_>) = all
@@ -166,7 +169,8 @@ impl EtcdObserver {
         ))
     }
 
-    /// Reads the key of `only_lock`, if this user may watch it together with the queue. Returns the revision, or 0.
+    /// Reads the single key of `only_lock`, if this user may watch it together with the queue. Returns the revision of
+    /// the read, or 0 if there was none.
     async fn list_only_lock(&mut self, prefix: &str) -> Result<i64, LockError> {
         let Some(lock) = self.only_lock.clone() else {
             return Ok(0);
@@ -182,7 +186,7 @@ impl EtcdObserver {
         Ok(response.header().map_or(0, |header| header.revision()))
     }
 
-    /// etcd 3.7 leaves the leases out of a list of keys, unless that is sorted by the values.
+    /// Returns the page with the keys' leases. etcd 3.7 omits them from a keys-only list, unless it is sorted by value.
     async fn with_leases(&self, page: &[KeyValue], revision: i64) -> Result<Vec<KeyValue>, LockError> {
         let Some((first, last)) = page.first().zip(page.last()) else {
             return Ok(Vec::new());
@@ -212,8 +216,8 @@ impl EtcdObserver {
                 Err(_quiet) => quiet = Some((watch, connection)),
             }
         }
-        // A read shows that the watch's member still has a quorum, and renews the login for a new watch. etcd
-        // doesn't answer a request for progress while nothing was written since the watch began.
+        // A read shows that the watch's member still has a quorum, and renews the login for a new watch. A progress
+        // request won't do: etcd doesn't answer it if nothing was written since the watch began.
         let (present, [_]) = self.etcd.read([TxnOp::get(format!("{prefix}\0"), None)]).await?;
         if present < revision {
             return Ok(WatchOutcome::Gap);
@@ -253,7 +257,7 @@ impl EtcdObserver {
             }
             let holder = self.holder(lock);
             if holder != before {
-                // The queue's holder is gone, also if an older key counts from now on.
+                // The end of the queue's holder is reported first, even if an older single key is the lock from now on.
                 changes.push((lock.to_owned(), LockState::of(holder, true)));
                 let single = self.leased.get(lock).filter(|_| holder.is_none());
                 changes.extend(single.map(|state| (lock.to_owned(), *state)));
@@ -262,7 +266,7 @@ impl EtcdObserver {
         changes
     }
 
-    /// What an event changes for the lock that has the key's own name.
+    /// Applies an event to the single-key lock that has the key's name. Returns its new state, if that has changed.
     fn change_own_lock(&mut self, kind: EventType, key: &KeyValue) -> Option<(String, LockState)> {
         let lock = key.key_str().ok()?;
         let before = self.state(lock);
@@ -316,12 +320,12 @@ impl EtcdObserver {
     }
 }
 
-/// The lock of a key, and the rest of its name.
+/// Splits a queue's key into the lock's name and the part after the last slash.
 fn split(key: &KeyValue) -> Option<(&str, &str)> {
     key.key_str().ok()?.rsplit_once('/')
 }
 
-/// Between a lock's own key and its queue lie the keys of longer names.
+/// Whether the key is `lock` itself or lies in its queue. The range between the two also has keys of longer names.
 fn is_of(lock: &str, key: &KeyValue) -> bool {
     matches!(key.key().strip_prefix(lock.as_bytes()), Some([] | [b'/', ..]))
 }

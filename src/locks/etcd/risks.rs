@@ -1,11 +1,12 @@
-//! Warns of what can lose a lock or its number in etcd, as far as a client can see it.
+//! Warns if an etcd cluster can lose locks or repeat tokens, as far as a client can see that: unsupported or faulty
+//! versions, and the alarms `NOSPACE` and `CORRUPT`.
 
 use etcd_client::Client;
 
 use crate::clients::versions::ServerVersion;
 use crate::clients::warnings::{warn, warn_if_old};
 
-/// Asks one member. Some versions tell their status only to `root`.
+/// Checks the status of one member. Errors are ignored, because some versions show their status only to `root`.
 pub(super) async fn check(mut client: Client, endpoint: String) {
     if let Ok(status) = client.status().await {
         warn_if_old(ServerVersion::of_etcd(status.version()), endpoint);

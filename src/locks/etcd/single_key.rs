@@ -1,25 +1,25 @@
-//! The other kind of lock in etcd: the key `NAME` itself, made with a lease if it doesn't exist. Python's etcd3 has it.
-//! Its token is the key's `create_revision` too.
+//! Reads single-key locks in etcd, as Python's etcd3 uses them: the holder creates the key `NAME` itself, with a lease.
+//! The token is the key's `create_revision`.
 //!
-//! It counts only while the queue below `NAME/` is empty, because a queue's application may keep other data in that key.
-//! For the same reason, a user needs no right to it.
+//! The usual lock is a queue of keys below `NAME/`. The single key counts only while that queue is empty, because an
+//! application with a queue may keep other data in it. For the same reason, the gate needs no permission to read it.
 
 use etcd_client::{KeyValue, Txn, TxnOp, TxnOpResponse};
 
 use super::cluster::EtcdLockCluster;
 use crate::locks::{LockError, LockState, LockToken};
 
-/// What a key shows of the lock of its own name.
+/// The state of the lock that this key is.
 pub(super) fn state_of(key: &KeyValue) -> LockState {
     match (key.lease(), key.version()) {
         (0, _) => LockState::Free(None),
         (_, 1) => LockState::Held(LockToken::of(key.create_revision().unsigned_abs())),
-        // Another holder may have overwritten it, and its `create_revision` would still be the first one's.
+        // Another holder may have overwritten the key, which would still have the first holder's `create_revision`.
         _ => LockState::Unclear,
     }
 }
 
-/// The key of each name. `None` if this user may not read them all.
+/// Reads the key of each name. `None` if this user may not read them all.
 pub(super) async fn read(
     etcd: &EtcdLockCluster,
     names: &[&str],

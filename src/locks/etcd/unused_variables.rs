@@ -1,10 +1,10 @@
-//! Warns of variables that `etcdctl` would use for TLS, and that have no effect here. Only the URL turns TLS on, so that
-//! it means the same in each environment.
+//! Warns of environment variables that `etcdctl` would use for TLS, but that have no effect here. Only the scheme
+//! `etcds://` turns TLS on, so that a URL means the same in every environment.
 
 use super::super::variable;
 use crate::net::ClientTlsFiles;
 
-/// For `etcd://`.
+/// The warning for an `etcd://` URL, if variables for TLS are set.
 pub(super) fn without_tls() -> Option<String> {
     let mut names: Vec<_> = [AUTHORITY, CERTIFICATE, KEY]
         .into_iter()
@@ -17,7 +17,7 @@ pub(super) fn without_tls() -> Option<String> {
         .then(|| format!("etcd:// connects without TLS, and ignores {names}; write etcds:// for TLS"))
 }
 
-/// For `etcds://`, which uses these files.
+/// The warnings for an `etcds://` URL that uses these files.
 pub(super) fn with_tls(files: &ClientTlsFiles) -> Vec<String> {
     let mut warnings = Vec::new();
     if files.pair.is_none() && variable(CERTIFICATE).or_else(|| variable(KEY)).is_some() {

@@ -1,10 +1,10 @@
-//! What can be wrong with a URL of etcd.
+//! The errors in an `etcd://` or `etcds://` URL, and in the TLS files that it names.
 
 use std::io;
 
 use crate::endpoint::lock_url::LockUrlError;
 
-/// No variant shows a password.
+/// Why no client of etcd can be created. No variant shows a password.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EtcdUrlError {
     #[error(transparent)]

@@ -1,7 +1,8 @@
-//! Asks the members of a cluster so that a sick one costs little time, and a slow one still has all of its
-//! own: the next member is asked while the question to the last one stays open, and the first answer counts.
+//! Sends hedged requests to the members of a cluster, such as etcd or Consul. If one member is slow, the request also
+//! goes to the next member while the first attempt stays open. The first response counts. So a failed member costs
+//! little time, and a slow member still gets its full timeout.
 //!
-//! So a request may arrive several times, and late. It must do no harm then.
+//! A request may therefore arrive several times, and late. The caller must send only requests for which that is safe.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -12,28 +13,28 @@ use super::super::LockError;
 use super::REQUEST_TIMEOUT;
 use crate::net::race::AttemptRace;
 
-/// Members of which any one can answer.
+/// The members of a cluster in which any member can answer any request.
 pub(in crate::locks) struct HedgedMembers<M> {
-    /// Their addresses, and what the client needs to ask them.
+    /// Each member's address, and the client's own state for that member.
     all: Vec<(String, M)>,
-    /// The member that is asked first: the one that answered last.
+    /// The index of the member that is tried first, which is the one that answered last.
     first: Cell<usize>,
-    /// How long the last answer took. `None` if there was none.
+    /// How long the last request took. `None` if it got no response.
     last_latency: Cell<Option<Duration>>,
     ttl: Duration,
 }
 
-/// What happens when all members have been asked, and some are still silent.
+/// Decides which members get the request again, once all have had it and some are still silent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::locks) enum HedgePolicy {
-    /// Only those that have failed are asked again.
+    /// Only the members whose attempt has failed.
     Usual,
-    /// All are asked again: an open question may hang at a leader that has been replaced since.
+    /// All members, because an open request may hang at a leader that has been replaced since.
     Renewal,
 }
 
 impl<M> HedgedMembers<M> {
-    /// The members that keep a lease of `ttl`.
+    /// `ttl` is that of the lease at this cluster. The timeouts are derived from it.
     pub(in crate::locks) fn new(all: Vec<(String, M)>, ttl: Duration) -> HedgedMembers<M> {
         HedgedMembers {
             all,
@@ -43,7 +44,7 @@ impl<M> HedgedMembers<M> {
         }
     }
 
-    /// The first answer or refusal of any member.
+    /// Sends a hedged request, and returns the first response or refusal of any member.
     pub(in crate::locks) async fn call<T>(
         &self,
         policy: HedgePolicy,
@@ -88,14 +89,15 @@ impl<M> HedgedMembers<M> {
         (address, member)
     }
 
-    /// How long a member is asked alone. A renewal has more than a quarter of the ttl for all its attempts.
+    /// How long a member has before the next one is tried too. A renewal has more than a quarter of the ttl for all
+    /// its attempts.
     fn head_start(&self) -> Duration {
         let least = (self.ttl / 30).min(REQUEST_TIMEOUT / 4);
         let most = (self.ttl / 10).min(REQUEST_TIMEOUT);
         (self.last_latency.get().unwrap_or_default() * 2).clamp(least, most)
     }
 
-    /// A new connection with TLS and a login takes several round trips before the question itself.
+    /// The timeout for all attempts together. It allows for the round trips of a new connection with TLS and a login.
     fn time_limit(&self, policy: HedgePolicy) -> Duration {
         let wanted = match policy {
             HedgePolicy::Usual => self
@@ -119,12 +121,12 @@ mod tests {
 
     use super::{HedgePolicy, HedgedMembers, LockError};
 
-    /// After so many milliseconds, a member answers or fails.
+    /// The delay in milliseconds after which a member answers or fails.
     type Step = (u64, bool);
     const SILENT: Step = (3_600_000, false);
 
-    /// Each member has a step for each question, and is silent after the last one. Gives the member that has
-    /// answered, and the milliseconds until the end.
+    /// Each member has one step for each request, and is silent after its last step. Returns the member that has
+    /// answered, and the elapsed milliseconds.
     async fn race(policy: HedgePolicy, steps: &[&[Step]]) -> (Option<usize>, u128) {
         let all = steps.iter().enumerate();
         let all = all.map(|(at, steps)| (at.to_string(), RefCell::new(steps.iter().copied())));

@@ -1,4 +1,6 @@
-//! The calls for the Leases of one namespace. Each has a time limit and may be dropped.
+//! The Kubernetes API for the Lease objects of one namespace: get, create, update, list and watch. The lock, the
+//! election and the observer all use it. Each call has a timeout and may be dropped. A slow request is hedged: it is
+//! sent again on a new connection, and the first response counts.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -28,14 +30,14 @@ use crate::net::HttpClient;
 /// A client for the namespace of a URL. It reads no file and connects to nothing before its first call.
 pub(super) struct LeaseApi {
     connection: Mutex<ApiConnection>,
-    /// After this time without an answer, a request is also sent on a new connection.
+    /// After this time without a response, a request is also sent on a new connection.
     hedge_delay: Duration,
-    /// For each [`ApiVerb`].
+    /// The state of refusals for each [`ApiVerb`], indexed by its discriminant.
     permissions: [Cell<VerbPermission>; 5],
     has_answered: Cell<bool>,
 }
 
-/// Why there is no list, or no next event.
+/// Why a list or a watch has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LeaseWatchError {
     /// The server no longer has that version (410).
@@ -49,24 +51,24 @@ pub(super) enum LeaseWatchError {
 pub(super) struct LeaseList {
     pub(super) version: u64,
     pub(super) records: Vec<LeaseRecord>,
-    /// Only in a list of all Leases. In that of one, it is an error.
+    /// The Leases that can't be parsed. Only a list of all Leases has any: a list of one Lease fails instead.
     pub(super) unreadable: Vec<UnreadableLeaseError>,
 }
 
-/// What a watch has seen.
+/// One event of a watch.
 #[derive(Debug)]
 pub(super) enum LeaseEvent {
-    /// The Lease was made or changed.
+    /// The Lease was created or changed.
     Written(LeaseRecord),
     /// The Lease's last state, with the version of its deletion.
     Deleted(LeaseRecord),
-    /// The Lease was written or deleted.
+    /// A Lease that can't be parsed was written or deleted.
     Unreadable(UnreadableLeaseError),
     /// All events up to this version have been sent.
     Bookmark(u64),
 }
 
-/// The changes after some version, in their order.
+/// An open watch, which streams the changes after some version in their order.
 pub(super) struct LeaseWatch {
     body: Incoming,
     _connection: HttpClient,
@@ -75,17 +77,18 @@ pub(super) struct LeaseWatch {
     ends_at: Instant,
 }
 
-/// A server that starts refuses everybody for a moment. So only a refusal that lasts is [`LockError::Refused`].
+/// Tracks how long the server has refused one verb. A server that is starting refuses all clients for a moment, so
+/// only a lasting refusal becomes [`LockError::Refused`].
 #[derive(Clone, Copy, Default)]
 struct VerbPermission {
-    /// Such a call has worked, or the server has been down.
+    /// A call with this verb has worked before, or the server has been down. A refusal may then come from a restart.
     may_be_restart: bool,
     refused_since: Option<Instant>,
 }
 
 impl LeaseApi {
-    /// Checks the namespace, the options, and the name if the URL has one. A call takes five times `hedge_delay` at most,
-    /// or five seconds if that is more, beside the time of a credential plugin.
+    /// Validates the URL's namespace, options and name. A call then takes at most five times `hedge_delay`, or five seconds
+    /// if that is more. The time of a credential plugin comes on top.
     pub(super) fn new(url: &LockUrl, hedge_delay: Duration) -> Result<LeaseApi, KubernetesUrlError> {
         let [kubeconfig, context] = url.options(["kubeconfig", "context"])?;
         if kubeconfig == Some("") || context == Some("") {
@@ -116,7 +119,7 @@ impl LeaseApi {
         })
     }
 
-    /// The Lease as it is now. `None` if there is none.
+    /// Reads the Lease as it is now. `None` if it doesn't exist.
     pub(super) async fn get(&self, name: &str) -> Result<Option<LeaseRecord>, LockError> {
         Ok(self.get_item(name).await?.transpose()?)
     }
@@ -131,7 +134,7 @@ impl LeaseApi {
         }
     }
 
-    /// Makes a Lease. `None` if it exists, which this very call may have caused.
+    /// Creates a Lease. Returns `None` if it exists already, possibly from an earlier attempt of this same call.
     pub(super) async fn create(&self, lease: &Value) -> Result<Option<LeaseRecord>, LockError> {
         let response = self.call(ApiVerb::Create, "", Some(lease)).await?;
         match response.status {
@@ -140,8 +143,8 @@ impl LeaseApi {
         }
     }
 
-    /// Replaces a Lease. `None` if it no longer has the version and the uid in `lease`, which this very call may
-    /// have caused. Without the uid, the server would make a deleted Lease anew.
+    /// Replaces a Lease. Returns `None` if it no longer has the version and the uid in `lease`, possibly because of an
+    /// earlier attempt of this same call. Without the uid, the server would create a deleted Lease again.
     pub(super) async fn update(&self, name: &str, lease: &Value) -> Result<Option<LeaseRecord>, LockError> {
         let response = self
             .call(ApiVerb::Update, &format!("/{}", encoded(name)), Some(lease))
@@ -152,7 +155,7 @@ impl LeaseApi {
         }
     }
 
-    /// One Lease or all, as they are now or as they were `at` exactly that version. The time limit is for each page.
+    /// Lists one Lease or all, as they are now or as they were `at` exactly that version. Each page has its own timeout.
     pub(super) async fn list(
         &self,
         name: Option<&str>,
@@ -210,9 +213,10 @@ impl LeaseApi {
         })
     }
 
-    /// Each request reads, or writes under a condition. So it may be sent several times, and the first answer counts.
+    /// Sends a hedged request, and returns the first response. Sending it several times is safe, because each request is
+    /// a read or a conditional write.
     async fn call(&self, verb: ApiVerb, rest: &str, body: Option<&Value>) -> Result<ApiResponse, LockError> {
-        // A credential plugin has a longer time limit of its own.
+        // The credentials are loaded before the timeout starts, because a credential plugin has a longer one of its own.
         let target = self.connection.lock().await.request_context().await;
         if let Err(error) = target {
             return Err(self.failed(verb, error).await);
@@ -298,7 +302,7 @@ impl LeaseApi {
         if let Some(response) = target.client.send_on_idle(request).await {
             return ApiResponse::read(response, &target.client, verb).await;
         }
-        // A new connection gets the files as they are now.
+        // A new connection reads the kubeconfig and the certificates again.
         self.connection.lock().await.reset();
         let (request, target) = self.request(verb, rest, body).await?;
         match target.client.send_on_new(request).await {
@@ -327,8 +331,8 @@ impl LeaseApi {
 }
 
 impl LeaseWatch {
-    /// The next event. `None`: the watch has ended, as each does after a minute, and another one can go on from the
-    /// last version. Only that minute limits the wait. No event is lost if this call is dropped.
+    /// Waits for the next event. `None` means that the watch has ended, as each does after a minute. A new watch can then
+    /// go on from the last version. There is no other timeout. No event is lost if this call is dropped.
     pub(super) async fn next(&mut self) -> Result<Option<LeaseEvent>, LeaseWatchError> {
         loop {
             if let Some(end) = memchr::memchr(b'\n', &self.unread) {
@@ -398,7 +402,7 @@ fn unreachable_error(server: &str, cause: &str) -> LockError {
     }
 }
 
-/// With this, a Role that has `resourceNames` allows a list and a watch.
+/// The query parameter that selects one Lease. With it, a Role that has `resourceNames` allows a list and a watch.
 fn selector(name: Option<&str>) -> String {
     name.map_or_else(String::new, |name| {
         format!("&fieldSelector=metadata.name%3D{}", encoded(name))
@@ -417,7 +421,7 @@ const NOT_REFUSED: VerbPermission = VerbPermission {
 };
 const UNAUTHORIZED: &str =
     "the API server doesn't accept the credentials (401); renew the token or the certificate";
-/// How long a refusal may come from a server that starts, without [`VerbPermission::may_be_restart`] and with it.
+/// How long a refusal counts as temporary. [`RESTART_MAX`] applies instead if [`VerbPermission::may_be_restart`] is set.
 const START_MAX: Duration = Duration::from_secs(2);
 const RESTART_MAX: Duration = Duration::from_secs(60);
 const WATCH_TIME: Duration = Duration::from_secs(60);

@@ -1,4 +1,5 @@
-//! HTTP/1.1 to one API server. Connections are used again. The caller has to limit the time of a request.
+//! An HTTP/1.1 client for one Kubernetes API server, with a pool of idle connections. It sets no timeouts, so the
+//! caller has to.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ pub(super) struct ApiServerClient {
     idle: Mutex<Vec<(HttpClient, Instant)>>,
 }
 
-/// The answer's body ends when the connection is dropped.
+/// A response with its connection. Dropping the connection would end the body.
 type ResponseAndConnection = (Response<Incoming>, HttpClient);
 
 impl ApiServerClient {
@@ -27,7 +28,8 @@ impl ApiServerClient {
         ApiServerClient { server, tls, idle }
     }
 
-    /// `None` if no connection is idle, or if the server has closed it. All our requests may be sent twice.
+    /// Sends the request on an idle connection. Returns `None` if there is none, or if the server has closed it. The
+    /// caller may then send the request again: all our requests are safe to repeat.
     pub(super) async fn send_on_idle(&self, request: Request<Full<Bytes>>) -> Option<ResponseAndConnection> {
         let idle = self.idle.lock().pop();
         let (mut connection, _) = idle.filter(|(_, since)| since.elapsed() < IDLE_MAX)?;
@@ -43,7 +45,7 @@ impl ApiServerClient {
         Ok((connection.send(request).await?, connection))
     }
 
-    /// Takes back a connection whose answer has been read to its end.
+    /// Returns a connection to the pool. Its response must have been read to the end.
     pub(super) fn return_to_pool(&self, connection: HttpClient) {
         self.idle.lock().push((connection, Instant::now()));
     }
@@ -60,5 +62,5 @@ impl ApiServerClient {
     }
 }
 
-/// A load balancer may forget an idle connection without a word.
+/// How long an idle connection is reused. A load balancer may drop an idle connection silently.
 const IDLE_MAX: Duration = Duration::from_secs(90);

@@ -1,4 +1,6 @@
-//! The connections to the API server, and the credentials that each request carries.
+//! Prepares each request to the Kubernetes API server: the HTTP client with its TLS, the namespace's path, and the
+//! credentials. Tokens and certificates are rotated while a job runs, so their files are read again. If a file is
+//! unusable at that moment, its last good content stays in use.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -18,29 +20,29 @@ use crate::clients::tls::warn_of_renewal;
 use crate::locks::LockError;
 use crate::net::{CertRules, CertVerifier, ClientTls, FileContents, VerifyLevel};
 
-/// It reads no file before its first use.
+/// The cached settings, client and credentials for one API server. No file is read before the first request.
 pub(super) struct ApiConnection {
     source: KubeconfigSource,
-    /// It never changes once it is known.
+    /// The namespace, from the URL or else from the context. It never changes once it is known.
     namespace: Option<String>,
     config: Option<ContextConfig>,
-    /// With the plugin's certificate that it shows. `None` if the files have to be read again.
+    /// The client, and the plugin's certificate that it presents. `None` if the files have to be read again.
     client: Option<(Arc<ApiServerClient>, Option<String>)>,
-    /// That of the last client. It stays in use while a certificate and its key are replaced.
+    /// The TLS settings of the last client. They stay in use while a certificate and its key are being replaced.
     last_tls: Option<Arc<ClientTls>>,
     plugin: CredentialPlugin,
     /// The last text of the token file.
     token: Option<String>,
 }
 
-/// All that one request needs.
+/// Everything that is needed to send one request.
 pub(super) struct ApiRequestContext {
     pub(super) client: Arc<ApiServerClient>,
     /// `HOST:PORT`, for messages.
     pub(super) server: String,
     /// The path of the namespace's Leases.
     pub(super) path: String,
-    /// It has the host and the credentials.
+    /// A request builder that already has the `Host` header and the credentials.
     pub(super) request: Builder,
 }
 
@@ -57,12 +59,12 @@ impl ApiConnection {
         }
     }
 
-    /// The next request reads the files again and uses a new connection.
+    /// Makes the next request read the files again and use a new connection.
     pub(super) fn reset(&mut self) {
         self.client = None;
     }
 
-    /// Like [`ApiConnection::reset`], and a plugin is run again.
+    /// Does a [`ApiConnection::reset`], and also makes the next request run the credential plugin again.
     pub(super) fn forget_credentials(&mut self) {
         self.reset();
         self.plugin.forget();
@@ -73,7 +75,7 @@ impl ApiConnection {
             match self.source.load() {
                 Ok(config) => self.config = Some(config),
                 Err(error) if self.config.is_none() => return Err(LockError::refused(error)),
-                // The file may be half written, or removed since the start.
+                // The last settings stay: the file may be half written, or may have been removed since the start.
                 Err(_) => {}
             }
         }
@@ -94,7 +96,7 @@ impl ApiConnection {
         let mut pair = None;
         let file = &user.token_file;
         if !file.is_empty() {
-            // For each request, because the kubelet replaces the token.
+            // The file is read for each request, because the kubelet replaces the token.
             match std::fs::read_to_string(file) {
                 Ok(text) if !text.trim().is_empty() => self.token = Some(text),
                 Err(error) if self.token.is_none() => {

@@ -1,4 +1,5 @@
-//! Finds the API server and the credentials where kubectl finds them. No error shows the text of a file.
+//! Finds the Kubernetes API server and the credentials for it where kubectl finds them: in the kubeconfig files, or
+//! else in the pod's service account. No error shows the content of a file, which may be secret.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,10 +11,10 @@ use super::kubeconfig::{
 };
 use crate::endpoint::{variable, variable_os};
 
-/// Where the settings are. After the first [`KubeconfigSource::load`] it names one context, so that
-/// `kubectl config use-context` can't move a client to another cluster.
+/// Where the settings come from. The first [`KubeconfigSource::load`] pins one context, so that `kubectl config use-context`
+/// can't move a running client to another cluster.
 pub(super) enum KubeconfigSource {
-    /// The options of the URL.
+    /// The options of the URL, before the first load.
     Options {
         kubeconfig: Option<PathBuf>,
         context: Option<String>,
@@ -34,7 +35,7 @@ pub(super) struct ContextConfig {
     pub(super) namespace: String,
 }
 
-/// Why there are no settings.
+/// Why the settings can't be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CredentialsError {
     #[error(transparent)]
@@ -149,7 +150,7 @@ impl ContextConfig {
         let server: Uri = cluster.server.parse().unwrap_or_default();
         let user = match server.scheme_str() {
             Some("https") => user,
-            // Like kubectl, it sends no credentials without TLS.
+            // Like kubectl, the client sends no credentials without TLS.
             Some("http") => KubeconfigUser::default(),
             _ => {
                 return Err(io::Error::other(

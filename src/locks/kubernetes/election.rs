@@ -1,5 +1,6 @@
-//! Follows the election for a Lease. A watch brings each write in its order. Where it fails, the server's history
-//! is read backwards, until the server has compacted it.
+//! Follows a leader election on a Kubernetes Lease, for `fencegate hold --follow`. Every write of the Lease matters,
+//! because any write can begin or end the job's term. A watch delivers the writes in order. If the watch fails, the
+//! client reads the Lease's past versions backwards, as far as the server has not compacted them.
 
 mod terms;
 
@@ -20,9 +21,9 @@ struct LeaseElection {
     api: LeaseApi,
     name: String,
     terms: TermTracker,
-    /// It goes on from the last version that `terms` has seen.
+    /// The watch, which continues from the last version that `terms` has seen.
     watch: Option<LeaseWatch>,
-    /// No watch can go on from that version.
+    /// No watch can continue from the last version that `terms` has seen, so the history has to be read.
     has_gap: bool,
 }
 
@@ -42,7 +43,7 @@ pub(super) fn follow(
 impl ElectionFollower for LeaseElection {
     fn begin(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            // Each of the three verbs is used once, so that a missing right shows before the command starts.
+            // Get, list and watch are each used once, so that a missing permission shows before the job starts.
             self.api.get(&self.name).await?;
             let mut listing = self.api.list(Some(&self.name), None).await?;
             self.watch = Some(self.api.watch(Some(&self.name), listing.version).await?);
@@ -80,14 +81,14 @@ impl ElectionFollower for LeaseElection {
                 }
                 Ok(())
             };
-            // The question after this time also finds a watch that has died silently.
+            // After this timeout the caller reads the Lease, which also detects a watch that has died silently.
             timeout(QUIET_MAX, watching).await.unwrap_or(Ok(()))
         })
     }
 }
 
 impl LeaseElection {
-    /// Sees all writes up to the one that has left the Lease in this state.
+    /// Applies the watch's events until the tracked Lease has reached the state `now`.
     async fn watch_until(&mut self, now: Option<&LeaseRecord>) -> Result<(), LockError> {
         while self.has_gap || !self.terms.is_at(now) {
             self.apply_next_event().await?;
@@ -99,7 +100,7 @@ impl LeaseElection {
         match self.next_event().await {
             Ok(Some(LeaseEvent::Written(record))) => self.terms.apply_write(record.version, Some(record)),
             Ok(Some(LeaseEvent::Deleted(record))) => self.terms.apply_write(record.version, None),
-            // It may have ended the term, so no later write counts.
+            // The unreadable write may have ended the term, so no later write may be applied.
             Ok(Some(LeaseEvent::Unreadable(lease))) => {
                 (self.watch, self.has_gap) = (None, true);
                 return Err(lease.into());
@@ -107,7 +108,7 @@ impl LeaseElection {
             Ok(Some(LeaseEvent::Bookmark(version))) => self.terms.advance_to(version),
             Ok(None) => {
                 self.watch = None;
-                // A server that stops ends each watch at once.
+                // A server that is shutting down ends each watch at once. The pause avoids a busy loop.
                 sleep(HEDGE_DELAY / 20).await;
             }
             Err(error) => {
@@ -127,12 +128,13 @@ impl LeaseElection {
         watch.next().await
     }
 
-    /// Sees all writes up to now without a watch. A server that has just started has none of them in its cache.
+    /// Applies all writes up to now by listing past versions, without a watch. A server that has just started has none
+    /// of these writes in its watch cache.
     async fn read_history(&mut self) -> Result<(), LockError> {
         let mut now = self.api.list(Some(&self.name), None).await?;
         let present = now.records.pop();
         let seen = self.terms.version();
-        // The states that were not seen, the newest first, each with a version at which the Lease had it.
+        // The missed states, newest first. Each comes with a version at which the Lease had that state.
         let mut unseen = Vec::new();
         let mut at = now.version;
         let mut state = present.clone();
@@ -162,6 +164,6 @@ impl LeaseElection {
     }
 }
 
-/// How long an answer usually takes at most.
+/// How long a response usually takes at most.
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
 const QUIET_MAX: Duration = Duration::from_secs(5);

@@ -1,33 +1,34 @@
-//! When a contender may take a Lease. Pure.
+//! Decides when a Kubernetes Lease has expired, so that a waiting `hold` may acquire it. This file does no I/O.
 //!
 //! A Lease has expired when this process has seen no renewal for the holder's duration, on its own clock. The times
-//! in the Lease are of another machine's clock, so they never make it free.
+//! in the Lease come from another machine's clock, so they never make it count as free.
 
 use std::time::{Duration, SystemTime};
 
 use super::record::LeaseRecord;
 use crate::base::Moment;
 
-/// What a contender has seen of a Lease.
+/// Tracks the expiry of a Lease across the polls of a waiting client.
 #[derive(Default)]
 pub(super) struct ExpiryTracker {
     /// The last record with a holder, and when it expires.
     held: Option<(LeaseRecord, Moment)>,
-    /// Until then, the holder of a Lease that was deleted may not know of that.
+    /// Until this moment, the holder of a deleted Lease may still believe that it holds the lock.
     deleted_holder_until: Option<Moment>,
 }
 
-/// What one look at a Lease has shown.
+/// The result of one poll of a Lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ExpiryStatus {
-    /// The time until the Lease may be taken, unless it is renewed.
+    /// The time until the Lease may be acquired, unless it is renewed.
     pub(super) left: Duration,
-    /// Another contender has taken, renewed or released it since the last look.
+    /// Another client has acquired, renewed or released the Lease since the last poll.
     pub(super) has_live_holder: bool,
 }
 
 impl ExpiryTracker {
-    /// `now` is after the answer. `usual` is the duration for a holder that names none.
+    /// Applies the result of a poll. `now` must be a moment after the response. `usual` is the duration for a holder
+    /// that names none.
     pub(super) fn update(
         &mut self,
         found: Option<&LeaseRecord>,
@@ -42,7 +43,7 @@ impl ExpiryTracker {
         {
             has_live_holder = found.is_some_and(|found| found.uid == before.uid);
             if !has_live_holder {
-                // It may have been renewed just before the deletion.
+                // The Lease may have been renewed just before its deletion, so the whole duration starts now.
                 self.deleted_holder_until = self.deleted_holder_until.max(Some(end_of(&before)));
             }
         }
@@ -63,7 +64,8 @@ impl ExpiryTracker {
     }
 }
 
-/// Whether the holder's own clock says that it has just renewed. That is enough to give up, but not to take.
+/// Whether the Lease's own timestamp shows a recent renewal. That is reason enough to give up, but the opposite is no
+/// reason to acquire the Lease.
 pub(super) fn seems_renewed(record: &LeaseRecord, now: SystemTime, usual: Duration) -> bool {
     let duration = record
         .duration()
@@ -71,7 +73,7 @@ pub(super) fn seems_renewed(record: &LeaseRecord, now: SystemTime, usual: Durati
     record.holder().is_some() && age(record, now).is_some_and(|age| age < duration)
 }
 
-/// How long a contender with this ttl waits for a holder that names no duration.
+/// How long a client with this ttl waits for a holder that names no duration.
 pub(super) fn fallback_duration(record: &LeaseRecord, now: SystemTime, ttl: Duration) -> Duration {
     let left = default_of_elector(record).saturating_sub(age(record, now).unwrap_or_default());
     left.max(ttl)
@@ -86,21 +88,22 @@ fn default_of_elector(record: &LeaseRecord) -> Duration {
     }
 }
 
-/// How far the holder's time of its last renewal is from `now`.
+/// The distance between `now` and the time that the holder has written at its last renewal.
 fn age(record: &LeaseRecord, now: SystemTime) -> Option<Duration> {
     let time = match record.has_only_acquire_time() {
         true => &record.spec.acquire_time,
         false => &record.spec.renew_time,
     };
     let renewed = chrono::DateTime::parse_from_rfc3339(time).ok()?;
-    // A time far ahead must not keep a dead holder alive.
+    // A time far in the future counts as old too. Otherwise it would keep a dead holder alive.
     Some(
         now.duration_since(renewed.into())
             .unwrap_or_else(|ahead| ahead.duration()),
     )
 }
 
-/// The default `heartbeat-timeout` of Apache Pekko. It renews only every 12 s, so a short ttl would take its Lease.
+/// The default `heartbeat-timeout` of Apache Pekko. Pekko renews only every 12 s, so a client that waited only for a
+/// short ttl would acquire a Lease that is still held.
 const PEKKO_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
@@ -122,7 +125,7 @@ mod tests {
             .unwrap()
     }
 
-    /// Each step is a second, the Lease then, and the seconds that are left.
+    /// Each step has the time in seconds, the Lease at that time, and the expected seconds until its expiry.
     #[track_caller]
     fn assert_left(steps: &[(u64, Option<&LeaseRecord>, u64)]) {
         let mut waiting = ExpiryTracker::default();

@@ -1,5 +1,5 @@
-//! The keys of a kubeconfig that fencegate uses. As for kubectl, an empty text is the same as a missing key.
-//! Nothing here has `Debug`, and no error shows the text of a file, because there are secrets in it.
+//! Parses and merges kubeconfig files, but only the keys that fencegate uses. As for kubectl, an empty string is the
+//! same as a missing key. The files contain secrets, so their types have no `Debug`, and no error shows their text.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ pub(super) struct Kubeconfig {
     pub(super) current_context: String,
 }
 
-/// An entry of any list. It has a name and one of the other keys.
+/// An entry of any list in a kubeconfig. It has a name and one of the other keys.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct KubeconfigEntry {
@@ -85,7 +85,7 @@ pub(super) struct ExecConfig {
     pub(super) provide_cluster_info: bool,
 }
 
-/// Why a file is of no use. No variant shows the file's text.
+/// Why a kubeconfig file can't be used. No variant shows the file's text.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum KubeconfigError {
     #[error("the kubeconfig {file} can't be read: {error}")]
@@ -95,7 +95,7 @@ pub(super) enum KubeconfigError {
 }
 
 impl Kubeconfig {
-    /// All files as one. The first current context counts, and the first entry of each name.
+    /// Reads and merges the files. The first current context wins, and so does the first entry of each name.
     pub(super) fn read(files: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
         let mut all = Kubeconfig::default();
         for file in files {
@@ -135,7 +135,7 @@ impl Kubeconfig {
     }
 }
 
-/// The bytes of a pair of keys such as `client-key-data` and `client-key`, if one of them is set.
+/// Reads a value that is given inline or as a file, as by `client-key-data` or `client-key`. `None` if neither is set.
 pub(super) fn data_or_file(key: &str, data: &str, file: &str) -> io::Result<Option<Vec<u8>>> {
     let bytes = match (data, file) {
         ("", "") => return Ok(None),

@@ -1,7 +1,9 @@
-//! Takes, renews and releases a Lease as the electors of client-go do, so that each excludes the other.
+//! Acquires, renews and releases a Kubernetes Lease for `fencegate hold`. It follows the protocol of client-go's leader
+//! election, so `hold` and such electors exclude each other. A term is one unbroken period as the Lease's holder.
 //!
-//! Every write names the version and the uid that it replaces. So a late one can't harm a successor, and a deleted
-//! Lease is never renewed. After a lost answer, the identity shows whether the write has landed: no other run has it.
+//! Every update names the version and the uid that it replaces. So a late write can't harm a successor, and a deleted
+//! Lease is never renewed. Each run has a unique identity. After a lost response, the Lease's `holderIdentity`
+//! therefore shows whether the write has landed.
 
 use std::time::{Duration, SystemTime};
 
@@ -33,20 +35,20 @@ pub(super) struct LeaseLock {
 }
 
 enum LeaseLockState {
-    /// No write has the identity.
+    /// No write with this client's identity has been sent.
     Idle,
-    /// A write that takes the Lease may have landed, but not before this moment.
+    /// A write that acquires the Lease may have landed, but not before this moment.
     Acquiring(Moment),
     Held(Box<HeldTerm>),
-    /// The term is over, but the Lease may still have the identity.
+    /// The term is over, but the Lease may still name this client as its holder.
     Ended,
 }
 
 struct HeldTerm {
-    /// The last one that is known.
+    /// The last known state of the Lease.
     record: LeaseRecord,
     token: u64,
-    /// The lease lasts for its ttl from then on.
+    /// When the last successful renewal was sent. The Lease lasts for its ttl from then on.
     asked_at: Moment,
 }
 
@@ -62,14 +64,14 @@ impl LeaseLock {
         })
     }
 
-    /// Returns true when the state is [`LeaseLockState::Held`], and false if it gives up.
+    /// Polls the Lease and acquires it. Returns true in the state [`LeaseLockState::Held`], and false if the client gives up.
     async fn contend(&mut self, wait: bool, progress: &AcquireProgress) -> Result<bool, LockError> {
         let mut free_at = None;
         let mut has_seen_renewal = false;
         loop {
             let asked_at = boot_now();
             let found = match self.api.get(&self.name).await {
-                // A try that has begun to wait for the expiry outlasts a short outage.
+                // Once a `--try` has begun to wait for the Lease's expiry, a short outage doesn't end it.
                 Err(LockError::Away(_)) if !wait && free_at.is_some_and(|at| asked_at < at) => {
                     sleep(POLL_INTERVAL).await;
                     continue;
@@ -127,7 +129,7 @@ impl LeaseLock {
         }
     }
 
-    /// `None` if the Lease is no longer as it was found.
+    /// Writes this client as the holder. Returns `None` if the Lease has changed since it was `found`.
     async fn write_acquisition(&self, found: Option<LeaseRecord>) -> Result<Option<LeaseRecord>, LockError> {
         let transitions = found.as_ref().map(|record| record.spec.lease_transitions);
         let mut lease = found.map_or_else(
@@ -140,7 +142,7 @@ impl LeaseLock {
         spec["leaseDurationSeconds"] = json!(self.seconds());
         spec["acquireTime"] = json!(now);
         spec["renewTime"] = json!(now);
-        // The field has 32 bits.
+        // `leaseTransitions` has 32 bits, so the count starts again at 0.
         let next = transitions.and_then(|count| i32::try_from(count).ok()?.checked_add(1));
         spec["leaseTransitions"] = json!(next.unwrap_or(0));
         match transitions {
@@ -164,7 +166,7 @@ impl LeaseLock {
         Ok(())
     }
 
-    /// Notes the number in the Lease before the job starts, so that a gate can confirm exactly this one.
+    /// Writes the token into an annotation before the job starts, so that a gate can confirm exactly this token.
     async fn publish_token(&mut self) -> Result<Grant, LockError> {
         let mut grant = self.rewrite(false).await?;
         if boot_now().since(grant.asked_at) > self.ttl / 3 {
@@ -173,7 +175,7 @@ impl LeaseLock {
         Ok(grant)
     }
 
-    /// Writes the Lease again within the term.
+    /// Writes the Lease again within the term, with the token's annotation. With `renews`, the write is also a renewal.
     async fn rewrite(&mut self, renews: bool) -> Result<Grant, LockError> {
         let seconds = self.seconds();
         let LeaseLockState::Held(term) = &mut self.state else {
@@ -188,7 +190,7 @@ impl LeaseLock {
                 set_renewal_fields(&mut lease["spec"], &term.record, &now(), seconds);
             }
             let written = self.api.update(&self.name, &lease).await?;
-            // A gate may have seen the Lease expire, and has then shut this number out.
+            // A gate may have seen the Lease expire, and would then refuse this token.
             if boot_now().since(term.asked_at) >= self.ttl {
                 break "the Lease was not renewed in time".to_owned();
             }
@@ -198,7 +200,7 @@ impl LeaseLock {
                 return Ok(Grant::of(term.token, term.asked_at));
             }
             match self.api.get(&self.name).await? {
-                // An edit such as a new label, or our own write whose answer was lost.
+                // The conflict came from an edit such as a new label, or from our own write whose response was lost.
                 Some(record) if ElectorStyle::Usual.proves_one_term(&term.record, &record) => {
                     term.record = record
                 }
@@ -222,7 +224,7 @@ impl LeaseLock {
 }
 
 impl LockClient for LeaseLock {
-    /// A Lease keeps the token of a holder that has died.
+    /// A Lease keeps the token of a holder that has died, so a token doesn't prove that the lock is busy.
     const IS_HOLDER_PROOF: bool = false;
 
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
@@ -289,8 +291,8 @@ impl LockClient for LeaseLock {
     }
 }
 
-/// client-go compares times in whole seconds. It would miss a second renewal within one second, and take the Lease
-/// too early. So such a renewal also changes the duration.
+/// Sets the fields of a renewal. client-go compares times in whole seconds, so it would miss a second renewal within
+/// one second, and acquire the Lease too early. Such a renewal therefore also changes the duration.
 fn set_renewal_fields(spec: &mut Value, before: &LeaseRecord, now: &str, seconds: i64) {
     let is_same_second = before.spec.renew_time.split('.').next() == now.split('.').next();
     spec["renewTime"] = json!(now);
@@ -300,12 +302,13 @@ fn set_renewal_fields(spec: &mut Value, before: &LeaseRecord, now: &str, seconds
     };
 }
 
-/// The API server wants exactly six digits after the point.
+/// The present time for a Lease. The API server requires exactly six digits after the point.
 fn now() -> String {
     Utc::now().to_rfc3339_opts(SecondsFormat::Micros, true)
 }
 
-/// It doesn't begin with the host's name, so that `--identity 'HOST_*'` of an elector on this host doesn't match it.
+/// A unique `holderIdentity`. It doesn't begin with the host's name, so that `--identity 'HOST_*'` for an elector on
+/// this host doesn't match it.
 fn new_identity() -> String {
     format!(
         "fencegate_{}_{}",
@@ -314,7 +317,7 @@ fn new_identity() -> String {
     )
 }
 
-/// Reads what [`new_identity`] has written.
+/// Parses the host and the process id out of an identity from [`new_identity`].
 fn process_of(identity: &str) -> Option<HolderProcess> {
     let (owner, _random) = identity.strip_prefix("fencegate_")?.rsplit_once('_')?;
     let (host, pid) = owner.rsplit_once('_')?;

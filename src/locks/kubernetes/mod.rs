@@ -1,4 +1,8 @@
-//! A lock that is a Lease of Kubernetes. The number is the `resourceVersion` of the write that took the Lease.
+//! Locks and leader elections on the Lease objects of Kubernetes (`coordination.k8s.io/v1`). The token is the
+//! `resourceVersion` of the write that acquired the Lease.
+//!
+//! `lock.rs` holds a Lease for `hold --lock`, `election.rs` follows one for `hold --follow`, and `observer.rs` reads
+//! Leases for a gate. All three send their requests through `api.rs`.
 
 mod api;
 mod client;
@@ -41,7 +45,8 @@ pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
 };
 
 impl ServiceUrl {
-    /// Refuses the key `lock` if its fixed text fits the name of no Lease. Other services take any name.
+    /// Checks the configuration's `lock` pattern: its text outside the braces must be valid in the name of a Lease.
+    /// Other services accept any name.
     pub(crate) fn check_lease_names(&self, pattern: &str) -> Result<(), KubernetesUrlError> {
         let fixed: Vec<&str> = pattern.split(['{', '}']).step_by(2).collect();
         let is_kubernetes =

@@ -1,4 +1,5 @@
-//! Follows the Leases of a namespace with one watch, and judges the tokens of their holders.
+//! The gate's read-only client for Kubernetes Leases. For `watch`, it follows all Leases of a namespace with one watch.
+//! For `confirm`, it checks whether a token belongs to a Lease's present term, which is one holder's unbroken period.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,9 +21,9 @@ pub(super) struct LeaseObserver {
     api: LeaseApi,
     /// The Leases that the watch has seen.
     terms: HashMap<String, LeaseTerm>,
-    /// The Leases that a token was judged for. They are apart, because they can be ahead of the watch.
+    /// The Leases for which a token was checked. They are kept apart from `terms`, because they can be ahead of the watch.
     judged: HashMap<String, LeaseTerm>,
-    /// `None` before a list, and after an error.
+    /// The state of the watch. `None` before the first list, and after an error.
     watch_state: Option<NamespaceWatch>,
 }
 
@@ -128,7 +129,7 @@ impl LeaseObserver {
         })
     }
 
-    /// A lock's name comes from a client's request, and may be one that no Lease can have.
+    /// Reads a Lease. The name comes from a client's request, and counts as missing if no Lease can have it.
     async fn get(&self, lock: &str) -> Result<Option<LeaseItem>, LockError> {
         match is_name(lock) {
             true => self.api.get_item(lock).await,
@@ -136,7 +137,7 @@ impl LeaseObserver {
         }
     }
 
-    /// A short list that only a server with a working etcd answers.
+    /// Reads the cluster's present version with a short list. Only a server whose etcd works can answer that.
     async fn present_version(&self) -> Result<u64, LockError> {
         Ok(self.api.list(Some("fencegate"), None).await?.version)
     }
@@ -161,7 +162,8 @@ impl LeaseObserver {
             known.remove(&lease.name);
             updates.push((lease.name.clone(), unclear(lease)));
         }
-        // Only for Leases that were seen: with a wrong name or namespace, the mark would shut the true holder out.
+        // Only Leases that were seen before are reported as deleted. Otherwise a wrong name or namespace would raise
+        // the mark, and shut the true holder out.
         updates.extend(known.into_keys().map(|deleted| (deleted, free_at(version))));
         self.watch_state = Some(NamespaceWatch {
             version,
@@ -179,7 +181,7 @@ impl LeaseObserver {
         updates
     }
 
-    /// Does one step. [`LeaseWatchError::Compacted`] asks for a new list.
+    /// Does one step: a refresh, or a wait for the next event. [`LeaseWatchError::Compacted`] tells the caller to list again.
     async fn follow(
         &mut self,
         watch_state: &mut NamespaceWatch,
@@ -189,7 +191,7 @@ impl LeaseObserver {
         if watch_state.next_refresh <= Instant::now() {
             let began = Instant::now();
             let updates = self.refresh_one(matters).await?;
-            // The events get half of the time at least.
+            // Refreshes may use at most half of the time, so that events are still read.
             watch_state.next_refresh =
                 Instant::now() + if updates.is_empty() { TICK } else { began.elapsed() };
             return Ok(updates);
@@ -200,7 +202,7 @@ impl LeaseObserver {
             }
             watch_state.answered_at = Instant::now();
         }
-        // Only a new watch tells a quiet namespace from a dead connection.
+        // A silent watch is replaced, because only a new one tells a quiet namespace from a dead connection.
         let watch = match watch_state.watch.take() {
             Some(watch) if watch_state.heard_at.elapsed() < SILENT_MAX => watch,
             _ => {
@@ -214,7 +216,7 @@ impl LeaseObserver {
         };
         let Some(event) = event? else {
             watch_state.watch = None;
-            // A proxy may end each watch at once.
+            // A proxy may end each watch at once. The pause avoids a busy loop.
             tokio::time::sleep_until(watch_state.heard_at + TICK).await;
             return Ok(Vec::new());
         };
@@ -241,7 +243,7 @@ impl LeaseObserver {
         })
     }
 
-    /// Finds out about one Lease what no event tells: that it has expired, or where its term began.
+    /// Checks one Lease for a fact that no event reports: whether it has expired, or at which version its term began.
     async fn refresh_one(&mut self, matters: &dyn Fn(&str) -> bool) -> Result<LeaseUpdates, LeaseWatchError> {
         let now = boot_now();
         let mut due = self
@@ -254,7 +256,7 @@ impl LeaseObserver {
         if term.needs_search() {
             term.search(&self.api).await?;
         } else if !term.confirm_expiry(self.api.get(name).await?.as_ref()) {
-            // The watch is behind.
+            // The Lease has changed, so the watch is behind, and a new list is needed.
             return Err(LeaseWatchError::Compacted);
         }
         Ok(vec![(name.clone(), term.state())])

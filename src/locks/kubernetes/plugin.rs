@@ -1,4 +1,5 @@
-//! Runs the credential plugin of a kubeconfig, such as `aws eks get-token`.
+//! Runs the credential plugin of a kubeconfig, such as `aws eks get-token`, and caches its credentials. They are
+//! renewed in the background before they expire, so that a slow plugin doesn't delay a renewal of the lock.
 
 use std::io;
 use std::process::ExitStatus;
@@ -16,7 +17,7 @@ use super::kubeconfig::ExecConfig;
 use crate::locks::LockError;
 use crate::net::command::output_of;
 
-/// What a plugin has printed. It has no `Debug`, because it is secret.
+/// The credentials that a plugin has printed. The type has no `Debug`, because they are secret.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct ExecCredential {
@@ -26,16 +27,16 @@ pub(super) struct ExecCredential {
     expiration_timestamp: Option<String>,
 }
 
-/// The credentials of one plugin. A run goes on when the call that needed it is dropped.
+/// The cached credentials of one plugin. A run of the plugin goes on if the call that started it is dropped.
 #[derive(Default)]
 pub(super) struct CredentialPlugin {
     issued: Option<ExecCredential>,
-    /// When the next run begins, while the last credentials are still used.
+    /// When to run the plugin again. The last credentials stay in use during that run.
     renew_at: Option<SystemTime>,
     running: Option<JoinHandle<Result<ExecCredential, PluginError>>>,
 }
 
-/// Its text follows the plugin's name. No variant shows the plugin's arguments or its output.
+/// Why a plugin has failed. The message is shown after the plugin's name. No variant shows its arguments or output.
 #[derive(Debug, thiserror::Error)]
 enum PluginError {
     #[error("did not end within {RUN_MAX:?}; it must not wait for a person")]
@@ -87,7 +88,7 @@ impl CredentialPlugin {
             .expect("without credentials, the plugin has just run"))
     }
 
-    /// The server has refused the credentials.
+    /// Drops the cached credentials, after the server has refused them.
     pub(super) fn forget(&mut self) {
         self.issued = None;
     }

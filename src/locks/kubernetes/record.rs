@@ -1,4 +1,5 @@
-//! One version of a Lease, as the API server has stored it. Pure.
+//! Parses a Kubernetes Lease from the API server's JSON, and validates the names of Leases and namespaces. A *record*
+//! is the state of a Lease after one write. An *elector* is any client that competes for it. This file does no I/O.
 
 use std::time::Duration;
 
@@ -13,14 +14,14 @@ pub(super) struct LeaseRecord {
     pub(super) name: String,
     /// The `resourceVersion`.
     pub(super) version: u64,
-    /// A Lease that is deleted and made anew gets another one.
+    /// A Lease that is deleted and created again gets another uid.
     pub(super) uid: String,
     pub(super) spec: LeaseSpec,
-    /// All of it. A write starts from this, so that it keeps the fields that this program doesn't know.
+    /// The whole JSON object. An update starts from it, and so keeps the fields that fencegate doesn't know.
     pub(super) object: Value,
 }
 
-/// What the contenders write. A field that is left out or `null` is empty or 0.
+/// The fields that electors write. A field that is left out or `null` is empty or 0.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct LeaseSpec {
@@ -43,11 +44,11 @@ pub(super) struct UnreadableLeaseError {
     pub(super) version: u64,
 }
 
-/// One Lease among others, which an unreadable one must not stop.
+/// One Lease of a list or a watch. An unreadable Lease must not keep the others from being read.
 pub(super) type LeaseItem = Result<LeaseRecord, UnreadableLeaseError>;
 
 impl LeaseSpec {
-    /// The API server writes a time that is not set as `null`.
+    /// Parses the `spec`, without its `null` fields. The API server writes a time that is not set as `null`.
     fn read(spec: &Value) -> Option<LeaseSpec> {
         if spec.is_null() {
             return Some(LeaseSpec::default());
@@ -88,23 +89,24 @@ impl LeaseRecord {
         Some(&*self.spec.holder_identity).filter(|holder| !holder.is_empty())
     }
 
-    /// Whether no contender has written between both records.
+    /// Whether both records have the same uid and `spec`, so that no elector has written between them.
     pub(super) fn is_unrenewed(&self, other: &LeaseRecord) -> bool {
         self.uid == other.uid && self.spec == other.spec
     }
 
-    /// Whether `acquireTime` is the only time. Apache Pekko renews such a Lease by writing it anew.
+    /// Whether the Lease has an `acquireTime` but no `renewTime`. Apache Pekko renews such a Lease by writing it anew.
     pub(super) fn has_only_acquire_time(&self) -> bool {
         self.spec.renew_time.is_empty() && !self.spec.acquire_time.is_empty()
     }
 
-    /// For how long a renewal counts. `None` if the holder doesn't say.
+    /// How long the Lease lasts after a renewal. `None` if the holder doesn't say.
     pub(super) fn duration(&self) -> Option<Duration> {
         let seconds = u32::try_from(self.spec.lease_duration_seconds).ok()?;
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
-    /// The number that the holder has noted. Other electors keep the annotation, so it counts only with its identity.
+    /// The token that `hold --lock` has published in its annotation. Other electors leave the annotation in place, so it
+    /// counts only if it names the present holder.
     pub(super) fn published_token(&self) -> Option<u64> {
         let (token, holder) = self.object["metadata"]["annotations"][TOKEN_ANNOTATION]
             .as_str()?
@@ -148,7 +150,7 @@ fn is_label(text: &str) -> bool {
     !text.is_empty() && !text.starts_with('-') && !text.ends_with('-') && text.bytes().all(is_allowed)
 }
 
-/// The annotation in which `hold` notes `NUMBER IDENTITY`.
+/// The annotation in which `hold` publishes `TOKEN IDENTITY`.
 pub(super) const TOKEN_ANNOTATION: &str = "fencegate/token";
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What an answer of the API server means, and what the user can do about a refusal.
+//! Reads a response of the Kubernetes API server, and turns a failure into an error of the lock. A refusal gets a
+//! hint for the user, such as the permission that the Role lacks.
 
 use http::{Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
@@ -10,7 +11,7 @@ use super::connection::cause_of;
 use crate::locks::LockError;
 use crate::net::HttpClient;
 
-/// As in a Role.
+/// The kind of a request, by the name that it has in an RBAC Role.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ApiVerb {
     Get,
@@ -20,11 +21,11 @@ pub(super) enum ApiVerb {
     Update,
 }
 
-/// An answer of the API server, or of a proxy before it.
+/// A response of the API server, or of a proxy in front of it.
 pub(super) struct ApiResponse {
     pub(super) status: StatusCode,
     json: Value,
-    /// Only of a watch.
+    /// The open body of a watch, with its connection. `None` for other responses.
     pub(super) stream: Option<(Incoming, HttpClient)>,
 }
 
@@ -91,7 +92,7 @@ impl ApiResponse {
         if text.contains("User \"system:anonymous\"") {
             return text + "; the request had no credentials, so check the context's user in the kubeconfig";
         }
-        // A quota, a policy or a namespace that is being deleted give 403 too.
+        // A quota, a policy or a namespace that is being deleted also cause a 403. The hint would be wrong for them.
         if text.contains(" cannot ") {
             text += &format!(
                 "; bind a Role with the verb {} for leases in the API group coordination.k8s.io",
@@ -119,7 +120,7 @@ impl ApiVerb {
     }
 }
 
-/// The message of a `Status`, as one line.
+/// The message of a Kubernetes `Status` object, as one line.
 pub(super) fn message_of(status: &Value) -> String {
     let message = status["message"].as_str().unwrap_or("no reason is given");
     message

@@ -1,8 +1,9 @@
-//! What a gate knows of the numbers of a Lease's present term.
+//! Works out, for a gate, which tokens belong to the present term of a Kubernetes Lease. A term is one holder's
+//! unbroken period, and a token is the `resourceVersion` of a write.
 //!
-//! `hold --lock` notes its number in the Lease. The number of another elector, under `hold --follow`, is the version
-//! of one write of its term, and the Lease doesn't say which. But it is not below the term's first write, and the API
-//! server shows that write until it compacts its history.
+//! `hold --lock` publishes its token in the Lease. Under `hold --follow`, another elector writes the Lease. Its token is
+//! the version of one write of its term, and the Lease doesn't say which. But the token is not below the term's first
+//! write. The gate can search for that write until the API server compacts its history.
 
 pub(super) mod rule;
 
@@ -12,22 +13,22 @@ use super::record::LeaseRecord;
 use crate::base::Moment;
 use crate::locks::{LockError, LockState, LockToken};
 
-/// A Lease as it was seen last.
+/// The last known state of a Lease, and what is known about the start of its term.
 pub(super) struct LeaseTerm {
     pub(super) record: LeaseRecord,
     /// When the last renewal was seen.
     renewed_at: Moment,
     /// A version at which this term had not begun.
     before: Option<u64>,
-    /// The history up to this version has no more to tell about `before`.
+    /// The history up to this version has been searched, and can't improve `before`.
     searched_to: u64,
     style: ElectorStyle,
-    /// The holder has noted its number, and has not renewed in time.
+    /// The holder has published its token, and has not renewed in time.
     has_expired: bool,
 }
 
 impl LeaseTerm {
-    /// `last` is what was known before. `is_next` says that the Lease had no write between both.
+    /// Combines a new record with `last`, the earlier knowledge. `is_next` says that the Lease had no write in between.
     pub(super) fn new(record: LeaseRecord, last: Option<LeaseTerm>, is_next: bool, now: Moment) -> LeaseTerm {
         // After a restore of etcd, the versions start lower.
         match last.filter(|last| last.record.version <= record.version) {
@@ -47,7 +48,7 @@ impl LeaseTerm {
         }
     }
 
-    /// The Lease has the same holder. If another may have had it in between, that is left to a search.
+    /// Adds a later record with the same holder. If another holder may have come in between, a later search checks that.
     fn continue_with(mut self, record: LeaseRecord, is_next: bool, now: Moment) -> LeaseTerm {
         if is_next {
             self.style = self.style.after(&self.record, &record);
@@ -63,7 +64,7 @@ impl LeaseTerm {
         LeaseTerm { record, ..self }
     }
 
-    /// The state with a lower bound in place of the holder's number.
+    /// The lock's state. If the holder has published no token, a lower bound stands in for it, where one is known.
     pub(super) fn state(&self) -> LockState {
         match (state_of(&self.record), self.before) {
             (LockState::Held(token), _) if self.has_expired => LockState::Free(Some(token)),
@@ -76,7 +77,7 @@ impl LeaseTerm {
         self.searched_to < self.record.version && state_of(&self.record) == LockState::Unclear
     }
 
-    /// Looks for the term's first write.
+    /// Searches the server's history for the term's first write.
     pub(super) async fn search(&mut self, api: &LeaseApi) -> Result<(), LockError> {
         let oldest = self.bisect(api).await?;
         self.walk_back(api, &oldest).await?;
@@ -84,7 +85,7 @@ impl LeaseTerm {
         Ok(())
     }
 
-    /// Finds the oldest record that may be of this term, with one list for each bit of the version.
+    /// Finds the oldest record that may belong to this term, by a binary search with one list request for each step.
     async fn bisect(&mut self, api: &LeaseApi) -> Result<LeaseRecord, LockError> {
         let mut low = self.before.unwrap_or(0).max(self.searched_to.saturating_sub(1));
         let mut oldest = self.record.clone();
@@ -101,7 +102,8 @@ impl LeaseTerm {
         Ok(oldest)
     }
 
-    /// A bisection can jump over another holder's term. This reads one write after the other, until that is ruled out.
+    /// Reads the writes backwards, one by one, until it is certain that no other holder came after `oldest`. The binary
+    /// search alone can jump over another holder's term.
     async fn walk_back(&mut self, api: &LeaseApi, oldest: &LeaseRecord) -> Result<(), LockError> {
         let mut next = self.record.clone();
         for _ in 0..STEPS_MAX {
@@ -122,7 +124,8 @@ impl LeaseTerm {
         Ok(())
     }
 
-    /// Only `hold --lock` is known to give up when its Lease expires. Another elector may go on with its term.
+    /// Whether the Lease has expired by this gate's clock, and its holder is `hold --lock`. Only that holder is known to
+    /// give up at the expiry. Another elector may go on with its term.
     pub(super) fn is_overdue(&self, now: Moment) -> bool {
         let is_over = self
             .record
@@ -131,13 +134,14 @@ impl LeaseTerm {
         is_over && !self.has_expired && self.record.published_token().is_some()
     }
 
-    /// Notes what a read has shown that began when the term was overdue. False if the Lease has changed.
+    /// Marks the term as expired if `found` shows no renewal, and returns whether it did. The read of `found` must have
+    /// begun when the term was overdue.
     pub(super) fn confirm_expiry(&mut self, found: Option<&LeaseRecord>) -> bool {
         self.has_expired = found.is_some_and(|found| found.is_unrenewed(&self.record));
         self.has_expired
     }
 
-    /// Whether the holder can have this number.
+    /// Whether this token can belong to the present holder.
     pub(super) async fn may_have_token(&mut self, api: &LeaseApi, token: u64) -> Result<bool, LockError> {
         let state = state_of(&self.record);
         if state != LockState::Unclear {
@@ -154,11 +158,11 @@ impl LeaseTerm {
         if self.needs_search() {
             self.search(api).await?;
         }
-        // Where the history is gone, a refusal could lock the true holder out for its whole term.
+        // If the history is gone, the token is accepted. A refusal could lock the true holder out for its whole term.
         Ok(token > self.before.unwrap_or(0))
     }
 
-    /// Compares the Lease at a version with a later record.
+    /// Reads the Lease as it was at `version`, and compares it with a later record.
     async fn state_at(
         &self,
         api: &LeaseApi,
@@ -182,14 +186,14 @@ impl LeaseTerm {
 
 /// The Lease at an earlier version of the cluster.
 enum PastState {
-    /// It was in this term, or in an earlier one of the same identity.
+    /// The Lease was in this term, or in an earlier term of the same identity.
     SameHolder(Box<LeaseRecord>),
-    /// The term had not begun. Its take shows this habit.
+    /// The term had not begun. The value is the elector's style, as its acquisition shows it.
     BeforeTerm(ElectorStyle),
     Unknown,
 }
 
-/// What one record proves.
+/// The lock's state as far as one record proves it.
 pub(super) fn state_of(record: &LeaseRecord) -> LockState {
     match (record.holder(), record.published_token()) {
         (None, _) => free_at(record.version),
@@ -198,11 +202,12 @@ pub(super) fn state_of(record: &LeaseRecord) -> LockState {
     }
 }
 
-/// A Lease without a holder at this version. The numbers of all its holders were lower.
+/// The state of a Lease that has no holder at this version. The tokens of all its earlier holders were lower.
 pub(super) fn free_at(version: u64) -> LockState {
     LockState::Free(Some(LockToken::of(version - 1)))
 }
 
-/// The writes of ten minutes, for a Lease with client-go's usual times. If another holder's term lies further back
-/// between two terms of one identity, it is not found, and a token of the earlier term can be confirmed.
+/// How many writes are read backwards at most. That is ten minutes for a Lease with client-go's usual times. Another
+/// holder's term that lies further back, between two terms of one identity, is not found. A token of the earlier term
+/// can then be confirmed.
 pub(super) const STEPS_MAX: usize = 300;

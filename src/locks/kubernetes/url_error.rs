@@ -1,8 +1,8 @@
-//! What can be wrong with the URL of a Lease.
+//! The errors in a `kubernetes://NAMESPACE/NAME` URL, and in a gate's pattern for the names of Leases.
 
 use crate::endpoint::lock_url::LockUrlError;
 
-/// The parts of a URL must fit the names that Kubernetes allows.
+/// Why a URL or a pattern names no valid Lease.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KubernetesUrlError {
     #[error(transparent)]

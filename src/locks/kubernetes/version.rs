@@ -1,4 +1,5 @@
-//! Asks the API server for its version. Every account may read `/version`.
+//! Warns if the Kubernetes API server is older than the supported versions. It reads `/version`, which every account
+//! may read.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::clients::versions::ServerVersion;
 use crate::clients::warnings::check_version_once;
 use crate::net::HttpClient;
 
-/// It doesn't wait for the server.
+/// Starts the check in the background, and doesn't wait for the server.
 pub(super) async fn check(connection: &mut ApiConnection) {
     let Ok(target) = connection.request_context().await else {
         return;
@@ -20,7 +21,7 @@ pub(super) async fn check(connection: &mut ApiConnection) {
     check_version_once(&target.server, || {
         let base = target.path.rsplit_once("/apis/").map_or("", |(base, _)| base);
         let mut request = Request::get(format!("{base}/version"));
-        // The host and the credentials.
+        // These headers are the host and the credentials.
         for (name, value) in target.request.headers_ref().into_iter().flatten() {
             request = request.header(name, value);
         }
@@ -28,7 +29,7 @@ pub(super) async fn check(connection: &mut ApiConnection) {
     });
 }
 
-/// On a connection of its own, so that the lock's next request finds the idle one.
+/// Uses a new connection, so that the idle one stays available for the lock's next request.
 async fn fetch_version(
     client: Arc<ApiServerClient>,
     request: http::request::Builder,

@@ -1,11 +1,11 @@
-//! The YAML of a kubeconfig as JSON values. Other programs write these files, so this accepts more than the reader of
-//! fencegate's own configuration does: tags, several documents, and loose indentation.
+//! Converts the YAML of a kubeconfig into JSON values. Other programs write these files, so this reader accepts more
+//! than that of fencegate's own configuration: tags, several documents, and loose indentation.
 
 use granit_parser::{Event, Options, Parser, ScalarStyle};
 use serde_json::{Map, Value};
 
-/// Keys without a value are left out. Scalars stay texts, so that a name can be `007`. Only below the key `extension`,
-/// whose value a plugin gets, are there numbers and booleans.
+/// Parses each document of the text. Keys without a value are left out. Scalars stay strings, so that a name can be
+/// `007`. Numbers and booleans exist only below the key `extension`, whose value is passed to a credential plugin.
 pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
     let mut reader = KubeconfigYamlReader {
         events: Vec::new(),
@@ -92,6 +92,6 @@ impl KubeconfigYamlReader<'_> {
     }
 }
 
-/// Aliases count in full towards both limits.
+/// The limits for size and nesting. An alias counts towards both with its whole expanded value.
 const BYTES_MAX: usize = 32 << 20;
 const DEPTH_MAX: usize = 64;

@@ -1,4 +1,5 @@
-//! What an error of MySQL or MariaDB means for a client: whether another try can succeed.
+//! Classifies the errors of MySQL and MariaDB for a lock's client: a retry can succeed, the lock is lost, or the server
+//! refuses for good. A refusal gets a hint for the user.
 
 use std::io::ErrorKind;
 
@@ -46,7 +47,7 @@ pub(super) fn at_login(error: Error, with_tls: bool) -> SqlLoginError {
         Error::Other(cause) if cause.is::<UnknownPluginError>() => {
             return LockError::Refused(cause.to_string()).into();
         }
-        // An account that demands TLS is refused like a wrong password.
+        // An account that requires TLS gets the same error as a wrong password.
         Error::Server(error) if [1045, 1698].contains(&error.code) => {
             let hint = format!(
                 "check the user, and the password in {} or in a gate's password_file",
@@ -71,7 +72,7 @@ pub(super) fn at_login(error: Error, with_tls: bool) -> SqlLoginError {
     SqlLoginError::MayDependOnTls(lock_error)
 }
 
-/// A connection outlives a statement that fails or is killed, and so does its lock.
+/// Classifies the error of a renewal. If only the statement has failed or was killed, the session keeps its lock.
 pub(super) fn at_renewal(error: Error) -> LockError {
     match error {
         Error::Server(error) if !ENDED.contains(&error.code) => LockError::Away(error.message),
@@ -79,7 +80,7 @@ pub(super) fn at_renewal(error: Error) -> LockError {
     }
 }
 
-/// The server's words, if the user lacks a right to a table.
+/// The server's message, if the user lacks a privilege on a table.
 pub(super) fn denial<T>(result: &Result<T, Error>) -> Option<String> {
     match result {
         Err(Error::Server(error)) if DENIED.contains(&error.code) => {
@@ -93,12 +94,12 @@ pub(super) fn lacks_table<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::Server(error)) if error.code == NO_TABLE)
 }
 
-/// Whether the statement has waited in vain for a table or a row.
+/// Whether the statement has timed out while it waited for a lock on a table or a row.
 pub(super) fn is_blocked<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::Server(error)) if error.code == BLOCKED)
 }
 
-/// The library puts "Input/output error" twice before an error of the system.
+/// The error's text. The library would put "Input/output error" twice before an error of the system.
 fn described(error: &Error) -> String {
     match error {
         Error::Io(IoError::Io(cause)) => cause.to_string(),
@@ -113,7 +114,7 @@ fn refused(text: &str, hint: &str) -> LockError {
 const NO_TABLE: u16 = 1146;
 const BLOCKED: u16 = 1205;
 const DENIED: [u16; 2] = [1142, 1143];
-/// The server ends the connection: it stops, the network fails, or the session was killed or idle.
+/// The codes with which the server ends the connection: a shutdown, a network error, a killed or idle session.
 const ENDED: [u16; 12] = [
     1053, 1152, 1154, 1156, 1158, 1159, 1160, 1161, 1184, 1927, 3169, 4031,
 ];

@@ -1,11 +1,12 @@
-//! What a server's variables and status say about locks on it. Pure.
+//! Interprets the variables and the status of a MySQL or MariaDB server, which each new session reads. They tell whether
+//! the server is the primary, and whether its settings can lose a lock or a token. This file does no I/O.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use crate::locks::sql::{SqlServerRole, token_loss_warning};
 
-/// The answers to [`VARIABLES`] and [`STATUS`]. Each server knows only some of the names.
+/// The rows of [`VARIABLES`] and [`STATUS`], by name. Each server knows only some of the names.
 pub(crate) struct MysqlFacts(HashMap<String, String>);
 
 impl MysqlFacts {
@@ -28,7 +29,7 @@ impl MysqlFacts {
         names.map(|name| self.text(name)).join(" ")
     }
 
-    /// `has_choice`: a replica that takes writes can be passed over for another host.
+    /// The server's role. A writable replica counts as a replica only with `has_choice`, if there is another host to use.
     pub(super) fn role(&self, has_choice: bool) -> SqlServerRole {
         if self.is_on("read_only") || self.is_on("innodb_read_only") {
             SqlServerRole::Replica("read_only is on")
@@ -39,19 +40,20 @@ impl MysqlFacts {
         }
     }
 
-    /// How long the server lets the session be silent.
+    /// How long the server lets the session be idle. That is the lease of a session lock.
     pub(super) fn lease(&self) -> Option<Duration> {
         self.number("wait_timeout").map(Duration::from_secs)
     }
 
-    /// When the server has started at the earliest, in microseconds. 0 if that is unknown.
+    /// The earliest time at which the server can have started, in microseconds. 0 if that is unknown.
     pub(super) fn started(&self) -> u64 {
         let seconds = self.number("timestamp").zip(self.number("uptime"));
         let seconds = seconds.and_then(|(now, uptime)| now.checked_sub(uptime));
         seconds.unwrap_or_default().saturating_mul(1_000_000)
     }
 
-    /// What follows a string of bytes in `CONVERT(CONVERT(…`, so that it means what a client's own text would.
+    /// The SQL that completes `CONVERT(CONVERT(X'…'`. It gives the bytes the character set and the collation that a text
+    /// from this client would have.
     pub(super) fn conversion(&self) -> String {
         let word = |name, usual| {
             let is_word = |text: &&str| {
@@ -70,7 +72,7 @@ impl MysqlFacts {
         )
     }
 
-    /// Only a session lock has a `ttl` here.
+    /// Warnings about settings that can lose a lock or a token. `ttl` is given only for a session lock.
     pub(super) fn warnings(&self, ttl: Option<Duration>) -> Vec<String> {
         let mut warnings = Vec::new();
         let local = |what: &str| {
@@ -98,7 +100,8 @@ impl MysqlFacts {
         warnings
     }
 
-    /// A session can't change these settings of MariaDB. 0 stands for the system's value.
+    /// Warns if MariaDB's TCP keepalive ends the session of an unreachable holder before its ttl. A session can't change
+    /// these settings. The value 0 stands for the system's default.
     fn short_keepalive(&self, ttl: Duration) -> Option<String> {
         let set = |name| self.number(name).filter(|value| *value > 0);
         let time = set("tcp_keepalive_time")?;

@@ -1,4 +1,5 @@
-//! Connects to one server of MySQL or MariaDB and logs in: over TCP with or without TLS, or over a Unix socket.
+//! Connects to one MySQL or MariaDB server for a lock, and logs in: over TCP with or without TLS, or over a Unix socket.
+//! The TLS files are read for each connection, so renewed certificates need no restart.
 
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ impl MysqlConnector {
             .db_name(Some(&settings.database))
             .prefer_socket(false)
             .tcp_keepalive(Some(keepalive(ttl)))
-            // The library would ask the server for these two, before the session has its settings.
+            // Without these two values, the library would query the server for them before the session has its settings.
             .max_allowed_packet(Some(PACKET_MAX))
             .wait_timeout(Some(0));
         let options = match address {
@@ -69,7 +70,7 @@ impl MysqlConnector {
         let contents = tls::read(&files, CertRules::Database);
         let bytes = |key| contents.bytes(key).ok().map(<[u8]>::to_vec);
         let trusts_only_file = files.ca.is_some() && !self.is_legacy_url;
-        // For a file that can't be read, the path stays, so that the login says why.
+        // If a file can't be read, its path stays in the options, so that the login reports why.
         let mut options = mysql::tls(files.ca, files.pair, None)
             .with_disable_built_in_roots(trusts_only_file)
             .with_danger_skip_domain_validation(self.tls.mode == DatabaseTlsMode::VerifyCa)

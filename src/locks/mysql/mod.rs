@@ -1,5 +1,6 @@
-//! A lock in MySQL or MariaDB. A session lock is a `GET_LOCK`, which `wait_timeout` ends. `sql/mod.rs`
-//! describes the rest.
+//! Registers MySQL and MariaDB as a lock service. The default lock is a *session lock*: a named lock from `GET_LOCK`,
+//! which the server frees when the session has been idle for `wait_timeout`. With `--lease`, the lock is a row that
+//! expires. `src/locks/sql/mod.rs` describes both kinds and their tokens.
 
 mod errors;
 mod facts;
@@ -57,7 +58,7 @@ fn database(
     Ok(LockDatabase::new(members, &url.name))
 }
 
-/// The first server of a URL, for `StoreUrl`. Nothing but the URL says where it is.
+/// The connection options for the first server of a URL, for `StoreUrl`. Only the URL decides the address.
 pub(super) fn server(url: &LockUrl, warnings: &mut Vec<String>) -> Result<Opts, MysqlUrlError> {
     url.options(settings::LEGACY_OPTIONS)?;
     let settings = MysqlUrlSettings::read(url, &variable, warnings)?;

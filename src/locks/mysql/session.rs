@@ -1,5 +1,7 @@
-//! The statements with which a connection takes, renews and reads locks, and counts their holders. None is
-//! prepared: that would need a second round trip, and the server may allow no more prepared statements.
+//! A session at MySQL or MariaDB that acquires, renews and reads locks. The lock is a named lock from `GET_LOCK`.
+//! After getting it, a holder *counts*: it commits its new token to the lock's row in the table `fencegate_locks`.
+//!
+//! No statement is prepared. That would need a second round trip, and the server may allow no more prepared statements.
 
 mod queue;
 
@@ -51,8 +53,8 @@ pub(super) struct MysqlLockSession {
     overrides_read_only: bool,
 }
 
-/// A connection whose statements run in a task, because the library can't go on after a call that was dropped.
-/// If the link is dropped while it waits for a lock, the server takes it out of the queue.
+/// Runs a connection's statements in a task, because the library can't go on after a dropped call. If this value is
+/// dropped while a statement waits for a lock, the server takes the session out of the queue.
 struct StatementRunner {
     connection: Arc<Mutex<Conn>>,
     tasks: JoinSet<()>,
@@ -106,7 +108,7 @@ impl MysqlHost {
             round_trip,
             warnings: facts.warnings((purpose == SessionPurpose::SessionLock).then_some(self.ttl)),
         };
-        // With such a URL, every version takes the lock on the first server that lets it count.
+        // With a legacy URL, all versions of `hold` must agree. They lock on the first server that lets them write.
         let is_frozen = self.is_legacy_url && !name.is_empty();
         let overrides_read_only =
             is_frozen && server_info.role != SqlServerRole::Primary && runner.may_write().await?;
@@ -205,7 +207,7 @@ impl sql::SqlLockSession for MysqlLockSession {
     }
 
     async fn read(&mut self, locks: &[String]) -> Result<Vec<CounterState>, LockError> {
-        // The row without a lock's place is there only on a primary.
+        // The row whose index is NULL comes back only from a primary.
         let primary = format!("SELECT NULL, 0, 0, 0 FROM DUAL WHERE {IS_WRITABLE}");
         let each = locks
             .iter()
@@ -226,7 +228,7 @@ impl sql::SqlLockSession for MysqlLockSession {
         let mut states = vec![CounterState::Known(LockState::Free(None)); locks.len()];
         for (at, last, is_held, is_of_lease) in rows {
             if let Some(state) = at.and_then(|at| states.get_mut(at)) {
-                // After a restart, other connections get the same ids.
+                // After a restart, connection ids repeat. So a token from before the restart has no holder.
                 let is_held = is_held && last >= self.facts.started();
                 *state = match is_of_lease {
                     true => CounterState::OfLease(last),
@@ -272,7 +274,7 @@ impl sql::SqlLockSession for MysqlLockSession {
 }
 
 impl MysqlLockSession {
-    /// False if the lock is busy and `wait` is false.
+    /// Gets the named lock, and commits a new token. Returns false if the lock is busy and `wait` is false.
     async fn get_lock_and_count(
         &mut self,
         wait: bool,
@@ -302,8 +304,8 @@ impl MysqlLockSession {
         Ok(false)
     }
 
-    /// Writes to the table, and makes it if it is missing. Returns the number of changed rows, or `None` if another
-    /// session is in the way.
+    /// Writes to `fencegate_locks`, and creates the table if it is missing. Returns the number of changed rows, or `None`
+    /// if another session blocks the write.
     async fn write(&mut self, statement: &str) -> Result<Option<u64>, LockError> {
         let mut written = self.runner.query(self.fill_for_lock(statement)).await;
         if lacks_table(&written) {
@@ -325,7 +327,7 @@ impl MysqlLockSession {
         Ok(Some(changed))
     }
 
-    /// False if another session is in the way.
+    /// Creates `fencegate_locks`. Returns false if another session blocks that.
     async fn make_table(&mut self) -> Result<bool, LockError> {
         let made = self.runner.query(TABLE.into()).await;
         if is_blocked(&made) {
@@ -344,8 +346,8 @@ impl MysqlLockSession {
         self.fill_placeholders(statement, &self.name)
     }
 
-    /// Fills in the name of a lock, and the words of the shared statements. In hex digits the name needs no escapes,
-    /// whatever the character set is.
+    /// Fills in the lock's name and the other placeholders of a statement. The name is written in hex digits, so it needs
+    /// no escaping in any character set.
     fn fill_placeholders(&self, statement: &str, lock: &str) -> String {
         let name = format!(
             "CONVERT(CONVERT(X'{}' {}",
@@ -371,7 +373,7 @@ impl MysqlLockSession {
 }
 
 impl StatementRunner {
-    /// The server checks `read_only` before it looks for the table.
+    /// Whether this account may write here. A missing table means yes, because the server checks `read_only` first.
     async fn may_write(&mut self) -> Result<bool, Error> {
         match self.rows::<Row>(WRITE_NOTHING.into()).await {
             tried if lacks_table(&tried) => Ok(true),
@@ -386,7 +388,7 @@ impl StatementRunner {
         rows.into_iter().map(read).collect()
     }
 
-    /// The rows, and how many the statement has changed.
+    /// Runs a statement. Returns its rows, and how many rows it has changed.
     async fn query(&mut self, statement: String) -> Result<(Vec<Row>, u64), Error> {
         while self.tasks.try_join_next().is_some() {}
         let mut connection = Arc::clone(&self.connection).lock_owned().await;
@@ -399,8 +401,8 @@ impl StatementRunner {
     }
 }
 
-/// These replace what the server, the account or `init_connect` has set. In a time zone with summer time, the
-/// clock would be wrong for an hour. Only MySQL runs `/*!50708 … */`, and only MariaDB `/*M! … */`.
+/// Session settings that override those of the server, the account and `init_connect`. In a time zone with summer time,
+/// the clock would be wrong for an hour. Only MySQL runs `/*!50708 … */`, and only MariaDB runs `/*M! … */`.
 const SETTINGS: &str = "autocommit = 1, sql_mode = '', time_zone = '+00:00', sql_safe_updates = 0, \
     sql_big_selects = 1, sql_select_limit = 1000000, lock_wait_timeout = 2, innodb_lock_wait_timeout = 1 \
     /*!50708 , max_execution_time = 0 */ /*M!100101 , max_statement_time = 0 */";
@@ -428,7 +430,7 @@ const PLACEHOLDERS: [(&str, &str); 15] = [
     ("{create_locks}", TABLE),
     ("{open_schema}", ""),
 ];
-/// A user's name may have an `@` itself.
+/// The session's account as a `GRANT` names it. It is split at the last `@`, because a user's name may contain one.
 const OWN_USER: &str = "CONCAT(QUOTE(LEFT(CURRENT_USER(), CHAR_LENGTH(CURRENT_USER()) - LOCATE('@', REVERSE(CURRENT_USER())))), \
     '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1)))";
 const IS_WRITABLE: &str = "@@read_only IN ('0', 'OFF')";
@@ -438,17 +440,18 @@ const RELEASE: &str = "DO RELEASE_LOCK({name})";
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS fencegate_locks \
     (name VARBINARY(255) PRIMARY KEY, epoch BIGINT UNSIGNED NOT NULL, connection BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB";
-/// It changes nothing if a lease has got the last token, unless that lease has ended. The second assignment sees the first.
+/// Stores the next token and this connection's id. It changes nothing if the last token belongs to a lease
+/// (`connection = 0`), unless that lease is `{ended_lease}`. The second assignment sees the result of the first.
 const COUNT: &str = "INSERT INTO fencegate_locks VALUES ({key}, {clock}, CONNECTION_ID()) \
     ON DUPLICATE KEY UPDATE connection = IF(connection <> 0 OR epoch = {ended_lease}, CONNECTION_ID(), 0), \
     epoch = IF(connection <> 0, GREATEST(epoch + 1, {clock}), epoch)";
-/// The number that this connection has counted, the clock, and the table's engine. A connection that has lost
-/// the lock gets no row, so it never reads its successor's number. `read_only` doesn't stop an administrator's
-/// account from counting.
+/// Reads the token that this connection has stored, the clock, and the table's engine. A connection that has lost the
+/// lock gets no row, so it never reads its successor's token. It checks `read_only` too, because that setting doesn't
+/// stop an administrator's account from storing a token.
 const OWN_TOKEN: &str = "SELECT epoch, CAST({clock} AS UNSIGNED), (SELECT MAX(engine) FROM information_schema.tables \
     WHERE table_schema = DATABASE() AND table_name = 'fencegate_locks') FROM fencegate_locks \
     WHERE name = {key} AND connection = CONNECTION_ID() AND IS_USED_LOCK({name}) = CONNECTION_ID() AND {is_writable}";
-/// The last number, whether the connection that it was given to still holds the lock, and whether a lease has got it.
+/// Reads the last token, whether its connection still holds the lock, and whether the token belongs to a lease.
 const STATE: &str =
     "epoch, connection <=> IS_USED_LOCK({name}), connection = 0 FROM fencegate_locks WHERE name = {key}";
 

@@ -1,4 +1,5 @@
-//! What an error of PostgreSQL means for a client: whether another try can succeed.
+//! Classifies the errors of PostgreSQL for a lock's client, mostly by SQLSTATE: a retry can succeed, the lock is lost,
+//! or the server refuses for good. A refusal gets a hint for the user.
 
 use tokio_postgres::Error;
 use tokio_postgres::error::{Severity, SqlState};
@@ -16,11 +17,11 @@ impl From<Error> for LockError {
             return LockError::Away(text);
         };
         match code {
-            // A standby, and a database that takes no connections at present.
+            // The server is a standby, or the database takes no connections at present.
             "25006" | "55000" => LockError::Away(text),
-            // Time limits, for a lock and for a transaction.
+            // A timeout, for a lock or for a transaction.
             "55P03" | "25P03" | "25P04" => LockError::Away(text),
-            // The connection, a conflict, the server's resources, an operator, the system.
+            // The classes for connection errors, conflicts, lack of resources, operator intervention and system errors.
             _ if has_class(&error, &["08", "40", "53", "57", "58"]) => LockError::Away(text),
             "42501" if text.contains("fencegate_locks") => {
                 refused(&text, &format!("as an administrator, run: {GRANT}"))
@@ -43,7 +44,7 @@ pub(super) fn at_login(error: Error) -> SqlLoginError {
         Some("42704") if text.contains("idle_session_timeout") => {
             return refused(&text, "PostgreSQL 14 or newer is needed").into();
         }
-        // PgBouncer has one code for all its errors.
+        // PgBouncer uses this one code for all its errors, so the text decides.
         Some("08P01") if text.contains("startup parameter") => {
             return refused(
                 &text,
@@ -71,7 +72,7 @@ pub(super) fn at_login(error: Error) -> SqlLoginError {
     SqlLoginError::MayDependOnTls(lock_error)
 }
 
-/// A session outlives a statement that fails or is cancelled, and so does its lock.
+/// Classifies the error of a renewal. If only the statement has failed or was cancelled, the session keeps its lock.
 pub(super) fn at_renewal(error: &Error) -> LockError {
     match error.as_db_error().and_then(|error| error.parsed_severity()) {
         Some(Severity::Error) => LockError::Away(text_of(error)),

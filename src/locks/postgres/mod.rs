@@ -1,5 +1,6 @@
-//! A lock in PostgreSQL. A session lock is an advisory lock, which `idle_session_timeout` ends. `sql/mod.rs`
-//! describes the rest.
+//! Registers PostgreSQL as a lock service. The default lock is a *session lock*: an advisory lock, which the server
+//! frees when the session has been idle for `idle_session_timeout`. With `--lease`, the lock is a row that expires.
+//! `src/locks/sql/mod.rs` describes both kinds and their tokens.
 
 mod errors;
 mod pooler;
@@ -52,7 +53,7 @@ fn database(
     Ok(LockDatabase::new(members, &url.name))
 }
 
-/// The first server of a URL, for `StoreUrl`. Nothing but the URL says where it is.
+/// The connection settings for the first server of a URL, for `StoreUrl`. Only the URL decides the address.
 pub(super) fn server(
     url: &LockUrl,
     warnings: &mut Vec<String>,

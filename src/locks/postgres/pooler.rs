@@ -1,5 +1,5 @@
-//! Finds a pooler that shares the server's sessions between clients. It must be found before a lock is taken: the lock
-//! would stay in a session that this client may never reach again.
+//! Detects a connection pooler that shares PostgreSQL's sessions between its clients. This runs before an advisory lock
+//! is acquired. Behind such a pooler, the lock would stay in a session that this client may never reach again.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use tokio_postgres::{Client, Error};
 
 use super::server::PostgresConnector;
 
-/// Asks which session answers, in turns over this connection and a second one. A pooler that prefers its last session
-/// gives both the same one. Any other order changes the session of a connection.
+/// Whether a pooler shares sessions. It queries the session's id alternately over this connection and a second one.
+/// A pooler that prefers its last session gives both the same id. Any other policy changes the id of a connection.
 pub(super) async fn shares_sessions(
     own: &Client,
     server: &PostgresConnector,
     limit: Duration,
 ) -> Result<bool, Error> {
-    // A user may have the right to only one connection, and a pool only one session.
+    // The second login is optional: a user may be limited to one connection, and a pool to one session.
     let mut second = server.log_in().await.ok();
     let session = session_of(own).await?;
     let mut of_second = None;
@@ -42,6 +42,6 @@ async fn session_of(client: &Client) -> Result<String, Error> {
     Ok(client.query_typed_one(SESSION, &[]).await?.get(0))
 }
 
-/// Other clients of a busy pool can get between two requests.
+/// The test is repeated, because other clients of a busy pool can get between two requests.
 const ROUNDS: usize = 3;
 const SESSION: &str = "SELECT concat(pg_backend_pid(), ' ', extract(epoch FROM pg_postmaster_start_time()))";

@@ -1,4 +1,5 @@
-//! Connects to one server of PostgreSQL and logs in: over TCP with or without TLS, or over a Unix socket.
+//! Connects to one PostgreSQL server for a lock, and logs in: over TCP with or without TLS, or over a Unix socket.
+//! It follows the URL's `sslmode`, and adds a hint for the user to errors of TLS.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::locks::sql::login::{self, SqlLoginError};
 use crate::net::as_libpq::TlsOptionError;
 use crate::net::{NetStream, dial};
 
-/// How a client connects to one server and logs in.
+/// The settings with which a client connects to one server and logs in.
 #[derive(Clone)]
 pub struct PostgresConnector {
     pub(crate) config: Config,
@@ -70,7 +71,7 @@ impl PostgresConnector {
         login::log_in(self.tls.mode, self.login_max, attempt).await
     }
 
-    /// Ends the statement of another session.
+    /// Cancels the running statement of another session, over a new connection.
     pub(super) async fn cancel(&self, token: CancelToken, with_tls: bool) -> Result<(), LockError> {
         let stream = self.stream(&self.address, with_tls).await?;
         Ok(postgres::cancel(token, stream).await?)

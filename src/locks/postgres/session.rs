@@ -1,4 +1,6 @@
-//! The statements with which a session takes, renews and reads advisory locks, and counts their holders.
+//! A session at PostgreSQL that acquires, renews and reads advisory locks. After getting the lock, a holder *counts*:
+//! it commits its new token to the lock's row in the table `fencegate_locks`. The session's `idle_session_timeout` is
+//! the ttl, so any statement renews the lease.
 
 mod queue;
 mod tables;
@@ -32,9 +34,9 @@ use crate::net::as_libpq::TlsOptionError;
 /// One host of a lock's URL.
 #[derive(Clone)]
 pub(super) struct PostgresHost {
-    /// With the user's options alone.
+    /// Connects with only the user's options.
     server: PostgresConnector,
-    /// With the options of a session lock too.
+    /// Connects with the user's options and those that a session lock needs.
     for_session_lock: PostgresConnector,
     ttl: Duration,
     /// The application's schema.
@@ -55,14 +57,14 @@ pub(super) struct PostgresLockSession {
     settings: SessionOptionsState,
 }
 
-/// Whether the options of a session lock have reached the server.
+/// Whether the startup options of a session lock have reached the server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SessionOptionsState {
-    /// The session has begun with them, so it is this client's own.
+    /// The session has started with the options, so it belongs to this client alone.
     FromLogin,
-    /// A pooler has dropped them.
+    /// The session's timeout is not the ttl, so a pooler has dropped the options.
     OtherTimeout,
-    /// A pooler may have set them, or the user may not see that.
+    /// A pooler may have set the options later, or the user may not read where they come from.
     Unknown,
 }
 
@@ -76,7 +78,7 @@ impl PostgresHost {
         if !settings.options.is_empty() {
             server.config.options(&settings.options);
         }
-        // These go before the settings of the server, the database and the role, and before the user's options.
+        // These options override the settings of the server, the database and the role, and the user's own options.
         let options = format!(
             "{} -c idle_session_timeout={} -c tcp_keepalives_idle={} {OPTIONS}",
             settings.options,
@@ -94,7 +96,7 @@ impl PostgresHost {
         })
     }
 
-    /// Sends all its statements at once.
+    /// Reads what the client must know about a new session's server. The statements are pipelined.
     async fn prepare(
         &self,
         connection: PostgresClientConnection,
@@ -115,7 +117,7 @@ impl PostgresHost {
         Ok(PostgresLockSession {
             key: name.parse().unwrap_or_else(|_| facts.get("hash")),
             name: name.to_owned(),
-            // A role with a schema of its own would count there, and not see the leases.
+            // The leases' schema is used. A role with its own schema would store tokens there, and not see the leases.
             schema: risks.as_ref().and_then(|risks| risks.get("schema_of_leases")),
             settings: risks.map_or(SessionOptionsState::Unknown, |risks| self.settings(&risks)),
             host: self.clone(),
@@ -125,8 +127,8 @@ impl PostgresHost {
     }
 
     fn role(&self, facts: &Row, risks: Option<&Row>) -> SqlServerRole {
-        // What is set for a role or a database is the same on all members. What is set for one server tells
-        // clients with several hosts to go elsewhere.
+        // A read-only default for a role or a database is the same on all servers. A default for one server tells
+        // clients with several hosts to use another host.
         let is_for_all = risks.is_some_and(|risks| risks.get("is_read_only_everywhere"));
         match (facts.get("is_standby"), facts.get("is_read_only")) {
             (true, _) => SqlServerRole::Replica("it is in recovery"),
@@ -175,7 +177,7 @@ impl sql::SqlLockSession for PostgresLockSession {
         if !queue::acquire(self.client(), self.key, wait, progress).await? {
             return Ok(None);
         }
-        // The table may have been locked during the wait. A waiter then gives the lock up, and begins again.
+        // The table may have been locked during the wait. After this timeout, a waiter gives the lock up and retries.
         let limit = match wait {
             true => COUNT_MAX + (commit_time + self.server_info.round_trip) * 4,
             false => TRY_MAX,
@@ -220,7 +222,7 @@ impl sql::SqlLockSession for PostgresLockSession {
     }
 
     async fn leave_queue(&mut self) {
-        // The server notices that the client has gone only after the present statement, which may be blocked.
+        // The server notices a closed connection only after the running statement, which may be blocked.
         let cancelling = self
             .host
             .server
@@ -273,7 +275,8 @@ impl PostgresLockSession {
         &self.connection.client
     }
 
-    /// The settings come after the check, because they would stay in a session that a pooler shares.
+    /// Checks that no pooler shares the session, and then changes its settings. In the other order, the settings would
+    /// stay in a shared session.
     async fn prepare_for_session_lock(&self) -> Result<(), LockError> {
         let limit = REQUEST_TIMEOUT + self.server_info.round_trip * 3;
         let checking = pooler::shares_sessions(self.client(), &self.host.for_session_lock, limit);
@@ -288,7 +291,7 @@ impl PostgresLockSession {
             ));
         }
         let settings = [
-            // Older servers would refuse a login with this option.
+            // This is no startup option, because older servers would refuse the login.
             (self.connection.version >= 17, "SET transaction_timeout = 0"),
             (
                 self.server_info.role == SqlServerRole::ReadOnlyByDefault,
@@ -327,7 +330,7 @@ impl PostgresLockSession {
         Ok(rows.iter().map(state).collect())
     }
 
-    /// Waits until a number could be committed, or another session has the lock. Returns how long a commit took.
+    /// Waits until a token could be committed, or another session has the lock. Returns how long the test commit took.
     async fn until_writable(&mut self, progress: &AcquireProgress) -> Result<Duration, LockError> {
         while !queue::is_held(self.client(), self.key).await? {
             sql::record_write_start(progress);
@@ -343,8 +346,8 @@ impl PostgresLockSession {
         Ok(Duration::ZERO)
     }
 
-    /// Counts, and takes that back. The commit still waits for the standbys, but keeps no row locked meanwhile.
-    /// False if another session is in the way.
+    /// Tests whether a token can be committed: writes one, and rolls back to a savepoint. The commit still waits for the
+    /// standbys, but keeps no row locked meanwhile. Returns false if another session blocks the write.
     async fn test_write(&mut self) -> Result<bool, LockError> {
         let statements = |count: String| {
             format!("BEGIN; SET LOCAL lock_timeout = '1s'; SAVEPOINT s; {count}; ROLLBACK TO s; COMMIT")
@@ -363,10 +366,10 @@ impl PostgresLockSession {
         Ok(true)
     }
 
-    /// Counts this session as a holder, and returns its number. `None` if a lease has got the last token, unless that
-    /// token is `ended_lease`.
+    /// Commits a new token for this session, and returns it. Returns `None` if the last token belongs to a lease, unless
+    /// that token is `ended_lease`.
     async fn count(&mut self, ended_lease: u64) -> Result<Option<u64>, LockError> {
-        // pgpool can leave a transaction open after an INSERT of the extended protocol, so this uses the simple one.
+        // This uses the simple query protocol. After an INSERT in the extended one, pgpool can leave a transaction open.
         let mut counted = self.send(&self.counting(ended_lease)).await;
         if has_error_code(&counted, &[SqlState::UNDEFINED_TABLE]) {
             self.provide_table().await?;
@@ -413,7 +416,7 @@ fn has_error_code<T>(result: &Result<T, Error>, codes: &[SqlState]) -> bool {
     code.is_some_and(|code| codes.contains(code))
 }
 
-/// How long a waiter keeps the lock without a number, at a server that is near and quick.
+/// How long a waiter may hold the lock before its token is committed, if the server is near and fast.
 const COUNT_MAX: Duration = Duration::from_secs(5);
 
 const OPTIONS: &str = "-c synchronous_commit=on -c statement_timeout=0 -c lock_timeout=0 -c tcp_user_timeout=0 \
@@ -422,7 +425,7 @@ const OPTIONS: &str = "-c synchronous_commit=on -c statement_timeout=0 -c lock_t
 const FACTS: &str = "SELECT hashtextextended($1, 0) AS hash, pg_is_in_recovery() AS is_standby,
     current_setting('default_transaction_read_only')::bool AS is_read_only,
     concat(extract(epoch FROM pg_postmaster_start_time()), ':', current_setting('port')) AS identity";
-/// A lock works without this answer.
+/// Reads the settings that endanger a lock. A lock also works if this query fails.
 const RISKS: &str = "SELECT current_setting('fsync') AS fsync,
     (extract(epoch FROM current_setting('idle_session_timeout')::interval) * 1000)::bigint AS lease,
     EXISTS (SELECT FROM pg_settings WHERE name = 'idle_session_timeout' AND source = 'client') AS is_from_login,
@@ -440,15 +443,15 @@ const RENEW: &str =
     AND granted AND objsubid = 1 AND (classid::bigint << 32 | objid::bigint) = $1)";
 const RELEASE: &str = "SELECT pg_advisory_unlock_all()";
 
-/// The new number, and the server's clock.
+/// Stores the next token and this session's process id. Returns the token and the server's clock.
 const COUNT: &str = "INSERT INTO {locks} AS last (lock, epoch, pid)
     VALUES ({key}, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint, pg_backend_pid())
     ON CONFLICT (lock) DO UPDATE SET epoch = greatest(last.epoch + 1, excluded.epoch), pid = excluded.pid
     WHERE last.pid <> 0 OR last.epoch = {ended_lease}
     RETURNING epoch, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint";
 
-/// For each lock its last number, whether the session that it was given to still holds the lock, and whether it was
-/// given to a lease. A session that is younger than the number has only got the same process id.
+/// Reads for each lock its last token, whether that token's session still holds the lock, and whether the token belongs
+/// to a lease. A session that is younger than the token is not its holder: it has only got the same process id.
 const STATES: &str = "WITH held AS MATERIALIZED (SELECT classid::bigint << 32 | objid::bigint AS key, pid,
         (SELECT extract(epoch FROM backend_start) * 1000000 FROM pg_stat_get_activity(pg_locks.pid)) AS began
         FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND mode = 'ExclusiveLock'

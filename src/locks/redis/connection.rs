@@ -1,4 +1,5 @@
-//! One connection to one server: TLS, the login, and questions with their replies.
+//! One connection of a lock's client to a Redis server or a Sentinel. It sets up TLS, logs in, selects the database, and
+//! then sends pipelined commands. Each step has its own timeout, and common mistakes in the URL get a hint.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -24,15 +25,15 @@ pub(super) struct RedisLockConnection {
     pub(super) round_trip: Duration,
 }
 
-/// The words of a command.
+/// A command's name and its arguments.
 pub(super) type CommandWords = Vec<String>;
 
-/// What a server says about itself, by the names that `INFO` has. A user may lack the right to ask.
+/// The fields of a server's reply to `INFO`. They are empty if the user may not run that command.
 #[derive(Clone, Default)]
 pub(super) struct RedisInfo(pub(super) HashMap<String, String>);
 
 impl RedisLockConnection {
-    /// Connects, logs in, and selects the database. Nothing else is sent before that has worked: it would
+    /// Connects, logs in, and selects the database. No lock command is sent before that has worked, because it would
     /// run as another user, or in another database.
     pub(super) async fn open(
         address: &str,
@@ -47,7 +48,7 @@ impl RedisLockConnection {
         };
         let mut connection = RedisLockConnection {
             address: address.to_owned(),
-            // The value of another holder's lock can have any size.
+            // Replies have no size limit, because the value of another program's lock can have any size.
             connection: RedisClientConnection::new(stream, usize::MAX),
             is_sentinel: config.is_sentinel,
             round_trip: Duration::ZERO,
@@ -103,11 +104,11 @@ impl RedisLockConnection {
         replies
     }
 
-    /// The text of an error about `AUTH` can repeat the password, so it is never shown.
+    /// Checks the reply to `AUTH`. The text of an error is never shown, because it can repeat the password.
     fn check_login(&self, login: &RedisLockLogin, reply: &RespValue) -> Result<(), LockError> {
         match reply.error() {
             None => Ok(()),
-            // A user's name alone is no login for most clients, and they go on as the default user.
+            // Most clients don't log in if the URL has a user but no password. They go on as the default user.
             Some(("ERR" | "WRONGPASS", _)) if login.password.is_empty() => Ok(()),
             Some(("ERR", text)) if text.contains("invalid password") => {
                 Err(self.greeting_refused("WRONGPASS", ""))
@@ -143,7 +144,7 @@ impl RedisLockConnection {
         }
     }
 
-    /// Sends the commands at once, and reads a reply for each.
+    /// Sends the commands as one pipeline, and reads a reply for each.
     pub(super) async fn request(&mut self, commands: &[CommandWords]) -> Result<Vec<RespValue>, LockError> {
         self.exchange(commands, "").await
     }
@@ -151,7 +152,7 @@ impl RedisLockConnection {
     async fn exchange(&mut self, commands: &[CommandWords], hint: &str) -> Result<Vec<RespValue>, LockError> {
         let mut replies = Vec::with_capacity(commands.len());
         let exchange = async {
-            // If this fails, reading fails too, but it may bring the reason first.
+            // A failed write is ignored. The read then fails too, but it may deliver the server's reason first.
             let _written = self.connection.send(commands).await;
             while replies.len() < commands.len() {
                 replies.push(self.connection.read_reply().await?);
@@ -170,7 +171,7 @@ impl RedisLockConnection {
     }
 }
 
-/// Each step has its own limit, so that a far server is not taken for a silent one.
+/// Runs one step with a timeout. Each step has its own, so that a distant server is not mistaken for a silent one.
 async fn with_step_timeout<T, E: Into<NoReplyError>>(
     address: &str,
     step: impl Future<Output = Result<T, E>>,

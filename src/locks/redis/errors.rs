@@ -1,4 +1,5 @@
-//! What the errors of a server mean: a refusal with its cure, or a state that passes.
+//! Classifies the error replies of Redis for a lock's client. An error is either a permanent refusal, which gets a hint
+//! for the user, or a temporary state of the server, after which the client retries.
 
 use crate::locks::LockError;
 use crate::wire::resp::RespValue;
@@ -37,7 +38,7 @@ pub(super) fn meaning(address: &str, code: &str, text: &str) -> LockError {
     }
 }
 
-/// The text without the command's arguments, and without the place in a script.
+/// The error's text without the command's arguments, and without the position in a script.
 fn short(text: &str) -> &str {
     match text.rsplit_once(" script: ") {
         Some((before, place)) if place.contains(", on @user_script") => before,
@@ -45,14 +46,14 @@ fn short(text: &str) -> &str {
     }
 }
 
-/// An error in a script can come with the code `ERR`, and with its true cause only in the text.
+/// The true code of an error. An error in a script can have the code `ERR`, and its cause only in the text.
 fn code_inside<'a>(code: &'a str, text: &str) -> &'a str {
     let is_denied = ["user executing the script", "ACL failure"]
         .iter()
         .any(|words| text.contains(words));
     let mut states = STATES.iter().map(|(code, _)| *code);
     match code {
-        // Redis 6 gives a script the error without a code.
+        // In Redis 6, a script's permission error has no code of its own.
         "ERR" | "@user_script:" if is_denied => "NOPERM",
         "ERR" => states
             .find(|code| text.contains(&format!("-{code} ")))

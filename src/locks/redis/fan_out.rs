@@ -1,4 +1,5 @@
-//! Asks several servers at once, so that a silent one doesn't hold up the others.
+//! Sends a request to several Redis servers at once, and yields the replies as they arrive. So a silent server doesn't
+//! hold up the others. It is used for Redlock's servers, and for the Sentinels or the nodes of a cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,22 +9,22 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::STEP_TIMEOUT;
 
-/// The answers, in the order in which they come.
+/// The replies of the servers, in the order of their arrival.
 pub(super) struct FanOut<T> {
     receiver: mpsc::UnboundedReceiver<T>,
     began: Instant,
     until: Option<Instant>,
 }
 
-/// What becomes of a question that still waits for its turn when nobody needs its answer any more.
+/// What to do with a request that still waits behind an earlier one when the caller no longer needs its reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum QueuedRequestPolicy {
     Dropped,
     Sent,
 }
 
-/// Each server gets one question at a time, in their order. A question that has begun always goes on, or a
-/// slow server would never get as far as a connection.
+/// Starts the request on each server. A server gets one request at a time, in their order. A request that has begun
+/// is never cancelled. Otherwise the connection to a slow server would never be completed.
 pub(super) fn fan_out<S: Send + 'static, F: Future<Output: Send> + Send>(
     servers: &[Arc<Mutex<S>>],
     policy: QueuedRequestPolicy,
@@ -54,7 +55,7 @@ where
 }
 
 impl<T> FanOut<T> {
-    /// `None` if no more answers come in time.
+    /// The next reply. `None` if no more replies come in time.
     pub(super) async fn next(&mut self) -> Option<T> {
         match self.until {
             Some(until) => timeout_at(until, self.receiver.recv()).await.ok()?,
@@ -62,7 +63,8 @@ impl<T> FanOut<T> {
         }
     }
 
-    /// The caller can do without the missing answers. They get `hedge_delay`, and as long again as the others took.
+    /// Declares that the caller can do without the missing replies. They still get `hedge_delay`, plus as long again as
+    /// the earlier replies took, up to a third of [`STEP_TIMEOUT`].
     pub(super) fn limit_wait(&mut self, hedge_delay: Duration) {
         let more = hedge_delay + self.began.elapsed().min(STEP_TIMEOUT / 3);
         self.until.get_or_insert(Instant::now() + more);

@@ -1,4 +1,7 @@
-//! The keys of a lock, the value of its holder, and the scripts that change them.
+//! The data of a lock in Redis, and the Lua scripts that acquire, renew and release it atomically.
+//!
+//! A lock has two keys. The lock's own key expires, and has the holder's id and token. The token key stays, and has the
+//! highest token so far. In a Redis Cluster, both must lie in the same hash slot.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::LazyLock;
@@ -9,7 +12,7 @@ use super::target::KeyLayout;
 use crate::locks::random_id;
 use crate::wire::resp::RespValue;
 
-/// One client that wants a lock. While it holds the lock, the lock's key has the value `ID` + `NUMBER`.
+/// One client of a lock. While it holds the lock, the value of the lock's key is its id followed by its token.
 #[derive(Clone)]
 pub(super) struct RedisLocker {
     pub(super) lock: String,
@@ -22,24 +25,24 @@ pub(super) struct RedisLocker {
 pub(super) enum LockScript {
     Acquire,
     Renew(u64),
-    /// Redlock: renews the lock, writes its number, and sets the key where it is missing.
+    /// For Redlock: renews the lock, stores its token, and sets the key on a server where it is missing.
     Spread(u64),
     Release,
 }
 
-/// What a script answers.
+/// The parsed reply of a script.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ScriptReply {
-    /// The lock has this number.
+    /// This client holds the lock, with this token.
     Yes(u64),
-    /// The same, from a Redlock server that may have forgotten another's lock when it was restarted.
+    /// This client holds the lock, but the Redlock server was restarted recently and may have forgotten another holder.
     Restarted(u64),
     /// The key was missing, and [`LockScript::Spread`] has set it.
     Joined,
     No(OwnerHash),
 }
 
-/// A hash of another client's value. It is the default if the key is missing, or if the script can't read it.
+/// A hash of another holder's value. It is the default if the key is missing, or if the script can't read it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct OwnerHash(u64);
 
@@ -53,12 +56,13 @@ impl RedisLocker {
         }
     }
 
-    /// A release that a server gets late must not end the next turn of this client.
+    /// Chooses a new id, so that a release that reaches a server late can't delete this client's next lock.
     pub(super) fn change_id(&mut self) {
         self.id = new_id();
     }
 
-    /// Keep and Release name only one key, so they also work while the key's slot moves to another node.
+    /// Builds the `EVAL` command. The scripts for renewal and release name only one key, so they also work while the
+    /// key's slot moves to another node.
     pub(super) fn command(&self, script: LockScript, is_cluster: bool, is_redlock: bool) -> CommandWords {
         let (text, counters, argument) = match script {
             LockScript::Acquire => (ACQUIRE, self.counters(is_cluster), u64::from(is_redlock)),
@@ -82,8 +86,9 @@ impl RedisLocker {
         words
     }
 
-    /// The keys with the last number. If `RFencedLock` counted by itself, its tokens would all be stale after
-    /// the first of ours. In a cluster it can't use a name whose counter lies in another slot.
+    /// The keys that store the last token. They include the counter of Redisson's `RFencedLock`: if it counted by itself,
+    /// all its tokens would be stale after our first one. In a cluster, that counter is left out if it lies in another
+    /// slot, because Redisson can't use such a name either.
     fn counters(&self, is_cluster: bool) -> Vec<String> {
         let mut counters = vec![token_key(&self.lock, is_cluster)];
         let of_redisson = redisson_name("redisson_lock_token", &self.lock);
@@ -131,27 +136,27 @@ fn new_id() -> String {
     format!("{VALUE_PREFIX}{}:", random_id())
 }
 
-/// The number in the value of a lock's key, if a [`RedisLocker`] has written it.
+/// The token in the value of a lock's key, if a [`RedisLocker`] has written that value.
 pub(super) fn token_in(value: &[u8]) -> Option<u64> {
     let after_mark = str::from_utf8(value).ok()?.strip_prefix(VALUE_PREFIX)?;
     after_mark.split_once(':')?.1.parse().ok()
 }
 
-/// The key of the highest number so far. Its braces put it into the lock's slot of a cluster, unless the
+/// The name of the key that stores the highest token so far. Its braces put it into the lock's cluster slot, unless the
 /// lock's name has a closing brace itself.
 pub(super) fn token_key(lock: &str, is_cluster: bool) -> String {
     let usual = format!("{{{lock}}}:fencing-token");
     if !is_cluster || slot(&usual) == slot(lock) {
         return usual;
     }
-    // The end differs, because the lock `{a}` must not share its number with the lock `a`.
+    // The suffix differs, because the lock `{a}` must not share its token with the lock `a`.
     match hash_tag(lock) {
         Some(_) => format!("{lock}:fencing-number"),
         None => format!("{{{}}}:fencing-number:{lock}", TAGS[usize::from(slot(lock))]),
     }
 }
 
-/// The slot of a cluster in which the key lies: CRC-16/XMODEM of its hash tag, or else of all of it.
+/// The key's cluster slot: CRC-16/XMODEM of its hash tag, or of the whole key if it has no tag.
 pub(super) fn slot(key: &str) -> u16 {
     let shift = |crc: u16, _| (crc << 1) ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 };
     let bytes = hash_tag(key).unwrap_or(key).bytes();
@@ -163,7 +168,7 @@ fn hash_tag(key: &str) -> Option<&str> {
     Some(tag).filter(|tag| !tag.is_empty())
 }
 
-/// For each slot, the lowest number that lies in it.
+/// For each slot, the lowest number that hashes to it. Such a number serves as a hash tag for that slot.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     let mut tags = vec![0; usize::from(SLOTS)];
     // These numbers reach all slots.
@@ -174,18 +179,20 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
 });
 const SLOTS: u16 = 16384;
 const VALUE_PREFIX: &str = "fencegate:";
-/// The field of a hash that has the holder's value.
+/// The field that has the holder's value if the lock's key is a hash, as with `redisson=true`.
 pub(super) const FIELD: &str = "fencegate";
 
-/// Each script begins with its layout, which reads `value` and defines `put` and `wake`.
+/// The start of each script if the lock's key is a string. It reads `value`, and defines `put` and `wake`.
 const PLAIN: &str = "
 local value = redis.pcall('GET', KEYS[1])
 local function put(new) redis.call('SET', KEYS[1], new, 'PX', ARGV[2]) end
 local function wake() end";
 
-/// Without `mode`, an `RReadWriteLock` would take the key for free. The first `PEXPIRE` stops a user without that
-/// right, who would leave a lock that never ends. Redisson's waiters sleep for the rest of the ttl unless they
-/// get a message; in a cluster they may listen on a shard channel.
+/// The start of each script if the lock's key is a hash, as Redisson has it.
+///
+/// Without the field `mode`, an `RReadWriteLock` would treat the key as free. The first `PEXPIRE` stops a user without
+/// that permission, who would leave a lock that never expires. Redisson's waiters sleep for the rest of the ttl unless
+/// they get a message. In a cluster they may listen on a shard channel.
 const REDISSON: &str = "
 local value = redis.pcall('HGET', KEYS[1], ARGV[4])
 if not value and redis.call('EXISTS', KEYS[1]) == 1 then return {'no'} end
@@ -199,7 +206,7 @@ local function wake()
     redis.pcall('SPUBLISH', ARGV[5], 0)
 end";
 
-/// All scripts go on so. A key of another type is another holder's lock.
+/// The second part of each script: it stops if another client holds the key. A key of another type counts as held.
 const OWNER_CHECK: &str = "
 if type(value) == 'table' then
     if string.find(value.err, 'WRONGTYPE') then return {'no'} end
@@ -207,8 +214,8 @@ if type(value) == 'table' then
 end
 if value and string.sub(value, 1, #ARGV[1]) ~= ARGV[1] then return {'no', string.sub(value, 1, 256)} end";
 
-/// A second call gives the same number, since the first answer may have been lost. `PEXPIRE` also shows
-/// before the job begins that this user may renew. Lua counts exactly up to 2^53.
+/// Acquires the lock, and issues the token. A repeated call returns the same token, because the first reply may have been
+/// lost. `PEXPIRE` also proves, before the job begins, that this user may renew. Lua's numbers are exact up to 2^53.
 const ACQUIRE: &str = "
 local answer = 'yes'
 if ARGV[3] == '1' then

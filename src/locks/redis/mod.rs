@@ -1,9 +1,8 @@
-//! A lock in Redis: a key that expires, and a second key with the highest number so far. It lives on one
-//! primary (a single server, behind Sentinel, or in a Cluster), or on most of several (Redlock).
+//! A lock in Redis: a key that expires, and a second key with the highest token so far. The lock lives on one primary
+//! (a single server, behind Sentinel, or in a Cluster), or on a majority of independent servers (Redlock).
 //!
-//! One script takes the lock and gives its number: the last number plus one, or the server's time in
-//! microseconds if that is larger. So a server that lost the last numbers in a failover doesn't go back, as
-//! far as the servers' clocks agree.
+//! One script acquires the lock and issues its token: the last token plus one, or the server's time in microseconds
+//! if that is larger. So tokens don't go back when a failover loses the last ones, as far as the servers' clocks agree.
 
 mod connection;
 mod errors;
@@ -65,14 +64,14 @@ pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     open_barrier: None,
 };
 
-/// The place of a lock's key.
+/// The servers and the database that have a lock's key.
 pub(crate) struct RedisDatabase {
-    /// Each is `HOST:PORT`, of a server or a Sentinel.
+    /// The `HOST:PORT` of each server or Sentinel.
     pub(crate) hosts: Vec<String>,
     pub(crate) number: u32,
 }
 
-/// `None` if this is no valid URL of a lock in Redis.
+/// The database that a lock's URL names. `None` if the text is no valid URL of a lock in Redis.
 pub(crate) fn redis_database(text: &str, name: Option<&str>) -> Option<RedisDatabase> {
     let service = super::service_of(text)
         .ok()
@@ -88,20 +87,20 @@ pub(crate) fn redis_database(text: &str, name: Option<&str>) -> Option<RedisData
 struct RedisLock {
     servers: LockServers,
     locker: RedisLocker,
-    /// 0 until the lock is taken.
+    /// The token. It is 0 until the lock is acquired.
     token: u64,
 }
 
-/// The end of one try.
+/// The result of one attempt to acquire the lock.
 enum RedisAttempt {
-    /// The number, and the start of the lease.
+    /// The token, and the start of the lease.
     Acquired(u64, Moment),
     Busy,
     /// Clients have split Redlock's votes, or the servers that didn't answer would have decided.
     NoMajority,
 }
 
-/// Where the locks of a URL live.
+/// The servers that keep the locks of a URL: one primary, or those of Redlock.
 enum LockServers {
     Primary(Box<PrimaryRouter>),
     Redlock(Redlock),
@@ -116,7 +115,8 @@ impl LockServers {
     }
 }
 
-/// A renewal has less than a third of the ttl, and must fit a second try into that.
+/// How long a request may be unanswered before a second attempt starts. Both attempts must fit into the time of a
+/// renewal, which is less than a third of the ttl.
 fn hedge_delay(ttl: Duration) -> Duration {
     (ttl / 20).clamp(HEDGE_DELAY_MIN, HEDGE_DELAY_MAX)
 }
@@ -156,8 +156,8 @@ impl LockClient for RedisLock {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
             let attempt = self.try_acquire().await;
-            // Cron mails each line of a job that it starts with `--try`, and Redis forgets by default. So
-            // such a job hears of restarts only if it lasts until its first renewal.
+            // Cron mails all output of a job with `--try`, and Redis loses its data in a restart by default. So such a
+            // job gets the warning about restarts only if it lasts until its first renewal.
             self.warn_of(if wait { RiskScope::All } else { RiskScope::WhileUp });
             match attempt? {
                 RedisAttempt::Acquired(token, sent_at) => {
@@ -168,10 +168,10 @@ impl LockClient for RedisLock {
                 RedisAttempt::Busy => progress.record(WaitReason::Holder),
                 RedisAttempt::NoMajority => progress.record(WaitReason::NoMajority),
             }
-            // Clients that all pause for the same time would get in each other's way again and again.
+            // The pause has jitter. Clients that all pause for the same time would collide again and again.
             let random = RandomState::new().hash_one(0) % 100;
             sleep(PAUSE + Duration::from_millis(random)).await;
-            // After the pause, because the caller may try again.
+            // A `--try` fails only after the pause, because the caller may retry at once.
             if !wait {
                 return Err(progress.to_error());
             }
@@ -229,7 +229,7 @@ impl LockClient for RedisLock {
     }
 }
 
-/// The pause between two tries, while another client has the lock.
+/// The pause between two attempts while another client has the lock.
 const PAUSE: Duration = Duration::from_millis(200);
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
 const HEDGE_DELAY_MAX: Duration = Duration::from_millis(500);

@@ -1,5 +1,6 @@
-//! The monitors: the servers that know which one is the primary, and that would replace it. These are the sentinels,
-//! or the nodes of a cluster.
+//! Finds the present primary of a lock in Redis by asking the *monitors*: the Sentinels, or the nodes of a cluster.
+//! These are the servers that would elect a new primary. If enough of them have just heard from the primary, no
+//! failover can be under way, and a lease from that primary can be trusted.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -15,19 +16,19 @@ use super::views::MonitorView;
 use crate::locks::LockError;
 
 pub(super) struct FailoverMonitors {
-    /// The name by which sentinels know the primary. `None` in a cluster.
+    /// The name by which the Sentinels know the primary. `None` in a cluster.
     master: Option<Arc<str>>,
     config: Arc<RedisConnectConfig>,
-    /// Those that the URL names.
+    /// The addresses of the monitors that the URL names.
     seeds: Vec<String>,
     all: HashMap<String, Arc<Mutex<Arc<RedisNode>>>>,
 }
 
-/// What the monitors say together.
+/// The combined result of the monitors' replies.
 pub(super) struct MonitorConsensus {
     /// The view with the latest epoch.
     pub(super) view: MonitorView,
-    /// So many voters have just heard from this primary that the others can't replace it.
+    /// At least half of the voters have just heard from this primary, so the others can't replace it.
     pub(super) is_certain: bool,
 }
 
@@ -51,7 +52,7 @@ impl FailoverMonitors {
         !self.all.is_empty()
     }
 
-    /// From here on, the monitors are the seeds and these.
+    /// Sets the monitors to the seeds and `others`. Existing connections to them are kept.
     pub(super) fn learn(&mut self, others: &[String]) {
         let mut before = std::mem::take(&mut self.all);
         for address in self.seeds.iter().chain(others) {
@@ -61,7 +62,7 @@ impl FailoverMonitors {
         }
     }
 
-    /// Asks all for the primary of this slot, until it is certain or the rest is silent.
+    /// Asks all monitors for the primary of this slot, until the result is certain or the remaining monitors are late.
     pub(super) async fn find(&mut self, slot: u16) -> Result<MonitorConsensus, LockError> {
         let (all, master): (Vec<_>, _) = (self.all.values().cloned().collect(), self.master.clone());
         let mut fan_out_views = fan_out(&all, QueuedRequestPolicy::Dropped, move |node| async move {
@@ -133,7 +134,7 @@ async fn query_sentinel(node: &RedisNode, master: &str) -> Result<MonitorView, L
 
 async fn query_cluster(node: &RedisNode, slot: u16) -> Result<MonitorView, LockError> {
     let replies = node.request(&[command(&["CLUSTER", "NODES"])]).await?.replies;
-    // Any server that answers can be asked for the lock: if that lies elsewhere, it says where.
+    // Without a list of nodes, this server counts as the primary. If the lock is elsewhere, it sends a redirection.
     let alone = || MonitorView {
         voters: 1,
         primary: node.address.clone(),

@@ -1,4 +1,5 @@
-//! One server, with a connection that is kept for the next question.
+//! The client of one Redis server. It keeps an idle connection for the next request, and hedges a slow request on a new
+//! connection. It also caches what the server has said about its role and its settings.
 
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -20,14 +21,14 @@ pub(super) struct RedisNode {
     pub(super) address: String,
     config: Arc<RedisConnectConfig>,
     idle: Arc<Mutex<Option<RedisLockConnection>>>,
-    /// From the last new connection.
+    /// The server's `INFO` at the newest connection, together with `more_info`.
     info: Mutex<Arc<RedisInfo>>,
-    /// What `INFO` doesn't tell. It costs a round trip, so only the first connection asks for it.
+    /// Settings and cluster nodes that `INFO` doesn't show. They cost a round trip, so only the first connection reads them.
     more_info: OnceLock<RedisInfo>,
 }
 
 pub(super) struct TimedReplies {
-    /// One for each command.
+    /// One reply for each command.
     pub(super) replies: Vec<RespValue>,
     pub(super) sent_at: Moment,
 }
@@ -43,8 +44,8 @@ impl RedisNode {
         })
     }
 
-    /// Sends commands that do no harm if they run twice. If the reply is late, a new connection tries too:
-    /// a firewall may have dropped the old one without a word. The first reply counts.
+    /// Sends commands that are safe to run twice. If the reply is late, they are also sent on a new connection, because
+    /// a firewall may have dropped the old one silently. The first reply counts.
     pub(super) async fn request(&self, commands: &[CommandWords]) -> Result<TimedReplies, LockError> {
         let idle = self.idle.lock().take();
         let was_idle = idle.is_some();
@@ -78,7 +79,7 @@ impl RedisNode {
         };
         let idle = Arc::clone(&self.idle);
         let commands = commands.to_vec();
-        // The connection outlives a caller that gives up: a new one to a far server takes seconds.
+        // A task keeps the connection alive if the caller gives up. A new one to a distant server would take seconds.
         let asking = tokio::spawn(async move {
             let sent_at = boot_now();
             let replies = connection.request(&commands).await?;
@@ -105,7 +106,7 @@ impl RedisNode {
         Arc::clone(&self.info.lock())
     }
 
-    /// Its id in its cluster, where the others may know it by another address.
+    /// The server's node id in its cluster. Other nodes may know the server by another address.
     pub(super) fn id(&self) -> Option<&str> {
         own_id(self.more_info.get()?.get(NODES)?)
     }
@@ -115,13 +116,13 @@ impl RedisNode {
         info.is("cluster_enabled", "1") || info.get(NODES).is_some()
     }
 
-    /// The next question gets a new connection, and new facts.
+    /// Drops the idle connection, so that the next request connects anew and reads `INFO` again.
     pub(super) fn disconnect(&self) {
         self.idle.lock().take();
     }
 }
 
-/// The settings that `INFO` has not shown, and the nodes of a cluster. The server may refuse each question.
+/// Reads the settings that `INFO` has not shown, and the nodes of a cluster. The server may refuse each command.
 async fn more_info(connection: &mut RedisLockConnection, info: &RedisInfo) -> Result<RedisInfo, LockError> {
     let settings: &[&str] = match info.get("aof_enabled") {
         None => &["maxmemory", "maxmemory-policy", "appendonly", "appendfsync"],
@@ -145,5 +146,5 @@ async fn more_info(connection: &mut RedisLockConnection, info: &RedisInfo) -> Re
     Ok(more)
 }
 
-/// The name of the fact that has the reply to `CLUSTER NODES`.
+/// The name under which the reply to `CLUSTER NODES` is stored among the fields of `INFO`.
 pub(super) const NODES: &str = "cluster nodes";

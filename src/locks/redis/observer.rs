@@ -1,8 +1,9 @@
-//! Reads the state of many locks. It runs no script, so a user who may only read is enough.
+//! The gate's read-only client for locks in Redis. It runs no script, so a user with only read permissions is enough.
+//! A lock has two keys: its own, with the holder's value, and the token key, with the last token.
 //!
-//! Other libraries lock the same key and leave the number's key alone. Such a holder makes the lock unclear:
-//! it is not free, and the last number is not that holder's. But a string key can be mistaken for the previous
-//! holder's, unless this process has read the lock since that holder took it.
+//! Other libraries lock the same key and don't update the token key. Such a holder makes the lock unclear: it is not
+//! free, and the last token is not that holder's. But a string value of such a library can be mistaken for that of the
+//! last token's holder, unless this process has read the lock since that token was issued.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -29,11 +30,11 @@ use crate::wire::resp::RespValue;
 
 pub(super) struct RedisObserver {
     servers: LockServers,
-    /// Tells the locks of this service from those of others.
+    /// A hash of the URL. It tells this service's locks from those of other services in [`is_first_with`].
     service: u64,
 }
 
-/// The two keys of a lock, as a server has them.
+/// The content of a lock's own key and of its token key, as read from one server.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct LockKeysSnapshot {
     key: LockKeyValue,
@@ -43,9 +44,9 @@ pub(super) struct LockKeysSnapshot {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum LockKeyValue {
     Missing,
-    /// A string, or our field of a hash.
+    /// The value of a string, or of our field in a hash.
     Text(Vec<u8>),
-    /// Such as Redisson's own hash.
+    /// A key of another type, such as Redisson's own hash.
     OtherType,
 }
 
@@ -100,7 +101,7 @@ impl LockKeysSnapshot {
         self.key != LockKeyValue::Missing
     }
 
-    /// The holder's number, if it stands in the lock's key itself.
+    /// The holder's token, if the value of the lock's own key contains it.
     pub(super) fn proven_token(&self) -> Option<LockToken> {
         match &self.key {
             LockKeyValue::Text(value) => token_in(value).map(LockToken::of),
@@ -109,7 +110,7 @@ impl LockKeysSnapshot {
     }
 }
 
-/// The keys of each lock. `None` where the servers don't agree, or where one node of a cluster is in trouble.
+/// Reads the keys of each lock. The result for a lock is `None` if the servers disagree, or if its cluster node fails.
 pub(super) async fn read_keys(
     servers: &mut LockServers,
     locks: &[String],
@@ -135,7 +136,7 @@ async fn read_on_primary(
         {
             continue;
         }
-        // The node of a cluster knows itself whether it may answer.
+        // A cluster node knows itself whether it may answer, so its role needs no check.
         let is_cluster = outcomes.iter().flatten().any(|(node, _)| node.is_in_cluster());
         let role = outcomes.remove(0);
         if !is_cluster && !is_from_primary(primary, role).await? {
@@ -157,8 +158,8 @@ async fn read_on_primary(
     Err(LockError::Away("the primary changes again and again".into()))
 }
 
-/// The first question is for the server's role. `MGET` reads both keys of a lock at one moment, but takes a
-/// key of another type for a missing one.
+/// The requests for these locks, after one for the server's role. `MGET` reads both keys of a lock atomically. It
+/// reports a key of another type as missing, so `EXISTS` follows.
 fn requests_for(locks: &[String], needs_one_slot: bool) -> Vec<SlotRequest> {
     let role = SlotRequest {
         slot: locks.first().map_or(0, |lock| slot(lock)),
@@ -174,8 +175,8 @@ fn requests_for(locks: &[String], needs_one_slot: bool) -> Vec<SlotRequest> {
     [role].into_iter().chain(keys).collect()
 }
 
-/// Finds the holders with `redisson=true`. It asks only about keys that are no strings, so other locks need
-/// neither this round trip nor the right to it. Without an answer the lock stays unclear.
+/// Reads the holders that use `redisson=true`, whose keys are hashes. It reads only keys that are no strings, so other
+/// locks need neither this round trip nor the permission for `HGET`. Without a reply, the lock stays unclear.
 async fn read_hashes(primary: &mut PrimaryRouter, locks: &[String], all: &mut [Option<LockKeysSnapshot>]) {
     let hashes = locks.iter().zip(all).filter_map(|(lock, snapshot)| {
         let snapshot = snapshot
@@ -198,7 +199,7 @@ async fn read_hashes(primary: &mut PrimaryRouter, locks: &[String], all: &mut [O
     }
 }
 
-/// False if the sentinels name another primary.
+/// Whether the replies came from the primary. Returns false if the Sentinels name another server.
 async fn is_from_primary(primary: &mut PrimaryRouter, role: SlotResponse) -> Result<bool, LockError> {
     let (node, response) = role?;
     check(&node.address, &response.replies[0])?;
@@ -265,8 +266,8 @@ async fn read_on_majority(
         .collect())
 }
 
-/// The key on which most servers agree, with the highest number that most servers have reached. A holder
-/// writes its number to most servers, and only a server that answered too late to count can have a higher one.
+/// The key's value on which a majority agrees, with the highest token that a majority has reached. A holder writes its
+/// token to a majority. Only a server that answered too late to be counted can have a higher one.
 fn agreed(mut snapshot: Vec<LockKeysSnapshot>, majority: usize) -> Option<LockKeysSnapshot> {
     snapshot.sort_unstable();
     let most = snapshot
@@ -275,10 +276,10 @@ fn agreed(mut snapshot: Vec<LockKeysSnapshot>, majority: usize) -> Option<LockKe
     Some(most[most.len() - majority].clone())
 }
 
-/// Notes the value that a lock has while `last` is its last number. False if that number was seen with another
-/// value or with a free lock: then this holder has come without taking a number.
+/// Remembers the first value that a lock had while `last` was its last token, and returns whether `value` is that one.
+/// If the token was seen with another value or with a free lock, the present holder has come without getting a token.
 fn is_first_with(lock: u64, last: u64, value: Option<&Vec<u8>>) -> bool {
-    /// For each lock, its last number and the first value. `watch` and `confirm` share them.
+    /// For each lock, its last token and a hash of the first value. `watch` and `confirm` share this map.
     static FIRST: LazyLock<Mutex<HashMap<u64, (u64, u64)>>> = LazyLock::new(Mutex::default);
     let mut first = FIRST.lock();
     let present = (last, HASHER.hash_one(value));
@@ -292,7 +293,8 @@ fn is_first_with(lock: u64, last: u64, value: Option<&Vec<u8>>) -> bool {
     *first == present
 }
 
-/// redis-py's `Lock` has long written a UUID of version 1 without dashes, which tells the time.
+/// Whether the value comes from redis-py's `Lock`. That has long written a UUID of version 1 without dashes, which can
+/// be recognized by its recent timestamp.
 fn is_of_redis_py(value: &[u8]) -> bool {
     let made_at = || {
         let uuid =

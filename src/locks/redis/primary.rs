@@ -1,8 +1,8 @@
-//! Takes questions to the primary of their key: a single server, the one that the sentinels name, or the node
-//! of a cluster that has the key's slot.
+//! Routes a lock's requests to the Redis primary that has its key: a single server, the server that the Sentinels name,
+//! or the cluster node that owns the key's slot. It follows redirections and failovers.
 //!
-//! A primary that is cut off still answers, while one of its replicas takes its place. So where a failover can
-//! happen, a lease counts only if all replicas have it, or if the monitors are certain of the primary.
+//! A primary that is cut off still answers while a replica is promoted. So where a failover can happen, a lease counts
+//! only if all replicas have it, or if the *monitors* (the Sentinels or the cluster's nodes) confirm the primary.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,33 +23,33 @@ use crate::locks::LockError;
 use crate::wire::resp::RespValue;
 
 pub(super) struct PrimaryRouter {
-    /// This is one of Redlock's servers.
+    /// This primary is one of Redlock's servers.
     is_voter: bool,
     config: Arc<RedisConnectConfig>,
     monitors: FailoverMonitors,
     nodes: HashMap<String, Arc<RedisNode>>,
-    /// The server that is asked, unless `owners` knows better. `None` until the monitors have named one.
+    /// The server for all slots that have no entry in `owners`. `None` until the monitors have named a primary.
     default_node: Option<Arc<RedisNode>>,
     owners: HashMap<u16, Arc<RedisNode>>,
     /// The server that has answered last.
     last: Option<Arc<RedisNode>>,
-    /// The epoch of the last failover that was followed.
+    /// The epoch of the last failover that this client has followed.
     epoch: u64,
-    /// How many replicas the primary has, also those that it can't reach.
+    /// How many replicas the primary has, including those that it can't reach.
     replicas: usize,
-    /// A server has refused a lock's usual keys, because they lie in two slots.
+    /// A server has refused a lock's usual keys because they lie in two slots, so the token key gets another name.
     pub(super) needs_one_slot: bool,
-    /// The lock may have been taken here since the last release.
+    /// The lock may have been acquired here since the last release.
     may_hold: bool,
 }
 
-/// Commands about the keys of one slot.
+/// Commands whose keys all lie in one cluster slot.
 pub(super) struct SlotRequest {
     pub(super) slot: u16,
     pub(super) commands: Vec<CommandWords>,
 }
 
-/// The server that has answered a question, and what it has said.
+/// The server that has answered a request, and its replies.
 pub(super) type SlotResponse = Result<(Arc<RedisNode>, TimedReplies), LockError>;
 
 impl PrimaryRouter {
@@ -82,7 +82,7 @@ impl PrimaryRouter {
         }
     }
 
-    /// Runs a script. Returns what it says, and when it was sent.
+    /// Runs a script on the primary. Returns its reply, and when it was sent.
     pub(super) async fn run(
         &mut self,
         script: LockScript,
@@ -101,7 +101,7 @@ impl PrimaryRouter {
         Err(LockError::Away("the primary changes again and again".into()))
     }
 
-    /// `None` if the script has to run again.
+    /// One attempt of [`PrimaryRouter::run`]. `None` if the script has to run again.
     async fn run_once(
         &mut self,
         script: LockScript,
@@ -118,7 +118,8 @@ impl PrimaryRouter {
         check(&node.address, &replies[0])?;
         let strange = || LockError::Away(format!("{}: the script's answer makes no sense", node.address));
         let reply = ScriptReply::read(&replies[0]).ok_or_else(strange)?;
-        // On a primary that can't give a lease, the key may be that of another client that tries in vain.
+        // With monitors, a refused acquisition is checked like a success. On a primary that can't give a lease, the
+        // key may belong to another client that is trying in vain.
         if matches!(reply, ScriptReply::No(_)) && !(script == LockScript::Acquire && self.monitors.exist()) {
             return Ok(Some((reply, sent_at)));
         }
@@ -128,7 +129,7 @@ impl PrimaryRouter {
         }
         let is_replicated =
             matches!(replies.get(1), Some(&RespValue::Integer(count)) if count >= self.replicas as i64);
-        // The slot's primary has just sent the client to this node.
+        // After an `ASK` redirection, the slot's primary has just vouched for this node.
         let owner = self.owners.get(&slot).or(self.default_node.as_ref());
         let is_asking = owner.is_some_and(|owner| owner.address != node.address);
         let counts = is_replicated || is_asking || self.is_still_primary(&node, slot).await?;
@@ -147,8 +148,8 @@ impl PrimaryRouter {
         commands
     }
 
-    /// Without monitors, a missing replica changes nothing. A job then only gives the replicas a moment to
-    /// get its lock before it begins.
+    /// How many replicas `WAIT` waits for after the script. Without monitors, a missing replica changes nothing. The
+    /// replicas then only get a moment to receive the lock before the job begins.
     fn replicas_to_await(&self, script: LockScript) -> usize {
         match script {
             LockScript::Acquire if !self.is_voter => self.replicas,
@@ -166,7 +167,7 @@ impl PrimaryRouter {
         reply.has_code("CROSSSLOT") && !std::mem::replace(&mut self.needs_one_slot, true)
     }
 
-    /// False if another server has taken the place of `node`. The next question then goes there.
+    /// Checks with the monitors. Returns false if another server has replaced `node`. The next request then goes there.
     pub(super) async fn is_still_primary(
         &mut self,
         node: &Arc<RedisNode>,
@@ -179,7 +180,7 @@ impl PrimaryRouter {
         if self.follow(&consensus, node) {
             return Ok(false);
         }
-        // A user who may not ask for the nodes of a cluster gets no primary's id, and has no monitors.
+        // The primary's id is empty if the user may not run `CLUSTER NODES`. There are no monitors to ask then.
         if consensus.is_certain && is_named(node, &consensus.view) || consensus.view.primary_id.is_empty() {
             self.replicas = consensus.view.replicas;
             return Ok(true);
@@ -190,7 +191,7 @@ impl PrimaryRouter {
         )))
     }
 
-    /// Has each question answered by the primary of its slot. One server gets all its questions at once.
+    /// Sends each request to the primary of its slot. The requests for one server go out as one pipeline.
     pub(super) async fn request(&mut self, requests: &[SlotRequest]) -> Vec<SlotResponse> {
         let lost = || {
             Err(LockError::Away(
@@ -223,7 +224,7 @@ impl PrimaryRouter {
         outcomes
     }
 
-    /// Returns the questions that have to be asked again.
+    /// Sends a group of requests to one server, and fills in `outcomes`. Returns the requests that must be sent again.
     async fn send_group(
         &mut self,
         node: &Arc<RedisNode>,
@@ -267,7 +268,7 @@ impl PrimaryRouter {
         again
     }
 
-    /// The question anew, if the reply sends the client elsewhere or tells it to wait.
+    /// Returns the request for another attempt, if the reply is `MOVED`, `ASK` or `TRYAGAIN`.
     fn redirected(
         &mut self,
         at: usize,
@@ -291,7 +292,7 @@ impl PrimaryRouter {
         Some(PendingSlotRequest { at, asking })
     }
 
-    /// `None` if another server has taken the place of this one.
+    /// Sends the commands to one server. Returns `None` if another server has replaced it as the primary.
     async fn send_to_node(
         &mut self,
         node: &Arc<RedisNode>,
@@ -310,7 +311,7 @@ impl PrimaryRouter {
         response.map(Some)
     }
 
-    /// Refuses the answer of a server that can't keep this lock, and learns from one that can.
+    /// Rejects the reply of a server that can't keep this lock. From a new server, it learns the replicas and monitors.
     fn accept(
         &mut self,
         node: &Arc<RedisNode>,
@@ -354,7 +355,7 @@ impl PrimaryRouter {
         }
     }
 
-    /// A frozen primary never says that it has been replaced.
+    /// Polls the monitors until they name another primary. A frozen primary never says that it has been replaced.
     async fn until_replaced(&mut self, node: &Arc<RedisNode>, slot: u16) {
         loop {
             sleep(self.config.hedge_delay * 3 / 2).await;
@@ -369,8 +370,8 @@ impl PrimaryRouter {
         consensus.is_ok_and(|consensus| self.follow(&consensus, node))
     }
 
-    /// Turns from `node` to the server that the monitors name, if that is another one. A single monitor that
-    /// has missed a failover can't lead the client back.
+    /// Switches from `node` to the server that the monitors name, and returns whether it did. A single monitor that has
+    /// missed a failover can't lead the client back to the old primary.
     fn follow(
         &mut self,
         MonitorConsensus { view, is_certain }: &MonitorConsensus,
@@ -414,10 +415,10 @@ impl PrimaryRouter {
     }
 }
 
-/// A question that has no answer yet.
+/// A request that has no final reply yet.
 struct PendingSlotRequest {
     at: usize,
-    /// The node to which the slot is moving, if the keys are there already.
+    /// The target of an `ASK` redirection: the node to which the slot is moving, if the keys are there already.
     asking: Option<Arc<RedisNode>>,
 }
 
@@ -435,7 +436,7 @@ fn is_named(node: &RedisNode, view: &MonitorView) -> bool {
     node.address == view.primary || node.id() == Some(&view.primary_id)
 }
 
-/// How often a question is asked again.
+/// The most attempts for one request, across redirections and failovers.
 const HOPS_MAX: usize = 8;
 /// The pause while one key of a lock has moved to another node, and the other has not.
 const SLOT_PAUSE: Duration = Duration::from_millis(50);

@@ -1,9 +1,10 @@
-//! Redlock: a lock on most of several independent servers.
+//! Redlock: a lock that is held on a majority of independent Redis servers.
 //!
-//! The highest of their numbers counts, and the client writes it to most of them before the work begins. Any
-//! two majorities share a server, so the next holder gets a higher number. The holder also sets its key on
-//! each server that lacks it. Otherwise a server that was busy or restarted could not stand in for the next
-//! one that fails.
+//! Each server issues its own token. The client uses the highest, and writes it to a majority before the job begins.
+//! Any two majorities share a server, so the next holder gets a higher token.
+//!
+//! At each renewal, the holder also sets its key on each server that lacks it. Otherwise a server that was busy or
+//! restarted could not stand in for the next server that fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(super) struct Redlock {
 
 #[derive(Default)]
 struct RedlockVotes {
-    /// Each number, and when it was asked for.
+    /// The token from each server that has agreed, and when its request was sent.
     yes: Vec<(u64, Moment)>,
     /// How many of `yes` come from servers that may have forgotten a lock when they were restarted.
     restarted: usize,
@@ -52,7 +53,7 @@ impl Redlock {
     pub(super) async fn acquire(&self, locker: &mut RedisLocker) -> Result<RedisAttempt, LockError> {
         let attempt = self.try_acquire(locker).await;
         if !matches!(attempt, Ok(RedisAttempt::Acquired(..))) {
-            // Some servers may have given the lock.
+            // A minority of the servers may have granted the lock, so it is released everywhere.
             let mut released = self.run_on_all(LockScript::Release, locker);
             locker.change_id();
             released.limit_wait(self.hedge_delay);
@@ -83,12 +84,12 @@ impl Redlock {
         }
     }
 
-    /// The start of the new lease, or `None` if the lock is lost.
+    /// Renews the lock on a majority. Returns the start of the new lease, or `None` if the lock is lost.
     pub(super) async fn renew(&self, locker: &RedisLocker, token: u64) -> Result<Option<Moment>, LockError> {
         let mut votes = self.vote(LockScript::Spread(token), locker).await;
         if votes.yes.len() < self.majority() && (1..=self.servers.len() - self.majority()).contains(&votes.no)
         {
-            // A server that has just got the key counts the second time. The last lease still runs, so no
+            // A server that has just got the key counts only in a second vote. The last lease still runs, so no
             // other holder can have had a majority in between.
             votes = self.vote(LockScript::Spread(token), locker).await;
         }
@@ -99,7 +100,7 @@ impl Redlock {
         }
     }
 
-    /// The lock is free once most servers have deleted it.
+    /// Releases the lock on all servers. It is free once a majority has deleted the key.
     pub(super) async fn release(&self, locker: &RedisLocker) -> Result<(), LockError> {
         let mut pending = self.run_on_all(LockScript::Release, locker);
         let mut done = 0;
@@ -119,7 +120,7 @@ impl Redlock {
         }
     }
 
-    /// Runs a script on all servers, until most have said the same, or the rest is late.
+    /// Runs a script on all servers, and collects votes until a majority agrees or the remaining servers are late.
     async fn vote(&self, script: LockScript, locker: &RedisLocker) -> RedlockVotes {
         let mut pending = self.run_on_all(script, locker);
         let mut votes = RedlockVotes::default();
@@ -161,7 +162,8 @@ impl Redlock {
         })
     }
 
-    /// A refusal counts only if the other servers could never make up a majority.
+    /// The error if too few servers have voted. It is a permanent refusal only if so many servers refuse that the others
+    /// could never form a majority.
     pub(super) fn no_majority_error(&self, errors: Vec<LockError>) -> LockError {
         let (mut refusals, mut others): (Vec<_>, Vec<_>) = errors
             .into_iter()
@@ -195,7 +197,7 @@ impl RedlockVotes {
         }
     }
 
-    /// The most servers that one other client has. Clients that have split the votes are no holders.
+    /// The largest number of servers that one other client holds. Clients that have split the votes are no holders.
     fn of_one_owner(&self) -> usize {
         let count = |owner: &OwnerHash| self.owners.iter().filter(|other| *other == owner).count();
         self.owners.iter().map(count).max().unwrap_or(0)

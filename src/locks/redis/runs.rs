@@ -1,4 +1,5 @@
-//! Keeps the record of a lock's runs in a third key, in the lock's slot. Redlock keeps it on most of its servers.
+//! Stores the record of a job's recent runs in Redis, in a third key beside the lock's two, in the same cluster slot.
+//! With Redlock, the record is written to and read from a majority of the servers, and the newest copy wins.
 
 use super::LockServers;
 use super::connection::{CommandWords, command, text};
@@ -29,7 +30,7 @@ pub(super) async fn load(servers: &mut LockServers, lock: &str) -> Result<Stored
     Ok(newest.expect("most servers have answered"))
 }
 
-/// Does nothing if a holder with a higher token has written.
+/// Stores the record, unless a holder with a higher token has written it.
 pub(super) async fn save(
     servers: &mut LockServers,
     lock: &str,
@@ -42,7 +43,7 @@ pub(super) async fn save(
         .map(drop)
 }
 
-/// The replies of the primary, or of most servers.
+/// Sends the request. Returns the replies of the primary, or those of a majority of Redlock's servers.
 async fn send(
     servers: &mut LockServers,
     lock: &str,
@@ -107,7 +108,7 @@ impl RunsRequest {
     }
 }
 
-/// The key's value is the writer's token, a space, and the record.
+/// Parses the replies to a load. The key's value is the writer's token, a space, and the record.
 fn stored(replies: &[RespValue]) -> StoredRuns {
     let value = replies[0].list().first().and_then(text);
     let seconds = replies[1].list().first().and_then(text);
@@ -115,7 +116,7 @@ fn stored(replies: &[RespValue]) -> StoredRuns {
     let now_ms = || Some(seconds?.parse::<u64>().ok()? * 1000 + micros?.parse::<u64>().ok()? / 1000);
     StoredRuns {
         text: value.and_then(|value| Some(value.split_once(' ')?.1.to_owned())),
-        // The rights of a gate's user lack `TIME`.
+        // A gate's user has no permission for `TIME`, so the local clock stands in.
         now_ms: now_ms().unwrap_or_else(wall_ms),
     }
 }

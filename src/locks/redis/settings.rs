@@ -1,5 +1,5 @@
-//! Warns of the settings with which a server can lose a lock. The number needs no warning of its own: the
-//! server's time replaces one that is lost.
+//! Warns of the settings with which a Redis server can lose a lock: eviction, asynchronous replication, and missing
+//! persistence. A lost token needs no warning of its own, because the next token is at least the server's time.
 
 use super::connection::RedisInfo;
 use super::node::RedisNode;
@@ -8,7 +8,7 @@ use crate::clients::warnings::warn;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RiskScope {
     All,
-    /// Not what a restart loses.
+    /// Only the risks while the server runs, and not the loss of data in a restart.
     WhileUp,
 }
 

@@ -1,4 +1,5 @@
-//! What a URL of Redis means, in the spellings of redis-py, go-redis, ioredis and Lettuce.
+//! Turns a lock's Redis URL into connection settings: the hosts and their topology (a single server, Sentinel, Cluster
+//! or Redlock), the database, the logins and TLS. It accepts the spellings of redis-py, go-redis, ioredis and Lettuce.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,22 +17,22 @@ use crate::wire::resp::RespValue;
 pub(super) struct RedisTarget {
     pub(super) topology: LockTopology,
     pub(super) hosts: Vec<String>,
-    /// For the servers that keep the locks.
+    /// The settings for the servers that keep the locks. Sentinels have their own.
     pub(super) config: Arc<RedisConnectConfig>,
     pub(super) layout: KeyLayout,
 }
 
-/// What the hosts of a URL are.
+/// The role of the hosts in a URL.
 pub(super) enum LockTopology {
     /// One server, which may turn out to be a node of a cluster.
     Single,
     Redlock,
     Cluster,
-    /// Sentinels: the name by which they know the primary, and the way to them.
+    /// The hosts are Sentinels. The fields are their name for the primary, and the settings for connecting to them.
     Sentinel(String, Arc<RedisConnectConfig>),
 }
 
-/// The type of the lock's key. Holders with different layouts exclude each other.
+/// The data type of the lock's key. Holders with different layouts still exclude each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyLayout {
     /// A string. Redisson fails on it.
@@ -40,16 +41,16 @@ pub(super) enum KeyLayout {
     Redisson,
 }
 
-/// How the client talks to a server.
+/// The settings for connecting to a server.
 #[derive(Clone)]
 pub(super) struct RedisConnectConfig {
     pub(super) login: Option<RedisLockLogin>,
-    /// The login for a server that asks for one although `login` is `None`.
+    /// The login to try if `login` is `None` and the server requires one.
     fallback: Option<RedisLockLogin>,
     pub(super) database: u32,
     pub(super) tls: Option<ClientTlsFiles>,
     pub(super) is_sentinel: bool,
-    /// After so long a wait, the client tries another way as well.
+    /// After a wait of this length, the client starts a second attempt beside the first.
     pub(super) hedge_delay: Duration,
 }
 
@@ -98,8 +99,8 @@ impl RedisTarget {
     }
 }
 
-/// Whether the Sentinels of a URL have TLS, their addresses, and their master's name. `None` if the URL says
-/// anything else.
+/// Parses a URL of Sentinels: whether they have TLS, their addresses, and their master's name. `None` if it is no such
+/// URL, or if it also has a database, a lock's name or another option.
 pub(crate) fn sentinel_service(parts: UrlParts<'_>) -> Option<(bool, Vec<String>, String)> {
     let url = LockUrl::with_options(parts, 26379, LockUrlForm::Name).ok()?;
     let scheme = RedisScheme::read(&url.scheme).ok()?;
@@ -139,7 +140,7 @@ impl RedisScheme {
     }
 }
 
-/// Takes the name by which sentinels know the primary out of the path, the options, or the part after `#`.
+/// Removes and returns the Sentinels' name for the primary. It may be in the path, in an option, or after a `#`.
 fn master_name(
     scheme: &RedisScheme,
     path: &mut String,
@@ -167,7 +168,7 @@ fn master_name(
     }
 }
 
-/// go-redis names further hosts with `addr`.
+/// The addresses of all hosts, including those in the option `addr` of go-redis.
 fn hosts(url: &LockUrl, are_sentinels: bool, options: &mut UrlOptions) -> Result<Vec<String>, RedisUrlError> {
     let mut hosts = url.written_hosts.clone();
     for more in options.take("addr") {
@@ -192,7 +193,7 @@ fn topology_of(hosts: &[String], is_cluster: bool) -> Result<LockTopology, Redis
     }
 }
 
-/// Clients disagree on whether the path or the option counts, so both must say the same.
+/// The database's number. Clients disagree on whether the path or the option wins, so both must say the same.
 fn database(path: &str, options: &mut UrlOptions) -> Result<u32, RedisUrlError> {
     let mut all = options.take("db database");
     all.extend(Some(path.trim_end_matches('/').to_owned()).filter(|path| !path.is_empty()));
@@ -252,7 +253,7 @@ fn tls_files(has_tls: bool, options: &mut UrlOptions) -> Result<Option<ClientTls
     Ok(has_tls.then_some(ClientTlsFiles { ca, pair, alpn: None }))
 }
 
-/// A user and a password.
+/// A user and a password, as far as the URL gives them.
 type UserAndPassword = (Option<String>, Option<String>);
 
 fn login_in_options(
@@ -276,9 +277,9 @@ fn login((user, password): UserAndPassword, in_variable: &str) -> Option<RedisLo
 }
 
 impl RedisConnectConfig {
-    /// Sets the primary's login, and returns the way to the sentinels. The login before the hosts is the
-    /// primary's, but in the URLs of go-redis the sentinels'. A server without a login of its own gets the
-    /// other one if it asks.
+    /// Sets the primary's login, and returns the settings for the Sentinels. The login before the hosts is the primary's,
+    /// except in the URLs of go-redis, where it is the Sentinels'. A Sentinel without a login of its own gets the
+    /// primary's if it requires one.
     fn share_logins(
         &mut self,
         url: &LockUrl,
@@ -306,7 +307,7 @@ impl RedisConnectConfig {
         })
     }
 
-    /// The login to try after this first reply to the greeting.
+    /// Another login to try, if this first reply of a new connection shows that the first login doesn't fit.
     pub(super) fn other_login(&self, reply: &RespValue) -> Option<RedisLockLogin> {
         match (&self.login, reply.error()?) {
             (None, ("NOAUTH", _)) => self.fallback.clone(),
@@ -321,7 +322,7 @@ impl RedisConnectConfig {
         }
     }
 
-    /// For one new connection.
+    /// Loads the TLS files for one new connection.
     pub(super) fn tls_for(&self, address: &str) -> Result<Option<ClientTls>, RedisUrlError> {
         let Some(files) = self.tls.clone() else {
             return Ok(None);
@@ -337,7 +338,7 @@ impl RedisConnectConfig {
     }
 }
 
-/// `options` are those that have not been taken.
+/// Fails on an unknown option. `options` are those that the other parsers have left.
 fn refuse_rest(options: &UrlOptions, url: &LockUrl) -> Result<(), RedisUrlError> {
     let is_harmless = |name: &str| {
         let name = name.strip_prefix("sentinel").unwrap_or(name);
@@ -347,7 +348,7 @@ fn refuse_rest(options: &UrlOptions, url: &LockUrl) -> Result<(), RedisUrlError>
     let Some(name) = unknown.map(|one| &one.written_name) else {
         return Ok(());
     };
-    // What follows a plain `&` in a password looks like an option.
+    // The name is not shown if it follows a password: it may be the password's rest after an unescaped `&`.
     let mut before = url.options.iter().take_while(|(other, _)| other != name);
     Err(match before.any(|(other, _)| is_secret(other)) {
         true => RedisUrlError::UnknownAfterPassword,
@@ -374,7 +375,7 @@ mod tests {
     use super::{Duration, LockTopology, LockUrl, RedisTarget, RedisUrlError};
     use crate::endpoint::lock_url::LockUrlForm;
 
-    /// The hosts, the database, and what the hosts are.
+    /// Summarizes a URL as its hosts, its database and its topology.
     fn read(text: &str) -> Result<String, RedisUrlError> {
         let url = LockUrl::of_lock(text, Some("job"), (6379, LockUrlForm::Name), &mut Vec::new())?;
         let target = RedisTarget::read(&url, Duration::ZERO)?;

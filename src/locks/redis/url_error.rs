@@ -1,10 +1,10 @@
-//! What can be wrong with a URL of Redis.
+//! The errors in the URL of a lock in Redis, including the URLs for Sentinel, Cluster and Redlock.
 
 use crate::endpoint::lock_url::LockUrlError;
 use crate::endpoint::options::OptionError;
 use crate::net::TlsFileError;
 
-/// No variant shows a password.
+/// Why a URL of Redis is invalid. No variant shows a password.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RedisUrlError {
     #[error(transparent)]

@@ -1,4 +1,5 @@
-//! What one sentinel, or one node of a cluster, says about the primary of a lock. Pure.
+//! Parses what one *monitor*, a Sentinel or a node of a Redis Cluster, says about the primary of a lock. The client
+//! combines these views to find the primary, and to rule out a failover. This file does no I/O.
 
 use super::connection::text;
 use crate::base::url::UrlHost;
@@ -8,26 +9,26 @@ use crate::wire::resp::addresses::{NodeLine, has_slot};
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct MonitorView {
-    /// Who says it. One server can have several addresses.
+    /// The id of the monitor. An address is not enough, because one server can have several.
     pub(super) monitor: String,
-    /// How many servers elect a new primary.
+    /// How many servers vote in the election of a new primary.
     pub(super) voters: usize,
-    /// The addresses of all monitors that it knows, with its own.
+    /// The addresses of all monitors that this monitor knows, including its own.
     pub(super) monitors: Vec<String>,
     pub(super) primary: String,
     /// The primary's id in a cluster, else its address.
     pub(super) primary_id: String,
-    /// It is higher after each failover.
+    /// The configuration epoch, which is higher after each failover.
     pub(super) epoch: u64,
-    /// How many servers could take the primary's place.
+    /// How many servers could replace the primary.
     pub(super) replicas: usize,
     /// The monitor is a voter, and has just heard from the primary.
     pub(super) confirms: bool,
 }
 
 impl MonitorView {
-    /// Reads the replies to `SENTINEL` with `get-master-addr-by-name`, `master`, `sentinels` and `myid`. A
-    /// user may lack the right to all but the first.
+    /// Parses the replies to `SENTINEL` with `get-master-addr-by-name`, `master`, `sentinels` and `myid`. A user may
+    /// lack the permission for all but the first.
     pub(super) fn of_sentinel(address: &str, replies: &[RespValue]) -> Option<MonitorView> {
         let [primary, about, others, id] = replies else {
             return None;
@@ -36,7 +37,7 @@ impl MonitorView {
         let others = others.list().iter().map(SentinelInstance::read);
         let others = others.filter_map(|other| other.address);
         let is_down = about.flags.is_some_and(|flags| flags.contains("_down"));
-        // Until its failover has ended, a sentinel names the new primary, and describes the old one.
+        // Until its failover has ended, a Sentinel gives the new primary's address but describes the old primary.
         let has_promoted = about.address.is_some_and(|described| described != primary);
         Some(MonitorView {
             monitor: text(id).unwrap_or_else(|| address.to_owned()),
@@ -58,7 +59,7 @@ impl MonitorView {
         let primary = owners.max_by_key(|line| line.epoch)?;
         let now = lines.iter().filter_map(|line| line.pong_at).max()?;
         let is_silent = primary.ping_at? > 0 && now.saturating_sub(primary.ping_at?) > UNANSWERED_MAX_MS;
-        // A host name comes before an IP address, because certificates are for names.
+        // A host name is preferred to an IP address, because certificates are for names.
         let address_of = |line: &NodeLine<'_>| match line.address {
             _ if line.is("myself") => Some(address.to_owned()),
             (name, port) => named_by(address, &format!("{name}:{port}")).filter(|_| !line.is("noaddr")),
@@ -89,7 +90,7 @@ pub(super) fn own_id(nodes: &str) -> Option<&str> {
     lines(nodes).find(|line| line.is("myself")).map(|line| line.id)
 }
 
-/// The address that the node at `asked` means by `NAME:PORT`. Without a name it means its own host.
+/// The address that the node at `asked` means by `NAME:PORT`. Without a name, the node means its own host.
 pub(super) fn named_by(asked: &str, target: &str) -> Option<String> {
     match target.rsplit_once(':')? {
         ("" | "?", port) => address(&UrlHost::read(asked)?.name, port),

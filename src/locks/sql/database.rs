@@ -1,4 +1,5 @@
-//! The way to a lock's primary, for requests that any session can answer. It is also the gate's observer.
+//! Keeps a session on the primary of a lock's SQL database, and reconnects after a failure. It serves the requests that
+//! don't depend on one particular session, such as reading a lock's holder. It is also the gate's read-only client.
 
 use tokio::time::Instant;
 
@@ -15,7 +16,7 @@ pub(in crate::locks) struct LockDatabase<M: SqlHost> {
     /// The lock's name. An observer has none.
     pub(super) name: String,
     pub(super) session: Option<M::Session>,
-    /// A login takes longer than `hold` waits for the number of another holder.
+    /// The last login took longer than `hold` waits to learn the token of another holder.
     pub(super) is_slow: bool,
 }
 
@@ -37,7 +38,7 @@ impl<M: SqlHost> LockDatabase<M> {
         Ok(session)
     }
 
-    /// If the request fails or is dropped, the next one looks for the primary anew.
+    /// Runs a request on the primary. If the request fails or is dropped, the next one searches for the primary again.
     pub(super) async fn with_session<T, E: From<LockError>>(
         &mut self,
         request: impl AsyncFnOnce(&mut M::Session) -> Result<T, E>,
@@ -64,7 +65,7 @@ impl<M: SqlHost> LockObserver for LockDatabase<M> {
     }
 }
 
-/// The state of the session's own lock. `access` is what the user needs beyond this read.
+/// Reads the state of the session's lock. If a privilege is missing, the hint tells how to grant `access`.
 pub(super) async fn state(
     session: &mut impl SqlLockSession,
     access: StatementAccess,
@@ -87,7 +88,7 @@ pub(super) async fn holder(session: &mut impl SqlLockSession) -> Result<Option<L
     })
 }
 
-/// The holder of either kind of lock. Another program's session counts too, although it has no token.
+/// Describes the holder of a session lock or a lease. Another program's session counts too, although it has no token.
 pub(super) async fn describe_holder(
     session: &mut impl SqlLockSession,
 ) -> Result<Option<LockHolder>, LockError> {

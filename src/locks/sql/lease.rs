@@ -1,5 +1,8 @@
-//! A lock that is a row, and expires by the server's clock. It belongs to no connection, so it works behind a pooler,
-//! and outlasts a restart of the server. [`super::lease_row`] has the statements. Waiters have no queue.
+//! The lock of `hold --lease` in PostgreSQL and MySQL: a row that expires by the server's clock. It is tied to no
+//! connection, so it works behind a pooler and outlasts a restart of the server. Waiters poll, and have no queue.
+//!
+//! A client acquires it in two steps: it *claims* the expired row, and then stores its token as the lock's last one.
+//! [`super::lease_row`] has the statements.
 
 use std::time::Duration;
 
@@ -23,20 +26,20 @@ use crate::locks::{Grant, LockClient, LockError, LockToken, POLL_INTERVAL, RunsE
 
 pub(in crate::locks) struct SqlLease<M: SqlHost> {
     database: LockDatabase<M>,
-    /// It changes with each release, because a release that arrives late must not end the next lease.
+    /// This client's id in the row. It changes with each release, so that a late release can't end the next lease.
     holder: String,
     /// A claim has been sent since the last release.
     may_hold: bool,
-    /// 0 until the lease is taken.
+    /// The token. It is 0 until the lease is acquired.
     token: u64,
 }
 
-/// The end of one try at a free lock.
+/// The result of one attempt to acquire a free lock.
 enum LeaseAttempt {
     Acquired(u64, Moment),
-    /// Another client is between its two steps.
+    /// Another client has claimed the row, and has not stored its token yet.
     Claimed,
-    /// Another holder was counted first.
+    /// Another holder has stored its token first.
     Overtaken,
     Blocked,
 }
@@ -57,7 +60,7 @@ impl<M: SqlHost> SqlLease<M> {
             .await
     }
 
-    /// `last` is the last token, whose holder is gone.
+    /// Tries to acquire the lease. `last` is the lock's last token, whose holder is gone.
     async fn try_after(&mut self, last: u64, progress: &AcquireProgress) -> Result<LeaseAttempt, LockError> {
         let row = LeaseRow {
             holder: &self.holder,
@@ -76,7 +79,7 @@ impl<M: SqlHost> SqlLease<M> {
             .map_err(|_late| progress.to_error())?
     }
 
-    /// `None` if the lease has ended before it could be used.
+    /// Finishes the acquisition, with a renewal if it was slow. `None` if the lease has ended before it could be used.
     async fn begin(&mut self, token: u64, mut asked_at: Moment) -> Result<Option<Grant>, LockError> {
         self.token = token;
         // A commit may have waited for a replica, or this process was paused.
@@ -93,7 +96,7 @@ impl<M: SqlHost> SqlLease<M> {
 impl<M: SqlHost> LockClient for SqlLease<M> {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         let began = Instant::now();
-        // An earlier call may have taken the lease, and have lost its answer.
+        // An earlier call may have acquired the lease and lost the response.
         self.release().await?;
         let mut has_waited = false;
         while wait || began.elapsed() < TRY_MAX {
@@ -128,7 +131,7 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
         Err(progress.to_error())
     }
 
-    /// A silent connection may be dead, or only slow. So new connections race with it.
+    /// A silent connection may be dead or only slow, so the renewal is hedged on up to two new connections.
     async fn renew(&mut self) -> Result<Moment, LockError> {
         let open = self.database.session.take().filter(|session| !session.is_cut());
         let LockDatabase { hosts, name, .. } = &self.database;
@@ -179,7 +182,7 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
     }
 
     async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
-        // A session without a token doesn't keep a lease out, and one that waits for it is not its holder.
+        // A session that has the session lock but no token doesn't block a lease. It may only be waiting for the lease.
         let holder = self.database.with_session(database::describe_holder).await?;
         Ok(holder.filter(|holder| holder.token.is_some()))
     }
@@ -233,7 +236,7 @@ async fn renew_row(
     }
 }
 
-/// After this time, a renewal gives its connection up.
+/// After this time without a response, a renewal gives up its connection.
 const RENEWAL_MAX: Duration = Duration::from_secs(8);
 const BLOCKED: &str = "another session blocks the table fencegate_leases, as a dump that locks tables does; dump \
     with --single-transaction, or keep the lease in another database";

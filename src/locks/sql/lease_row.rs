@@ -1,9 +1,9 @@
-//! The statements on a lease's row in the table `fencegate_leases`.
+//! The SQL statements for a lease: a lock that is an expiring row in the table `fencegate_leases`. The other kind of
+//! lock, a session lock, lasts as long as a database session. Both kinds store their tokens in `fencegate_locks`.
 //!
-//! A client takes a lease in two steps. It *claims* the row if that has expired, which excludes other leases. Then it
-//! counts its token in `fencegate_locks`, if the last token there is still the one that it has seen without a holder.
-//! That excludes session locks, which count in the same row. A lease is held while its row has not expired and has the
-//! last token.
+//! A client acquires a lease in two steps. First it *claims* the row if that has expired, which excludes other leases.
+//! Then it stores its token in `fencegate_locks`, but only if the last token there is still the one that it saw without
+//! a holder. That excludes session locks. A lease is held while its row has not expired and has the last token.
 
 use std::time::Duration;
 
@@ -22,19 +22,20 @@ use crate::locks::{LockError, LockToken, POLL_INTERVAL, random_id};
 #[derive(Clone, Copy)]
 pub(in crate::locks) enum CounterState {
     Known(LockState),
-    /// A lease has got this last token, so only the lease's row tells whether it is held.
+    /// This last token belongs to a lease, so only the lease's row tells whether the lock is held.
     OfLease(u64),
 }
 
-/// One client's part in a lease.
+/// Builds the statements with which one client changes the row of a lease.
 pub(super) struct LeaseRow<'a> {
-    /// Hex digits that no other client has.
+    /// The client's unique id, in hex digits.
     pub(super) holder: &'a str,
     pub(super) ttl: Duration,
 }
 
 impl LeaseRow<'_> {
-    /// False if another client's lease or claim has not expired. A client whose answer was lost can claim again.
+    /// Claims the row. Returns false if another client's lease or claim has not expired. A client whose response was lost
+    /// can claim again.
     pub(super) async fn claim(
         &self,
         session: &mut impl SqlLockSession,
@@ -53,7 +54,8 @@ impl LeaseRow<'_> {
         LEASES.write(session, &statements, StatementAccess::Write).await
     }
 
-    /// False if the lease is not held. An expired one stays expired, because a gate may have shut its token out.
+    /// Extends the lease. Returns false if it is not held. An expired lease stays expired, because a gate may already
+    /// refuse its token.
     pub(super) async fn renew(&self, session: &mut impl SqlLockSession) -> Result<bool, StatementError> {
         let statement = format!(
             "UPDATE {{leases}} SET expires = {} WHERE {{key_column}} = {{key}} AND holder = '{}' AND expires > {{now}} \
@@ -83,7 +85,7 @@ impl LeaseRow<'_> {
     }
 }
 
-/// Makes `token` the last one. False if another holder was counted after `last`.
+/// Stores `token` as the lock's last token. Returns false if another holder has stored one after `last`.
 pub(super) async fn count(
     session: &mut impl SqlLockSession,
     last: u64,
@@ -101,8 +103,8 @@ pub(super) async fn count(
     }
 }
 
-/// For a session lock that follows a lease: waits for its end, and returns its token. `None` if it is held, and `wait`
-/// is false.
+/// For a session lock whose last token belongs to a lease: waits until that lease has ended, and returns its token.
+/// Returns `None` if the lease is held and `wait` is false.
 pub(in crate::locks) async fn after_lease(
     session: &mut impl SqlLockSession,
     wait: bool,
@@ -124,7 +126,7 @@ async fn token_of_ended(session: &mut impl SqlLockSession) -> Result<Option<u64>
     if !are_held(session, &[(&lock, last)]).await?.is_empty() {
         return Ok(None);
     }
-    // A read misses a renewal whose commit is on its way. A write waits for it.
+    // A read misses a renewal that is not committed yet. A write waits for it, so this makes a claim with no ttl.
     let at_once = LeaseRow {
         holder: &random_id(),
         ttl: Duration::ZERO,
@@ -132,7 +134,7 @@ async fn token_of_ended(session: &mut impl SqlLockSession) -> Result<Option<u64>
     Ok(at_once.claim(session, last).await?.then_some(last))
 }
 
-/// The state of each lock. The table of the leases is read only for locks that need it.
+/// Reads the state of each lock. `fencegate_leases` is read only for locks whose last token belongs to a lease.
 pub(super) async fn states(
     session: &mut impl SqlLockSession,
     locks: &[String],
@@ -152,7 +154,7 @@ pub(super) async fn states(
     for batch in leases.chunks(BATCH_MAX) {
         let asked: Vec<_> = batch.iter().map(|(_, lease)| *lease).collect();
         let held = match are_held(session, &asked).await {
-            // The session locks of this service must not suffer from that.
+            // A missing privilege on the leases must not keep the session locks from being read.
             Err(StatementError::Denied(why)) => {
                 warn(&format!("a lock is a lease, whose holder is unknown: {why}"));
                 break;
@@ -166,7 +168,7 @@ pub(super) async fn states(
     Ok(states)
 }
 
-/// The places in the list of the leases that are held with these tokens.
+/// Returns the indexes of those `leases` that are held with the given token.
 async fn are_held(
     session: &mut impl SqlLockSession,
     leases: &[(&str, u64)],

@@ -1,4 +1,5 @@
-//! Logs in at a database with TLS or without, and once more in the other way if the mode allows that.
+//! The TLS fallback for logins at PostgreSQL and MySQL. In the modes `prefer` and `allow`, a login that may have failed
+//! because of TLS is tried once more with TLS switched the other way.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::locks::LockError;
 pub(in crate::locks) enum SqlLoginError {
     #[error("the server offers no TLS; turn it on there, or don't demand it in the lock's URL")]
     TlsNotOffered,
-    /// A login with TLS may succeed where this one without it has failed, or the other way round.
+    /// The login may succeed with TLS if it has failed without, or the other way round.
     #[error(transparent)]
     MayDependOnTls(LockError),
     #[error(transparent)]
@@ -28,7 +29,7 @@ impl SqlLoginError {
     }
 }
 
-/// `attempt` is told whether to use TLS. Each attempt has the time `limit`.
+/// Logs in with one or two calls of `attempt`, whose argument says whether to use TLS. `limit` applies to each call.
 pub(in crate::locks) async fn log_in<T>(
     mode: DatabaseTlsMode,
     limit: Duration,

@@ -1,11 +1,10 @@
-//! What the locks in PostgreSQL and in MySQL have in common. There are two kinds: a [`SessionLock`] belongs to a session
-//! on the primary, and a [`SqlLease`] is a row that expires. One row in the table `fencegate_locks` counts the holders
-//! of both.
+//! The common part of the locks in PostgreSQL and MySQL, and the traits that each database implements. There are two
+//! kinds of lock. A [`SessionLock`] belongs to a session on the primary, and a [`SqlLease`] is a row that expires. Both
+//! get their tokens from the lock's row in the table `fencegate_locks`.
 //!
-//! The number is committed before the work begins: a number that was rolled back with a lost connection would
-//! go to the next holder too. It is the last number plus one, or the server's time in microseconds if that is
-//! larger. So a server that lost the last commits in a failover doesn't go back, as far as the servers' clocks
-//! agree.
+//! The token is committed before the job begins. A token that was rolled back with a lost connection would go to the
+//! next holder too. The token is the last one plus one, or the server's time in microseconds if that is larger. So
+//! tokens don't go back when a failover loses the last commits, as far as the servers' clocks agree.
 
 mod database;
 mod lease;
@@ -36,31 +35,31 @@ use crate::base::Moment;
 use crate::clients::ConnectionEnd;
 use crate::clients::warnings::warn;
 
-/// One host of a URL, and the login there.
+/// One host of a lock's URL, which can open sessions.
 pub(super) trait SqlHost {
     type Session: SqlLockSession;
 
-    /// How many locks one question may name.
+    /// How many locks one read may name.
     const BATCH_MAX: usize;
 
     /// The address, as messages show it.
     fn shown(&self) -> String;
 
-    /// A new session for the lock `name`. It limits its own time.
+    /// Opens a session for the lock `name`. The call has its own timeout.
     async fn open(&self, name: &str, purpose: SessionPurpose) -> Result<Self::Session, LockError>;
 }
 
 /// What a session is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SessionPurpose {
-    /// It needs its own settings, and must be shared with nobody.
+    /// The session holds a session lock. It needs its own settings, and must not be shared with other clients.
     SessionLock,
-    /// A pooler may send each of its statements to another session.
+    /// The session runs independent statements. A pooler may send each of them to another session.
     Statements,
 }
 
-/// A connection to a server. When it is dropped, the server ends the session and gives the lock back. The
-/// functions do what their namesakes in [`super::Lock`] and [`super::LockObserver`] promise for a session lock.
+/// A connection to a server. When it is dropped, the server ends the session and releases its lock. The methods that
+/// acquire, renew, release and read a session lock have the contracts of [`super::Lock`] and [`super::LockObserver`].
 pub(super) trait SqlLockSession {
     fn server_info(&self) -> &SqlServerInfo;
 
@@ -76,21 +75,21 @@ pub(super) trait SqlLockSession {
 
     async fn release(&mut self) -> Result<(), LockError>;
 
-    /// Takes a session whose [`SqlLockSession::acquire`] was dropped or has failed out of the lock's queue.
+    /// Leaves the lock's queue, after [`SqlLockSession::acquire`] was dropped or has failed.
     async fn leave_queue(&mut self) {}
 
     async fn read(&mut self, locks: &[String]) -> Result<Vec<CounterState>, LockError>;
 
-    /// The name of the lock that it was opened for.
+    /// The name of the lock that the session was opened for.
     fn lock(&self) -> &str;
 
-    /// Fills in the words of [`statements`], for this lock.
+    /// Fills in the placeholders of [`statements`] for this lock.
     fn fill(&self, statement: &str, lock: &str) -> String;
 
-    /// A text as a value of a statement.
+    /// Quotes a text for use as a value in a statement.
     fn literal(text: &str) -> String;
 
-    /// Fills in the words for its own lock, and runs the statement.
+    /// Fills in the placeholders for the session's own lock, and runs the statement.
     async fn run(
         &mut self,
         statement: &str,
@@ -103,37 +102,38 @@ pub(super) trait SqlLockSession {
 
 /// What a new session has learned about its server.
 pub(super) struct SqlServerInfo {
-    /// The same for two addresses of one server.
+    /// An id of the server, which is the same for all its addresses.
     pub(super) identity: String,
     pub(super) role: SqlServerRole,
-    /// How long the server took for an answer.
+    /// How long the server took for a response.
     pub(super) round_trip: Duration,
-    /// They are shown only if this server is used.
+    /// Warnings about the server's settings. They are shown only if this server is used.
     pub(super) warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SqlServerRole {
     Primary,
-    /// A primary whose sessions only read unless they ask for more. Any other primary goes first.
+    /// A primary whose sessions are read-only unless they ask for more. Any other primary is preferred.
     ReadOnlyByDefault,
-    /// It would give the lock, but that excludes no holder on the primary. The text says how it is known.
+    /// A replica. It would grant the lock, but exclude no holder on the primary. The text says how it was recognized.
     Replica(&'static str),
 }
 
-/// How long a read may take.
+/// The timeout for a read.
 fn read_timeout(session: &impl SqlLockSession) -> Duration {
     REQUEST_TIMEOUT + session.server_info().round_trip * 4
 }
 
-/// Tells that another session blocks the table, and pauses before the next try.
+/// Reports that another session blocks the table, and pauses before the next attempt.
 pub(super) async fn wait_for_table(progress: &AcquireProgress) {
     progress.record(WaitReason::TableLocked);
     warn(&WaitReason::TableLocked.to_string());
     sleep(POLL_INTERVAL).await;
 }
 
-/// Notes that a write begins. A table that was locked a moment ago is the likelier cause if it doesn't end.
+/// Records that the client now waits for a commit. If the table was locked a moment ago, that reason stays, because it
+/// is the likelier cause of a write that hangs.
 pub(super) fn record_write_start(progress: &AcquireProgress) {
     if progress.wait_reason() != WaitReason::TableLocked {
         progress.record(WaitReason::Commit);
@@ -144,7 +144,7 @@ pub(super) fn session_lost(why: &str) -> LockError {
     LockError::Lost(format!("the session that holds the lock has ended: {why}"))
 }
 
-/// The warning for a setting with which a crash can lose the last numbers.
+/// The warning for a setting with which a crash can lose the last tokens.
 pub(super) fn token_loss_warning(setting: &str, hint: &str) -> String {
     format!(
         "{setting}: a crash can lose the lock's last token, and then only the server's clock makes the next \
@@ -152,7 +152,8 @@ pub(super) fn token_loss_warning(setting: &str, hint: &str) -> String {
     )
 }
 
-/// Warns if the clock doesn't protect this number. `clock` is the server's time in microseconds.
+/// Warns if the token is far ahead of `clock`, the server's time in microseconds. After a loss of commits, the clock
+/// would then not make the next token higher.
 pub(super) fn warn_if_ahead(token: u64, clock: u64) {
     if token > clock.saturating_add(AHEAD_MAX) {
         warn(
@@ -162,18 +163,18 @@ pub(super) fn warn_if_ahead(token: u64, clock: u64) {
     }
 }
 
-/// The kernel asks after so long a silence whether the peer is still there. A holder is never silent for so
-/// long, so that can't end a lock before its lease.
+/// The idle time after which TCP keepalive probes begin. A live holder is never silent for so long, so keepalive can't
+/// end a lock before its lease.
 pub(super) fn keepalive(ttl: Duration) -> Duration {
-    // Linux takes no more.
+    // The upper limit is the largest value that Linux accepts.
     ttl.clamp(Duration::from_secs(60), Duration::from_secs(32_767))
 }
 
-/// The cure if a session lock can't work.
+/// The hint for the user if a session lock can't work.
 pub(super) const NO_POOLER: &str = "use --lease on all hosts of the job, or connect to the server itself";
-/// A login needs up to ten round trips.
+/// The timeout for a login, which needs up to ten round trips.
 pub(super) const LOGIN_MAX: Duration = Duration::from_secs(15);
-/// How long a client that doesn't wait for holders waits for the server.
+/// How long a client waits for the server if it doesn't wait for a busy lock.
 pub(super) const TRY_MAX: Duration = Duration::from_secs(30);
-/// A minute, in microseconds.
+/// How far a token may be ahead of the server's clock without a warning: a minute, in microseconds.
 const AHEAD_MAX: u64 = 60_000_000;

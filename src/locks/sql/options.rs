@@ -1,4 +1,5 @@
-//! The options in the URL of a database, and what the variables of its clients may add to them.
+//! URL rules that locks in PostgreSQL and MySQL share: which options are known, and when environment variables and
+//! files may supply the server's address. Two versions of `hold` must never use different locks for the same URL.
 
 use crate::base::url::is_secret;
 use crate::endpoint::lock_url::LockUrl;
@@ -7,21 +8,21 @@ use crate::endpoint::options::{UrlOptions, normalize};
 /// Looks up a variable of the environment.
 pub(in crate::locks) type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The plain names of a service's options, separated by spaces.
+/// The options that a database's URL may have. The names are normalized, and separated by spaces.
 pub(in crate::locks) struct KnownOptions {
     pub(in crate::locks) used: &'static str,
-    /// They change neither which lock is taken nor how safely. A `*` at the end fits every rest.
+    /// Options that affect neither which lock is used nor its safety. A `*` at the end matches any suffix.
     pub(in crate::locks) ignored: &'static str,
     /// Some of the options, for the error about an unknown one.
     pub(in crate::locks) examples: &'static str,
 }
 
-/// Its text follows the place of the options, such as "the URL".
+/// An option that is not known. The message is shown after the option's source, such as "the URL".
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnknownOptionError {
     #[error("has an unknown option {name:?}; leave it out. Among the options are lock, {examples}")]
     Named { name: String, examples: &'static str },
-    /// After a password with a plain `&`, the name is a piece of that password.
+    /// The name is not shown: if a password has an unescaped `&`, the name is a piece of that password.
     #[error(
         "has an unknown option after its password (write %26 for & in a password); leave it out. Among the \
          options are lock, {examples}"
@@ -34,7 +35,7 @@ pub(crate) enum UnknownOptionError {
 pub(crate) struct InvalidPortError;
 
 impl KnownOptions {
-    /// Refuses an unknown option.
+    /// Returns the options, or an error for the first unknown one.
     pub(in crate::locks) fn read(&self, all: &[(String, String)]) -> Result<UrlOptions, UnknownOptionError> {
         for (at, (name, _)) in all.iter().enumerate() {
             let plain = normalize(name);
@@ -58,7 +59,8 @@ impl KnownOptions {
     }
 }
 
-/// Whether every version accepts the URL. Then its server and its checks of certificates must stay as they are.
+/// Whether this is a legacy URL, which every version of fencegate accepts. Its server and its certificate checks must
+/// never change.
 pub(in crate::locks) fn is_legacy_url(url: &LockUrl, schemes: &[&str], options: [&'static str; 2]) -> bool {
     is_fixed(url) && schemes.contains(&&*url.scheme) && url.options(options).is_ok()
 }
@@ -70,13 +72,13 @@ pub(in crate::locks) fn is_fixed(url: &LockUrl) -> bool {
     !url.has_separate_name && url.written_hosts.iter().any(|host| is_named(&host.name))
 }
 
-/// The path, if a URL's host is a percent-encoded one.
+/// The path of a Unix socket, if the URL's host is a percent-encoded path.
 pub(in crate::locks) fn socket_in(host: &str) -> Option<String> {
     let path = String::from_utf8(crate::base::percent::decoded(host)?).ok()?;
     path.starts_with('/').then_some(path)
 }
 
-/// The warning for a variable or a file that other clients obey.
+/// The warning for a variable or a file that the database's own clients obey, but `hold` ignores for this URL.
 pub(in crate::locks) fn ignored_setting_warning(source: &str, instead: &str, form: &str) -> String {
     format!(
         "this is probably not the lock that you mean: {source} is ignored, and the lock is {instead}. To leave no \

@@ -1,5 +1,6 @@
-//! Finds the primary among the hosts of a URL. Every server has locks of its own, so all holders must find the
-//! same one. All hosts are asked at once: a silent one delays little, and a second primary is noticed.
+//! Finds the primary among the hosts of a lock's PostgreSQL or MySQL URL. Every server has locks of its own, so all
+//! holders must choose the same server. The client connects to all hosts at once. So a silent host causes little delay,
+//! and a second primary is noticed.
 
 use std::time::Duration;
 
@@ -15,14 +16,14 @@ use crate::locks::hedging::REQUEST_TIMEOUT;
 /// The hosts of a URL, in its order.
 pub(in crate::locks) struct SqlHosts<M> {
     pub(in crate::locks) all: Vec<M>,
-    /// A session ends if it is silent for so long.
+    /// The lock's ttl. A session ends if it is idle for so long.
     pub(in crate::locks) ttl: Duration,
-    /// Of several primaries the first one is used, because every version does that with this URL. Otherwise
-    /// none is used.
+    /// If there are several primaries, use the first, as every version does with a legacy URL. If this is false, several
+    /// primaries are an error.
     pub(in crate::locks) uses_first_primary: bool,
 }
 
-/// A session that could take the lock, or why there is none.
+/// A session on a server that could hold the lock, or the reason why there is none.
 type ConnectResult<M> = Result<<M as SqlHost>::Session, LockError>;
 
 enum SqlPrimaryOutcome<S> {
@@ -32,7 +33,7 @@ enum SqlPrimaryOutcome<S> {
 }
 
 impl<M: SqlHost> SqlHosts<M> {
-    /// A session on the primary.
+    /// Opens a session on the primary.
     pub(super) async fn primary(&self, name: &str, purpose: SessionPurpose) -> ConnectResult<M> {
         match self.choose(self.connect_to_all(name, purpose).await) {
             SqlPrimaryOutcome::Primary(session) => Ok(session),
@@ -40,8 +41,8 @@ impl<M: SqlHost> SqlHosts<M> {
         }
     }
 
-    /// Returns when a session should stop asking this server for the lock. A server that hangs or was replaced
-    /// doesn't say so.
+    /// Returns when the server with this `identity` is no longer the only primary, so that a waiter should leave it. A
+    /// server that hangs or was replaced doesn't say so itself.
     pub(super) async fn until_primary_changes(&self, identity: &str, name: &str) -> LockError {
         loop {
             sleep(self.ttl.clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX)).await;
@@ -55,8 +56,8 @@ impl<M: SqlHost> SqlHosts<M> {
         }
     }
 
-    /// Each member's answer. After the first session, the others get little more time: that session is silent
-    /// meanwhile.
+    /// Connects to all hosts, and returns their results in order. After the first success, the others get only a little
+    /// more time, because that session is idle meanwhile.
     async fn connect_to_all(&self, name: &str, purpose: SessionPurpose) -> Vec<ConnectResult<M>> {
         let began = Instant::now();
         let numbered = async |(at, host): (usize, &M)| (at, connect_if_primary(host, name, purpose).await);
@@ -87,7 +88,7 @@ impl<M: SqlHost> SqlHosts<M> {
         for (host, result) in self.all.iter().zip(results) {
             match result {
                 Ok(session) => found.push((host.shown(), session)),
-                // This may be the primary that other holders use.
+                // A host that refuses may be the primary that other holders use, so no later host may stand in for it.
                 Err(LockError::Refused(why)) if found.is_empty() => {
                     return SqlPrimaryOutcome::None(LockError::Refused(format!("{}: {why}", host.shown())));
                 }
@@ -130,6 +131,6 @@ async fn connect_if_primary<M: SqlHost>(host: &M, name: &str, purpose: SessionPu
     }
 }
 
-/// How often a waiter looks for a new primary. Each look is a login at each host.
+/// The range of the interval at which a waiter checks for a new primary. Each check is a login at each host.
 const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(30);

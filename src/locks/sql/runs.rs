@@ -1,4 +1,5 @@
-//! Keeps the record of each lock's runs in the table `fencegate_runs`.
+//! Stores the record of a job's recent runs in PostgreSQL or MySQL. The table `fencegate_runs` has one row for each
+//! lock, with the record as JSON and the token of its writer.
 
 use super::SqlLockSession;
 use super::statements::{StatementAccess, StatementError, clock};
@@ -22,7 +23,7 @@ pub(super) async fn load(session: &mut impl SqlLockSession) -> Result<StoredRuns
     })
 }
 
-/// Does nothing if a holder with a higher token has written.
+/// Stores the record, unless a holder with a higher token has written it.
 pub(super) async fn save<S: SqlLockSession>(
     session: &mut S,
     token: u64,

@@ -1,7 +1,8 @@
-//! A lock that belongs to a session. The server's limit for a silent session ends it if its holder fails.
+//! The default lock in PostgreSQL and MySQL: an advisory or named lock that belongs to one database session. If the
+//! holder fails, the server's idle timeout ends the session, and so frees the lock.
 //!
-//! A session that has the lock and can't commit its number looks like a holder to all others. So a client first
-//! checks that it can write, and takes the lock only then.
+//! A session that has the lock but can't commit its token looks like a holder to all other clients. So a client first
+//! checks that it can write, and acquires the lock only then.
 
 use std::future::pending;
 
@@ -23,12 +24,12 @@ pub(in crate::locks) struct SessionLock<M: SqlHost> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SessionLockState {
     Idle,
-    /// The session has asked for the lock, and can't answer anything else.
+    /// The session is waiting for the lock, and can't run any other statement.
     Acquiring,
     /// The client has given up its wait.
     GaveUp,
     Held,
-    /// The session that had the lock has ended, and a new one may have taken its place.
+    /// The session that had the lock has ended. A new session, without the lock, may have replaced it.
     Cut,
 }
 
@@ -40,7 +41,7 @@ impl<M: SqlHost> SessionLock<M> {
         }
     }
 
-    /// Like [`LockDatabase::with_session`], but the session that has the lock stays, whatever becomes of the request.
+    /// Runs a request like [`LockDatabase::with_session`], but keeps the session that holds the lock even if the request fails.
     async fn with_session<T, E: From<LockError>>(
         &mut self,
         request: impl AsyncFnOnce(&mut M::Session) -> Result<T, E>,
@@ -90,7 +91,7 @@ impl<M: SqlHost> LockClient for SessionLock<M> {
     }
 
     async fn renew(&mut self) -> Result<Moment, LockError> {
-        // The lock lives in this session alone, so there is no other way to ask if the answer is late.
+        // Only this session can renew the lock, so a slow renewal can't be hedged on another connection.
         match &mut self.database.session {
             Some(session) if self.state == SessionLockState::Held => session.renew().await,
             _ => Err(session_lost("its connection is closed")),
@@ -127,7 +128,7 @@ impl<M: SqlHost> LockClient for SessionLock<M> {
     }
 
     async fn holder(&mut self) -> Result<Option<LockToken>, LockError> {
-        // The wait has shown that the lock is busy. Its number is not worth a slow login.
+        // The wait has already shown that the lock is busy. The holder's token is not worth a slow login.
         if std::mem::take(&mut self.database.is_slow) && self.state == SessionLockState::GaveUp {
             return Ok(None);
         }

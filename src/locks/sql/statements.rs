@@ -1,13 +1,13 @@
-//! Statements that are written once for both databases. Each is one transaction, and needs nothing of its session, so
-//! it also works behind a pooler. A [`SqlLockSession`] fills in these words:
+//! Runs the lock statements that PostgreSQL and MySQL share. Each statement is one transaction and needs no state of its
+//! session, so it also works behind a pooler. A [`SqlLockSession`] fills in these placeholders with its own dialect:
 //!
-//! | word | meaning |
+//! | placeholder | meaning |
 //! | --- | --- |
 //! | `{locks}`, `{leases}`, `{runs}` | the tables |
 //! | `{key_column}`, `{key_type}`, `{key}` | the column that names the lock, its type, and this lock's value |
 //! | `{session_column}` | the column of `{locks}` with the session that has got the last token. It is 0 for a lease |
 //! | `{now}` | the start of the statement on the server's clock, in microseconds |
-//! | `{occupant}` | the number of the session that has the session lock, or null |
+//! | `{occupant}` | the id of the session that has the session lock, or null |
 //! | `{is_writable}` | false on a replica whose read-only mode doesn't stop this account |
 //! | `{unless_there}` | ends an `INSERT` that does nothing if the row exists |
 //! | `{engine}` | ends a `CREATE TABLE` |
@@ -20,21 +20,21 @@ use super::SqlLockSession;
 use crate::locks::wait_reason::WaitReason;
 use crate::locks::{LockError, RunsError};
 
-/// What a statement needs of its transaction.
+/// Whether a statement writes, and how durable its commit must be.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::locks) enum StatementAccess {
     Read,
     /// The commit waits for the synchronous replicas.
     Write,
-    /// A failover may lose this write. It should not block a session that has a lock.
+    /// A failover may lose this write. The commit should not block a session that has a lock.
     LocalWrite,
 }
 
-/// What a statement has given.
+/// The result of a statement, with all values as text.
 #[derive(Default)]
 pub(in crate::locks) struct StatementOutput {
     pub(in crate::locks) rows: Vec<Vec<Option<String>>>,
-    /// How many rows it has changed.
+    /// How many rows the statement has changed.
     pub(in crate::locks) changed: u64,
 }
 
@@ -44,7 +44,7 @@ pub(in crate::locks) enum StatementError {
     MissingTable,
     #[error("{0}")]
     Denied(String),
-    /// The statement has waited in vain for a table or a row.
+    /// The statement has timed out while it waited for a lock on a table or a row.
     #[error("{}", WaitReason::TableLocked)]
     Blocked,
     #[error(transparent)]
@@ -58,7 +58,7 @@ impl StatementOutput {
     }
 }
 
-/// Runs the `UPDATE`, and the `INSERT` if that has changed no row. False if neither has.
+/// Runs the `UPDATE`, and then the `INSERT` if the first has changed no row. Returns whether a row was changed.
 pub(super) async fn update_or_insert(
     session: &mut impl SqlLockSession,
     statements: &[String; 2],

@@ -1,9 +1,10 @@
-//! The tables beside `fencegate_locks`. Each has one row for each lock, and its first writer creates it.
+//! Creates the tables `fencegate_leases` and `fencegate_runs` at their first write. They lie beside `fencegate_locks`,
+//! and have one row for each lock. If the user lacks a privilege, the error gets the SQL that grants it.
 
 use super::SqlLockSession;
 use super::statements::{StatementAccess, StatementError, update_or_insert};
 
-/// The statement that creates it.
+/// A table, represented by the statement that creates it.
 pub(super) struct SideTable(&'static str);
 
 pub(super) const LEASES: SideTable = SideTable(
@@ -16,7 +17,7 @@ pub(super) const RUNS: SideTable = SideTable(
 );
 
 impl SideTable {
-    /// Like [`update_or_insert`], and creates the table if it is missing.
+    /// Runs [`update_or_insert`], and creates the table if it is missing.
     pub(super) async fn write(
         &self,
         session: &mut impl SqlLockSession,
@@ -25,7 +26,7 @@ impl SideTable {
     ) -> Result<bool, StatementError> {
         let mut written = update_or_insert(session, statements, access).await;
         if let Err(StatementError::MissingTable) = written {
-            // It also fails if another process creates the table at the same moment.
+            // Its error matters only if the table is still missing: another process may be creating it at the same moment.
             let created = session.run(self.0, access).await;
             written = update_or_insert(session, statements, access).await;
             if let (Err(StatementError::MissingTable), Err(error)) = (&written, created) {
@@ -52,8 +53,8 @@ pub(super) async fn with_grant_hint(
     }
 }
 
-/// The statements that give this user all three tables, so that an administrator is needed only once. They end the
-/// text, and can be pasted as they are.
+/// A hint with the SQL that creates all three tables and grants them to this user, so that an administrator is needed
+/// only once. The SQL is at the end of the text, and can be pasted as it is.
 pub(in crate::locks) async fn grant_hint(
     session: &mut impl SqlLockSession,
     access: StatementAccess,

@@ -1,6 +1,8 @@
-//! A barrier in ZooKeeper. The parties' places are the nodes of a queue. The node `PATH-round` names the
-//! members of a round, and is empty between two rounds. One party writes it for each round: the zxid of that
-//! write is the round's number. The node's version shows whether it has changed.
+//! Stores a barrier in ZooKeeper. At a barrier, several processes (the parties) start together, in a *round*.
+//!
+//! Each party has an ephemeral node in a queue. The node `PATH-round` names the members of the open round, and is empty
+//! between two rounds. One party writes it for each round, and the zxid of that write is the members' token. The node's
+//! version shows whether it has changed.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -21,7 +23,7 @@ pub(super) struct ZookeeperBarrier {
     entry: ZookeeperQueueEntry,
     /// The path of the round's node.
     round: String,
-    /// The place, and the moment from which on its lease lasts.
+    /// The name of this party's node, and the start of its lease.
     lease: Option<(String, Moment)>,
 }
 
@@ -32,7 +34,7 @@ impl ZookeeperBarrier {
         parties: usize,
         ttl: Duration,
     ) -> ZookeeperBarrier {
-        // Apart from barriers of the same name for another number of parties.
+        // The count keeps this barrier apart from those with the same name and another number of parties.
         let path = format!("{}/{parties}", ensemble.path_of(name));
         ZookeeperBarrier {
             round: format!("{path}-round"),
@@ -42,7 +44,7 @@ impl ZookeeperBarrier {
     }
 
     async fn read(&self, client: &Client) -> Result<BarrierSnapshot, Error> {
-        // The places are read after the round: a member without a place has then left.
+        // The parties are listed after the round is read. So a member that is missing from the list has left.
         let round = client.get_data(&self.round);
         let entries = client.list_children(&self.entry.path);
         let (members, stat) = round.await?;
@@ -142,7 +144,7 @@ impl BarrierClient for ZookeeperBarrier {
     }
 }
 
-/// The barrier itself takes the round and tells its number.
+/// Only renewal and release are used. The generic barrier joins the round and reports its token.
 impl LockClient for ZookeeperBarrier {
     async fn acquire(&mut self, _wait: bool, _: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         Ok(None)

@@ -1,11 +1,12 @@
-//! A session's connection to one member, and what the answers on it prove.
+//! A ZooKeeper session's connection to one member of the ensemble. It also works out how long the session, and so the
+//! lock, is certain to last. That rests on these facts:
 //!
-//! - Every member answers a read from its own state, and a leader that is cut off still answers `sync`. Only
-//!   a transaction needs the quorum, even one that only checks a node.
-//! - The leader ends sessions, and a transaction doesn't tell it that the session is in use. A follower notes
-//!   each request as a *touch*, and reports its touches when the leader pings it, twice in a tick. So a
-//!   transaction only proves that the leader knows the touches that are half a tick older.
-//! - The leader learns of a new connection at once, and a new leader starts the time of all sessions anew.
+//! - Every member answers a read from its own state, and a leader that is cut off still answers `sync`. Only a
+//!   transaction needs the quorum, even if it only checks a node.
+//! - The leader expires sessions, and a transaction doesn't tell it that the session is in use. A follower records each
+//!   request as a *touch*, and reports its touches when the leader pings it, twice in each `tickTime`. So a transaction
+//!   proves only that the leader knows the touches that are at least half a tick older.
+//! - The leader learns of a new connection at once, and a new leader restarts the timeouts of all sessions.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -25,54 +26,55 @@ use crate::locks::LockError;
 use crate::locks::hedging::{REQUEST_TIMEOUT, first_response, within};
 
 pub(super) struct ZookeeperConnection {
-    /// It knows only this member. With several, it would often choose the one that hangs a second time.
+    /// A client that knows only this member. With several, it would often choose the hanging member a second time.
     pub(super) client: Client,
-    /// The member's place in the URL.
+    /// The index of the member among the URL's hosts.
     pub(super) host: usize,
     pub(super) address: SocketAddr,
     pub(super) layout: EnsembleLayout,
     /// The shortest session timeout that a member has granted.
     pub(super) timeout: Duration,
-    /// When the client began to connect. It tells the links of a session apart.
+    /// When the client began to connect. This also serves as the connection's id within its session.
     pub(super) opened_at: Moment,
     touches: Mutex<TouchLog>,
     is_unusable: AtomicBool,
 }
 
-/// Who is between a client and the leader.
+/// Which kinds of servers can be between a client and the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum EnsembleLayout {
     Standalone,
     Followers,
-    /// An observer may get its news through a follower, so that a touch needs two pings.
+    /// The ensemble may have observers. An observer may report through a follower, so that a touch needs two pings.
     Observers,
 }
 
-/// A search for a member that answers.
+/// The parameters for finding a member that answers, and connecting to it.
 pub(super) struct MemberSearch<'a> {
     pub(super) ensemble: &'a ZookeeperEnsemble,
     /// The session timeout to ask for.
     pub(super) timeout: Duration,
-    /// The link whose session moves. Without one, a new session begins.
+    /// The connection whose session moves to the new member. If there is none, a new session begins.
     pub(super) from: Option<&'a ZookeeperConnection>,
-    /// How long one member is asked alone.
+    /// How long one member has before the next one is tried too.
     pub(super) stagger: Duration,
 }
 
 impl MemberSearch<'_> {
-    /// Tries each member once, beginning at this place of the URL.
+    /// Tries each member once, beginning with the URL's host at the index `start`.
     pub(super) async fn run(&self, start: usize) -> Result<ZookeeperConnection, LockError> {
         let count = self.ensemble.hosts.len();
         let attempts: Vec<_> = (0..count).map(|n| self.try_host((start + n) % count)).collect();
         first_response(attempts, self.stagger).await
     }
 
-    /// One name can stand for several members.
+    /// Tries each address of one host, because one name can stand for several members.
     async fn try_host(&self, host: usize) -> Result<ZookeeperConnection, LockError> {
         let name = &self.ensemble.hosts[host];
         let found = within(CONNECT_MAX, lookup_host(name.clone())).await;
         let found = found.map_err(|error| LockError::Away(format!("{name}: {error}")))?;
-        // A client that lives connects again by itself, and two would take the session from each other.
+        // The address of a live old client is skipped. That client reconnects by itself, and two clients would take
+        // the session from each other.
         let in_use = self
             .from
             .filter(|connection| connection.is_alive())
@@ -104,7 +106,7 @@ impl MemberSearch<'_> {
     }
 
     async fn connect(&self, host: usize, address: SocketAddr) -> Result<ZookeeperConnection, Error> {
-        // Detached, because a link that is given up must not close the session.
+        // The client is detached, because dropping an old connection must not close the session.
         let mut connector = self.ensemble.connector(self.timeout).with_detached();
         if let Some(from) = self.from {
             connector = connector.with_session(from.client.session().clone());
@@ -116,7 +118,7 @@ impl MemberSearch<'_> {
             None => (EnsembleLayout::read(&client).await?, client.session_timeout()),
         };
         super::version::check(address);
-        // This member may be behind the last one. The request is sent at once, and later ones wait for it.
+        // This member may be behind the previous one. The `sync` is sent at once, and later requests wait for it.
         drop(client.sync("/"));
         let lag = self.from.map_or(layout.lag(timeout), ZookeeperConnection::lag);
         Ok(ZookeeperConnection {
@@ -133,7 +135,7 @@ impl MemberSearch<'_> {
 }
 
 impl ZookeeperConnection {
-    /// Touches the session. A member that hangs or has lost its leader doesn't answer.
+    /// Sends a heartbeat that touches the session. A member that hangs or has lost its leader doesn't answer.
     pub(super) async fn heartbeat(&self) -> Result<(), Error> {
         let sent_at = boot_now();
         self.client.sync("/").await?;
@@ -155,7 +157,7 @@ impl ZookeeperConnection {
         Ok(touched_at.plus(self.timeout))
     }
 
-    /// After this, the member knows everything that happened before the call.
+    /// Returns when the member knows everything that happened before the call.
     pub(super) async fn catch_up(&self) -> Result<(), Error> {
         if self.layout == EnsembleLayout::Standalone {
             return Ok(());
@@ -171,7 +173,7 @@ impl ZookeeperConnection {
         }
     }
 
-    /// A transaction that changes nothing.
+    /// Checks that the nodes exist, in a transaction that changes nothing but needs the quorum.
     async fn check(&self, nodes: &[String]) -> Result<(), MultiWriteError> {
         let mut transaction = self.client.new_multi_writer();
         for node in nodes {
@@ -185,12 +187,12 @@ impl ZookeeperConnection {
         self.touches.lock().lag
     }
 
-    /// Notes that the servers also grant so short a session, which says more about their tick.
+    /// Records that the servers also grant a session as short as `timeout`. That gives a tighter bound for their tick.
     pub(super) fn record_shortest_session(&self, timeout: Duration) {
         self.touches.lock().lag = self.layout.lag(timeout.min(self.timeout));
     }
 
-    /// Notes that the leader takes no more transactions through this link.
+    /// Records that the leader accepts no more transactions through this connection.
     pub(super) fn mark_unusable(&self) {
         self.is_unusable.store(true, Ordering::Relaxed);
     }
@@ -216,8 +218,8 @@ impl EnsembleLayout {
         }
     }
 
-    /// How long a touch may need to reach the leader. Clients aren't told the length of a tick, but a session
-    /// lasts for two at least, unless `minSessionTimeout` was lowered.
+    /// How long a touch may need to reach the leader. Clients aren't told the length of a tick. But a session `timeout` is
+    /// at least two ticks, unless `minSessionTimeout` was lowered.
     pub(super) fn lag(self, timeout: Duration) -> Duration {
         let usual = match self {
             EnsembleLayout::Standalone => return Duration::ZERO,
@@ -228,12 +230,12 @@ impl EnsembleLayout {
     }
 }
 
-/// The touches of a session on one link. Pure.
+/// The touches of a session on one connection, and which of them the leader must know by now.
 struct TouchLog {
     lag: Duration,
-    /// When the newest touch was sent that the member has had time to report.
+    /// The send time of the newest touch that the member has had time to report.
     reported: Moment,
-    /// When later ones were sent and answered.
+    /// The send time and the response time of each later touch.
     recent: VecDeque<(Moment, Moment)>,
 }
 
@@ -251,7 +253,7 @@ impl TouchLog {
         self.reported(answered_at);
     }
 
-    /// The newest touch that reaches the leader before a transaction that is sent `now`.
+    /// The send time of the newest touch that reaches the leader before a transaction that is sent `now`.
     fn reported(&mut self, now: Moment) -> Moment {
         while let Some(&(sent_at, answered_at)) = self.recent.front()
             && answered_at.plus(self.lag) <= now
@@ -263,10 +265,10 @@ impl TouchLog {
     }
 }
 
-/// The shortest session that the client asks for to learn of the tick. A shorter one would rely too much on
+/// The session timeout that the client requests to get a bound for the tick. A shorter one would rely too much on
 /// `minSessionTimeout`.
 pub(super) const SHORT_SESSION: Duration = Duration::from_secs(8);
-/// A new session takes four round trips.
+/// The timeout for connecting. A new session takes four round trips.
 const CONNECT_MAX: Duration = REQUEST_TIMEOUT.saturating_mul(3);
 const USUAL_TICK: Duration = Duration::from_secs(2);
 const LAG_MAX: Duration = Duration::from_secs(30);
@@ -289,7 +291,7 @@ mod tests {
         touches.record(at(500), at(700));
         assert_eq!(touches.reported(at(1699)), at(100));
         assert_eq!(touches.reported(at(1700)), at(500));
-        // After a pause, an answer alone proves nothing new.
+        // After a pause, a response alone proves nothing new.
         touches.record(at(9000), at(9001));
         assert_eq!(touches.reported(at(9002)), at(500));
     }

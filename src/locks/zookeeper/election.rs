@@ -1,7 +1,8 @@
-//! Follows an election of Curator or kazoo: a queue of sequential nodes, whose data are the identities.
+//! Follows a leader election of Curator or kazoo in ZooKeeper, for `fencegate hold --follow`. The election is a queue of
+//! sequential nodes, whose data are the contenders' identities.
 //!
-//! While one connection lasts, its events are the whole history. After a break, `listing.rs` tells from ZooKeeper's
-//! counters whether a contender can have come and gone unseen.
+//! While one connection lasts, its watch events are the whole history. After a break, `listing.rs` uses ZooKeeper's
+//! counters to tell whether a contender can have come and gone unseen.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -24,13 +25,13 @@ pub(super) struct ZookeeperElection {
     sessions: SessionOpener,
     path: String,
     queue: ElectionQueue,
-    /// The last one. `queue` may be ahead of it.
+    /// The last listing. `queue` may be ahead of it.
     listing: ElectionListing,
-    /// `queue` has had all contenders below this place.
+    /// `queue` has seen all contenders below this sequence number.
     next_position: u64,
-    /// `None` if events may have been missed.
+    /// The stream of watch events. `None` if events may have been missed.
     events: Option<ContenderEvents>,
-    /// The identity of each of kazoo's `Lock` objects. All its nodes have the same random start.
+    /// The identity of each `Lock` object of kazoo, by the random prefix that all its nodes share.
     kazoo_locks: HashMap<String, String>,
 }
 
@@ -49,7 +50,7 @@ impl ElectionFollower for ZookeeperElection {
         Box::pin(async {
             if !matches!(self.queue.candidacy(), Candidacy::Ended(_)) {
                 match self.refresh().await {
-                    // After a pause of this process, the first question only finds that the connection has ended.
+                    // After a pause of this process, the first request only finds that the connection has ended.
                     Err(_) if self.sessions.drop_if_cut() => self.refresh().await,
                     refreshed => refreshed,
                 }
@@ -111,7 +112,7 @@ impl ZookeeperElection {
         Ok(())
     }
 
-    /// Takes all events up to now. `false` if some may be missing.
+    /// Applies all events up to now. Returns false if some may be missing.
     async fn catch_up(&mut self, session: &ZookeeperSession) -> Result<bool, LockError> {
         let read = async |connected_at: &ZookeeperConnection| {
             Ok((
@@ -143,7 +144,7 @@ impl ZookeeperElection {
                 Some(_) => {}
             }
         }
-        // Otherwise the listing may be that of the deleted node.
+        // If the election's node was deleted, the listing may be that of the old node, and can't be compared.
         if !is_emptied {
             if !self.agrees_with(&listing, &gone) {
                 return Ok(false);
@@ -154,7 +155,8 @@ impl ZookeeperElection {
         Ok(true)
     }
 
-    /// Newer servers send no events about nodes that the client may not read.
+    /// Whether the events have led to the same queue as the listing. They may not, because newer servers send no events
+    /// about nodes that the client may not read.
     fn agrees_with(&self, listing: &ElectionListing, gone: &[String]) -> bool {
         let is_listed =
             |known: &ElectionEntry| listing.records.iter().any(|listed| listed.name == known.name);
@@ -169,7 +171,7 @@ impl ZookeeperElection {
         session: &ZookeeperSession,
     ) -> Result<(ContenderEvents, ElectionListing, Vec<ElectionEntry>), LockError> {
         let path = &self.path;
-        // A member that is cut off would show an old state, which looks like a restored one.
+        // A member that is cut off would show an old state, which would look like a restore from a backup.
         session
             .call(path, async |connected_at: &ZookeeperConnection| {
                 connected_at.catch_up().await
@@ -216,7 +218,7 @@ impl ZookeeperElection {
         event
     }
 
-    /// Gives a node of kazoo that was gone too soon the identity of an earlier node of the same `Lock`.
+    /// If a node of kazoo was deleted before it could be read, gives it the identity of an earlier node of the same `Lock`.
     fn recognize(&mut self, mut record: ElectionEntry) -> ElectionEntry {
         let start = split(&record.name).and_then(|(start, _)| start.strip_suffix("__lock__"));
         let is_random =
@@ -236,7 +238,7 @@ impl ZookeeperElection {
     }
 }
 
-/// The end of this client's session says nothing about the process.
+/// Turns a lost session into a temporary error. The end of this client's session says nothing about the followed process.
 fn not_lost(error: LockError) -> LockError {
     match error {
         LockError::Lost(text) => LockError::Away(text),

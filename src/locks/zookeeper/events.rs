@@ -1,7 +1,8 @@
-//! The changes of an election's contenders, in their order, for as long as one connection lasts.
+//! Streams the changes of an election's contenders in ZooKeeper, in their order, for as long as one connection lasts.
+//! `hold --follow` needs every change to know whether its job has been the leader.
 //!
-//! An event has only the node's name, and the identity vanishes with the node. So a task reads each new node at once,
-//! whatever its caller is doing.
+//! A watch event has only the node's name, and the contender's identity vanishes with the node. So a background task
+//! reads each new node at once, whatever the caller is doing.
 
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::FuturesOrdered;
@@ -16,7 +17,7 @@ use crate::base::Moment;
 use crate::locks::election_queue::ElectionEntry;
 
 pub(super) struct ContenderEvents {
-    /// The `opened_at` of the link that they come on.
+    /// The `opened_at` of the connection on which the events come.
     pub(super) connected_at: Moment,
     receiver: UnboundedReceiver<ContenderEvent>,
     markers: UnboundedSender<u64>,
@@ -32,12 +33,12 @@ pub(super) enum ContenderEvent {
     Emptied,
     /// A node that is no contender has changed. It may have used up a sequence number.
     Other,
-    /// See [`ContenderEvents::marker`].
+    /// The marker that a call of [`ContenderEvents::marker`] has put into the stream.
     Marker(u64),
 }
 
 impl ContenderEvents {
-    /// The node need not exist.
+    /// Starts a recursive watch on the election's node, which need not exist yet.
     pub(super) async fn watch(
         connection: &ZookeeperConnection,
         path: &str,
@@ -57,13 +58,13 @@ impl ContenderEvents {
         })
     }
 
-    /// `None` if the connection has ended, so that events may be lost.
+    /// The next event. `None` if the connection has ended, so that events may be lost.
     pub(super) async fn next(&mut self) -> Option<ContenderEvent> {
         self.receiver.recv().await
     }
 
-    /// Puts a mark behind the events that have arrived. ZooKeeper sends an event before any answer that shows its
-    /// change, so all changes that an earlier answer has shown come before the mark.
+    /// Puts a marker behind the events that have arrived, and returns its number. ZooKeeper sends an event before any
+    /// response that shows its change. So all changes that an earlier response has shown come before the marker.
     pub(super) fn marker(&mut self) -> u64 {
         self.last_marker += 1;
         let _or_the_events_end = self.markers.send(self.last_marker);
@@ -77,7 +78,7 @@ impl Drop for ContenderEvents {
     }
 }
 
-/// Runs until the connection ends.
+/// The background task: completes each watch event with the node's data, and passes it on until the connection ends.
 async fn forward(
     client: &Client,
     path: &str,
@@ -86,9 +87,9 @@ async fn forward(
     sender: &UnboundedSender<ContenderEvent>,
 ) -> Option<()> {
     let mut open = FuturesOrdered::new();
-    // The deletions of the election's node that are in `open`.
+    // How many deletions of the election's node are queued in `open`.
     let mut emptied = 0_usize;
-    // A mark waits for one round, so that the watcher is found empty after the mark has come.
+    // A marker waits for one turn of the loop, so that it is queued only after the watcher was found empty.
     let mut marker = None;
     loop {
         // Each branch keeps its state if another one wins.
@@ -109,7 +110,8 @@ async fn forward(
                 let mut event = event.ok()?;
                 match &mut event {
                     ContenderEvent::Emptied => emptied -= 1,
-                    // The answer may be about a later node with the same name.
+                    // The election's node was deleted later, so the data may be that of a new node with the
+                    // same name.
                     ContenderEvent::Created(record) | ContenderEvent::Written(record) if emptied > 0 => *record = contender(&record.name)?,
                     _ => {}
                 }
@@ -124,7 +126,7 @@ async fn forward(
     }
 }
 
-/// `None` if the event is about another node.
+/// Converts a watch event, and reads the node if necessary. `None` if the event is not about a contender.
 fn of_contender<'a>(
     client: &'a Client,
     path: &'a str,

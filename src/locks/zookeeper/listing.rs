@@ -1,7 +1,8 @@
-//! The contenders of an election at one moment, and what two such listings prove about the time between them.
+//! Lists the contenders of a ZooKeeper election. After a lost connection, `hold --follow` compares two listings to tell
+//! whether a contender, perhaps its own job, can have come and gone in between.
 //!
-//! ZooKeeper keeps no history, but each node counts the children that were ever made in it. That count is the next
-//! child's sequence number. So a number that no listed child has belongs to one that has come and gone.
+//! ZooKeeper keeps no history, but each node counts the children that were ever created in it. That count is the next
+//! child's sequence number. So a lower number that no listed child has belongs to a child that has come and gone.
 
 use futures_util::future::join_all;
 use zookeeper_client::{Client, Error, Stat};
@@ -15,14 +16,14 @@ use crate::locks::election_queue::ElectionEntry;
 pub(super) struct ElectionListing {
     /// The nodes from the root down to the election's own.
     levels: Vec<PathLevel>,
-    /// The contenders, not yet read.
+    /// The contenders, as far as their names describe them. Their nodes are not read yet.
     pub(super) records: Vec<ElectionEntry>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PathLevel {
     Absent,
-    /// This client may not read it.
+    /// This client may not read the node.
     Hidden,
     Node(NodeCounters),
 }
@@ -30,17 +31,17 @@ enum PathLevel {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct NodeCounters {
     czxid: i64,
-    /// The last change of its children.
+    /// The zxid of the last change among the node's children.
     pzxid: i64,
-    /// How many children were ever made.
+    /// How many children were ever created.
     made: u64,
 }
 
 impl ElectionListing {
-    /// Takes one round trip. The member first catches up with its leader. That leader may have been replaced, but a
-    /// check through the quorum would add an entry to ZooKeeper's log for each request of a waiting process.
+    /// Lists the election in one round trip. The member first syncs with its leader. That leader may have been replaced,
+    /// but a check through the quorum would add an entry to ZooKeeper's log for each poll of a waiting process.
     pub(super) async fn read(client: &Client, path: &str) -> Result<ElectionListing, Error> {
-        // Each request is sent when it is made, and the answers keep that order.
+        // Each request is sent at the call, and not at the `await`. The responses keep that order.
         let synced = client.sync("/");
         let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
         let parents = join_all(parents.map(|parent| client.check_stat(parent)));
@@ -74,7 +75,8 @@ impl ElectionListing {
         )
     }
 
-    /// The lowest place of a contender that may have come and gone since `before`. The places below `next` are known.
+    /// The lowest sequence number of a contender that may have come and gone since `before`. The contenders below `next`
+    /// are known.
     pub(super) fn first_unseen(&self, before: &ElectionListing, next: u64) -> Option<u64> {
         if !self.continues(before) {
             return Some(0);
@@ -83,8 +85,8 @@ impl ElectionListing {
             .find(|position| self.records.iter().all(|record| record.position != *position))
     }
 
-    /// Whether the election's node was not deleted since `before`, which would have erased its count. If it didn't
-    /// exist then, the counts of its parents must show that it was made once at most.
+    /// Whether the election's node was not deleted since `before`, which would have erased its count. If the node didn't
+    /// exist then, the counts of its parents must show that it was created once at most.
     fn continues(&self, before: &ElectionListing) -> bool {
         let Some(top) = before
             .levels
@@ -120,7 +122,7 @@ impl PathLevel {
             Ok(Some(stat)) => PathLevel::Node(NodeCounters {
                 czxid: stat.czxid,
                 pzxid: stat.pzxid,
-                // `cversion` counts both the making and the deletion of a child.
+                // `cversion` counts both the creation and the deletion of a child.
                 made: u64::from(stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2),
             }),
             Ok(None) => PathLevel::Absent,
@@ -130,7 +132,7 @@ impl PathLevel {
     }
 }
 
-/// What a child's name tells. `None` if it is no contender.
+/// Builds a queue entry from a child's name alone. `None` if the child is no contender.
 pub(super) fn contender(name: &str) -> Option<ElectionEntry> {
     let (start, position) = split(name).filter(|_| !name.contains('/'))?;
     Some(ElectionEntry {
@@ -143,7 +145,7 @@ pub(super) fn contender(name: &str) -> Option<ElectionEntry> {
     })
 }
 
-/// Adds the number and the identity, unless the node is gone or private.
+/// Reads the node, and adds its token and its identity to the entry, unless the node is gone or unreadable.
 pub(super) async fn complete(
     client: &Client,
     path: &str,
@@ -162,7 +164,7 @@ pub(super) async fn complete(
     Ok(record)
 }
 
-/// What stands before the sequence number: for Curator's `LeaderLatch`, its `LeaderSelector` and mutex, kazoo's
+/// The text before the sequence number in each recipe: Curator's `LeaderLatch`, its `LeaderSelector` and mutex, kazoo's
 /// `Election` and `Lock`, and kazoo's `ReadLock`, for which a `WriteLock` waits.
 const RECIPES: [&str; 4] = ["latch-", "lock-", "__lock__", "__rlock__"];
 

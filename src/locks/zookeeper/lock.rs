@@ -1,4 +1,6 @@
-//! Takes a lock: stands in its queue until nobody else can have it.
+//! Acquires a lock in ZooKeeper for `fencegate hold`. The client adds its nodes to the lock's queue, and watches the
+//! node in front of it. It holds the lock when it is first, and no node of another lock library could be a holder.
+//! The token is the `czxid` of its node.
 
 use std::time::Duration;
 
@@ -18,18 +20,18 @@ use crate::locks::{Grant, LockClient, LockError, LockState, LockToken, POLL_INTE
 
 pub(super) struct ZookeeperLock {
     entry: ZookeeperQueueEntry,
-    /// The stray node that was in the way at the last look.
+    /// The path of the unknown, non-ephemeral node that last blocked this client.
     stray: Option<String>,
-    /// Another node was in the way at the last look, and the service has answered since then.
+    /// Another node blocked this client at the last read of the queue, and no request has failed since then.
     is_busy: bool,
 }
 
-/// The outcome of one look at the queue.
+/// What the client does after one read of the queue.
 enum AcquireStep {
     Acquired(Grant),
-    /// The node with this path is in the way. The next look is due after this time at the latest.
+    /// The client waits for the node with this path, and reads the queue again after this time at the latest.
     Behind(String, Duration),
-    /// A younger node is in the way.
+    /// A younger node of another library may hold the lock, so the client goes to the end of the queue.
     Yield,
     Again,
 }
@@ -54,7 +56,7 @@ impl ZookeeperLock {
         let Some(node) = self.entry.enter(session).await? else {
             return Ok(AcquireStep::Behind(path, ttl));
         };
-        // A member that knows this node knows all older ones, so even an old answer is safe.
+        // A member that knows this node knows all older ones, so even a stale read is safe.
         let queue = self.queue(session).await?;
         if self.entry.remove_duplicates(session, &queue.line).await? {
             return Ok(AcquireStep::Again);
@@ -68,7 +70,7 @@ impl ZookeeperLock {
             QueuePosition::BehindForeign(other)
                 if other.kind == ForeignNodeKind::Stray && self.stray.as_ref() != Some(&other.path) =>
             {
-                // The node of a lock below this one looks like that until its first child comes.
+                // The node of a nested lock looks like a stray node until its first child comes, so it gets a moment.
                 self.stray = Some(other.path.clone());
                 sleep(POLL_INTERVAL).await;
                 AcquireStep::Again
@@ -136,7 +138,7 @@ impl LockClient for ZookeeperLock {
         let session = self.entry.session().await?;
         let queue = tokio::select! {
             queue = self.queue(&session) => queue?,
-            // The number is only for a message. A slow service must not look like a silent one for it.
+            // The token is only for a message. A slow service must not be reported as unavailable because of it.
             () = sleep(REQUEST_TIMEOUT), if self.is_busy => return Ok(None),
         };
         Ok(match queue.state() {
@@ -157,7 +159,7 @@ impl LockClient for ZookeeperLock {
             Some(other) => other.path.clone(),
             None => format!("{}/{}", self.entry.path, queue.line[0]),
         };
-        // The node may be private, or gone by now.
+        // Errors are ignored: the node may be unreadable for this user, or gone by now.
         let read = session
             .call(&node, async |connection| connection.client.get_data(&node).await)
             .await;
@@ -177,7 +179,7 @@ async fn wait_for(session: &ZookeeperSession, node: &str, longest: Duration) {
         match session.call(node, watch).await {
             Ok((Some(_), watcher)) => drop(watcher.changed().await),
             Ok((None, _)) => {}
-            // The node may be private. If the trouble is another one, the next look has it too.
+            // The node may be unreadable for this user. Any other error shows again at the next read of the queue.
             Err(_) => sleep(POLL_INTERVAL).await,
         }
     };
@@ -188,5 +190,5 @@ async fn wait_for(session: &ZookeeperSession, node: &str, longest: Duration) {
     }
 }
 
-/// How often one call makes a new place because the node or the session is gone.
+/// How often one call joins the queue again because its node or its session is gone.
 const LOSSES_MAX: usize = 3;

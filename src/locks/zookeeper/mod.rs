@@ -1,9 +1,10 @@
-//! A lock in ZooKeeper: a queue of nodes below `PATH/`, which vanish with their sessions. The first node has
-//! the lock, and its `czxid` is the lock's token. Zxids belong to the whole ensemble and only grow, and the
-//! queue is in their order, so a later holder has a higher number.
+//! A lock in ZooKeeper: a queue of ephemeral nodes below `PATH/`, which vanish with their sessions. The first node holds
+//! the lock, and its `czxid` is the lock's token. Zxids belong to the whole ensemble and only grow, and the queue is in
+//! their order. So a later holder has a higher token.
 //!
-//! This file reads the URL. `session.rs` keeps a session on a member that works, `connection.rs` knows what an
-//! answer proves, and `queue.rs` knows the nodes of other libraries. `election.rs` follows their elections.
+//! This file parses the URL and classifies ZooKeeper's errors. `lock.rs` acquires the lock, and `session.rs` keeps its
+//! session on a working member. `queue.rs` recognizes the nodes of other libraries, and `election.rs` follows their
+//! elections.
 
 mod barrier;
 mod connection;
@@ -63,18 +64,18 @@ pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     }),
 };
 
-/// The ZooKeeper that a URL names.
+/// The ZooKeeper servers that a URL names, and the login for them.
 #[derive(Clone)]
 struct ZookeeperEnsemble {
     /// `HOST:PORT` of each member.
     hosts: Vec<String>,
-    /// `name:password`.
+    /// The login for the scheme `digest`, as `name:password`.
     login: Option<Vec<u8>>,
     /// The chroot: empty, or a path with a slash only at its beginning.
     root: String,
 }
 
-/// What can be wrong with a URL of ZooKeeper.
+/// Why a URL of ZooKeeper is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ZookeeperUrlError {
     #[error("an election in ZooKeeper is a path, as /app/leader; {PATHS}")]
@@ -108,7 +109,7 @@ impl ZookeeperEnsemble {
         })
     }
 
-    /// It tries a member only once, and asks for a session with this timeout.
+    /// A connector that tries a member only once, and requests a session with this timeout.
     fn connector(&self, timeout: Duration) -> Connector {
         let connector = Client::connector().with_fail_eagerly();
         let connector = connector.with_session_timeout(timeout);
@@ -118,7 +119,7 @@ impl ZookeeperEnsemble {
         }
     }
 
-    /// The node of the lock with this name.
+    /// The path of the node of the lock with this name.
     fn path_of(&self, name: &str) -> String {
         format!("{}/{}", self.root, name.trim_matches('/'))
     }
@@ -148,11 +149,11 @@ fn is_node_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains(char::is_control)
 }
 
-/// What ZooKeeper's answer about this node means.
+/// Classifies ZooKeeper's error for the node at `path`, and adds a hint for the user to a refusal.
 fn to_lock_error(error: &Error, path: &str) -> LockError {
     let hint = match error {
         Error::NoNode => return LockError::Lost("the lock's node is gone".into()),
-        // ZooKeeper accepts every password. A wrong one only lacks the rights.
+        // ZooKeeper accepts every password. A wrong one shows only as missing permissions.
         Error::NoAuth | Error::InvalidAcl => {
             "check the login (ZOOKEEPER_AUTH, as name:password) and the ACL of this node, or of its nearest \
              parent if it doesn't exist: hold needs the rights cdr, and the gate and hold --follow need r"

@@ -1,4 +1,5 @@
-//! Follows all locks below a node with one recursive watch, which needs ZooKeeper 3.6.
+//! The gate's read-only client for locks in ZooKeeper. One persistent recursive watch, which needs ZooKeeper 3.6, reports
+//! the nodes that come and go below a prefix. The client then reads the queues of the affected locks to find their holders.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,13 +19,13 @@ use crate::locks::{BoxFuture, LockChanges, LockError, LockObserver, LockState};
 
 pub(super) struct ZookeeperObserver {
     sessions: SessionOpener,
-    /// `None` if changes may have been missed.
+    /// The watch. `None` if changes may have been missed.
     watch: Option<RecursiveWatch>,
 }
 
 struct RecursiveWatch {
     watcher: PersistentWatcher,
-    /// The `opened_at` of the link that the events come on.
+    /// The `opened_at` of the connection on which the events come.
     connected_at: Moment,
 }
 
@@ -36,7 +37,7 @@ impl ZookeeperObserver {
         }
     }
 
-    /// Asks about the node of each lock, at a member that has caught up.
+    /// Runs a query for the node of each lock, at a member that has first caught up with the quorum.
     async fn query_each<T>(
         &mut self,
         locks: &[String],
@@ -57,7 +58,7 @@ impl ZookeeperObserver {
                 .collect()
         };
         match self.sessions.open().await?.call("/", read).await {
-            // A local session ends when it has to leave its member.
+            // A local session ends when it has to leave its member, so a new session tries once more.
             Err(LockError::Lost(_)) => self.sessions.open().await?.call("/", read).await,
             Err(LockError::Away(_)) if self.sessions.drop_if_cut() => {
                 self.sessions.open().await?.call("/", read).await
@@ -89,7 +90,7 @@ impl ZookeeperObserver {
         session.call(&path, watch).await
     }
 
-    /// The locks whose nodes have come or gone. `None` if events may have been missed.
+    /// Waits for events, and returns the locks whose nodes have come or gone. `None` if events may have been missed.
     async fn changed_locks(&self, watch: &mut RecursiveWatch, prefix: &str) -> Option<Vec<String>> {
         let (mut locks, mut limit) = (Vec::new(), QUIET_MAX);
         while locks.len() < self.batch_max()
@@ -117,7 +118,7 @@ impl LockObserver for ZookeeperObserver {
         Box::pin(async move {
             let watch = self.watch.take();
             let queues = self.query_each(locks, queue_at).await?;
-            // One private lock must not keep the others from being read.
+            // One unreadable lock must not keep the others from being read, so the call fails only if all are refused.
             if let Some(Err(refusal)) = queues.first().filter(|_| queues.iter().all(Result::is_err)) {
                 return Err(refusal.clone());
             }
@@ -173,14 +174,16 @@ impl LockObserver for ZookeeperObserver {
     }
 }
 
-/// A zxid after which no holder of this lock has come or gone. A node has that of its children's last change.
+/// A zxid after which no holder of this lock has come or gone. A node's `pzxid` is that of the last change among its
+/// children.
 async fn last_change(connection: &ZookeeperConnection, path: &str) -> Result<i64, Error> {
     let newest = |stat: Stat| stat.pzxid.max(stat.mzxid);
     let names = match connection.client.list_children(path).await {
         Err(Error::NoNode) => Vec::new(),
         names => names?,
     };
-    // Some recipes have their holders one level deeper. A node is read before its parent, which notes its deletion.
+    // Some recipes have their holders one level deeper. A node is read before its parent, whose `pzxid` covers the
+    // node's deletion.
     let children = names
         .iter()
         .map(|name| connection.client.check_stat(&format!("{path}/{name}")));
@@ -197,13 +200,13 @@ async fn last_change(connection: &ZookeeperConnection, path: &str) -> Result<i64
     Err(Error::NoNode)
 }
 
-/// The lock's queue, or the refusal to show it.
+/// Reads the lock's queue. The inner error means that this client may not read it.
 async fn queue_at(
     connection: &ZookeeperConnection,
     path: &str,
 ) -> Result<Result<LockQueue, LockError>, Error> {
     match LockQueue::read(&connection.client, path).await {
-        // No lock can have such a name.
+        // No lock can have such a name, so it counts as free.
         Err(Error::BadArguments(_)) => Ok(Ok(LockQueue::default())),
         Err(error @ Error::NoAuth) => Ok(Err(to_lock_error(&error, path))),
         queue => queue.map(Ok),

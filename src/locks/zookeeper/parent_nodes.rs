@@ -1,9 +1,10 @@
-//! Makes the node of a queue and its parents, so that other users can use them too.
+//! Creates the ZooKeeper node under which a lock's or a barrier's queue lives, and its missing parents. Their ACL is
+//! derived from the nearest existing parent, so that clients with other logins can use the same lock.
 
 use futures_util::future::join_all;
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Error, Permission};
 
-/// Makes what is missing of `path`. ZooKeeper removes a container when it is empty, as it does with Curator's.
+/// Creates the missing nodes of `path` as containers, as Curator does. ZooKeeper removes a container when it is empty.
 pub(super) async fn create_containers(client: &Client, path: &str, has_login: bool) -> Result<(), Error> {
     let (missing, acl) = plan(client, path, has_login).await?;
     let options = CreateMode::Container.with_acls(Acls::new(&acl));
@@ -17,7 +18,7 @@ pub(super) async fn create_containers(client: &Client, path: &str, has_login: bo
     Ok(())
 }
 
-/// Makes a node that stays, unless it exists.
+/// Creates a persistent node, unless it exists.
 pub(super) async fn create_persistent(client: &Client, path: &str, has_login: bool) -> Result<(), Error> {
     let (_, acl) = plan(client, path, has_login).await?;
     let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
@@ -27,7 +28,7 @@ pub(super) async fn create_persistent(client: &Client, path: &str, has_login: bo
     }
 }
 
-/// The missing nodes from the top down, and their ACL.
+/// Returns the missing nodes of `path` from the top down, and the ACL for them.
 async fn plan<'a>(
     client: &Client,
     path: &'a str,
@@ -46,8 +47,8 @@ async fn plan<'a>(
     Ok((nodes.split_off(nearest + 1), inherited(above)))
 }
 
-/// Who may make nodes in the parent may do everything, and everybody may read. If that isn't known, everybody
-/// may do everything: ZooKeeper hides digests from users that may not change the ACL.
+/// The ACL for a new node. Users that may create nodes in the parent get all permissions, and everybody may read. If
+/// those users are unknown, everybody gets all permissions: ZooKeeper hides digests from users that may not change the ACL.
 fn inherited(above: &[Acl]) -> Vec<Acl> {
     let makers = above
         .iter()

@@ -1,4 +1,5 @@
-//! The nodes below a lock's path, whichever library has made them, and who of them has the lock.
+//! Reads the nodes below a lock's path in ZooKeeper, and decides which of them holds the lock. Other libraries may use
+//! the same path, each with its own algorithm (*recipe*):
 //!
 //! | name | made by | waits for `hold` |
 //! | --- | --- | --- |
@@ -7,8 +8,9 @@
 //! | `…__READ__N`, `…__WRIT__N`, `…latch-N`, `leases/…lease-N` | Curator's other recipes | no |
 //! | any other ephemeral `…N`, as `x-SESSION-N` or `n_N` | ZooKeeper's own recipes, and others | maybe |
 //!
-//! `N` is a sequence number. A node that has or has had children belongs to other locks, and `PARTIES-round`
-//! to a barrier. All else is unknown, and keeps the lock from being free.
+//! `N` is a sequence number. The nodes of the first two rows wait for each other, and form the *line*. The others are
+//! *foreign*. A node that has or has had children belongs to other locks, and `PARTIES-round` to a barrier. Any other
+//! node is unknown, and keeps the lock from counting as free.
 
 use futures_util::future::join_all;
 use zookeeper_client::{Client, Error, Stat};
@@ -17,42 +19,42 @@ use crate::locks::{LockState, LockToken};
 
 #[derive(Default, Debug)]
 pub(super) struct LockQueue {
-    /// The names of the nodes that wait for each other, the first one first.
+    /// The names of the nodes that wait for each other, in the order of their sequence numbers.
     pub(super) line: Vec<String>,
-    /// The `czxid` of the first of them, if this client may read it.
+    /// The `czxid` of the first node of the line, if this client may read it.
     head: Option<i64>,
     foreign: Vec<ForeignNode>,
 }
 
-/// A node whose owner may believe that it has the lock, wherever it stands.
+/// A node outside the line. Its owner may believe that it holds the lock, whichever nodes are in the line.
 #[derive(Debug)]
 pub(super) struct ForeignNode {
     pub(super) path: String,
-    /// `None` if this client may not read it.
+    /// `None` if this client may not read the node.
     czxid: Option<i64>,
     pub(super) kind: ForeignNodeKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ForeignNodeKind {
-    /// The oldest node has the lock.
+    /// A node of another lock recipe, in which the oldest node holds the lock.
     Recipe,
     /// An ephemeral node without a sequence number.
     Unknown,
-    /// An unknown node that may never vanish.
+    /// An unknown node that may never vanish: it is not ephemeral, or can't be read.
     Stray,
 }
 
-/// What the owner of a node in the line has to do.
+/// Where a node of the line stands, and what its owner has to do.
 #[derive(Debug)]
 pub(super) enum QueuePosition<'a> {
-    /// It has the lock, with this number.
+    /// The owner holds the lock, with this token.
     Holder(u64),
-    /// It waits for the node with this name.
+    /// The owner waits for the node with this name.
     Behind(&'a str),
     BehindForeign(&'a ForeignNode),
-    /// It goes to the end of the line. A younger node may have the lock, so the next holder needs a higher
-    /// number. That node may just as well wait for this one.
+    /// The owner must go to the end of the line. A younger foreign node may hold the lock, so the next holder needs a
+    /// higher token. That node may also be waiting for this one.
     Yield,
     Gone,
 }
@@ -66,7 +68,7 @@ impl LockQueue {
         }
     }
 
-    /// `None` if a node has vanished meanwhile, so that another one may have the lock.
+    /// One attempt to read the queue. `None` if a node has vanished meanwhile, so that another one may hold the lock.
     async fn try_read(client: &Client, path: &str) -> Result<Option<LockQueue>, Error> {
         let leases = format!("{path}/{LEASES}");
         let (listed, leases) = tokio::join!(client.get_children(path), client.list_children(&leases));
@@ -108,7 +110,7 @@ impl LockQueue {
         Ok(Some(queue))
     }
 
-    /// The simplest recipe: who makes the lock's own node has the lock.
+    /// The queue for the simplest recipe, in which the holder creates the lock's own path as an ephemeral node.
     fn of_one_node(path: &str, stat: &Stat) -> LockQueue {
         let node = ForeignNode {
             path: path.to_owned(),
@@ -144,9 +146,9 @@ impl LockQueue {
         })
     }
 
-    /// The oldest node outside the line, unless the first of the line has the lock.
+    /// The oldest foreign node, unless the first node of the line holds the lock.
     pub(super) fn foreign_in_front(&self) -> Option<&ForeignNode> {
-        // Only `hold` waits for a stray node.
+        // Only `hold` waits for a stray node. So another library's node is the holder in spite of it.
         let has_holder = self
             .foreign
             .iter()
@@ -165,7 +167,7 @@ impl LockQueue {
 }
 
 impl ForeignNode {
-    /// `None` for the node of other locks.
+    /// Classifies a node outside the line. `None` if it is the parent of other locks.
     fn of(path: String, stat: Option<&Stat>) -> Option<ForeignNode> {
         let kind = match stat {
             Some(stat) if stat.ephemeral_owner != 0 && split(&path).is_some() => ForeignNodeKind::Recipe,
@@ -177,7 +179,7 @@ impl ForeignNode {
         Some(ForeignNode { path, czxid, kind })
     }
 
-    /// What the user should know if this node is in the way.
+    /// The warning for the user if this node blocks the lock. A node of a known recipe needs none.
     pub(super) fn warning(&self) -> Option<String> {
         (self.kind != ForeignNodeKind::Recipe).then(|| {
             format!(
@@ -189,7 +191,7 @@ impl ForeignNode {
     }
 }
 
-/// The nodes that wait for each other, the first one first.
+/// Selects the nodes that wait for each other, and sorts them by their sequence numbers.
 pub(super) fn line_of(names: &[String]) -> Vec<String> {
     let mut line: Vec<_> = names
         .iter()
@@ -199,7 +201,7 @@ pub(super) fn line_of(names: &[String]) -> Vec<String> {
     line.into_iter().map(|(_, name)| name.clone()).collect()
 }
 
-/// The sequence number of a node in the line.
+/// The sequence number of a node. `None` if the node doesn't belong in the line.
 pub(super) fn sequence_of(name: &str) -> Option<u64> {
     let (start, sequence) = split(name)?;
     let is_in_line = ["lock-", "__lock__", "__rlock__"]
@@ -208,14 +210,14 @@ pub(super) fn sequence_of(name: &str) -> Option<u64> {
     is_in_line.then_some(sequence)
 }
 
-/// The start of a name, and the sequence number that ZooKeeper has added to it.
+/// Splits a name into its prefix and the sequence number that ZooKeeper has appended.
 pub(super) fn split(name: &str) -> Option<(&str, u64)> {
     let (start, digits) = name.split_at_checked(name.len().checked_sub(10)?)?;
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     Some((start, digits.parse().ok().filter(|_| is_number)?))
 }
 
-/// The paths of the locks that the coming or going of this node can change.
+/// The paths of the locks whose state can change when this node is created or deleted.
 pub(super) fn locks_around(path: &str) -> impl Iterator<Item = &str> {
     let (parent, name) = path.rsplit_once('/').unwrap_or_default();
     let semaphore = parent
@@ -234,8 +236,8 @@ fn is_round(name: &str) -> bool {
         .is_some_and(|parties| parties.parse::<usize>().is_ok())
 }
 
-/// What stands before the sequence number in the two nodes of `hold`. Curator needs the first directly before
-/// the number, and kazoo the second, so no single name suits both. Each of them passes over the other node.
+/// The text before the sequence number in the two nodes of `hold`. Curator needs the first directly before the number,
+/// and kazoo the second, so no single name suits both. Each library ignores the other node.
 pub(super) const MARKERS: [&str; 2] = ["-lock-", "__lock__"];
 /// The child in which Curator's semaphores keep their holders.
 const LEASES: &str = "leases";
@@ -246,7 +248,7 @@ mod tests {
 
     const HOLD: [&str; 2] = ["_c_a-lock-0000000007", "_c_a__lock__0000000008"];
 
-    /// The first of the line has the number 50.
+    /// Builds a queue whose first node in the line has the `czxid` 50.
     fn queue(line: &[&str], kind: ForeignNodeKind, czxid: i64) -> LockQueue {
         let (path, czxid) = (String::new(), Some(czxid));
         LockQueue {

@@ -1,4 +1,8 @@
-//! A place in a queue, for a lock or a barrier: how it is made, renewed and given back.
+//! One client's entry in a ZooKeeper queue, for a lock or a barrier. This file creates the entry's ephemeral sequential
+//! nodes, renews their lease, and deletes them.
+//!
+//! The nodes last as long as the session. A *touch* is a request that keeps the session alive, and reaches the leader
+//! with some delay. A renewal proves how long the session still lasts, and derives the start of the lease from that.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,26 +24,26 @@ use crate::locks::holder::host_and_pid;
 
 pub(super) struct ZookeeperQueueEntry {
     sessions: SessionOpener,
-    /// The queue's node.
+    /// The path of the queue's parent node.
     pub(super) path: String,
     pub(super) ttl: Duration,
-    /// A place has one node for each of these.
+    /// The suffixes of the entry's nodes. The entry has one node for each.
     markers: &'static [&'static str],
-    /// The names of the place's nodes. Empty without a place.
+    /// The names of the entry's nodes. Empty if the client is not in the queue.
     nodes: Vec<String>,
-    /// Requests for a place whose outcome is unknown. Each may have made nodes, or may still make them.
+    /// How many requests to create the entry have an unknown outcome. Each may have created nodes, or may still do so.
     in_doubt: Cell<u32>,
     /// When the last renewal was sent.
     renewed_at: Moment,
     proof: Cell<RenewalProof>,
 }
 
-/// What the last answer to a renewal has shown.
+/// What the last successful renewal has proved.
 #[derive(Clone, Copy)]
 struct RenewalProof {
-    /// The beginning of the lease, as the holder knows it.
+    /// The start of the lease, as it was reported to the holder.
     reported_start: Moment,
-    /// The latest beginning of a lease that the session outlasts.
+    /// The latest start for which the session is proved to outlast a whole ttl.
     covered_start: Moment,
 }
 
@@ -71,7 +75,7 @@ impl ZookeeperQueueEntry {
         }
     }
 
-    /// The session, opened anew if it has ended.
+    /// Returns the session, and opens a new one if it has ended. Fails if ZooKeeper's sessions are too short for the ttl.
     pub(super) async fn session(&mut self) -> Result<Rc<ZookeeperSession>, LockError> {
         if self.is_cut() {
             self.nodes.clear();
@@ -98,8 +102,8 @@ impl ZookeeperQueueEntry {
         self.sessions.ensemble.login.is_some()
     }
 
-    /// The name of the place's first node. Without a place, it makes one at the end of the queue. `None` if
-    /// an ephemeral node is where the queue should be.
+    /// Joins the end of the queue, unless the client is in it already. Returns the name of the entry's first node, or
+    /// `None` if an ephemeral node is at the queue's path.
     pub(super) async fn enter(&mut self, session: &ZookeeperSession) -> Result<Option<String>, LockError> {
         while self.nodes.is_empty() {
             let made = session.call(&self.path, async |connection| {
@@ -136,8 +140,8 @@ impl ZookeeperQueueEntry {
         }
         match self.make(session, &connection.client).await {
             Err(Error::NoChildrenForEphemerals) => Ok(None),
-            // A transaction says the same if a local session may not make ephemeral nodes. A single request
-            // tells the two apart, and can't make a node in either case.
+            // A transaction gets the same error if a local session may not create ephemeral nodes. A single request
+            // tells the two cases apart. It can't create a node in either case, because `/zookeeper` exists.
             Err(Error::SessionExpired) => {
                 let options = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
                 match connection.client.create("/zookeeper", b"", &options).await {
@@ -149,7 +153,7 @@ impl ZookeeperQueueEntry {
         }
     }
 
-    /// Makes the nodes in one transaction, so that they have one `czxid` and nobody stands between them.
+    /// Creates the nodes in one transaction, so that they share one `czxid` and no other node comes between them.
     async fn make(&self, session: &ZookeeperSession, client: &Client) -> Result<Vec<String>, Error> {
         // Waiters and the gate must be able to read the nodes, whoever they log in as.
         let acls = if self.has_login() {
@@ -192,7 +196,7 @@ impl ZookeeperQueueEntry {
         Ok(nodes)
     }
 
-    /// ZooKeeper's sequence has 31 bits. Beyond them, the names no longer give the order.
+    /// Checks that the sequence numbers are not used up. They have 31 bits, and beyond that names no longer give the order.
     fn check_sequence(&self) -> Result<(), LockError> {
         let hint = || format!("delete the node {:?} while nobody holds the lock", self.path);
         match self.nodes.last().and_then(|node| sequence_of(node)) {
@@ -211,7 +215,7 @@ impl ZookeeperQueueEntry {
         Ok(())
     }
 
-    /// Removes the nodes of this session that a repeated request has added to the line.
+    /// Deletes this session's surplus nodes, which a repeated request has created. Returns whether there were any.
     pub(super) async fn remove_duplicates(
         &self,
         session: &ZookeeperSession,
@@ -228,13 +232,13 @@ impl ZookeeperQueueEntry {
         Ok(!surplus.is_empty())
     }
 
-    /// Forgets a place that seems to be gone. If it isn't, [`ZookeeperQueueEntry::enter`] finds it again.
+    /// Forgets an entry that seems to be gone. If it still exists, [`ZookeeperQueueEntry::enter`] finds it again.
     pub(super) fn forget(&mut self) {
         self.nodes.clear();
         self.in_doubt.update(|count| count + 1);
     }
 
-    /// Renews the place. Returns the moment from which on it lasts for the ttl.
+    /// Renews the entry's lease. Returns the moment from which it lasts for the ttl.
     pub(super) async fn renew(&mut self) -> Result<Moment, LockError> {
         // Before the next touch, a renewal would prove nothing new.
         sleep(
@@ -244,7 +248,8 @@ impl ZookeeperQueueEntry {
         )
         .await;
         self.renewed_at = boot_now();
-        // ZooKeeper makes a short session longer. That time saves a job whose renewal is late.
+        // ZooKeeper extends a session timeout that is below its minimum. If the renewal is late, that extra time is
+        // reported as a renewal, which saves the job.
         let RenewalProof {
             reported_start,
             covered_start,
@@ -261,8 +266,8 @@ impl ZookeeperQueueEntry {
         }
     }
 
-    /// As [`ZookeeperQueueEntry::renew`], for a lease that is about to begin. If this process was paused, or the service
-    /// is slow, the leader needs some time to hear of the latest touches.
+    /// Proves the first lease of a new entry, as [`ZookeeperQueueEntry::renew`] does for later ones. If this process was paused or
+    /// the service is slow, it waits until the leader can have heard of the latest touches.
     pub(super) async fn begin_lease(&self) -> Result<Moment, LockError> {
         let (sent_at, from) = (boot_now(), self.prove().await?);
         if sent_at.since(from) <= self.ttl / 3 {
@@ -284,7 +289,7 @@ impl ZookeeperQueueEntry {
         let ttl = u64::try_from(self.ttl.as_nanos()).unwrap_or(u64::MAX);
         let covered_start = Moment(safe_until.0.saturating_sub(ttl));
         let reported_start = sent_at.min(covered_start);
-        // A single server has no move to wait for.
+        // The extra time is only for a move to another member, which a standalone server doesn't have.
         let is_alone = session.connection().layout == EnsembleLayout::Standalone;
         let covered_start = if is_alone { reported_start } else { covered_start };
         self.proof.set(RenewalProof {
@@ -294,7 +299,7 @@ impl ZookeeperQueueEntry {
         Ok(reported_start)
     }
 
-    /// Gives the place back, and every other node of the session.
+    /// Leaves the queue: deletes the entry, and every other node that the session has created there.
     pub(super) async fn leave(&mut self) -> Result<(), LockError> {
         let has_nodes = !self.nodes.is_empty() || self.in_doubt.get() > 0;
         let Some(session) = self.sessions.last().filter(|_| has_nodes) else {
@@ -329,14 +334,14 @@ impl ZookeeperQueueEntry {
     }
 }
 
-/// How the names of a session's nodes begin. Curator sorts a name that it doesn't know behind all numbers if
-/// it begins like this, and go-zookeeper can read kazoo's names only if they have no `-`.
+/// The prefix of the names of a session's nodes. With `_c_`, Curator sorts a name that it doesn't know behind all
+/// numbers. The prefix has no `-`, because go-zookeeper can read kazoo's names only without one.
 fn node_prefix(session: &ZookeeperSession) -> String {
     format!("_c_{}", session.id)
 }
 
-/// How much longer than the lease a session lasts. It makes up for a part of the time that a touch needs to
-/// reach the leader; the rest makes the next renewal come earlier.
+/// How much longer than the lease a session lasts. It covers a part of the time that a touch needs to reach the
+/// leader. The rest of that time makes the next renewal come earlier.
 const SLACK: Duration = Duration::from_secs(1);
 const SEQUENCE_HIGH: u64 = 2_000_000_000;
 const SEQUENCE_END: u64 = (1 << 31) - 1;

@@ -1,5 +1,6 @@
-//! A session that stays with a member that works. A task asks the member all the time, and moves the session
-//! to another one when the answer is late. Questions follow the session.
+//! Keeps a ZooKeeper session alive on a working member of the ensemble. A background task sends heartbeats, and moves the
+//! session to another member when a response is late. Requests that are under way are sent again at the new member. So
+//! a lock survives the failure of one member.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,19 +21,19 @@ use crate::base::clock::boot_now;
 use crate::locks::hedging::REQUEST_TIMEOUT;
 use crate::locks::{LockError, OBSERVER_TTL, random_id};
 
-/// The times of a session.
+/// The timeouts and the heartbeat interval of a session.
 #[derive(Clone, Copy)]
 pub(super) struct SessionTiming {
     /// The session timeout to ask for.
     pub(super) timeout: Duration,
-    /// The time from one touch to the next.
+    /// The time from one heartbeat to the next.
     pub(super) heartbeat: Duration,
-    /// How long a member that is usually quick may be silent.
+    /// How long a member that is usually fast may be silent before the session moves.
     pub(super) silence_max: Duration,
 }
 
 impl SessionTiming {
-    /// For a client that makes no nodes.
+    /// The timing for a read-only client, which creates no nodes.
     pub(super) const READER: SessionTiming = SessionTiming {
         timeout: OBSERVER_TTL,
         heartbeat: Duration::from_millis(500),
@@ -40,16 +41,16 @@ impl SessionTiming {
     };
 }
 
-/// One session after the other.
+/// Holds the present session, and opens a new one when that has ended.
 pub(super) struct SessionOpener {
     pub(super) ensemble: ZookeeperEnsemble,
     pub(super) timing: SessionTiming,
     last: Option<Rc<ZookeeperSession>>,
 }
 
-/// When it is dropped, it runs out at the server.
+/// A ZooKeeper session. Dropping it doesn't close it: it expires at the server.
 pub(super) struct ZookeeperSession {
-    /// No other session has it.
+    /// A random id, which no other session has.
     pub(super) id: String,
     supervisor: Arc<SessionSupervisor>,
     task: JoinHandle<()>,
@@ -60,7 +61,7 @@ struct SessionSupervisor {
     /// Why the session has ended.
     end: watch::Sender<Option<LockError>>,
     timing: SessionTiming,
-    /// The last two round trips.
+    /// The round-trip times of the last two heartbeats.
     trips: Mutex<[Duration; 2]>,
 }
 
@@ -78,15 +79,15 @@ impl SessionOpener {
         self.last.clone()
     }
 
-    /// Gives up a session that has lost its connection. A server that was restored would not take it back, and the
-    /// client would try that for longer than the session's timeout. Returns whether there was such a session.
+    /// Drops a session that has lost its connection, and returns whether it did. A restored server would not take
+    /// the session back, and the client would keep trying for longer than the session's timeout.
     pub(super) fn drop_if_cut(&mut self) -> bool {
         let is_cut =
             |session: &mut Rc<ZookeeperSession>| session.has_ended() || !session.connection().is_connected();
         self.last.take_if(is_cut).is_some()
     }
 
-    /// The session, opened anew if it has ended.
+    /// Returns the session, and opens a new one if it has ended.
     pub(super) async fn open(&mut self) -> Result<Rc<ZookeeperSession>, LockError> {
         if let Some(session) = self.last().filter(|session| !session.has_ended()) {
             return Ok(session);
@@ -125,8 +126,8 @@ impl ZookeeperSession {
         }
     }
 
-    /// Asks about the node `path`. The question is asked again after a lost connection, and of each member
-    /// that the session moves to. The first answer counts.
+    /// Runs a request about the node `path`. The request is sent again after a lost connection, and to each member that
+    /// the session moves to. The first response counts.
     pub(super) async fn call<T>(
         &self,
         path: &str,
@@ -157,14 +158,14 @@ impl ZookeeperSession {
         timeout(limit, asking).await.unwrap_or_else(late)
     }
 
-    /// Asks for as long as this link is the session's.
+    /// Retries the request for as long as the session uses this connection. After that, it never returns.
     async fn retry<T>(
         &self,
         connection: Arc<ZookeeperConnection>,
         request: &impl AsyncFn(&ZookeeperConnection) -> Result<T, Error>,
     ) -> Result<T, Error> {
         while Arc::ptr_eq(&connection, &self.connection()) {
-            // Without a connection the client would keep the question, and send it when nobody expects it.
+            // Without a connection, the library would queue the request, and send it when it is no longer expected.
             if connection.is_connected() {
                 match request(&connection).await {
                     Err(Error::SessionMoved) => connection.mark_unusable(),
@@ -182,7 +183,7 @@ impl ZookeeperSession {
         Arc::clone(&self.supervisor.connection.borrow())
     }
 
-    /// Waits until the session moves or ends. Its watches stay behind.
+    /// Waits until the session moves or ends. Its watches don't move with it.
     pub(super) async fn moved(&self) {
         let (mut connections, mut end) = (
             self.supervisor.connection.subscribe(),
@@ -210,10 +211,10 @@ impl SessionSupervisor {
         tokio::join!(self.supervise(&ensemble), self.learn_lag(&ensemble));
     }
 
-    /// Asks for a short session, and closes it again. A long one suggests a long tick, so that the lease would
-    /// be renewed more often than it needs.
+    /// Opens a short extra session to get a tighter bound for the server's tick, and closes it again. The lock's long
+    /// session suggests a long tick, so that the lease would be renewed more often than necessary.
     async fn learn_lag(&self, ensemble: &ZookeeperEnsemble) {
-        // Most short jobs have ended by then.
+        // The delay saves most short jobs the extra session.
         sleep(REQUEST_TIMEOUT).await;
         let connection = Arc::clone(&self.connection.borrow());
         let is_worthwhile =
@@ -243,7 +244,7 @@ impl SessionSupervisor {
         }
     }
 
-    /// Touches the session until the member answers.
+    /// Sends heartbeats until the member answers one.
     async fn heartbeat(&self, connection: &ZookeeperConnection) {
         loop {
             let began = Instant::now();
@@ -256,7 +257,7 @@ impl SessionSupervisor {
         }
     }
 
-    /// Gives the member its time, and then looks for another one until the session has ended.
+    /// Waits for as long as a member may be silent. Then tries other members until one takes the session, or it has ended.
     async fn move_session(
         &self,
         ensemble: &ZookeeperEnsemble,
@@ -277,15 +278,16 @@ impl SessionSupervisor {
         }
     }
 
-    /// A slow service is slow each time. One late answer says nothing about the next.
+    /// How long a member may be silent. It grows only if both of the last round trips were slow, because one late response
+    /// says nothing about the next.
     fn silence_max(&self) -> Duration {
         let [before, last] = *self.trips.lock();
         self.timing.silence_max.max(2 * before.min(last))
     }
 }
 
-/// Whether the error is about the connection. The client library also calls a session expired when it gives
-/// up by itself, so only the answer to a new connection ends a session.
+/// Whether the error concerns only the connection. The client library also reports an expired session when it gives
+/// up by itself. So only the response to a new connection ends a session.
 fn is_transient(error: &Error) -> bool {
     matches!(
         error,
@@ -300,6 +302,6 @@ fn is_transient(error: &Error) -> bool {
     )
 }
 
-/// New sessions don't disturb each other, so the next member can be asked early.
+/// The delay before the next member is tried for a new session. It is short, as new sessions don't disturb each other.
 const FIRST_STAGGER: Duration = Duration::from_millis(300);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -1,5 +1,5 @@
-//! Warns of settings that can lose a lock or its number. A server shows its settings only if `conf` is in its
-//! `4lw.commands.whitelist`, and never shows `forceSync`.
+//! Warns of ZooKeeper settings that can lose a lock or its token. The check runs for each new session. A server shows its
+//! settings only if `conf` is in its `4lw.commands.whitelist`, and it never shows `forceSync`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::connection::{EnsembleLayout, SHORT_SESSION, ZookeeperConnection};
 use crate::clients::warnings::warn;
 use crate::locks::hedging::{REQUEST_TIMEOUT, within};
 
-/// Returns at once. The warnings come when the server has answered.
+/// Starts the check in the background. The warnings come when the server has answered.
 pub(super) fn check(ensemble: &ZookeeperEnsemble, connection: &ZookeeperConnection) {
     let (address, layout, timeout) = (connection.address, connection.layout, connection.timeout);
     if layout == EnsembleLayout::Standalone && ensemble.hosts.iter().any(|host| *host != ensemble.hosts[0]) {

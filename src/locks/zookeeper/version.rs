@@ -1,4 +1,5 @@
-//! Asks a member for its version. A session can't, and `srvr` is the one command that a server allows by default.
+//! Warns if a ZooKeeper server is older than the supported versions. A session can't query the version, so this uses
+//! `srvr`, the only four-letter command that a server allows by default.
 
 use std::net::SocketAddr;
 

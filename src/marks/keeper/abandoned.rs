@@ -1,23 +1,25 @@
-//! Writes whose clients have left, and whose answers have not ended. New holders still wait for them (S8), so operators
-//! need their names.
+//! A list of *abandoned* writes: their clients have disconnected, but the store has not finished its response.
+//!
+//! A new holder still waits for such a write (S8 in `contributing/design.md`). The list tells operators which write
+//! is blocking a raise.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// All such writes of one keeper, the oldest first.
+/// All abandoned writes of one keeper, the oldest first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AbandonedWrites(Arc<Mutex<BTreeMap<u64, AbandonedEntry>>>);
 
 #[derive(Debug)]
 struct AbandonedEntry {
     resources: Vec<String>,
-    /// The request and the cure, for operators.
+    /// A description of the request with a hint, for operators.
     description: String,
 }
 
-/// The write is in the list until this is dropped.
+/// A guard that keeps a write in the list until it is dropped.
 #[derive(Debug)]
 pub(crate) struct AbandonedWrite {
     list: AbandonedWrites,
@@ -41,7 +43,7 @@ impl AbandonedWrites {
         }
     }
 
-    /// The description of the oldest one on this resource.
+    /// The description of the oldest abandoned write on this resource.
     pub(super) fn oldest_on(&self, resource: &str) -> Option<String> {
         let all = self.0.lock();
         let mut writes = all.values();

@@ -1,5 +1,8 @@
-//! The state that a fence has only while something is under way there: its machine, the resource's name, the
-//! requests to wake. It is dropped when the fence is at rest and no information would be lost.
+//! The *active state* of a fence: its state machine, the resource's name, and the requests to wake.
+//!
+//! A gate can have millions of fences, and most need only a few atomics. So this state is allocated only while
+//! something is under way at a fence, such as a raise or a waiting request. It is dropped again as soon as no
+//! information would be lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,11 +20,11 @@ use crate::marks::ledger::ResetAudit;
 #[derive(Debug)]
 pub struct ActiveFence {
     pub(super) machine: ResourceMachine<TokenOrigin>,
-    /// The resource's name, once a request has told it. Every raise does.
+    /// The resource's name, once a request has supplied it. Every raise supplies it.
     pub name: Option<Arc<str>>,
-    /// Requests refused here since the start.
+    /// The number of requests that were refused here since the start.
     pub refused: u64,
-    /// Whether the ledger's last answer was a failure.
+    /// Whether the ledger's last response was a failure.
     pub unstored: bool,
     pub reset: Option<PendingReset>,
     waiters: Vec<FenceWaiter>,
@@ -37,11 +40,11 @@ pub struct PendingReset {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ResetEnd {
     Done,
-    /// Another gate has changed the mark.
+    /// The reset was dropped, because another gate has changed the mark.
     Dropped,
 }
 
-/// A request that is woken when the fence moves.
+/// A request that is woken when the fence's state changes.
 #[derive(Debug)]
 struct FenceWaiter {
     id: WaiterId,
@@ -54,7 +57,7 @@ struct FenceWaiter {
 pub enum WaiterKind {
     /// A request that waits to be admitted.
     Waiting,
-    /// A flight before its commit point.
+    /// An admitted request before its commit point, the moment just before its last byte goes to the store.
     Uncommitted,
     /// A flight that counts as committed, but can still be cut.
     Exposed,
@@ -64,8 +67,8 @@ pub enum WaiterKind {
     Session,
 }
 
-/// A place in a fence's list of waiters. The id is unique in the process: a fence's active state comes and
-/// goes, and the owner of an old place must not match a waiter in the new list.
+/// Identifies a waiter in a fence's list. The id is unique in the process, because a fence's active state can be
+/// dropped and created again. An old id must not match a waiter in the new list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WaiterId(u64);
 
@@ -97,12 +100,12 @@ impl ActiveFence {
         self.machine.is_idle() && self.waiters.is_empty()
     }
 
-    /// Notes the resource's name, if it is not known yet.
+    /// Records the resource's name, if it is not known yet.
     pub fn set_name(&mut self, name: &str) {
         self.name.get_or_insert_with(|| name.into());
     }
 
-    /// Registers a waker, in the place `id` if that still exists.
+    /// Registers a waker. If the waiter `id` is still in the list, its waker is replaced. Otherwise `id` gets a new value.
     pub fn register(&mut self, id: &mut Option<WaiterId>, kind: WaiterKind, waker: &Waker) {
         if let Some(old) = self.waiters.iter_mut().find(|s| Some(s.id) == *id) {
             old.waker.clone_from(waker);
@@ -136,13 +139,13 @@ impl ActiveFence {
     /// Tells the operator how the reset has ended, and returns its entry in the audit trail.
     pub fn finish_reset(&mut self, end: ResetEnd) -> Option<ResetAudit> {
         let reset = self.reset.take()?;
-        // It fails if the operator has gone, and then no answer is needed.
+        // Sending fails if the operator has disconnected, and then no response is needed.
         let _gone = reset.done.send(end);
         Some(reset.audit)
     }
 }
 
-/// The active state of `fence`. If there is none, it is made from the fence's door.
+/// The active state of `fence`. If there is none, it is created from the fence's fast path.
 pub fn get_or_create<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence<'_>) -> &'g mut ActiveFence {
     slot.get_or_insert_with(|| Box::new(ActiveFence::new(ResourceMachine::new(&fence.door))))
 }

@@ -1,4 +1,9 @@
-//! How a request gets a [`Flight`] if its tokens are not open: it raises, joins and waits at its fences.
+//! The slow path of admission: how a request gets its [`Flight`], the right to be sent, if the fast path can't admit
+//! it. That happens when its token is higher than the mark, when a raise is under way, or when the gate has yet to
+//! *join* the resource (record in the ledger that it uses it).
+//!
+//! [`PendingAdmission::poll`] locks all fences of the request and runs their state machines. That is one *arrival*. A request
+//! that has to wait arrives again each time one of its fences changes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -45,7 +50,7 @@ pub(crate) struct StartedRaise {
 }
 
 impl StartedRaise {
-    /// Whether the request's token is known by now to be the first of its kind.
+    /// Whether the request's token is known by now to have raised a fence.
     pub(crate) fn has_raised(&self) -> bool {
         self.is_raise || self.proposal_flag.as_ref().is_some_and(ProposalFlag::is_set)
     }
@@ -74,8 +79,8 @@ impl WaitLimit {
 }
 
 impl Keeper {
-    /// The slow path: compares, raises, and waits. Drop the admission to give up; the raise goes on. `by` is
-    /// the origin of the request.
+    /// The slow path: compares, raises, and waits. Drop the admission to give up; the raise goes on. `by` says who
+    /// has sent the request.
     #[must_use]
     pub fn admit<'k, 'a>(
         self: &'k Arc<Self>,
@@ -117,7 +122,7 @@ impl Keeper {
         }
     }
 
-    /// How far the change of this resource's mark is, if requests wait for it.
+    /// The step that the change of this resource's mark has reached, if requests wait for that change.
     pub(crate) fn step_with_waiters(&self, resource: &str) -> Option<FenceStep> {
         let fence = self.fences.get(resource)?;
         let slot = fence.active();
@@ -130,12 +135,12 @@ impl Keeper {
 #[derive(Debug)]
 pub struct PendingAdmission<'k, 'a> {
     keeper: &'k Arc<Keeper>,
-    /// Wakes the request when ownership lapses, if it can.
+    /// Wakes the request when this instance's ownership expires. `None` if it can't expire.
     expiry: Option<ExpiryWaiter>,
     claims: &'a [FenceClaim<'a>],
     waits: SmallVec<[FenceWait<'k>; 1]>,
     wait_limit: &'a WaitLimit,
-    /// This request's place in `wait_limit`.
+    /// This request's permit from `wait_limit`.
     permit: Option<SemaphorePermit<'a>>,
     /// See [`pause_after`].
     pause: Option<Pin<Box<Sleep>>>,
@@ -152,14 +157,14 @@ pub struct PendingAdmission<'k, 'a> {
 #[derive(Debug)]
 struct FenceWait<'k> {
     fence: Fence<'k>,
-    /// The ask of this fence.
+    /// The position of this fence's claim in `claims`.
     index: usize,
     access: ResourceAccess,
     waiter: Option<WaiterId>,
 }
 
 impl<'a> PendingAdmission<'_, 'a> {
-    /// Says where a warning about the request's tokens goes.
+    /// Sets where a warning about the request's tokens goes.
     pub(crate) fn with_warnings(mut self, warnings: &'a ListenerWarnings) -> Self {
         self.warnings = Some(warnings);
         self
@@ -167,8 +172,8 @@ impl<'a> PendingAdmission<'_, 'a> {
 }
 
 impl<'k> PendingAdmission<'k, '_> {
-    /// Adds what a raise remembers of the request: the client's statement, and for each ask what the request
-    /// does with its resource.
+    /// Adds what a raise remembers of the request: what the client says about itself, and for each claim whether the
+    /// request reads or writes its resource.
     pub(crate) fn with_description(
         mut self,
         stated: &RawStatement,
@@ -183,7 +188,7 @@ impl<'k> PendingAdmission<'k, '_> {
 
     /// Arrives at the fences, for the first time or again.
     ///
-    /// Pending means that the waker is registered with each of them, or with a pause.
+    /// `Pending` means that the waker is registered with each fence, or with a pause.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<AdmittedFlight<'k>, AdmissionError>> {
         if self.is_expired(cx) {
             return Poll::Ready(Err(AdmissionError::NotOwner));
@@ -219,7 +224,7 @@ impl<'k> PendingAdmission<'k, '_> {
         Poll::Pending
     }
 
-    /// Arrives at all fences under their locks. Returns what is left to do for each fence.
+    /// Arrives at all fences under their locks. Also returns, for each fence, the effects to run after unlocking.
     fn arrive(&mut self, waker: &Waker) -> (ArrivalOutcome, SmallVec<[DeferredEffects; 1]>) {
         let keeper = self.keeper;
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
@@ -270,7 +275,7 @@ impl<'k> PendingAdmission<'k, '_> {
         }
     }
 
-    /// The request has raised the mark of this ask.
+    /// Warns if the token that has just raised a mark is suspiciously low; see [`super::token_order`].
     fn check_order(&self, fence_claim: &FenceClaim<'_>) {
         if let (Some(warnings), RaiseSource::Client(client), Claim::Token(token)) =
             (self.warnings, self.by, fence_claim.claim)
@@ -313,7 +318,7 @@ impl<'k> PendingAdmission<'k, '_> {
                 .is_some_and(|expiry| expiry.poll_expired(cx).is_ready())
     }
 
-    /// What the request has started, which goes on without it.
+    /// The raise or join that the request has started, if any. It goes on even if the request gives up.
     pub(crate) fn started_raise(&self) -> Option<StartedRaise> {
         (self.raised || self.request.has_waited_for_join()).then(|| StartedRaise {
             is_raise: self.raised,
@@ -325,7 +330,7 @@ impl<'k> PendingAdmission<'k, '_> {
         self.proposal_flag.as_ref().is_some_and(ProposalFlag::is_set)
     }
 
-    /// The ask for which the request waits for a lock service, if it does.
+    /// The position of the claim for which the request waits for a lock service, if it does.
     #[must_use]
     pub fn waits_for_confirmation(&self) -> Option<usize> {
         self.confirmation.waits_for()
@@ -346,7 +351,7 @@ impl<'k> PendingAdmission<'k, '_> {
         })
     }
 
-    /// Frees the place in `wait_limit` and the places in the fences' lists of waiters.
+    /// Returns the permit to `wait_limit`, and removes the request from the fences' lists of waiters.
     fn unregister(&mut self) {
         self.permit = None;
         for wait in &mut self.waits {
@@ -384,7 +389,7 @@ impl LockedFenceWait<'_, '_> {
         }
     }
 
-    /// Does what needs the lock after an arrival.
+    /// Does the work after an arrival that needs the fence's lock.
     fn finish(
         &mut self,
         keeper: &Keeper,
@@ -393,7 +398,7 @@ impl LockedFenceWait<'_, '_> {
         waker: &Waker,
     ) -> DeferredEffects {
         let active = active::get_or_create(&mut self.slot, self.fence);
-        // Before this request registers itself, since it need not wake itself.
+        // This comes before the request registers itself, so that it doesn't wake itself.
         let deferred = keeper.defer(self.fence, active, effects);
         let is_holder = outcome.has_accepted_tokens() && !self.fence_claim.has_no_token();
         if deferred.has_raised || deferred.has_occupied || is_holder && self.access != ResourceAccess::Read {
@@ -407,8 +412,8 @@ impl LockedFenceWait<'_, '_> {
     }
 }
 
-/// The least time until a request with many fences arrives again. Each fence wakes the request, and each
-/// arrival locks all fences. Without a pause, that would keep the core and the ledger's thread busy for
+/// The shortest time until a request with many fences arrives again. Each fence wakes the request, and each
+/// arrival locks all fences. Without a pause, that would keep the CPU core and the ledger's thread busy for
 /// seconds (`.ci/bad-days 60 many_fences`).
 fn pause_after(fences: usize) -> Option<Pin<Box<Sleep>>> {
     const FEW: usize = 64;

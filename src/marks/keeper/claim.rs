@@ -1,4 +1,6 @@
-//! What a request presents to the keeper, and why it can be refused.
+//! The input and the error of an admission. For each resource that a request names, the protocol's code gives the
+//! keeper (the owner of all fences) one [`FenceClaim`] with the request's token. [`AdmissionError`] says why the keeper has not
+//! admitted the request.
 
 use crate::base::{Token, TokenFormat};
 use crate::decide::fence::{ArrivalDecision, Claim};
@@ -6,7 +8,7 @@ use crate::decide::membership::JoinPurpose;
 use crate::decide::rules::MissingTokenPolicy;
 use crate::observe::{DecisionCounters, RequestDecision};
 
-/// What a request presents for one resource.
+/// A request's claim on one resource: the resource's name, the token, and the rule's limits for it.
 #[derive(Clone, Copy, Debug)]
 pub struct FenceClaim<'a> {
     /// The resource's name.
@@ -15,12 +17,12 @@ pub struct FenceClaim<'a> {
     pub claim: Claim,
     /// How the resource's tokens are written.
     pub format: TokenFormat,
-    /// By how much the token may raise the fence at most, if that is limited.
+    /// The largest step by which the token may raise the fence, if that is limited.
     pub max_step: Option<u64>,
 }
 
 impl<'a> FenceClaim<'a> {
-    /// For the resource `name`, whose tokens are written in `format`. `missing` is what the rule does if
+    /// A claim on the resource `name`, whose tokens are written in `format`. `missing` is what the rule does if
     /// there is no token.
     #[must_use]
     pub fn new(
@@ -34,7 +36,7 @@ impl<'a> FenceClaim<'a> {
         FenceClaim {
             name,
             claim: match token {
-                // As a number it stays in registers. A copy of the packed value stalls the processor.
+                // Rebuilding the token from its number keeps it in registers. A copy of the packed value stalls the processor.
                 Some(Token(number)) => Claim::Token(Token(number)),
                 None => Claim::Without { until_fenced },
             },
@@ -43,7 +45,7 @@ impl<'a> FenceClaim<'a> {
         }
     }
 
-    /// Counts a request with these asks that is let through. `raised` means that it was the first with its
+    /// Updates the metrics for an admitted request with these claims. `raised` means that it was the first with its
     /// token.
     pub fn count(claims: &[FenceClaim<'_>], raised: bool, decisions: &DecisionCounters) {
         let without_token = claims
@@ -60,7 +62,7 @@ impl<'a> FenceClaim<'a> {
         }
     }
 
-    /// Counts a request with these asks that goes through because its rule only observes. `seen` comes from
+    /// Updates the metrics for a request that passes because its rule only observes. `seen` comes from
     /// [`Keeper::observe`].
     pub fn count_observed(
         claims: &[FenceClaim<'_>],
@@ -86,23 +88,23 @@ impl<'a> FenceClaim<'a> {
         }
     }
 
-    /// Whether the request has no token for this resource. Only a write can have such an ask.
+    /// Whether the request has no token for this resource. Only a write can have such a claim.
     pub(super) fn has_no_token(&self) -> bool {
         matches!(self.claim, Claim::Without { .. })
     }
 
-    /// Whether a floor can refuse this ask.
+    /// Whether a floor (the lowest valid token where marks were forgotten) can refuse this claim.
     pub(super) fn is_subject_to_floors(&self) -> bool {
         self.claim != Claim::Without { until_fenced: false }
     }
 
-    /// Why this ask, which is number `index` of its request, is refused if `highest` is the highest token
-    /// seen.
+    /// Why this claim is refused if `highest` is the highest token seen. `index` is the claim's position in its
+    /// request.
     pub(super) fn refusal(&self, index: usize, highest: Token) -> Option<AdmissionError> {
         AdmissionError::of(self.purpose().refusal(index, highest)?, |index| index)
     }
 
-    /// The ask as the machine takes it.
+    /// The claim in the form that the resource's state machine takes.
     pub(super) fn purpose(&self) -> JoinPurpose {
         JoinPurpose {
             claim: self.claim,
@@ -113,48 +115,48 @@ impl<'a> FenceClaim<'a> {
     }
 }
 
-/// Why a request was not admitted. `index` says which of its asks.
+/// Why a request was not admitted. `index` says which of its claims is the cause.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AdmissionError {
     /// A higher token was seen.
     Stale {
-        /// Which of the asks.
+        /// The position of the refused claim.
         index: usize,
         /// The highest token seen.
         highest: Token,
     },
     /// The resource is fenced now, and the request has no token.
     Missing {
-        /// Which of the asks.
+        /// The position of the refused claim.
         index: usize,
     },
     /// The token is too far above the highest seen. Nothing was raised.
     StepTooLarge {
-        /// Which of the asks.
+        /// The position of the refused claim.
         index: usize,
         /// The highest token seen.
         highest: Token,
     },
     /// The lock service says that the token is not the present holder's. Nothing was raised.
     Unknown {
-        /// Which of the asks.
+        /// The position of the refused claim.
         index: usize,
     },
     /// The lock service could not say whose token it is. Nothing was raised.
     Unconfirmed {
-        /// Which of the asks.
+        /// The position of the refused claim.
         index: usize,
     },
     /// Too many requests wait already. Nothing was raised.
     Overloaded,
     /// The ledger could not make the mark durable. The keeper tries again by itself.
     Unstored,
-    /// This instance does not own the fences. Nothing was raised, or the raise ended with the tenure.
+    /// This instance does not own the fences. Nothing was raised, or the raise ended with the term of ownership.
     NotOwner,
 }
 
 impl AdmissionError {
-    /// `None` if the arrival is no refusal. `claim_index_of` gives the ask for the index of a fence.
+    /// The refusal that an arrival means, if any. `claim_index_of` maps the position of a fence to the position of its claim.
     pub(super) fn of(
         arrival: ArrivalDecision,
         claim_index_of: impl Fn(usize) -> usize,

@@ -1,4 +1,7 @@
-//! The questions that one request asks the lock services before it may raise a mark.
+//! Has the lock services confirm a request's tokens before the request may raise a mark.
+//!
+//! Where the configuration has `confirm`, only the token of the lock's present holder may raise the mark. A request on
+//! the slow path sends one query for each such token, and waits for the responses here.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,13 +13,13 @@ use super::claim::{AdmissionError, FenceClaim};
 use super::issuers::TokenIssuers;
 use crate::decide::fence::Claim;
 
-/// The state of each of the request's asks.
+/// The state of the confirmation for each claim of one request.
 #[derive(Debug, Default)]
 pub(super) struct TokenConfirmation {
     issuers: Option<Arc<dyn TokenIssuers>>,
-    /// For each ask, whether a question would still be needed. Empty without lock services.
+    /// For each claim, whether it would still need a query before a raise. Empty without lock services.
     needs_query: Vec<bool>,
-    /// The open questions, each with the index of its ask.
+    /// The queries without a response, each with the position of its claim.
     open: Vec<(usize, oneshot::Receiver<bool>)>,
 }
 
@@ -34,7 +37,7 @@ impl TokenConfirmation {
         }
     }
 
-    /// Whether a lock service would have to confirm the token of this ask before a raise.
+    /// Whether a lock service would have to confirm the token of this claim before a raise.
     pub fn needs_query(&self, index: usize) -> bool {
         self.needs_query.get(index) == Some(&true)
     }
@@ -49,7 +52,7 @@ impl TokenConfirmation {
         }
     }
 
-    /// Ready when all open questions have a yes, or one has not.
+    /// Ready when all queries are confirmed, or when one is denied or has failed.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), AdmissionError>> {
         while let Some(&mut (index, ref mut response)) = self.open.last_mut() {
             match ready!(Pin::new(response).poll(cx)) {
@@ -61,7 +64,7 @@ impl TokenConfirmation {
         Poll::Ready(Ok(()))
     }
 
-    /// The ask whose question has no answer yet.
+    /// The position of the claim whose query is being awaited.
     pub fn waits_for(&self) -> Option<usize> {
         self.open.last().map(|(index, _)| *index)
     }

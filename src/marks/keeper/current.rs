@@ -1,6 +1,8 @@
-//! The keeper that admits at this moment. A process with a store of its own has one keeper from start to end.
-//! If several instances share the store, each tenure of this instance has a keeper of its own, so that no
-//! state of one tenure reaches into the next.
+//! A replaceable reference to the [`Keeper`], which owns all fences and admits requests.
+//!
+//! A process with a ledger of its own has one keeper from start to end. If several instances share the ledger, each
+//! *term* (period of ownership) of this instance gets a new keeper, so that no state of one term reaches into the next.
+//! The settings that must outlast a term are passed on here.
 
 use std::sync::Arc;
 
@@ -22,7 +24,7 @@ pub struct CurrentKeeper {
     etcd: EtcdHealth,
 }
 
-/// A reference to a keeper. Its count belongs to one thread, so requests of two cores don't meet there.
+/// A reference to a keeper with a reference count for one thread, so that two cores don't contend for the count.
 pub type LocalKeeper = Arc<CachePadded<Arc<Keeper>>>;
 
 impl CurrentKeeper {
@@ -36,7 +38,7 @@ impl CurrentKeeper {
         )
     }
 
-    /// The same, with the parts of the store that outlast a keeper.
+    /// Like [`CurrentKeeper::new`], with the parts of the ledger that outlast a keeper.
     pub(crate) fn of_ledger(
         keeper: Arc<Keeper>,
         metadata_lists: Arc<MetadataStore>,
@@ -55,18 +57,18 @@ impl CurrentKeeper {
         &self.etcd
     }
 
-    /// The memos, which all keepers of the process share.
+    /// The metadata lists that are stored beside the marks. All keepers of the process share them.
     pub(crate) fn metadata_lists(&self) -> &Arc<MetadataStore> {
         &self.metadata_lists
     }
 
-    /// The present keeper. Its flights stay with it when another keeper replaces it.
+    /// The present keeper. The requests that it has admitted stay with it when another keeper replaces it.
     #[must_use]
     pub fn get(&self) -> Arc<Keeper> {
         Arc::clone(&self.keeper.load().mine().0)
     }
 
-    /// The same, for code that runs with each request.
+    /// Like [`CurrentKeeper::get`], but without contention. Use it in code that runs for each request.
     #[must_use]
     pub fn local(&self) -> LocalKeeper {
         Arc::clone(self.keeper.load().mine())
@@ -78,7 +80,7 @@ impl CurrentKeeper {
         self.get().issuers.set(issuers);
     }
 
-    /// Says which marks go, for this keeper and all later ones.
+    /// Sets the rules by which unused marks are forgotten, for this keeper and all later ones.
     pub(crate) fn forget_by(&self, rules: ForgetPolicy) {
         let mut present = self.forgetting.lock();
         *present = Arc::new(rules);

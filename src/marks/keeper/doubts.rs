@@ -1,8 +1,11 @@
-//! The writes that may still take effect although nobody waits for their answers: those in doubt, and those of a
-//! run that has crashed. Time settles them, or proof does. A session that is seen alive outlasts the time.
+//! Tracks the writes that may still take effect although no request waits for their responses. A raise has to wait
+//! for them. They are the writes *in doubt*, whose response was lost, and the writes of a run that has crashed.
 //!
-//! One mutex guards the lists. A caller may hold the lock of a fence. While the mutex is held, this module asks the
-//! cases and [`JoinedResources`], and tells the ledger. None of them calls back or waits for I/O.
+//! Such a write settles when its time is over, or earlier by *proof*: the store confirms that the write's session is
+//! gone. Until then the session is an *orphan* ([`OrphanedSession`]). An orphan that is seen alive blocks raises beyond the time.
+//!
+//! One mutex guards the lists. A caller may hold the lock of a fence. While the mutex is held, this module queries the
+//! orphans and [`JoinedResources`], and notifies the ledger. None of them calls back or waits for I/O.
 
 mod causes;
 #[cfg(test)]
@@ -33,9 +36,9 @@ pub(crate) struct DoubtTracker {
     /// unclean run, a raise needs no lock here.
     has_lost: AtomicBool,
     unclean_run: ArcSwapOption<UncleanRun>,
-    /// No gate has crashed: the wait is for writes under marks that are lost.
+    /// Set if the wait at the start follows `store create` and no crash: it is for writes under marks that are lost.
     follows_lost_marks: AtomicBool,
-    /// The names that a rename has brought. The run before may have written these resources under any name.
+    /// The names that a rename has introduced. The previous run may have written these resources under any name.
     pub(super) new_names: ArcSwap<Vec<NamePattern>>,
     pub(super) orphans: OrphanRegistry,
     pub(super) causes: DoubtCauses,
@@ -47,7 +50,7 @@ struct DoubtLists {
     /// The end of each doubt. Past ones are removed from time to time.
     ends: Vec<Instant>,
     lost: Vec<LostSession>,
-    /// The fences that a finding may let go on.
+    /// The fences whose change is blocked, and must be checked again after a new finding about an orphan.
     blocked: HashSet<ResourceKey>,
 }
 
@@ -60,18 +63,18 @@ pub(super) struct LostSession {
     pub(super) doubts: Vec<(ResourceKey, Instant)>,
     /// The end of each doubt.
     pub(super) ends: Vec<Instant>,
-    /// Whether other gates were asked to look for it.
+    /// Whether the other gates were asked to probe the store for the session.
     pub(super) is_shared: bool,
-    /// What the ledger was last told.
+    /// Whether the session has settled, as last reported to the ledger.
     pub(super) has_settled: bool,
 }
 
-/// What a change of a mark can wait for, besides ordinary answers and this gate's store.
+/// What a change of a mark can wait for, besides ordinary responses and this gate's ledger.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RaiseBlocker {
     Session,
     EarlierRun,
-    /// The same wait after `store create`.
+    /// Like `EarlierRun`, but after `store create` has replaced lost marks.
     LostMarks,
     Gates,
     AbandonedWrite,
@@ -79,7 +82,7 @@ pub(crate) enum RaiseBlocker {
 }
 
 impl DoubtTracker {
-    /// For a keeper whose raises may have to wait for `recovery_wait` from `begun` on.
+    /// The tracker of a new keeper. After an unclean run, raises may have to wait for `recovery_wait` from `begun` on.
     pub(super) fn new(
         ledger: Arc<dyn Ledger>,
         in_use: Arc<JoinedResources>,
@@ -117,17 +120,16 @@ impl DoubtTracker {
         }
     }
 
-    /// Says that the wait at the start follows `store create`, and no crash.
+    /// Records that the wait at the start follows `store create`, and not a crash.
     pub(crate) fn record_lost_marks(&self) {
         self.follows_lost_marks.store(true, Ordering::Relaxed);
     }
 
-    /// Counts a write that is in doubt until then.
+    /// Counts a write that is in doubt until `until`.
     pub(super) fn add(&self, until: Instant) {
         let now = Instant::now();
         let ends = &mut self.lists.lock().ends;
-        // Only when the list is full, and not each time: a lost connection may add thousands of doubts, one
-        // by one.
+        // Remove past doubts only when the list is full, because a lost connection may add thousands, one by one.
         if ends.len() == ends.capacity() {
             ends.retain(|end| *end > now);
         }
@@ -144,7 +146,7 @@ impl DoubtTracker {
         self.orphans.opened.notify_waiters();
     }
 
-    /// How long a change of this resource has to wait for lost sessions and for the run before. If it waits, the next
+    /// How long a change of this resource has to wait for lost sessions and for the previous run. If it waits, the next
     /// [`DoubtTracker::close_orphans`] returns its key.
     pub(super) fn wait_of_change(&self, key: ResourceKey, resource: &str, now: Instant) -> RaiseWait {
         let unclean_run = self.unclean_run.load();
@@ -152,7 +154,7 @@ impl DoubtTracker {
             return RaiseWait::Over;
         }
         let mut lists = self.lists.lock();
-        // Before the findings are read, so that no later one is missed.
+        // Register the key before reading the findings, so that no later finding is missed.
         lists.blocked.insert(key);
         let for_run = unclean_run.as_ref().map_or(RaiseWait::Over, |run| {
             run.wait(self.name_before(resource), &self.orphans, now)
@@ -163,7 +165,7 @@ impl DoubtTracker {
         for_sessions.fold(for_run, RaiseWait::max)
     }
 
-    /// Replaces the new names. The earlier ones stay while a run that has ended counts.
+    /// Sets the names that renames have introduced. The earlier ones stay while writes of an ended run may take effect.
     pub(crate) fn set_new_names(&self, mut names: Vec<NamePattern>) {
         if self.unclean_run.load().is_some() || self.has_unsettled_run() {
             names.extend(self.new_names.load().iter().cloned());
@@ -178,13 +180,13 @@ impl DoubtTracker {
         self.new_names.store(Arc::new(all));
     }
 
-    /// The resource's name in the run before, if that is known.
+    /// The resource's name in the previous run. `None` if a rename makes it unknown.
     pub(super) fn name_before<'r>(&self, resource: &'r str) -> Option<&'r str> {
         let is_new = self.new_names.load().iter().any(|names| names.fits(resource));
         (!is_new).then_some(resource)
     }
 
-    /// Whether a lost session keeps the resource from settling, whatever the time is.
+    /// Whether raises of this resource still wait for a lost session, even if the time of its doubts is over.
     pub(super) fn is_blocked(&self, key: ResourceKey) -> bool {
         self.is_blocked_at(key, Instant::now())
     }
@@ -200,11 +202,11 @@ impl DoubtTracker {
     }
 }
 
-// ---- findings
+// ---- findings about orphans
 
 impl DoubtTracker {
-    /// Drops what nothing waits for any more, and returns the fences that were held. `prove` gets the fence and the end
-    /// of each doubt that has proof. It runs without a lock.
+    /// Drops the orphans that nothing waits for any more, and returns the fences that were blocked. `prove` is called
+    /// with the fence and the end of each doubt that has proof. It runs without a lock.
     pub(super) fn close_orphans(&self, prove: impl Fn(ResourceKey, Instant)) -> HashSet<ResourceKey> {
         let sessions = self.ledger.footprint().sessions;
         let now = Instant::now();
@@ -223,7 +225,7 @@ impl DoubtTracker {
         std::mem::take(&mut self.lists.lock().blocked)
     }
 
-    /// Removes the sessions that nothing waits for, and tells the ledger about the others.
+    /// Removes and returns the sessions that nothing waits for, and notifies the ledger about the others.
     fn take_closed(&self, now: Instant) -> Vec<LostSession> {
         let is_over = |lost: &mut LostSession| match lost.orphan.wait(&self.orphans, now) {
             RaiseWait::Over => true,
@@ -232,7 +234,7 @@ impl DoubtTracker {
         };
         let mut lists = self.lists.lock();
         let closed = lists.lost.extract_if(.., is_over).collect();
-        // Under the lock, so that the ledger hears the latest finding last.
+        // Notify under the lock, so that the ledger gets the latest finding last.
         self.notify_ledger(&mut lists.lost, now);
         let has_lost = lists.lost.iter().any(|lost| !lost.doubts.is_empty());
         self.has_lost.store(has_lost, Ordering::SeqCst);
@@ -270,7 +272,8 @@ impl DoubtTracker {
 // ---- other gates
 
 impl DoubtTracker {
-    /// Comes before the gate leaves a resource: its use has told the others of these sessions until then.
+    /// Publishes the resource's lost sessions to the other gates. Call this before the gate leaves the resource: until
+    /// then, its usage record has made the other gates wait for these sessions.
     pub(super) fn share_sessions_of(&self, key: ResourceKey) {
         let is_shared = matches!(self.ledger.footprint().usage_tracking, UsageTracking::Shared(_));
         if !is_shared || !self.has_lost.load(Ordering::SeqCst) {
@@ -283,14 +286,14 @@ impl DoubtTracker {
         }
     }
 
-    /// Shares a session if this gate can't look for it.
+    /// Publishes a session to the other gates if this gate can't probe for it.
     fn share_if_unproven(&self, lost: &mut LostSession) {
         if let RaiseWait::Until(_) | RaiseWait::Unchecked = lost.orphan.wait(&self.orphans, Instant::now()) {
             self.share(lost);
         }
     }
 
-    /// Asks the other gates to look for a session.
+    /// Asks the other gates to probe the store for a session.
     fn share(&self, lost: &mut LostSession) {
         if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking
             && !lost.is_shared
@@ -309,7 +312,7 @@ impl DoubtTracker {
         Some(Arc::clone(&lost.orphan))
     }
 
-    /// Which other gates a change of this resource waits for.
+    /// Describes the other gates that a change of this resource waits for, if any.
     pub(super) fn waits_for_gates(&self, resource: &str) -> Option<String> {
         match self.ledger.footprint().usage_tracking {
             UsageTracking::Shared(group) => group.wait_reason(resource),
@@ -347,7 +350,7 @@ impl DoubtTracker {
         }
     }
 
-    /// Whether writes of a run that has ended may still take effect: of the one before, or of another gate.
+    /// Whether writes of a run that has ended may still take effect: of this gate's previous run, or of another gate.
     pub(crate) fn has_unsettled_run(&self) -> bool {
         !self.recovery_wait_left().is_zero()
             || matches!(self.ledger.footprint().usage_tracking, UsageTracking::Shared(group) if group.has_unsettled_gate())

@@ -1,8 +1,11 @@
-//! The resources that one of several active gates leaves right after a new holder's requests, as with a lock for each
-//! order. The next holder then finds no user, whichever gate it comes to.
+//! Eager release: one of several active gates leaves a resource right after a new holder's requests.
 //!
-//! A holder that comes again makes the gate join without a raise, and then the gate stays as long as usual. Each
-//! request pins a brief fence, so an early leave cuts none.
+//! A gate records in the shared ledger that it uses a resource, and a raise at another gate waits until it has left.
+//! Usually a gate stays for some seconds. That is wasteful if each holder comes only once, as with a lock for each
+//! order. After an eager release the next holder waits for no gate, whichever gate it comes to.
+//!
+//! If the same holder comes again, the gate joins without a raise, and then stays as long as usual. Each request pins
+//! a fence that is due for an eager release, so the release cuts no request.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +18,7 @@ use crate::base::TokenFormat;
 use crate::decide::fence::ResourceKey;
 use crate::decide::rules::ForgetPolicy;
 
-/// The brief fences. No other lock is taken while this one is held.
+/// The fences that are due for an eager release. No other lock is taken while this one is held.
 #[derive(Debug, Default)]
 pub(super) struct EagerReleases(Mutex<EagerReleaseState>);
 
@@ -23,14 +26,14 @@ pub(super) struct EagerReleases(Mutex<EagerReleaseState>);
 struct EagerReleaseState {
     rules: Arc<ForgetPolicy>,
     releases: HashMap<ResourceKey, EagerRelease>,
-    /// The shortest stay. It grows while more than about a tenth of the holders come again.
+    /// The shortest time from a join to its release. It grows while more than about a tenth of the holders come again.
     stay_min: Duration,
 }
 
 #[derive(Debug)]
 struct EagerRelease {
     since: Instant,
-    /// A pipeline raises marks long before the turn of their commands.
+    /// Whether a request was admitted since the join. A pipeline raises marks long before its commands are admitted.
     has_admitted: bool,
 }
 
@@ -39,7 +42,7 @@ impl EagerReleases {
         self.0.lock().rules = Arc::clone(rules);
     }
 
-    /// The gate has joined a resource. The caller holds the fence's lock.
+    /// Plans or cancels the eager release of a resource that the gate has just joined. The caller holds the fence's lock.
     pub(super) fn plan(&self, key: ResourceKey, is_eager_release: bool) {
         let mut state = self.0.lock();
         if is_eager_release {
@@ -51,7 +54,7 @@ impl EagerReleases {
         }
     }
 
-    /// A request has got its flight at this fence.
+    /// Records that a request was admitted at this fence.
     pub(super) fn record_admission(&self, fence: &Fence<'_>) {
         if fence.door.is_eager_release()
             && let Some(release) = self.0.lock().releases.get_mut(&fence.key())
@@ -60,13 +63,13 @@ impl EagerReleases {
         }
     }
 
-    /// A join has found its request's token as the mark.
+    /// Records that a holder has come back: a join has found its request's token as the mark. Later stays get longer.
     pub(super) fn record_return(&self) {
         let stay_min = &mut self.0.lock().stay_min;
         *stay_min = (*stay_min + *stay_min / 8 + STAY_STEP).min(EAGER_RELEASE_MAX / 2);
     }
 
-    /// The fences that may go, and those that have been in use for too long.
+    /// Returns the fences that may be released now, and removes and returns those that have been in use for too long.
     fn take_due(&self) -> (Vec<ResourceKey>, Vec<ResourceKey>) {
         let (
             EagerReleaseState {
@@ -98,15 +101,15 @@ impl Keeper {
                 .is_some()
     }
 
-    /// Leaves the brief resources that no request uses, and gives the age of the youngest other one. Only the thread
-    /// of [`EagerReleases::plan`] may call it, so that no fence stops being brief meanwhile.
+    /// Leaves the due resources that no request uses. Returns the age of the youngest remaining entry. Only the thread
+    /// that calls [`EagerReleases::plan`] may call this, so that no release is cancelled meanwhile.
     pub(super) fn release_eagerly(&self) -> Option<Duration> {
         let (mut due, overdue) = self.fences.eager_releases.take_due();
         for fence in overdue.into_iter().filter_map(|key| self.fences.at(key)) {
             let _locked = fence.active();
             fence.door.set_eager_release(false);
         }
-        // A door goes at the second look without a use.
+        // A fence is left at the second check without a use, so check twice.
         due.retain(|key| (0..2).any(|_| self.leave_if_unused(*key)));
         let mut state = self.fences.eager_releases.0.lock();
         for key in &due {
@@ -121,7 +124,7 @@ impl Keeper {
     }
 }
 
-/// A gate that uses more resources takes those of new holders for brief, also without `forget_after`.
+/// A gate that uses more resources than this releases those of new holders eagerly, also without `forget_after`.
 const MANY_RESOURCES: usize = 64;
 /// A resource that is in use for longer gets the usual stay, and its requests need no pin any more.
 const EAGER_RELEASE_MAX: Duration = Duration::from_secs(1);

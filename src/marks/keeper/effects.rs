@@ -1,4 +1,8 @@
-//! Carries out what the machine asks for. Some effects need the fence's lock, and the others must wait for its release.
+//! Carries out the effects that a resource's pure state machine returns: calls to the ledger, wake-ups, timers and
+//! reports.
+//!
+//! This has two phases. [`Keeper::defer`] runs under the fence's lock, and does what must come before the fence's next
+//! transition. [`Keeper::carry_out`] does the rest after unlocking, because the ledger may wait or call back.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -13,7 +17,7 @@ use crate::decide::proof::ResourceId;
 use crate::decide::resource::{ResourceEffect, ResourceNotification};
 use crate::marks::ledger::{RaiseRecord, RaisedBy, ResetAudit, UsageTracking};
 
-/// The effects of one transition, and what they need of the fence's state after its lock is released.
+/// The effects of one transition, with a copy of the fence's state that they need after its lock is released.
 #[must_use]
 pub(super) struct DeferredEffects {
     effects: Vec<ResourceEffect<TokenOrigin>>,
@@ -22,13 +26,13 @@ pub(super) struct DeferredEffects {
     format: TokenFormat,
     /// The audit entry of the reset that goes to the ledger, or that has ended.
     audit: Option<Box<ResetAudit>>,
-    /// The origin of the token that goes to the ledger.
+    /// Who has sent the token that goes to the ledger.
     origin: Option<TokenOrigin>,
     /// A request at this gate has brought a higher token.
     pub(super) has_raised: bool,
-    /// A holder has come to a vacant fence.
+    /// A holder has presented the highest token, which had no known holder so far.
     pub(super) has_occupied: bool,
-    /// There is a join with an offer. It will report to `proposal_flag`.
+    /// There is a join with a proposed token. The join will set `proposal_flag` if that token raises the mark.
     pub(super) has_proposal: bool,
     pub(super) proposal_flag: Option<ProposalFlag>,
 }
@@ -100,16 +104,16 @@ impl Keeper {
         deferred
     }
 
-    /// This only puts a command into a queue. After the lock's release, it could come behind the next join, and delete
-    /// that join's use.
+    /// Deletes this gate's usage record under the fence's lock. That is safe, because it only queues a command. After
+    /// unlocking, the command could be queued behind the next join, and delete that join's record.
     fn leave_at_once(&self, name: &str) {
         if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
             group.leave(ResourceId::of(name));
         }
     }
 
-    /// Takes what a shared ledger says about the origin of the highest token. It comes after the machine has taken
-    /// the same answer.
+    /// Records who has raised the highest token, according to a shared ledger. Call this after the state machine has
+    /// handled the same response.
     pub(super) fn record_raiser(
         &self,
         key: ResourceKey,
@@ -156,13 +160,13 @@ impl Keeper {
 // ---- after the lock's release
 
 impl Keeper {
-    /// Does the rest. The caller holds no lock.
+    /// Carries out the effects that [`Keeper::defer`] has left. The caller holds no lock.
     pub(super) fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, mut deferred: DeferredEffects) {
         if deferred.effects.is_empty() {
             return;
         }
         let key = fence.key();
-        // Before the wake-ups, so that the log has a raise before its first request.
+        // Report before the wake-ups, so that the log shows a raise before its first request.
         for effect in &deferred.effects {
             self.report_effect(effect, &deferred);
         }
@@ -203,7 +207,7 @@ impl Keeper {
         }
     }
 
-    /// Tells the log, the metrics and the lock services.
+    /// Reports an effect to the log, the metrics and the lock services.
     fn report_effect(&self, effect: &ResourceEffect<TokenOrigin>, deferred: &DeferredEffects) {
         let raises = &self.raises;
         let notification = match (effect, &deferred.audit) {

@@ -1,4 +1,8 @@
-//! The references from a flight to its fences.
+//! The references from a *flight* (an admitted request) to the fences of its resources.
+//!
+//! Each reference remembers the fence's *generation* at the admission. Every raise changes the generation. So at its
+//! *commit point*, just before the last byte goes to the store, the flight can check without a lock that it is still
+//! current.
 
 use std::ops::Deref;
 use std::slice;
@@ -15,15 +19,15 @@ pub(super) struct FenceRef<'k> {
     pub fence: Fence<'k>,
     /// What the request has presented for the fence.
     pub claim: Claim,
-    /// The door's generation at the admission. Any later raise cuts the request, also one without a token, and
-    /// so does the end of a fence that the request has not pinned.
+    /// The fence's generation at the admission. Any later raise changes it and so cuts the request, also one without a
+    /// token. So does the removal of a fence that the request has not pinned.
     generation: Generation,
-    /// The tag of the fence's key.
+    /// A few bits of the fence's key. They show whether the table's entry was reused for another resource.
     tag: u32,
 }
 
 impl<'k> FenceRef<'k> {
-    /// For a request that is admitted now, and has pinned its fence.
+    /// A reference for a request that is admitted now, and has pinned its fence.
     #[inline]
     pub fn new(fence: Fence<'k>, claim: Claim) -> FenceRef<'k> {
         FenceRef {
@@ -34,7 +38,7 @@ impl<'k> FenceRef<'k> {
         }
     }
 
-    /// For a fence with a mark, without a lock. `None` proves nothing.
+    /// Looks up a fence that has a mark, without a lock or a pin. `None` doesn't prove that there is no such fence.
     #[inline(always)]
     pub fn get_unpinned(
         table: &'k FenceTable<ActiveFence>,
@@ -50,7 +54,7 @@ impl<'k> FenceRef<'k> {
         })
     }
 
-    /// For another request with the same claim.
+    /// A reference for another request with the same claim.
     #[inline]
     pub fn clone_unpinned(&self) -> FenceRef<'k> {
         FenceRef {
@@ -59,7 +63,7 @@ impl<'k> FenceRef<'k> {
         }
     }
 
-    /// Whether the fence was forgotten. Exact only under its lock.
+    /// Whether the fence has been removed from the table. The result is exact only under the fence's lock.
     pub fn has_left(&self) -> bool {
         self.fence.has_left(self.tag)
     }
@@ -83,12 +87,12 @@ impl<'k> FenceRef<'k> {
     }
 }
 
-/// The fences of a flight, in the order of its asks.
+/// The fences of a flight, in the order of its claims.
 #[derive(Debug)]
 pub(super) enum FenceRefs<'k> {
     None,
-    /// The usual case. A variant of its own, so that the compiler builds a flight in its final place and
-    /// doesn't move it.
+    /// The usual case. It has a variant of its own, so that the compiler builds a flight in place and doesn't
+    /// move it.
     One(FenceRef<'k>),
     Several(Vec<FenceRef<'k>>),
 }

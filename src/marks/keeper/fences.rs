@@ -1,4 +1,9 @@
-//! The marks and floors in memory, and what they say about a request without a wait. Nothing here calls the ledger.
+//! The marks and floors in memory, and the checks of a request against them that need no wait. Nothing here calls the
+//! ledger.
+//!
+//! A *floor* is the lowest valid token for resources whose marks were forgotten. A fence is *unjoined* until the gate
+//! has recorded in the ledger that it uses the resource. Where several gates are active, the mark of an unjoined fence
+//! may be outdated.
 
 use std::sync::Arc;
 
@@ -13,16 +18,17 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::fence::{FenceTable, ResourceKey};
 use crate::marks::ledger::{Floor, Floors, UsageTracking};
 
-/// A mark is forgotten only after a floor covers it, so each lookup meets the mark or the floor.
+/// All fences and floors of one keeper. A mark is forgotten only after a floor covers it, so each lookup finds the mark
+/// or the floor.
 pub(crate) struct FenceSet {
     pub(super) table: FenceTable<ActiveFence>,
     pub(super) floors: ArcSwap<Floors>,
-    /// Held from the moment that fences leave or go away until the ledger has heard of it.
+    /// Held from the moment that fences are removed or become unjoined until the ledger has got the command.
     pub(super) leaving: Mutex<()>,
     pub(super) eager_releases: EagerReleases,
     /// Whether the gate has to join each resource.
     begins_unjoined: bool,
-    /// Whether other gates are active too. Then the mark of a fence that is away is only a memory.
+    /// Whether other gates are active too. Then the mark of an unjoined fence may be outdated.
     pub(crate) is_one_of_several: bool,
 }
 
@@ -54,7 +60,7 @@ impl FenceSet {
         self.table.get(self.key(resource))
     }
 
-    /// A reference to the open fence of an ask. `None` if the ask needs the slow path.
+    /// A reference to the claim's fence, if that is open for it. `None` if the claim needs the slow path.
     pub(super) fn open_ref(&self, fence_claim: &FenceClaim<'_>) -> Option<FenceRef<'_>> {
         let mut found = FenceRefs::None;
         self.find_into(&mut found, fence_claim);
@@ -64,8 +70,8 @@ impl FenceSet {
         }
     }
 
-    /// Puts a reference to the fence of an ask into `found`, which is empty, unless the ask needs the slow path.
-    /// The fence may be shut.
+    /// Puts a reference to the claim's fence into `found`, which must be empty. It stays empty if the claim needs the
+    /// slow path. The fence may be shut.
     #[inline(always)]
     pub(super) fn find_into<'k>(&'k self, found: &mut FenceRefs<'k>, fence_claim: &FenceClaim<'_>) {
         let key = self.table.key(fence_claim.name);
@@ -76,7 +82,8 @@ impl FenceSet {
         }
     }
 
-    /// For a resource without a mark, which admits writes without a token, and for a brief one.
+    /// A pinned reference, for two cases: a write without a token to a resource without a mark, and a resource that is
+    /// due for an eager release.
     fn pinned_ref(&self, key: ResourceKey, fence_claim: &FenceClaim<'_>) -> Option<FenceRef<'_>> {
         let fence = match fence_claim.has_no_token() {
             true => self.table.get_or_insert(key),
@@ -91,7 +98,7 @@ impl FenceSet {
         (!is_below_floor).then(|| FenceRef::new(fence, fence_claim.claim))
     }
 
-    /// Why ask number `index` would be refused at this moment. A stale token counts as a refusal at its fence.
+    /// Why the claim at position `index` would be refused at this moment. A stale token counts as a refusal at its fence.
     pub(super) fn check_claim(&self, fence_claim: &FenceClaim<'_>, index: usize) -> Option<AdmissionError> {
         let key = self.table.key(fence_claim.name);
         if FenceRef::get_unpinned(&self.table, key, fence_claim.claim).is_some_and(|fence| fence.is_open()) {
@@ -116,12 +123,12 @@ impl FenceSet {
         Some(refused)
     }
 
-    /// Whether a higher token than that of the ask was seen. Unlike [`FenceSet::check_claim`], this counts no refusal.
+    /// Whether a higher token than the claim's was seen. Unlike [`FenceSet::check_claim`], this counts no refusal.
     pub(crate) fn has_overtaken(&self, fence_claim: &FenceClaim<'_>) -> bool {
         matches!(self.refusal_now(fence_claim), Some(AdmissionError::Stale { .. }))
     }
 
-    /// Why the ask would be refused at this moment. This changes and counts nothing.
+    /// Why the claim would be refused at this moment. This changes and counts nothing.
     pub(super) fn refusal_now(&self, fence_claim: &FenceClaim<'_>) -> Option<AdmissionError> {
         match self.highest_seen(fence_claim.name) {
             Some(highest) => fence_claim.refusal(0, highest),
@@ -141,8 +148,8 @@ impl FenceSet {
         self.floors.load_full()
     }
 
-    /// Why a floor refuses this ask, whose resource has seen no token. The floor stands for the forgotten mark
-    /// in all respects, but only a raise admits a token.
+    /// Why a floor refuses this claim, whose resource has seen no token. The floor refuses all that the forgotten mark
+    /// would have refused. It admits nothing: even an equal token needs a raise.
     pub(super) fn floor_refusal(&self, fence_claim: &FenceClaim<'_>, index: usize) -> Option<AdmissionError> {
         fence_claim.refusal(index, self.floor_over(fence_claim.name, fence_claim.format)?)
     }
@@ -152,13 +159,13 @@ impl FenceSet {
         Some(self.floors.load().floor_for(resource, format)?.mark.token)
     }
 
-    /// The floor that counts for a resource, if that has seen no token. It explains a refusal.
+    /// The floor of a resource that has seen no token. It is used to explain a refusal.
     pub(crate) fn floor_of(&self, resource: &str, format: TokenFormat) -> Option<Floor> {
         let floor = self.floors.load().floor_for(resource, format)?.clone();
         self.highest_seen(resource).is_none().then_some(floor)
     }
 
-    /// Returns when the ledger has got the deletions of all fences that have left.
+    /// Blocks until the ledger has got the deletions for all removed fences, so that a later command can't overtake them.
     pub(super) fn wait_for_deletions(&self) {
         drop(self.leaving.lock());
     }

@@ -1,7 +1,9 @@
-//! A flight: an admitted request until it is settled.
+//! A *flight* is an admitted request, until it has settled. Forwarding takes a [`Flight`], so that sending without
+//! an admission doesn't compile.
 //!
-//! Forwarding takes a flight, so that sending without an admission doesn't compile. A flight may be dropped
-//! at any time: before its commit point it is then cut, and after that point it leaves a doubt.
+//! Its *commit point* is the moment just before its last byte goes to the store. Before that point a higher token
+//! *cuts* (aborts) the flight. After it a raise waits for the flight. A flight may be dropped at any time: it is then
+//! cut, or is *in doubt* if it has committed. Numbers such as S5 name the rules in `contributing/design.md`.
 
 mod watch;
 
@@ -27,14 +29,14 @@ use crate::observe::events::{BoundedText, GateEventKind, InDoubtEvent};
 pub struct Flight<'k> {
     /// `None` if no fence binds the request.
     keeper: Option<&'k Arc<Keeper>>,
-    /// How often ownership had lapsed when the request was admitted.
+    /// How often this instance's ownership had expired when the request was admitted.
     epoch: u64,
     fence_refs: FenceRefs<'k>,
     kind: FlightKind,
     /// Where the keeper counts the flight, if it is a write.
     ticket: Option<WorkTicket>,
     committed: bool,
-    /// In nanoseconds. The largest number means for ever.
+    /// How long a doubt lasts, in nanoseconds. The largest number means for ever.
     settle_after: u64,
 }
 
@@ -51,16 +53,16 @@ enum FlightKind {
 /// Why a flight may not commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FlightCut {
-    /// A higher token came for the resource of ask `index`.
+    /// A higher token came for the resource of the claim at `index`.
     Stale {
-        /// Which of the asks, in the order of the flight's fences.
+        /// The position of the claim, in the order of the flight's fences.
         index: usize,
         /// The highest token seen.
         highest: Token,
     },
     /// The flight is a write without a token, and a token came for its resource.
     Fenced {
-        /// Which of the asks.
+        /// The position of the claim.
         index: usize,
     },
     /// An operator's reset is under way, or the mark was forgotten or the resource renamed since the admission.
@@ -69,17 +71,16 @@ pub enum FlightCut {
     NotOwner,
 }
 
-/// What only the gate knows of a flight whose answer is lost. It is only for the event: no decision depends
-/// on it.
+/// Details about a flight whose response is lost, from the protocol's code. Only the `InDoubt` event uses them.
 #[derive(Clone, Copy)]
 pub struct LostResponse<'a> {
-    /// Why the answer is lost.
+    /// Why the response is lost.
     pub reason: &'static str,
     /// The listener's name.
     pub listener: &'a str,
     /// The rule's name.
     pub rule: Option<&'a str>,
-    /// The resource of each ask, and how its tokens are written.
+    /// Gives the resource of the claim at a position, and how its tokens are written.
     pub resource: &'a dyn Fn(usize) -> Option<(&'a str, TokenFormat)>,
 }
 
@@ -93,12 +94,12 @@ impl<'k> Flight<'k> {
         Flight::of(Some(keeper), kind, fence_refs)
     }
 
-    /// For a read whose tokens are open. It is not registered at any fence.
+    /// The flight of a read whose tokens are current. It is not registered at any fence.
     pub(super) fn read(keeper: &'k Arc<Keeper>) -> Flight<'k> {
         Flight::of(Some(keeper), FlightKind::Read, FenceRefs::None)
     }
 
-    /// Binds an unfenced flight to the fence of `fence_claim`, if that is open. See [`Keeper::quick_into`].
+    /// Binds an unfenced flight to the claim's fence, if that is open for the claim. See [`Keeper::quick_into`].
     #[inline(always)]
     pub(super) fn bind(
         &mut self,
@@ -144,15 +145,15 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// For a request that no rule binds to a fence. It can always commit and leaves no doubt.
+    /// The flight of a request that no rule binds to a fence. It can always commit and leaves no doubt.
     #[inline(always)]
     #[must_use]
     pub fn unfenced() -> Flight<'k> {
         Flight::of(None, FlightKind::Unfenced, FenceRefs::None)
     }
 
-    /// A flight for another request with the same admission. It has to commit by itself, so whatever has cut this flight
-    /// cuts it too.
+    /// A flight for another request with the same admission. It has to commit by itself, so a raise or an expiry that
+    /// has cut this flight cuts the new one too.
     pub(crate) fn duplicate(&self) -> Flight<'k> {
         let fence_refs = self.fence_refs.iter().map(FenceRef::clone_unpinned).collect();
         let mut duplicate = Flight::of(self.keeper, self.kind, fence_refs);
@@ -160,7 +161,7 @@ impl<'k> Flight<'k> {
         duplicate
     }
 
-    /// Sets how long a doubt lasts if the answer of this flight is lost (A4).
+    /// Sets how long a doubt lasts if the response of this flight is lost (A4).
     #[inline(always)]
     #[must_use]
     pub fn settles_after(mut self, settle_after: Duration) -> Flight<'k> {
@@ -168,13 +169,13 @@ impl<'k> Flight<'k> {
         self
     }
 
-    /// The same without a move.
+    /// Like [`Flight::settles_after`], but in place.
     #[inline(always)]
     pub(crate) fn set_settle_after(&mut self, settle_after: Duration) {
         self.settle_after = u64::try_from(settle_after.as_nanos()).unwrap_or(u64::MAX);
     }
 
-    /// Tells a stop which kind of write this is from now on.
+    /// Changes the kind of work that this write counts as for a graceful shutdown.
     #[inline]
     pub(crate) fn count_as(&mut self, work: WorkKind) {
         debug_assert!(WorkKind::WRITES.contains(&work), "a write stays in flight");
@@ -187,8 +188,8 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// Notes at its fences that their highest token is used for writing, for a flight from the fast path.
-    /// `writes` says for each ask whether the request may change its resource.
+    /// Records at the fences of a flight from the fast path that their highest token is used for writing. `writes`
+    /// says for each claim whether the request may change its resource.
     #[inline]
     pub(crate) fn record_writes(&self, writes: impl Fn(usize) -> bool) {
         for (index, fence_ref) in self.fence_refs.iter().enumerate() {
@@ -250,9 +251,9 @@ impl<'k> Flight<'k> {
         Ok(())
     }
 
-    /// For a session, where every byte can have an effect. Call it before each system call that sends some
-    /// bytes. The first call is the commit point. From then on a raise waits for the session, and the session
-    /// may not send anything more once a raise has begun.
+    /// The commit point of a session, where every byte can have an effect. Call it before each system call that
+    /// sends bytes. The first call commits. From then on a raise waits for the session, and the session may not
+    /// send anything more once a raise has begun.
     ///
     /// # Errors
     /// [`FlightCut`]: nothing more may go out.
@@ -285,21 +286,20 @@ impl<'k> Flight<'k> {
         self.keeper.is_none_or(|keeper| sure(keeper) && !is_late(keeper))
     }
 
-    /// Whether this is a write after which another instance could take over, even while this process is stopped.
+    /// Whether this is a write under a lease. Another instance can then take over, even while this process is paused.
     #[inline]
     pub(crate) fn is_leased_write(&self) -> bool {
         self.kind == FlightKind::Write && self.keeper.is_some_and(|keeper| keeper.ownership.is_leased())
     }
 
-    /// A waiter that is ready when ownership lapses. `None` if that can't happen, or doesn't matter for this
-    /// flight.
+    /// A waiter that is ready when ownership expires. `None` if that can't happen, or doesn't matter for this flight.
     #[must_use]
     pub fn expiry_waiter(&self) -> Option<ExpiryWaiter> {
         let keeper = self.keeper.filter(|keeper| keeper.ownership.is_leased())?;
         (self.kind != FlightKind::Unfenced).then(|| keeper.ownership.waiter_since(self.epoch))
     }
 
-    /// The socket did not take the last byte: undoes [`Flight::commit`].
+    /// Undoes [`Flight::commit`]. Call it if the socket did not take the last byte.
     #[inline]
     pub fn uncommit(&mut self) {
         if std::mem::take(&mut self.committed) {
@@ -307,25 +307,24 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// Ends the flight: the whole answer has come, or the flight was cut before its commit point.
+    /// Ends the flight: the whole response has come, or the flight was cut before its commit point.
     #[inline]
     pub fn settle(mut self) {
         self.uncommit();
     }
 
-    /// The same for a flight that is dropped later. It then leaves no doubt.
+    /// Like [`Flight::settle`], for a flight that is dropped later. It then leaves no doubt.
     #[inline]
     pub fn settle_here(&mut self) {
         self.uncommit();
     }
 
-    /// The answer is lost. After its commit point the flight is in doubt from now on (S6), before that point
-    /// it is cut.
+    /// Ends a flight whose response is lost. A committed flight is in doubt from now on (S6). Any other is cut.
     pub fn lose(self) {
         drop(self);
     }
 
-    /// The same, with what the gate knows for the event.
+    /// Like [`Flight::lose`], with details for the event.
     pub fn lose_known(mut self, lost: &LostResponse<'_>) {
         if let Some(keeper) = self.keeper
             && std::mem::take(&mut self.committed)
@@ -334,7 +333,7 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// The same for a flight of a recorded session. Proof can end its doubt early, once `session` is dropped.
+    /// Like [`Flight::lose_known`], in a recorded session. Once `session` is dropped, proof can end the doubt early.
     pub(crate) fn lose_in(mut self, session: &mut RecordedSession, lost: &LostResponse<'_>) {
         if let Some(keeper) = self.keeper
             && std::mem::take(&mut self.committed)
@@ -355,8 +354,8 @@ impl<'k> Flight<'k> {
         self.fence_refs.iter().all(FenceRef::is_open) && self.may_go_on()
     }
 
-    /// A registration with the fences, which wakes the task when one of them shuts. It counts as a flight
-    /// before or after its commit point, as the flight is now.
+    /// Registers with the fences, so that the task is woken when one of them shuts. The registration counts as a
+    /// committed or an uncommitted flight, as the flight is now.
     #[must_use]
     pub fn watch(&self) -> FlightWatch<'k> {
         let registrations = self
@@ -375,7 +374,7 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// Why this flight is cut, for its answer. [`FlightCut::Reset`] if there is no other reason.
+    /// Why this flight is cut, for its response. [`FlightCut::Reset`] if there is no other reason.
     #[must_use]
     pub fn cut(&self) -> FlightCut {
         if self.fence_refs.is_empty() || !self.may_go_on() {
@@ -428,7 +427,7 @@ impl<'k> Flight<'k> {
         until
     }
 
-    /// The gate always knows the resource's name. A fence knows it only while something is under way there.
+    /// Emits the event for a doubt. `lost` has the resource's name. A fence only knows it while it has an active state.
     fn report_doubt(
         &self,
         keeper: &Keeper,
@@ -473,7 +472,7 @@ impl Drop for Flight<'_> {
     }
 }
 
-/// Why a claim is cut at its fence, which is number `at` of its flight. This counts a refusal there.
+/// Why a claim is cut at its fence, which has the position `at` in its flight. This counts a refusal at the fence.
 fn why_cut(fence_ref: &FenceRef<'_>, at: usize) -> FlightCut {
     let mut slot = fence_ref.fence.active();
     if fence_ref.has_left() {

@@ -1,10 +1,11 @@
-//! How the floors rise when marks leave, and how an operator sets one.
+//! Forgets unused marks, and lets an operator set a floor. A *floor* is the lowest valid token for all resources of
+//! a pattern that have no mark. It rises to each forgotten mark, so that stale tokens are still refused.
 //!
-//! Three orders make forgetting safe:
-//! - A floor rises in memory before a fence leaves the table, and a request reads the floors after it has pinned
-//!   its fence. So it meets the mark or the floor.
-//! - The store deletes a mark in the same transaction that raises its floor. Until then it has the mark.
-//! - A raise of a forgotten resource reaches the ledger after the deletion, so the store keeps the new mark.
+//! Three orderings make forgetting safe:
+//! - A floor rises in memory before a fence is removed from the table, and a request reads the floors after it has
+//!   pinned its fence. So the request finds the mark or the floor.
+//! - The ledger deletes a mark in the same transaction that raises its floor. Until then it has the mark.
+//! - A raise of a forgotten resource reaches the ledger after the deletion, so the ledger keeps the new mark.
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -26,8 +27,8 @@ use crate::observe::events::{BoundedText, GateEventKind};
 pub(super) struct FloorWriter {
     ledger: Arc<dyn Ledger>,
     metrics: Arc<Metrics>,
-    /// Held for each change of the floors, until the ledger has answered. It has a deletion that the ledger has
-    /// refused.
+    /// A deletion that the ledger has refused, and that must be repeated. The mutex is held during each change of the
+    /// floors, until the ledger has answered.
     unstored: Mutex<Option<FloorChange>>,
 }
 
@@ -40,8 +41,8 @@ impl FloorWriter {
         }
     }
 
-    /// Forgets these marks unless they were used meanwhile, each below its floor. Returns the resources that have
-    /// left. It waits for the ledger.
+    /// Raises the floors, and forgets these marks unless they were used meanwhile. Returns the forgotten resources. It
+    /// waits for the ledger.
     ///
     /// # Errors
     /// The ledger still refuses the deletion of an earlier call. Nothing has changed.
@@ -89,7 +90,7 @@ impl FloorWriter {
         Ok(())
     }
 
-    /// Gives a deletion to the ledger, lets the raises go on, and waits for the answer.
+    /// Submits a deletion to the ledger, releases `leaving` so that raises go on, and waits for the response.
     fn delete(&self, change: &FloorChange, leaving: MutexGuard<'_, ()>) -> Result<(), LedgerError> {
         let (reply, response) = sync_channel(1);
         self.ledger
@@ -98,7 +99,7 @@ impl FloorWriter {
         response.recv().unwrap_or(Err(LedgerError::Closed))
     }
 
-    /// Sets a floor for an operator, also to a lower token, and returns the token before. It waits for the ledger.
+    /// Sets a floor for an operator, also to a lower token, and returns the previous token. It waits for the ledger.
     ///
     /// # Errors
     /// The ledger has not taken the change. The floor in memory stays.

@@ -1,5 +1,6 @@
-//! The resources that this gate has joined. It leaves those that it doesn't use any more, so that their new holders
-//! need not wait for it.
+//! Tracks the resources that this gate has *joined*: the ledger has a usage record that says that this gate may be
+//! writing to them. New holders wait for that record after a crash, or at other active gates. So the gate *leaves*
+//! a resource, and deletes the record, when it no longer uses it.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,18 +12,18 @@ use crate::decide::fence::ResourceKey;
 use crate::decide::proof::{LOST_RESOURCES_MAX, ResourceId};
 use crate::marks::ledger::UsageTracking;
 
-/// The resources for which the ledger may have a record, and the table a fence.
+/// The resources that may have a usage record in the ledger, and a fence in the table.
 #[derive(Debug, Default)]
 pub(super) struct JoinedResources(Mutex<HashMap<ResourceKey, ResourceId>>);
 
 impl JoinedResources {
-    /// The ledger has answered for a fence that was away. The caller pins the fence, and holds no lock.
+    /// Adds a resource after the ledger has answered for its unjoined fence. The caller pins the fence, and holds no lock.
     pub(super) fn add(&self, key: ResourceKey, name: &str) {
         let id = ResourceId::of(name);
         self.0.lock().insert(key, id);
     }
 
-    /// The ids of some of these resources: as many as fit into a small record.
+    /// The ledger's ids for these keys, but at most [`LOST_RESOURCES_MAX`], so that they fit into a small record.
     pub(super) fn ids_of(&self, keys: impl Iterator<Item = ResourceKey>) -> Vec<ResourceId> {
         let in_use = self.0.lock();
         let ids: BTreeSet<_> = keys.filter_map(|key| in_use.get(&key).copied()).collect();
@@ -49,10 +50,10 @@ impl Keeper {
         in_use.shrink_to(room);
     }
 
-    /// The same for one resource. False if the gate stays.
+    /// Leaves one resource if it was not used since the last call. Returns false if the gate stays.
     pub(super) fn leave_if_unused(&self, key: ResourceKey) -> bool {
         let (fences, evicts) = (&self.fences, self.fences.is_one_of_several);
-        // A later join of the same resource reaches the ledger after this.
+        // This lock makes a later join of the same resource reach the ledger after this leave.
         let _leaving = fences.leaving.lock();
         if self.doubts.is_blocked(key) || !fences.table.leave(key, evicts, ActiveFence::is_idle) {
             return false;

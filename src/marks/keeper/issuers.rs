@@ -1,7 +1,9 @@
-//! What the keeper needs from the lock services that issue tokens, and what it does with their news.
+//! The keeper's interface to the lock services that issue tokens. They can *confirm* that a token is the present
+//! holder's. They also report when a holder is gone, and the keeper then *shuts it out*: it raises the mark above that
+//! holder's token, without waiting for a successor's request.
 //!
-//! A fence is *vacant* while no known holder has its highest token. Requests with that token then leave the
-//! fast path, so that they can be confirmed.
+//! A fence is *vacant* while no known holder has its highest token. Requests with that token then take the slow path,
+//! so that they can be confirmed.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -19,7 +21,7 @@ use crate::marks::ledger::UsageTracking;
 use crate::observe::events::RaiseSource;
 use crate::observe::statement::RaiserInfo;
 
-/// The lock services of the configuration. No call waits.
+/// The lock services of the configuration. No method blocks.
 pub trait TokenIssuers: Debug + Send + Sync {
     /// Whether only the present holder's token may raise this resource.
     fn must_confirm(&self, resource: &str) -> bool;
@@ -27,26 +29,26 @@ pub trait TokenIssuers: Debug + Send + Sync {
     /// Asks whether the token is the present holder's. The sender is dropped if the service can't tell.
     fn confirm(&self, resource: &str, token: Token) -> oneshot::Receiver<bool>;
 
-    /// Names the resource's lock for people.
+    /// Names the resource's lock for messages.
     fn describe_lock(&self, resource: &str) -> Option<String>;
 
-    /// The resource has seen a higher token, perhaps its first.
+    /// Reports that the resource has seen a higher token, perhaps its first.
     fn note_raise(&self, resource: &str);
 
-    /// The resource has no mark any more.
+    /// Reports that the resource has no mark any more.
     fn note_forgotten(&self, _resource: &str) {}
 
-    /// Whether the resource's lock was free at the first look, and has had no holder since.
+    /// Whether the resource's lock was free when it was first checked, and has had no holder since.
     fn is_unheld(&self, _resource: &str) -> bool {
         false
     }
 
-    /// A token was below `highest`. Returns the name of the resource's lock service if its tokens went back.
+    /// Reports that a token was below `highest`. Returns the name of the resource's lock service if its tokens went back.
     fn note_stale(&self, _resource: &str, _token: Token, _highest: Token) -> Option<String> {
         None
     }
 
-    /// Lets the watcher find its own services again.
+    /// Lets the watcher downcast this object to its own type.
     #[doc(hidden)]
     fn as_any(&self) -> &dyn Any {
         &()
@@ -60,7 +62,7 @@ pub struct LockUpdate {
     pub holder: Option<Token>,
     /// The holder of this token is certainly gone. Every successor has a higher one.
     pub gone: Option<Token>,
-    /// This is the first news of the lock. The mark may be one that an earlier run has raised like this.
+    /// This is the first update about the lock. The mark may then be one that an earlier run set to shut a holder out.
     pub is_first: bool,
 }
 
@@ -73,7 +75,7 @@ impl LockUpdate {
     }
 }
 
-/// The lock services of the configuration, if it has any. No call to them holds the mutex.
+/// The lock services of the configuration, if it has any. The mutex is never held during a call to them.
 #[derive(Default)]
 pub(super) struct CurrentIssuers(Mutex<Option<Arc<dyn TokenIssuers>>>);
 
@@ -120,8 +122,8 @@ impl Keeper {
         }
     }
 
-    /// [`Keeper::shut_out`] for a resource that this gate has not joined, and so for all gates. It costs a call to the
-    /// store, but doesn't wait.
+    /// Like [`Keeper::shut_out`], for a resource that this gate has not joined. It raises the mark in the shared ledger,
+    /// and so for all gates. It costs a call to the ledger, but doesn't wait.
     pub(crate) fn shut_out_unjoined(&self, resource: &str, update: LockUpdate) {
         if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking
             && self.fences.is_unjoined(resource)

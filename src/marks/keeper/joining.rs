@@ -1,4 +1,8 @@
-//! The way of a join to the ledger and back, and the other calls of a shared ledger to the keeper.
+//! Sends a *join* to the ledger, and gives the response to the resource's state machine. A gate joins a resource
+//! before it admits a request there: it writes a usage record, and a shared ledger also returns the mark. A join can
+//! carry a *proposed token*, which raises the mark in the same step.
+//!
+//! This file also implements [`KeeperHandle`], through which a ledger that several active gates share calls the keeper.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -27,7 +31,7 @@ struct PendingJoin {
 }
 
 impl Keeper {
-    /// Gives a join to the ledger. The caller holds no lock.
+    /// Submits a join to the ledger. The caller holds no lock.
     pub(super) fn join(
         self: &Arc<Self>,
         key: ResourceKey,
@@ -59,17 +63,17 @@ impl Keeper {
         }
     }
 
-    /// Only a shared ledger has a reply.
+    /// Handles the ledger's response to a join. Only a shared ledger gives a reply; a single gate's gives `Ok(None)`.
     fn joined(self: &Arc<Self>, join: PendingJoin, result: Result<Option<JoinResponse>, LedgerError>) {
         let fence = &self
             .fences
             .at(join.key)
             .expect("a fence that joins stays in the table");
-        // A ledger of one gate remembers a failed join too, until the gate leaves.
+        // A single gate's ledger remembers a failed join too, until the gate leaves.
         if result.is_ok() || !self.fences.is_one_of_several {
             self.in_use.add(join.key, &join.name);
         }
-        // Before the door opens, because a pipeline's command passes it without the lock.
+        // Set the flag before the fast path opens, because a pipeline's command passes that without the lock.
         if let (Ok(Some(JoinResponse { has_raised: true, .. })), Some(proposal_flag)) =
             (&result, &join.proposal_flag)
         {
@@ -90,7 +94,7 @@ impl Keeper {
         if let Ok(Some(reply)) = &result {
             self.record_raiser(join.key, active, reply.raised_by.as_deref());
         }
-        // The offer has begun a raise, so the door is still shut.
+        // The proposed token has begun a raise, so the fast path is still shut.
         if let Some(proposal_flag) = join.proposal_flag.filter(|_| deferred.has_raised) {
             proposal_flag.set();
         }
@@ -99,7 +103,7 @@ impl Keeper {
         self.carry_out(fence, deferred);
     }
 
-    /// The ledger's result as the machine takes it. A failure goes to the log.
+    /// Converts the ledger's result for the state machine, and logs a failure.
     fn join_response(
         &self,
         join: &PendingJoin,
@@ -115,7 +119,8 @@ impl Keeper {
         }
     }
 
-    /// Adds what the watch knows of the resource's lock. A mark that the request can't be compared with goes to the log.
+    /// Adds to the reply what the watch knows of the resource's lock. Logs an error if the mark's format can't be
+    /// compared with the request's.
     fn complete_reply(&self, join: &PendingJoin, reply: &JoinResponse) -> JoinReply {
         let mark = reply.join_result.mark;
         let conflict = join.request.conflict_with(mark);
@@ -152,7 +157,7 @@ fn log_failure(resource: &str, error: &LedgerError) {
     }
 }
 
-/// Waits until a fence has the store's mark, and raises nothing.
+/// Waits until a fence has the shared ledger's mark. It joins the resource if needed, and raises nothing.
 pub(super) struct MarkFetch<'a, 'k> {
     keeper: &'k Arc<Keeper>,
     fence: &'a Fence<'k>,

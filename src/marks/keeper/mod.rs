@@ -1,11 +1,14 @@
-//! The async shell around the fences. Only this module calls the transitions of the fences and the ledger.
+//! The [`Keeper`] owns all fences of a process. It admits or refuses each fenced request, and has the ledger store
+//! raised marks durably. No other module changes a fence or writes a mark.
 //!
-//! The machine in [`crate::decide::resource`] decides, and this module has its mutexes, wakers, timers, ledger and
-//! metrics. `transition.rs` gives the machine an event, and `effects.rs` carries out what comes back.
+//! A protocol's code gets a [`Flight`], the right to send a request, from [`Keeper::quick`] (the fast path) or from
+//! [`Keeper::admit`] (the slow path). The flight *commits* just before its last byte goes to the store. It then
+//! *settles* with the response, or is *in doubt* if the response is lost.
 //!
-//! Each field of the [`Keeper`] owns one kind of state with its locks. The keeper itself has the steps that need
-//! several of them, such as the transitions. A gate gets a [`Flight`] from [`Keeper::quick`] or
-//! [`Keeper::admit`], and the flight then commits, settles, or leaves a doubt.
+//! The pure state machine in [`crate::decide::resource`] makes the decisions. This module is its async shell, with the
+//! mutexes, wakers, timers, ledger and metrics. `transition.rs` gives the machine an event, and `effects.rs` carries
+//! out the result. Each field of the keeper owns one kind of state with its locks. The keeper's own methods are the
+//! steps that need several fields.
 //!
 //! Locks: a request takes the mutexes of its fences in the order of their keys. It holds them for a few dozen
 //! instructions, and never during an await, a call into the table, or a call into the ledger that can wait or call back.
@@ -121,8 +124,8 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// A keeper for a ledger whose marks are in `marks`. Raises wait for `recovery_wait` from now on, since the last
-    /// run did not stop cleanly. `recovery_wait` is zero if it did.
+    /// A keeper for a ledger whose marks are in `marks`. If the last run did not stop cleanly, raises wait for
+    /// `recovery_wait` from now on. After a clean stop that time is zero.
     #[must_use]
     pub fn new(
         marks: LoadedMarks,
@@ -133,7 +136,7 @@ impl Keeper {
         Keeper::since(Instant::now(), marks, ledger, metrics, recovery_wait)
     }
 
-    /// The same, but the wait counts from `begun`, which is past.
+    /// Like [`Keeper::new`], but the wait counts from `begun`, which is in the past.
     #[must_use]
     pub fn since(
         begun: Instant,
@@ -193,13 +196,13 @@ impl Keeper {
         self.ownership.holds()
     }
 
-    /// Whether ownership can lapse.
+    /// Whether this instance owns the marks under a lease, which can expire.
     #[inline]
     pub(crate) fn is_leased(&self) -> bool {
         self.ownership.is_leased()
     }
 
-    /// Why this instance may not let fenced requests through, for the refusals.
+    /// The reason and the text for a refusal while [`Keeper::is_owner`] is false.
     #[must_use]
     pub fn why_no_owner(&self) -> (Reason, &'static str) {
         match self.ledger.is_shared() {
@@ -217,7 +220,7 @@ impl Keeper {
         }
     }
 
-    /// This instance is not sure any more that it is the owner. That ends all requests under way, also if the
+    /// Call this when the instance is no longer sure that it is the owner. It ends all requests under way, even if the
     /// instance is sure again later. The writes past their commit point are then in doubt.
     pub fn expire(&self) {
         self.ownership.wake_all();
@@ -249,7 +252,7 @@ impl Keeper {
         self.unstored.any() || self.ledger.is_failing()
     }
 
-    /// Compares a request of a rule that only observes with the marks of such rules.
+    /// Compares a request under a rule in observe mode with the separate marks of such rules.
     ///
     /// # Errors
     /// The rule would refuse the request if it enforced.
@@ -293,7 +296,7 @@ impl Keeper {
         self.raises.last(self.fences.key(resource))
     }
 
-    /// See [`RaiseLog::explain_stale`].
+    /// Explains why a token is stale; see [`RaiseLog::explain_stale`].
     pub(crate) fn explain_stale(
         &self,
         resource: &str,
@@ -307,7 +310,7 @@ impl Keeper {
             .explain_stale(key, highest, is_only_read, client, write)
     }
 
-    /// How many writes may still take effect though their answer is lost.
+    /// How many writes may still take effect though their response is lost.
     #[must_use]
     pub fn in_doubt(&self) -> usize {
         self.doubts.count()
@@ -319,8 +322,8 @@ impl Keeper {
         self.doubts.recovery_wait_left()
     }
 
-    /// What a change of this resource waits for, besides ordinary answers and this gate's store. The text names hosts, so it is
-    /// not for clients.
+    /// What a change of this resource waits for, besides ordinary responses and this gate's ledger. The text names hosts,
+    /// so it is not for clients.
     pub(crate) fn blocker_of(&self, resource: &str) -> Option<(RaiseBlocker, String)> {
         let abandoned = || Some((RaiseBlocker::AbandonedWrite, self.abandoned.oldest_on(resource)?));
         abandoned().or_else(|| self.doubts.blocker_of(self.fences.key(resource), resource))

@@ -1,5 +1,5 @@
-//! The marks of rules in observe mode. They are separate from the fences' marks, only in memory, and no
-//! request ever waits for them.
+//! The marks of rules in observe mode. Such a rule forwards every request, and only reports what it would have
+//! refused. Its marks are separate from the fences' marks and only in memory, and no request ever waits for them.
 //!
 //! Their number is limited, since clients can name any resource: of the latest [`OBSERVED_MAX`] at least half
 //! are kept. A resource whose mark was forgotten counts as never seen, so nothing is reported as refused
@@ -14,8 +14,8 @@ use crate::observe::RequestDecision;
 /// How many observed resources are kept at most.
 pub const OBSERVED_MAX: usize = 500_000;
 
-/// Compares a request with all its resources at once and, unless it would be refused, notes its tokens.
-/// `keys` are the keys of the asks' resources.
+/// Compares a request with all its resources at once and, unless it would be refused, records its tokens.
+/// `keys` are the keys of the claims' resources.
 pub(super) fn observe(
     marks: &mut RecentMap<Token>,
     claims: &[FenceClaim<'_>],
@@ -41,7 +41,7 @@ fn compare(
     for (index, (fence_claim, key)) in claims.iter().zip(keys).enumerate() {
         let highest = marks.get(*key);
         match highest.and_then(|highest| fence_claim.refusal(index, highest)) {
-            // A stale or missing token of another ask is reported first.
+            // A stale or missing token of another claim is reported first.
             Some(too_large @ AdmissionError::StepTooLarge { .. }) => {
                 step_too_large = step_too_large.or(Some(too_large))
             }
@@ -75,7 +75,7 @@ mod tests {
         }
     }
 
-    /// Observes with keys as the keeper makes them.
+    /// A test fixture that observes with the same keys as the keeper.
     struct Watcher {
         table: FenceTable<()>,
         marks: RecentMap<Token>,

@@ -1,4 +1,7 @@
-//! The operations of an operator on the fences: list, show, raise, reset.
+//! What an operator can do with the fences through the admin address: list, search, show, raise and reset.
+//!
+//! A view of a fence combines two sources. The ledger has the names and the durable marks, and the table in memory has
+//! what is under way. A *reset* sets a mark to any token, also a lower one, and is recorded in the audit trail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -34,17 +37,17 @@ pub struct FenceView {
     pub format: TokenFormat,
     /// Writes past their commit point, and uploads before it that wait for more of their body.
     pub in_flight: u64,
-    /// Writes whose answer is lost.
+    /// Writes whose response is lost.
     pub in_doubt: u64,
     /// Requests that wait for a raise.
     pub waiting: u64,
     /// When the durable mark was raised, in milliseconds since 1970; `None` before that.
     pub raised_at_ms: Option<u64>,
-    /// Requests refused here since the start.
+    /// The number of requests that were refused here since the start.
     pub refused: u64,
 }
 
-/// Some fences in the order of their names' bytes.
+/// One page of a list of fences, sorted by the bytes of their names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FencePage {
     /// The fences.
@@ -53,7 +56,7 @@ pub struct FencePage {
     pub next: Option<String>,
 }
 
-/// An operator's order to set a mark, also down.
+/// An operator's request to set a mark, also to a lower token.
 #[derive(Clone, Debug)]
 pub struct ResetRequest {
     /// The resource's name.
@@ -62,9 +65,9 @@ pub struct ResetRequest {
     pub token: Token,
     /// How the resource's tokens are written from now on.
     pub format: TokenFormat,
-    /// How they were written so far, for the audit trail.
+    /// How the resource's tokens were written so far, for the audit trail.
     pub was: TokenFormat,
-    /// The operator's words.
+    /// The reason that the operator has given.
     pub reason: String,
     /// The operator's address.
     pub by: String,
@@ -73,7 +76,7 @@ pub struct ResetRequest {
 /// How a [`ResetRequest`] has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ResetOutcome {
-    /// With the highest token seen before.
+    /// The mark is set. The token is the highest one that was seen before.
     Done(Option<Token>),
     /// The mark is no longer the one that the reset was ordered for. Nothing was changed.
     MarkChanged,
@@ -85,25 +88,25 @@ pub enum OperatorError {
     /// The token to raise to is lower than the highest seen.
     #[error("the token is lower than {highest:?}, the highest seen")]
     Stale {
-        /// That token.
+        /// The highest token seen.
         highest: Token,
     },
     /// Another reset of the resource is under way.
     #[error("another reset of this resource is under way")]
     ResetUnderWay,
-    /// The store has not taken the change yet. The keeper tries again by itself.
+    /// The ledger has not stored the change yet. The keeper tries again by itself.
     #[error("the gate can't save the change now; fencegate keeps trying")]
     Unstored,
     /// This instance does not own the fences. Another one may.
     #[error("this gate does not own the fences; ask the one that is active")]
     NotOwner,
-    /// The store can't be read.
+    /// The ledger can't be read.
     #[error(transparent)]
     Store(#[from] LedgerError),
 }
 
 impl Keeper {
-    /// Only for reading.
+    /// The ledger, for reading only. All writes must go through the keeper.
     pub(crate) fn ledger(&self) -> &dyn Ledger {
         &*self.ledger
     }
@@ -114,18 +117,18 @@ impl Keeper {
     /// # Errors
     /// The ledger can't be read.
     pub fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<FencePage, LedgerError> {
-        // Only the table knows fences that are not durable yet. It is read before the ledger: a raise that
-        // becomes durable in between is then in both, and not in neither.
+        // Only the table knows fences that are not durable yet. It is read before the ledger, so a raise that
+        // becomes durable in between shows up twice instead of being missed.
         let names = self.fences.unmarked_names(prefix, after, limit + 1);
         let marks = self.ledger.scan(prefix, after, limit + 1)?;
-        // The first `limit + 1` of both together are also among the first `limit + 1` of each.
+        // The first `limit + 1` names of the union are among the first `limit + 1` of either source.
         let mut found: BTreeMap<String, Option<Mark>> =
             names.into_iter().map(|name| (name.to_string(), None)).collect();
         found.extend(marks.into_iter().map(|(name, mark)| (name, Some(mark))));
         let more = found.len() > limit;
         let page: Vec<(String, Option<Mark>)> = found.into_iter().take(limit).collect();
-        // The last name that was read, also if it is filtered out below: so no name is skipped or listed
-        // twice.
+        // The next page starts after the last name that was read, even if that name is filtered out below. So no
+        // name is skipped or listed twice.
         let next = page.last().filter(|_| more).map(|(name, _)| name.clone());
         let views = page.into_iter().map(|(name, mark)| self.present_view(name, mark));
         let mut fences = views.collect::<Result<Vec<_>, _>>()?;
@@ -160,7 +163,7 @@ impl Keeper {
     }
 
     /// Up to `limit` fences at which a raise or a reset is under way. It doesn't read the ledger, so it also
-    /// answers while the store is unreachable.
+    /// answers while the ledger is unreachable.
     #[must_use]
     pub fn waiting(&self, limit: usize) -> Vec<FenceView> {
         let mut names = BTreeSet::new();
@@ -172,7 +175,7 @@ impl Keeper {
         let views = names
             .iter()
             .map(|name| self.fences.view(name.to_string(), None, self.clock));
-        // A fence that has come to rest meanwhile shows no token without the ledger.
+        // If a fence has finished its change meanwhile, only the ledger would give its token. Skip such a fence.
         views.filter(|view| view.highest.is_some()).collect()
     }
 
@@ -254,7 +257,7 @@ impl Keeper {
         }
     }
 
-    /// The same, but it changes nothing if the highest token is no longer `expected`.
+    /// Like [`Keeper::reset`], but it changes nothing if the highest token is no longer `expected`.
     pub(crate) async fn reset_from(
         self: &Arc<Self>,
         request: ResetRequest,
@@ -313,7 +316,7 @@ impl Keeper {
         Ok(ResetOutcome::Done(before))
     }
 
-    /// See [`super::floors::FloorWriter::reset`].
+    /// Sets a floor, the lowest valid token where marks were forgotten. See [`super::floors::FloorWriter::reset`].
     pub(crate) fn reset_floor(
         &self,
         floor: &Floor,
@@ -328,7 +331,7 @@ impl Keeper {
         Ok(before)
     }
 
-    /// Waits until the fence has the store's mark, which other gates may have changed.
+    /// Waits until the fence has the ledger's mark, which other gates may have changed.
     async fn fetch_mark(
         self: &Arc<Self>,
         fence: &Fence<'_>,
@@ -353,12 +356,12 @@ impl Keeper {
             .map(|(_, mark)| mark))
     }
 
-    /// The view for a mark that was read a moment ago. A change that was saved since may have left only its token in
-    /// the table, so the ledger is read again then.
+    /// The view of a fence whose `mark` was read from the ledger a moment ago. If a change was saved since, the table
+    /// may have only its token, so the ledger is read again.
     fn present_view(&self, resource: String, mark: Option<Mark>) -> Result<FenceView, LedgerError> {
         let view = self.fences.view(resource, mark, self.clock);
         let read = mark.map(|mark| mark.token);
-        // After the view, because a change that is missing there has ended before it.
+        // Check after building the view. A change that the view doesn't show as under way has ended by then.
         if view.highest != view.mark || !self.fences.has_changed(&view.resource, read) {
             return Ok(view);
         }
@@ -391,7 +394,7 @@ impl FenceSet {
         names
     }
 
-    /// Whether the table knows a later mark than this one.
+    /// Whether the table knows a later mark than `read`, which came from the ledger.
     fn has_changed(&self, resource: &str, read: Option<Token>) -> bool {
         self.get(resource).is_some_and(|fence| {
             let slot = fence.active();

@@ -1,5 +1,8 @@
-//! Requests that are woken when this instance's ownership lapses. The list has several parts, so that cores
-//! don't wait for each other at one lock. Ownership can only lapse if several instances can own the marks.
+//! Tracks whether this instance may admit writes, and wakes all requests when it no longer may.
+//!
+//! If several instances share the marks, each *owns* them only under a lease. When the lease expires, every request
+//! under way must stop, because another instance may take over. The list of wakers has a shard for each thread, so
+//! that cores don't contend for one lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,9 +13,9 @@ use parking_lot::Mutex;
 use crate::base::per_thread::{CachePadded, PerThread};
 use crate::marks::ledger::Ledger;
 
-/// Whether this instance owns the fences, how often that has lapsed, and the wakers.
+/// Whether this instance owns the fences, how often that ownership has expired, and the requests to wake when it does.
 pub(crate) struct Ownership {
-    /// `None` if ownership can't lapse. Then it is never checked.
+    /// The ledger that grants the lease. `None` if ownership can't expire, and then it is never checked.
     leased_from: Option<Arc<dyn Ledger>>,
     expiries: Arc<AtomicU64>,
     shards: PerThread<Arc<CachePadded<WakerShard>>>,
@@ -25,7 +28,7 @@ struct WakerShard {
     wakers: Mutex<Vec<Option<Waker>>>,
 }
 
-/// A place in the list of wakers. Dropping it frees the place.
+/// A slot in the list of wakers, for a request that must stop when ownership expires. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct ExpiryWaiter {
     epoch: u64,
@@ -59,7 +62,7 @@ impl Ownership {
         self.leased_from.as_ref().is_none_or(|ledger| ledger.owned())
     }
 
-    /// How often ownership has lapsed so far; 0 if it can't. A lapse ends everything that began before it.
+    /// How often ownership has expired so far; 0 if it can't. An expiry ends everything that began before it.
     #[inline]
     pub(super) fn expiries(&self) -> u64 {
         match self.is_leased() {
@@ -69,12 +72,12 @@ impl Ownership {
         }
     }
 
-    /// A waiter that is ready when ownership lapses. `None` if that can't happen.
+    /// A waiter that is ready when ownership expires. `None` if that can't happen.
     pub(crate) fn expiry_waiter(&self) -> Option<ExpiryWaiter> {
         self.is_leased().then(|| self.waiter_since(self.expiries()))
     }
 
-    /// A place for a request that began when there had been `epoch` lapses.
+    /// A waiter for a request that began when ownership had expired `epoch` times.
     pub(super) fn waiter_since(&self, epoch: u64) -> ExpiryWaiter {
         ExpiryWaiter {
             epoch,
@@ -83,12 +86,12 @@ impl Ownership {
         }
     }
 
-    /// Counts a lapse, and wakes all requests.
+    /// Counts an expiry, and wakes all requests.
     pub(super) fn wake_all(&self) {
-        // Before the wakers are taken, so that a request that registers afterwards sees the lapse.
+        // Count before reading the wakers, so that a request that registers afterwards sees the expiry.
         self.expiries.fetch_add(1, Ordering::AcqRel);
         for shard in self.shards.iter() {
-            // A place stays taken until its waiter is dropped, which would otherwise free another waiter's place.
+            // Clone the wakers and leave their slots taken. A dropped waiter clears its slot, which must still be its own.
             let wakers: Vec<Waker> = shard.0.wakers.lock().iter().flatten().cloned().collect();
             wakers.into_iter().for_each(Waker::wake);
         }
@@ -96,10 +99,10 @@ impl Ownership {
 }
 
 impl ExpiryWaiter {
-    /// Ready once ownership has lapsed since the request began.
+    /// Ready once ownership has expired since the request began.
     pub fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut shard = self.shard.0.wakers.lock();
-        // Under the lock under which a lapse takes the wakers, so that no lapse is missed.
+        // Check while holding the wakers' mutex. Otherwise the lease could end between the check and the registration.
         if self.shard.0.expiries.load(Ordering::Acquire) != self.epoch {
             return Poll::Ready(());
         }

@@ -1,4 +1,8 @@
-//! The way of a raise or a reset to the ledger, and of the ledger's answer back to the machine.
+//! Sends a raise or a reset to the ledger to make it durable, and gives the ledger's response to the resource's state
+//! machine. This happens after the older writes have settled, and before the first request with the new token is sent.
+//!
+//! A single gate's ledger simply stores the mark. A ledger that several active gates share first waits for the other
+//! gates, and its reply may have another mark than the requested one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +24,8 @@ impl Keeper {
         }
     }
 
-    /// Asks the ledger to end a change. `audit` belongs to a reset. The caller holds no lock.
+    /// Asks the ledger to finish a change. `own` is `None` for another gate's change, and `audit` belongs to a reset.
+    /// The caller holds no lock.
     pub(super) fn persist(
         self: &Arc<Self>,
         key: ResourceKey,
@@ -45,7 +50,7 @@ impl Keeper {
         }
     }
 
-    /// Only a shared ledger has a reply.
+    /// Handles the ledger's response to a change. Only a shared ledger gives a reply; a single gate's gives `Ok(None)`.
     fn durable(self: &Arc<Self>, key: ResourceKey, result: Result<Option<JoinResponse>, LedgerError>) {
         let fence = &self.fences.at(key).expect("a shut fence stays in the table");
         let mut slot = fence.active();
@@ -104,7 +109,7 @@ fn change(name: Arc<str>, own: RequestedChange, audit: Option<ResetAudit>) -> Ma
     }
 }
 
-/// Counts the raises that the ledger has refused, and has not taken since.
+/// Counts the raises that the ledger has failed to store, and has not stored since.
 #[derive(Default)]
 pub(super) struct UnstoredRaises(AtomicUsize);
 
@@ -116,8 +121,8 @@ impl UnstoredRaises {
     fn record(&self, name: &str, was_unstored: bool, error: Option<LedgerError>) {
         match (was_unstored, error) {
             (false, Some(error)) => {
-                // Only for the first of several raises that fail together.
-                // The end of a tenure has its own line in the log.
+                // Log only the first of several raises that fail together. The loss of the ownership has its own line
+                // in the log.
                 if self.0.fetch_add(1, Ordering::AcqRel) == 0 && !matches!(error, LedgerError::NotOwner) {
                     tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the gate can save it");
                 }

@@ -1,4 +1,7 @@
-//! What a request learns from its fences without a wait: a [`Flight`] if its tokens are open, or a refusal.
+//! The fast path of admission, and the other checks of a request that never wait.
+//!
+//! Nearly every request has the current token of each of its resources. It then gets its [`Flight`], the right to be
+//! sent, from [`Keeper::quick`]. Any other request takes the slow path, [`Keeper::admit`].
 
 use std::slice;
 use std::sync::Arc;
@@ -10,8 +13,8 @@ use super::flight::Flight;
 use crate::decide::fence::Claim;
 
 impl Keeper {
-    /// The fast path, which nearly every request takes: all its tokens are open. It takes no lock and never
-    /// waits. `None` means that the request needs [`Keeper::admit`].
+    /// The fast path: admits a request if all its tokens are current. It takes no lock and never waits. `None` means
+    /// that the request needs [`Keeper::admit`].
     #[must_use]
     pub fn quick<'k>(self: &'k Arc<Self>, claims: &[FenceClaim<'_>], write: bool) -> Option<Flight<'k>> {
         if !self.is_owner() || self.renames.blocks_any(claims) {
@@ -27,8 +30,8 @@ impl Keeper {
         Some(Flight::new(self, fence_refs?, write))
     }
 
-    /// [`Keeper::quick`] for one ask. `before` is a flight with the same claim for the same fence, if there
-    /// is one: it saves the search for the fence.
+    /// [`Keeper::quick`] for one claim. `before` is an earlier flight with the same claim for the same fence, if there
+    /// is one. It saves the lookup of the fence.
     #[must_use]
     pub fn quick_one<'k>(
         self: &'k Arc<Self>,
@@ -41,7 +44,7 @@ impl Keeper {
             .then_some(flight)
     }
 
-    /// The same for an unfenced flight that is in its final place, because moving a new flight stalls the processor
+    /// Like [`Keeper::quick_one`], but binds an unfenced flight in place, because moving a new flight stalls the processor
     /// (`cargo bench --bench peers -- redis-p16`). After `false`, the request must not be sent with that flight.
     #[inline(always)]
     #[must_use]
@@ -57,7 +60,7 @@ impl Keeper {
             && flight.bind(self, fence_claim, write, before)
     }
 
-    /// A read leaves no trace in the fences.
+    /// The fast path for a read. The read is not registered at its fences, because no raise waits for it.
     fn quick_read<'k>(self: &'k Arc<Self>, claims: &[FenceClaim<'_>]) -> Option<Flight<'k>> {
         let is_open = |fence_claim: &FenceClaim<'_>| self.fences.open_ref(fence_claim).is_some();
         match claims {
@@ -66,8 +69,8 @@ impl Keeper {
         }
     }
 
-    /// Why a request would be refused at this moment. Nothing is raised, and the call doesn't wait.
-    /// A stale token counts as a refusal at its fence. One of several active gates sees only what it has joined.
+    /// Why a request would be refused at this moment. Nothing is raised, and the call doesn't wait. A stale token counts
+    /// as a refusal at its fence. If several gates are active, each only knows the marks of the resources that it uses.
     #[must_use]
     pub fn check_claims(&self, claims: &[FenceClaim<'_>]) -> Option<AdmissionError> {
         if !self.is_owner() {
@@ -79,8 +82,8 @@ impl Keeper {
             .find_map(|(index, fence_claim)| self.fences.check_claim(fence_claim, index))
     }
 
-    /// Whether a request with these asks would start a raise or a join at this moment. This changes and counts nothing. It is
-    /// false if a lock service has to be asked first, because only a request that waits gets the answer.
+    /// Whether a request with these claims would start a raise or a join at this moment. This changes and counts nothing.
+    /// It is false if a lock service has to confirm a token first, because only a waiting request gets that response.
     pub(crate) fn would_raise(&self, claims: &[FenceClaim<'_>]) -> bool {
         let is_higher = |fence_claim: &FenceClaim<'_>| matches!(fence_claim.claim, Claim::Token(token) if Some(token) > self.fences.highest_seen(fence_claim.name));
         let raises = claims
@@ -100,7 +103,7 @@ impl Keeper {
         raises && !must_confirm()
     }
 
-    /// The raises that `start` starts share one commit, unless they have to wait for older writes.
+    /// Runs `start`. All raises that it starts share one commit of the ledger, unless they have to wait for older writes.
     pub(crate) fn raise_together(&self, mut start: impl FnMut()) {
         self.ledger.together(&mut start);
     }

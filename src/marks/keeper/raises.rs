@@ -1,7 +1,8 @@
-//! Who has last raised a resource, and whether that client has only read it since. This explains the refusals
-//! of older holders. No fence depends on it.
+//! Reports raises and resets to the log and the metrics, and remembers who has last raised each resource.
 //!
-//! Each entry names its token, so that it is never shown for another one. A shared ledger adds the raises of other gates.
+//! The refusal of an older holder can then say who has replaced it, and whether that client has only read since. No
+//! fence depends on this data. Each entry names its token, so that it is never shown for another token. A shared
+//! ledger adds the raises of other gates.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,7 +46,7 @@ impl ResourceAccess {
     }
 }
 
-/// Where a token came from.
+/// Where a token came from: who has sent it, when, and to which gate.
 #[derive(Clone, Debug)]
 pub(super) struct TokenOrigin {
     token: Token,
@@ -57,7 +58,7 @@ pub(super) struct TokenOrigin {
 }
 
 impl TokenOrigin {
-    /// What a ledger stores, if this is the origin of `token`.
+    /// The record that the ledger stores beside the mark, if this is the origin of `token`.
     pub(super) fn record_for(&self, token: Token) -> RaisedBy {
         (self.token == token).then(|| {
             Arc::new(RaiseRecord {
@@ -76,7 +77,8 @@ impl TokenOrigin {
     }
 }
 
-/// Tells a request that the offer of its join has become a raise. The join goes on without the request.
+/// Tells a request that the token which it proposed with its join has started a raise. The flag is shared, because
+/// the join goes on even if the request gives up.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ProposalFlag(Arc<AtomicBool>);
 
@@ -110,7 +112,7 @@ impl RaiseLog {
         }
     }
 
-    /// The origin of a token that comes to this gate now.
+    /// The origin of a token that arrives at this gate now.
     pub(super) fn origin(
         &self,
         token: Token,
@@ -144,8 +146,8 @@ impl RaiseLog {
         self.latest.lock().put(key, origin);
     }
 
-    /// Remembers what the ledger has stored. Only the gate of a raise knows whether a read has made it, so that gate
-    /// keeps this knowledge.
+    /// Remembers a raise that the ledger has stored. The ledger doesn't record whether a read has caused it. So if this
+    /// gate knows the same raise already, it keeps its own flag for that.
     pub(super) fn learn(&self, key: ResourceKey, record: &RaiseRecord) {
         let known = self.latest.lock().get(key);
         let same = known.filter(|known| known.token == record.token && known.raise == record.raise);
@@ -171,13 +173,13 @@ impl RaiseLog {
         self.latest.lock().get(key).map(|origin| origin.raise)
     }
 
-    /// The origin of this token, if it is the latest that is remembered.
+    /// The record of this token's origin, if it is the resource's latest remembered token.
     pub(super) fn record_for(&self, key: ResourceKey, token: Token) -> RaisedBy {
         self.latest.lock().get(key)?.record_for(token)
     }
 
-    /// Reports a new holder whose token equals the mark that the watch has set. It needs no raise, but the
-    /// log and the page have to know of it.
+    /// Reports a new holder whose token equals the mark that the watch has set. The holder needs no raise, but the
+    /// log and the admin page have to show it.
     pub(super) fn report_occupied(
         &self,
         name: &str,
@@ -216,8 +218,8 @@ impl RaiseLog {
         self.metrics.raise_by(raise, &origin.raiser);
     }
 
-    /// Reported here, and not where the operator's request is answered, since the operator may have gone. The
-    /// log escapes the operator's words.
+    /// Reports a durable reset. The handler of the operator's request can't do that, because the operator may have
+    /// disconnected. The log escapes the operator's text.
     pub(super) fn report_reset(&self, name: &str, token: Token, format: TokenFormat, audit: &ResetAudit) {
         let ResetAudit { from, reason, by } = audit;
         tracing::warn!(resource = name, from, to = %format.show(token), reason, peer = by, "{}", record::RESET);
@@ -270,7 +272,7 @@ impl RaiseLog {
     }
 }
 
-/// The operator may have gone, and was told that the reset goes on.
+/// Logs a reset that will never happen. The operator may have disconnected after being told that the reset goes on.
 pub(super) fn report_dropped_reset(name: &str, token: Token, format: TokenFormat, audit: &ResetAudit) {
     tracing::warn!(
         resource = name,

@@ -1,5 +1,7 @@
-//! A map with the latest values of some resources. It forgets the oldest entries, so that clients can't fill
-//! the memory with new names.
+//! A bounded map from resources to values, which keeps the most recently written entries. Clients can name any
+//! resource, so an unbounded map would let them fill the memory.
+//!
+//! The map has two generations. When the young one is full, it replaces the old one.
 
 use std::collections::HashMap;
 

@@ -1,10 +1,12 @@
-//! Lets the writes from before a reload count under the new names of their resources.
+//! Keeps fencing correct when a reload of the configuration renames resources. Writes from before the reload may still
+//! be under way under the old names, and new holders under the new names must wait for them.
 //!
-//! Requests after a rename are compared under their old names too. That is not enough if two resources become one: a
-//! new holder of the one would not wait for the other's writes. So a reload *links* each fence that has unsettled
-//! writes to each name that it may have now. A higher token there waits until they have settled, also if it is the mark
-//! already, and interrupts them if they take long.
-//! No mark changes by a link, so one that is too wide costs only a wait or a retry.
+//! Requests after a rename are compared under their old names too. That is not enough if two resources merge: a new
+//! holder of the first would not wait for the writes to the second. So a reload sets a *rename barrier* ([`RenameBarrier`])
+//! from each fence with unsettled writes to each name that its resource may have now. A higher token under such a name
+//! waits until those writes have settled, even if it is the mark already. If they take long, they are interrupted.
+//!
+//! A barrier changes no mark. So a barrier that covers too many names costs only a wait or a retry.
 //!
 //! The list's mutex may be taken under the lock of a fence, but never the other way round.
 
@@ -28,27 +30,27 @@ use crate::decide::fence::{Claim, ResourceKey};
 use crate::decide::rules::FenceRename;
 use crate::marks::ledger::LedgerError;
 
-/// The requests and the changes of marks that wait for writes under old names.
+/// The rename barriers of all reloads. They block requests and changes of marks until the old writes have settled.
 #[derive(Default)]
 pub(super) struct RenameBarriers {
     is_used: AtomicBool,
-    /// One for each reload whose links are not over.
+    /// One entry for each reload that still has barriers.
     all: Mutex<Vec<Arc<Mutex<ReloadBarriers>>>>,
 }
 
 #[derive(Default)]
 struct ReloadBarriers {
-    /// Each with the highest token that need not wait.
+    /// The blocked names, each with the highest token that need not wait.
     names: Vec<(NewName, Option<Token>)>,
     /// The fences that have the old writes.
     old_fences: HashSet<ResourceKey>,
     /// False while the old writes are searched for. That can take seconds, so only raises wait meanwhile.
     is_installed: bool,
-    /// The resources that were told to wait.
+    /// The resources that were told to wait. Their fences are advanced after the next poll.
     blocked: BTreeSet<Arc<str>>,
 }
 
-/// The renames of one reload. Until [`RenameTracker::install_barriers`], every change of a mark under a new name waits.
+/// Tracks the renames of one reload. Until [`RenameTracker::install_barriers`], every change of a mark under a new name waits.
 pub(crate) struct RenameTracker {
     keeper: Arc<Keeper>,
     renames: Vec<FenceRename>,
@@ -56,7 +58,7 @@ pub(crate) struct RenameTracker {
 }
 
 impl RenameBarriers {
-    /// Whether a raise to this token has to wait. Without a token, it does.
+    /// Whether a raise to this token has to wait. `None` stands for any token.
     pub(super) fn blocks_raise(&self, resource: &str, token: Option<Token>) -> bool {
         self.is_used() && self.blocks(resource, |_, passes| token.is_none() || token > passes)
     }
@@ -69,7 +71,7 @@ impl RenameBarriers {
             })
     }
 
-    /// The same for the fast path, which pays one load unless a reload has links.
+    /// Whether any of these claims has to wait. On the fast path this costs one atomic load, unless a reload has barriers.
     #[inline(always)]
     pub(super) fn blocks_any(&self, claims: &[FenceClaim<'_>]) -> bool {
         self.is_used() && self.blocks_some(claims)
@@ -86,7 +88,8 @@ impl RenameBarriers {
         self.is_used.load(Ordering::SeqCst)
     }
 
-    /// `waits` gets [`ReloadBarriers::is_installed`] and the highest token that need not wait. Each look advances the fences that wait.
+    /// Whether a barrier blocks the resource. `waits` gets [`ReloadBarriers::is_installed`] and the highest token that need not wait.
+    /// A blocked resource is recorded, so that the next poll advances its fence.
     fn blocks(&self, resource: &str, waits: impl Fn(bool, Option<Token>) -> bool) -> bool {
         let mut is_blocked = false;
         for barriers in &*self.all.lock() {
@@ -123,10 +126,10 @@ impl Keeper {
 }
 
 impl RenameTracker {
-    /// Comes before the first request under the new rules.
+    /// Starts to block changes of marks under the new names. Call this before the first request under the new rules.
     pub(crate) fn begin(keeper: Arc<Keeper>, renames: Vec<FenceRename>) -> RenameTracker {
         if keeper.doubts.has_unsettled_run() {
-            // Also if this reload forgets the old names.
+            // Add the names here, because they must count even if this reload forgets the old names.
             let new_names = renames.iter().map(|rename| rename.to.pattern.clone());
             keeper.doubts.add_new_names(new_names);
         }
@@ -143,8 +146,9 @@ impl RenameTracker {
         }
     }
 
-    /// Comes when no request begins under the old rules any more. `has_old_work` says whether one is still under way.
-    /// It returns when higher tokens wait for the old writes.
+    /// Installs the barriers, and starts a thread that polls them. Call this when no request begins under the old rules
+    /// any more. `has_old_work` says whether such a request is still under way. The call returns when higher tokens wait
+    /// for the old writes, or after [`SEARCH_WAIT_MAX`].
     pub(crate) fn install_barriers(self, has_old_work: impl Fn() -> bool + Send + 'static) {
         if self.renames.is_empty() {
             return;
@@ -158,9 +162,9 @@ impl RenameTracker {
     fn follow(&self, has_old_work: impl Fn() -> bool, installed: Sender<()>) {
         let mut barriers = self.create_barriers();
         let mut installed = Some(installed);
-        // Nothing else refers to the keeper of a tenure that has ended.
+        // Stop when the keeper's term of ownership has ended. Nothing else refers to the keeper then.
         while Arc::strong_count(&self.keeper) > 1 {
-            // Before the fences are read, because a request leaves its doubt before it ends.
+            // Check this before reading the fences, because a request records its doubt before it ends.
             let has_old_work = has_old_work();
             let blocked = self.barriers.lock().blocked.clone();
             barriers.retain_mut(|barrier| barrier.poll(has_old_work, &blocked));
@@ -185,7 +189,7 @@ impl RenameTracker {
             let Some(fence) = self.keeper.fences.at(key) else {
                 continue;
             };
-            // The rules that this reload replaces have given such writes yet another name.
+            // An earlier reload has already renamed the resource of these writes, so the fence's name is outdated.
             let is_renamed = renamed_before.contains(&key);
             name.take_if(|_| is_renamed);
             let may_fit = |rename: &&FenceRename| match &name {
@@ -200,7 +204,7 @@ impl RenameTracker {
         barriers
     }
 
-    /// Each with its name, if the fence knows it.
+    /// The fences that have unsettled writes, each with its name if the fence knows it.
     fn unsettled_fences(&self) -> HashMap<ResourceKey, Option<Arc<str>>> {
         let mut unsettled = HashMap::new();
         for entry in self.keeper.fences.table.entries() {
@@ -214,7 +218,7 @@ impl RenameTracker {
         unsettled
     }
 
-    /// Names the fences that have a mark under an old name.
+    /// Fills in the missing names by scanning the ledger's marks under the old patterns. The table has only hashes.
     fn find_names(&self, fences: &mut HashMap<ResourceKey, Option<Arc<str>>>) -> Result<(), LedgerError> {
         let prefixes = self.renames.iter().map(|rename| rename.from.pattern.prefix());
         for prefix in prefixes.collect::<BTreeSet<_>>() {
@@ -235,7 +239,7 @@ impl RenameTracker {
         Ok(())
     }
 
-    /// Replaces the holds. The fences that have waited ask again.
+    /// Replaces the blocked names. The fences that have waited check again whether they may go on.
     fn set_blocked_names(&self, names: Vec<(NewName, Option<Token>)>) {
         let mut barriers = self.barriers.lock();
         barriers.names = names;
@@ -257,7 +261,7 @@ impl Drop for RenameTracker {
     }
 }
 
-/// At an open door, no raise is under way whose end would wake them.
+/// Wakes the requests that wait at an open fence. No raise is under way there whose end would wake them.
 fn wake_blocked_requests(fence: &Fence<'_>) {
     let slot = fence.active();
     let open = slot.iter().filter(|_| !fence.door.is_shut());
@@ -268,7 +272,7 @@ fn wake_blocked_requests(fence: &Fence<'_>) {
     wakers.into_iter().for_each(Waker::wake);
 }
 
-/// A flight tells nobody of its end, unless its own fence is shut. So the links are polled.
+/// How often the barriers are polled. A write doesn't report its end unless its own fence is shut.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
 const PAGE: usize = 1000;

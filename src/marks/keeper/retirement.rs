@@ -1,7 +1,9 @@
-//! The end of a keeper whose tenure is over. It sends nothing more, and gives up the answers that it waits for.
+//! Shuts a keeper down when its *term* (its period of ownership) is over. The keeper sends nothing more, and gives up
+//! the responses that it waits for.
 //!
-//! A gate that the others have retired by mistake may keep its connections for as long as if it had not noticed.
-//! It uses that time for the answers to its writes: without them, new holders would wait for `settle_after`.
+//! Where all gates are active, the other gates can retire a healthy gate by mistake. They then wait for its
+//! `owner_ttl`, so it may keep its connections open until that has passed. The gate uses this time to receive the
+//! responses to its writes. Without them, new holders would wait for `settle_after`.
 
 use std::sync::Arc;
 use std::thread;
@@ -12,7 +14,7 @@ use crate::base::clock::boot_now;
 use crate::marks::ledger::UsageTracking;
 
 impl Keeper {
-    /// The tenure is over. The keeper does nothing more, and the timer stops too.
+    /// Stops the keeper's threads at the end of its term. Its requests end at once, or after the last responses have come.
     pub(super) fn retire(self: &Arc<Self>) {
         self.timer.stop();
         self.sweeper.stop();
@@ -38,7 +40,7 @@ impl Keeper {
                 .at(key)
                 .is_some_and(|fence| fence.door.committed() > 0)
         };
-        // A session has no last answer.
+        // Wait only for writes that end by themselves. A session has no last response.
         boot_now().plus(POLL_PERIOD) < group.reset_deadline()
             && self.work.count(&[WorkKind::Write]) > 0
             && self.in_use.keys().into_iter().any(has_committed)

@@ -1,4 +1,5 @@
-//! Tells a long-lived session that it was overtaken, also between two of its flights.
+//! Tells a long-lived session, such as a database connection, that a higher token has overtaken it or that the gate
+//! has lost its ownership. A [`Flight`] covers only one admitted request. This watch also works between two flights.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,8 +10,8 @@ use super::ownership::ExpiryWaiter;
 
 /// Watches the fences of a flight and the ownership, also after the flight has ended. One task polls it.
 ///
-/// It takes the fences' locks only after they have woken it. Otherwise all sessions of a resource would meet
-/// at one lock for each statement.
+/// It takes the fences' locks only after they have woken it. Otherwise all sessions of a resource would contend
+/// for one lock at each statement.
 #[derive(Debug)]
 pub struct SessionWatch<'k> {
     fences: FlightWatch<'k>,
@@ -26,7 +27,7 @@ struct FlagWaker {
 }
 
 impl<'k> SessionWatch<'k> {
-    /// For the session that has got this flight.
+    /// A watch for the session that has got this flight.
     #[must_use]
     pub fn of(flight: &Flight<'k>) -> SessionWatch<'k> {
         SessionWatch {
@@ -46,7 +47,7 @@ impl<'k> SessionWatch<'k> {
         self.fences.cut()
     }
 
-    /// Ready when the flight's tokens can't commit any more.
+    /// Ready when the session's tokens are no longer current, or the ownership has expired.
     pub fn poll_cut(&mut self, cx: &mut Context<'_>) -> Poll<FlightCut> {
         // Acquire: pairs with `wake`. The flag is set before the task is woken, so no wakeup is missed.
         if self

@@ -1,4 +1,8 @@
-//! The record of this gate's sessions at its backends. With it, this gate or another one can end them later.
+//! Records this gate's sessions (connections to the store) in the ledger, before their first fenced write.
+//!
+//! After a lost response or a crash, such a session is an *orphan* ([`OrphanedSession`]): its writes may still take effect, and
+//! raises wait for it. With the record, this gate or another one can end the session at the store, and *probe* whether
+//! it is gone. The results of these probes come back through [`Keeper::report_probe`].
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,25 +20,25 @@ use crate::decide::proof::{OrphanRegistry, OrphanedSession, ProbeFinding, StoreS
 use crate::decide::resource::ResourceEvent;
 use crate::marks::ledger::{LedgerError, UsageTracking};
 
-/// A session that may carry fenced writes of one keeper.
+/// A session that is recorded in the ledger, and so may carry fenced writes of one keeper.
 ///
-/// Drop it only after the connection is closed. Unless [`RecordedSession::ended`] was called, the session is a case from
+/// Drop it only after the connection is closed. Unless [`RecordedSession::ended`] was called, the session is an orphan from
 /// then on.
 #[derive(Debug)]
 pub(crate) struct RecordedSession {
     keeper: Arc<Keeper>,
     number: u64,
-    /// `None` once all is known to have settled.
+    /// `None` once all writes of the session are known to have settled.
     session: Option<StoreSession>,
     settle_after: Duration,
     doubts: Vec<(ResourceKey, Instant)>,
     ends: Vec<Instant>,
 }
 
-/// A record that is on its way to the ledger. A drop erases it.
+/// A session's record that is on its way to the ledger. Dropping this value erases the record.
 #[derive(Debug)]
 pub(crate) struct PendingSessionRecord {
-    /// It has no session yet.
+    /// Its field `session` stays `None` until the ledger has answered.
     recorded: RecordedSession,
     session: StoreSession,
     response: Option<oneshot::Receiver<Result<(), LedgerError>>>,
@@ -50,8 +54,8 @@ impl Keeper {
         sessions.map_or(Ok(()), |sessions| sessions.record_reaches(reaches))
     }
 
-    /// Records a session. No fenced write may go out on its connection before this has returned. A record that
-    /// has `begun` earlier counts if it says the same, and has not failed.
+    /// Records a session. No fenced write may go out on its connection before this has returned. `begun` is a record
+    /// from [`Keeper::begin_record`]. It is used if it has the same content, and has not failed.
     ///
     /// # Errors
     /// The ledger has failed, so the session must not write.
@@ -88,14 +92,14 @@ impl Keeper {
         outcome
     }
 
-    /// Gives a session's record to the ledger, and doesn't wait. [`Keeper::record`] has to follow.
+    /// Submits a session's record to the ledger, and doesn't wait. The caller has to pass the result to [`Keeper::record`].
     pub(crate) fn begin_record(
         self: &Arc<Self>,
         session: StoreSession,
         settle_after: Duration,
     ) -> PendingSessionRecord {
         let number = self.doubts.next_session.fetch_add(1, Ordering::Relaxed);
-        // Without a session, a drop only erases the record.
+        // `session` stays `None` for now, so that a drop only erases the record and creates no orphan.
         let recorded = RecordedSession {
             keeper: Arc::clone(self),
             number,
@@ -120,12 +124,12 @@ impl Keeper {
         }
     }
 
-    /// The sessions in question. Whoever can look for one at its store calls [`Keeper::report_probe`].
+    /// The orphaned sessions. Code that probes for one at its store passes the result to [`Keeper::report_probe`].
     pub(crate) fn orphans(&self) -> &OrphanRegistry {
         &self.doubts.orphans
     }
 
-    /// Takes what a look at this upstream has shown, and lets the raises go on that have waited for it.
+    /// Records what a probe at this upstream has shown, and continues the raises that have waited for it.
     pub(crate) fn report_probe(
         self: &Arc<Self>,
         upstream: &str,
@@ -140,7 +144,7 @@ impl Keeper {
         }
     }
 
-    /// The same for findings that come from no single look of this gate.
+    /// Like [`Keeper::report_probe`], for findings that don't come from a single probe of this gate.
     pub(crate) fn report(
         self: &Arc<Self>,
         findings: impl IntoIterator<Item = (Arc<OrphanedSession>, ProbeFinding)>,
@@ -157,7 +161,7 @@ impl Keeper {
         }
     }
 
-    /// Ends the doubts that have proof, and lets held fences go on.
+    /// Ends the doubts that have proof, and advances the fences that orphans have blocked.
     pub(crate) fn close_orphans(self: &Arc<Self>) {
         let blocked = self.doubts.close_orphans(|key, until| {
             if let Some(fence) = self.fences.at(key) {
@@ -191,14 +195,15 @@ impl RecordedSession {
         Arc::ptr_eq(&self.keeper, keeper)
     }
 
-    /// No more writes go out on the connection, and each one was answered, or given to [`super::Flight::lose_in`].
+    /// Marks an orderly end. No more writes may go out on the connection. Each earlier write must have been answered, or
+    /// given to [`super::Flight::lose_in`].
     pub(crate) fn ended(mut self) {
         if self.doubts.is_empty() {
             self.session = None;
         }
     }
 
-    /// A reload may have raised `settle_after` since the record was made.
+    /// Extends the session's `settle_after`, because a reload may have raised it since the record was made.
     pub(super) fn lasts_at_least(&mut self, settle_after: Duration) {
         self.settle_after = self.settle_after.max(settle_after);
     }

@@ -1,7 +1,8 @@
-//! A thread that finds the marks that nobody has used for their `forget_after`.
+//! A background thread that forgets the marks which no request has used for their rule's `forget_after`. Each is
+//! replaced by a *floor*: the lowest valid token for all resources of a pattern that have no mark.
 //!
-//! Requests read no clock. The thread looks at each passing mark [`POLLS`] times in that time, and the door
-//! says whether it was used since the last look. The table has no names, so the thread keeps them.
+//! Requests read no clock. Instead the thread polls each such mark [`POLLS`] times during `forget_after`, and a flag
+//! in the fence says whether it was used since the last poll. The table has no names, so the thread keeps them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -19,7 +20,7 @@ use crate::decide::rules::ForgetPolicy;
 use crate::marks::ledger::{Floor, FloorLimit, LedgerError, Mark, UsageTracking};
 use crate::observe::paced;
 
-/// What the keeper tells the thread.
+/// The keeper's handle to the thread.
 #[derive(Debug, Default)]
 pub(super) struct IdleMarkSweeper {
     inbox: Mutex<SweeperInbox>,
@@ -29,14 +30,14 @@ pub(super) struct IdleMarkSweeper {
 #[derive(Debug, Default)]
 struct SweeperInbox {
     rules: Arc<ForgetPolicy>,
-    /// The resources that have got a mark since the thread last looked.
+    /// The resources that have got a mark since the thread last read the inbox.
     new: Vec<(Arc<str>, TokenFormat)>,
     has_thread: bool,
     is_stopped: bool,
 }
 
 impl IdleMarkSweeper {
-    /// A resource has got its first mark, or a reset may have changed its format.
+    /// Tells the thread that a resource has got its first mark, or that a reset may have changed its format.
     pub(super) fn record(&self, name: &Arc<str>, format: TokenFormat) {
         let mut inbox = self.inbox.lock();
         if !inbox.rules.is_empty() && !inbox.is_stopped {
@@ -50,12 +51,12 @@ impl IdleMarkSweeper {
         self.changed.notify_one();
     }
 
-    /// From now on marks go by these rules. If they differ from those before, the time of all marks begins again.
+    /// Sets the rules by which marks are forgotten. If they differ from the previous rules, all idle times begin again.
     pub(super) fn forget_by(self: &Arc<Self>, keeper: &Arc<Keeper>, rules: &Arc<ForgetPolicy>) {
         keeper.token_order.set_rules(rules);
         if let UsageTracking::Shared(group) = keeper.ledger.footprint().usage_tracking {
             keeper.fences.eager_releases.set_rules(rules);
-            // Only the store knows whether another gate uses a mark.
+            // Only the shared ledger knows whether another gate uses a mark, so it does the forgetting.
             return group.set_forgetting_rules(Arc::clone(rules));
         }
         let mut inbox = self.inbox.lock();
@@ -110,21 +111,21 @@ fn run(keeper: &Weak<Keeper>, sweeper: &IdleMarkSweeper) {
 #[derive(Default)]
 struct SweepState {
     rules: Arc<ForgetPolicy>,
-    /// Whether the marks that the store had before are in `groups`.
+    /// Whether the marks that the ledger already had are in `groups`.
     has_read_ledger: bool,
-    /// The passing marks, by their `forget_after`.
+    /// The marks that can be forgotten, grouped by their `forget_after`.
     groups: BTreeMap<Duration, SweepGroup>,
 }
 
 struct SweepGroup {
-    /// When the last look has ended.
+    /// When the last poll has ended.
     polled_at: Instant,
     marks: BTreeMap<Arc<str>, TrackedMark>,
 }
 
 struct TrackedMark {
     format: TokenFormat,
-    /// How many looks in a row have seen the mark without a use between them.
+    /// How many polls in a row have seen the mark without a use between them.
     polls: u8,
 }
 
@@ -173,7 +174,7 @@ impl SweepState {
     }
 }
 
-/// Takes out the marks that would move their floor by more than `max_step`.
+/// Removes from `idle` the marks that would raise their floor by more than `max_step`, so that they are kept.
 fn exclude_large_steps(
     keeper: &Keeper,
     rules: &ForgetPolicy,
@@ -208,7 +209,7 @@ fn each_mark(keeper: &Keeper, prefix: &str, mut take: impl FnMut(String, Mark)) 
 }
 
 impl SweepGroup {
-    /// Looks at each mark. Returns those whose time is over, each with the floor that it needs.
+    /// Polls each mark. Returns those that have been idle for long enough, each with the floor that it needs.
     fn poll(&mut self, fences: &FenceSet, rules: &ForgetPolicy) -> Vec<(Arc<str>, Floor)> {
         let (mut idle, raised_at_ms) = (Vec::new(), wall_ms());
         self.marks.retain(|name, tracked| {
@@ -249,7 +250,7 @@ impl SweepGroup {
             if inbox.is_stopped || !Arc::ptr_eq(&inbox.rules, rules) {
                 break;
             }
-            // Raises wait for a deletion, so it is small. But marks must go faster than they come.
+            // Raises wait for a deletion, so a batch is small. But marks must be deleted faster than new ones arrive.
             let arrived = inbox.new.len() - std::mem::replace(&mut arrived_before, inbox.new.len());
             drop(inbox);
             let (batch, rest) = idle.split_at((BATCH_MIN + 2 * arrived).min(BATCH_MAX).min(idle.len()));
@@ -266,11 +267,11 @@ impl SweepGroup {
     }
 }
 
-/// A mark goes after this many looks without a use. So it stays up to a quarter longer than `forget_after`.
+/// A mark is forgotten after this many polls without a use. So it stays up to a quarter longer than `forget_after`.
 const POLLS: u8 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 const BATCH_MIN: usize = 500;
 const BATCH_MAX: usize = 16_384;
-/// For each page, etcd visits all keys that follow it.
+/// The number of marks in one read of the ledger. It is large, because etcd visits all later keys for each page.
 const PAGE: usize = 100_000;

@@ -1,4 +1,4 @@
-//! What only the keeper's locks and its clock can get wrong. `tests/models` checks its decisions.
+//! Tests of what only the keeper's locks and its clock can get wrong. `tests/models` checks its decisions.
 
 use std::task::{Context, Waker};
 
@@ -17,7 +17,7 @@ const CLAIM: FenceClaim<'static> = FenceClaim {
     max_step: None,
 };
 
-/// Loses a session with one write to the resource of [`CLAIM`].
+/// Adds a lost session that has one write in doubt at the resource of [`CLAIM`].
 fn lose_session(keeper: &Keeper, number: u64, until: Instant) {
     let session = StoreSession {
         upstream: "db".into(),

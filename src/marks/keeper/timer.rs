@@ -1,5 +1,8 @@
-//! A thread that advances a fence at a given moment: at the end of a doubt, at the end of the wait after a
-//! crash, or for the next try of the ledger. It may come late, but never early. It also tidies up from time to time.
+//! The keeper's timer thread. It continues a waiting raise or reset at a given moment: when a write with a lost
+//! response counts as settled, when the wait after a crash ends, or when a failed call to the ledger is retried. It
+//! may fire late, but never early.
+//!
+//! Every few seconds the thread also drops old sessions that nothing waits for, and leaves unused resources.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,7 +14,7 @@ use super::Keeper;
 use crate::base::{Clock, Moment};
 use crate::decide::fence::ResourceKey;
 
-/// The moments that are still to come.
+/// The fences that have to be advanced later, each with its moment.
 #[derive(Debug)]
 pub struct FenceTimer {
     clock: Clock,
@@ -62,7 +65,7 @@ impl FenceTimer {
         self.changed.notify_one();
     }
 
-    /// Waits for the next fence, but at most a second, so that the thread notices when the keeper is gone.
+    /// Returns a fence that is due, or waits. It waits at most a second, so that the thread notices when the keeper is gone.
     fn next(&self) -> TimerEvent {
         let mut schedule = self.schedule.lock();
         if schedule.stopped {
@@ -86,7 +89,7 @@ enum TimerEvent {
     Stopped,
 }
 
-/// The gate leaves a resource at the second look without a use.
+/// The interval of the clean-up. The gate leaves a resource at the second clean-up without a use.
 const TIDY_AFTER: Duration = Duration::from_secs(4);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 

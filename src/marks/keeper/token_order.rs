@@ -1,7 +1,9 @@
-//! Notices tokens that don't grow across locks, while no floor refuses them yet. It only warns.
+//! Warns if the tokens of different locks don't come from one growing sequence. `forget_after` needs such a sequence:
+//! it replaces many marks by one *floor*, which would then refuse valid tokens. This check notices the problem before
+//! a floor refuses anything, and it only warns.
 //!
-//! The holders of different locks come in any order, so a lower token alone shows nothing. It counts if it begins a
-//! counter, or if a higher one came a good part of `forget_after` ago.
+//! The holders of different locks come in any order, so a lower token alone shows nothing. It is suspicious if it
+//! looks like the start of a counter, or if a higher token came at least a quarter of `forget_after` ago.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +16,7 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::fence::Claim;
 use crate::decide::rules::{ForgetPolicy, NamePattern};
 
-/// The raises below each floor that the present rules can make.
+/// The history of raises for each floor that the present rules can create.
 #[derive(Debug, Default)]
 pub(super) struct TokenOrder {
     rules: ArcSwap<ForgetPolicy>,
@@ -24,7 +26,7 @@ pub(super) struct TokenOrder {
 #[derive(Clone, Copy, Debug)]
 struct TokenHistory {
     highest: SeenToken,
-    /// An earlier `highest`, which becomes `old` when its time has passed.
+    /// An earlier `highest`, which becomes `old` after a quarter of `forget_after`.
     ageing: SeenToken,
     /// No holder should still have a token below this one.
     old: Token,
@@ -42,7 +44,7 @@ impl TokenOrder {
         self.floors.lock().clear();
     }
 
-    /// A client has raised a mark. Returns an earlier token that its token should have exceeded.
+    /// Records a client's raise. If its token is suspiciously low, returns an earlier token that it should have exceeded.
     pub(super) fn record_raise(&self, fence_claim: &FenceClaim<'_>) -> Option<Token> {
         let Claim::Token(token) = fence_claim.claim else {
             return None;
@@ -103,7 +105,7 @@ const FIRST_OF_A_COUNTER: Token = Token(1);
 mod tests {
     use super::{Duration, Instant, SeenToken, Token, TokenHistory};
 
-    /// The tokens that get a warning. Each comes at its minute.
+    /// The tokens that get a warning. Each raise is a pair of its time in minutes and its token.
     fn warned(raises: &[(u64, u128)]) -> Vec<u128> {
         let start = Instant::now();
         let mut all = raises.iter().map(|&(minute, token)| SeenToken {
@@ -124,7 +126,7 @@ mod tests {
     fn counters_of_single_locks_are_noticed() {
         assert_eq!(warned(&[(0, 1), (0, 1)]), [1]);
         assert_eq!(warned(&[(0, 5), (1, 40), (16, 6), (17, 7)]), [6]);
-        // A busy lock keeps the highest token young.
+        // A busy lock renews the highest token so often that it never becomes old.
         assert_eq!(warned(&[(0, 5), (10, 40), (20, 41), (30, 42), (31, 6)]), [6]);
     }
 }

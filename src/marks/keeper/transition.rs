@@ -1,4 +1,8 @@
-//! Calls the machine of [`crate::decide::resource`]: locks the fence, reads the clock once, and answers its questions.
+//! Runs one step of a resource's pure state machine, [`crate::decide::resource`]: locks the fence, reads the clock
+//! once, and gives the machine an event.
+//!
+//! [`KeeperContext`] answers the machine's queries about the rest of the gate, such as which older writes a raise has
+//! to wait for. `effects.rs` carries out what the machine returns.
 
 use std::sync::Arc;
 
@@ -12,12 +16,12 @@ use crate::decide::proof::RaiseWait;
 use crate::decide::resource::{ResourceContext, ResourceEvent, ResourceTransition};
 
 impl Keeper {
-    /// Lets a fence go on, if it can: its timer has ended, or the last flight that it waited for.
+    /// Continues a fence's raise or reset if possible. Call this when its timer fires, or the last awaited write ends.
     pub(super) fn advance(self: &Arc<Self>, fence: &Fence<'_>) {
         self.transition(fence, ResourceEvent::Advance);
     }
 
-    /// Gives an event to a fence, unless that is at rest. The caller holds no lock.
+    /// Gives an event to a fence, unless nothing is under way there. The caller holds no lock.
     pub(super) fn transition(self: &Arc<Self>, fence: &Fence<'_>, event: ResourceEvent<TokenOrigin>) {
         let mut slot = fence.active();
         let Some(active) = slot.as_deref_mut() else { return };
@@ -27,7 +31,8 @@ impl Keeper {
         self.carry_out(fence, deferred);
     }
 
-    /// The same for a caller that holds the fence's lock. It calls [`Keeper::carry_out`] after unlocking.
+    /// Gives an event to a fence whose lock the caller holds. The caller must pass the result to [`Keeper::carry_out`]
+    /// after unlocking.
     pub(super) fn handle(
         &self,
         fence: &Fence<'_>,

@@ -1,8 +1,8 @@
-//! The number of writes in flight, and of other work that a stop waits for. Each thread counts in a place of
-//! its own, since threads that share a counter would wait for each other at each write.
+//! Counts the writes in flight, and other work that a graceful shutdown (a *stop*) waits for. Each thread has its own
+//! counters, because threads that share a counter would contend at each write.
 //!
 //! Under steady load no count ever reaches zero. So work is counted in two *rounds*: new work enters the
-//! present round, and a stop can see when the round before has ended.
+//! present round, and a stop can see when the previous round has ended.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
@@ -11,13 +11,13 @@ use crate::base::per_thread::PerThread;
 /// The kinds of work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WorkKind {
-    /// The flight of a write that ends by itself.
+    /// An admitted write that ends by itself.
     Write,
-    /// The flight of a session that moves bytes.
+    /// An admitted session that is sending bytes.
     SessionWrite,
-    /// A flight that only waits, and that ends at once when its listener closes.
+    /// An admitted write that only waits, and that ends at once when its listener closes.
     IdleWrite,
-    /// A session's statement or open transaction, with or without a flight.
+    /// A session's statement or open transaction, with or without an admitted write.
     Transaction,
     /// A request that is no fenced write.
     Request,
@@ -29,7 +29,7 @@ impl WorkKind {
     const KINDS: usize = WorkKind::Request as usize + 1;
 }
 
-/// Where one piece of work is counted.
+/// Says in which counter one piece of work has begun, so that it can be ended there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct WorkTicket {
     pub(super) work: WorkKind,
@@ -42,7 +42,7 @@ pub(crate) struct WorkCounter {
     slots: PerThread<[[WorkCounts; 2]; WorkKind::KINDS]>,
     /// The present round: 0 or 1.
     round: AtomicU8,
-    /// Set at the end of a stop: no write passes its commit point any more.
+    /// Set at the end of a stop. From then on no further write may commit to sending its last byte.
     sealed: AtomicBool,
 }
 
@@ -53,7 +53,7 @@ struct WorkCounts {
     ended: AtomicU64,
 }
 
-/// Work without a flight of its own. A stop sees it until this value is dropped.
+/// A guard for work that is no admitted write. The work is counted until the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct WorkGuard<'k> {
     counter: &'k WorkCounter,
@@ -70,7 +70,7 @@ impl Drop for WorkGuard<'_> {
 impl WorkCounter {
     #[inline]
     pub(super) fn begin(&self, work: WorkKind) -> WorkTicket {
-        // Work that reads an old number is only waited for in another round.
+        // Relaxed is enough: if this reads an outdated round, a stop only waits for the work in the other round.
         let round = self.round.load(Ordering::Relaxed);
         let ticket = WorkTicket { work, round };
         // SeqCst: see `seal`.
@@ -96,17 +96,17 @@ impl WorkCounter {
         self.count_in(kinds, &[0, 1])
     }
 
-    /// The same for the round before the present one.
+    /// Like [`WorkCounter::count`], but only for the previous round.
     fn count_earlier(&self, kinds: &[WorkKind]) -> u64 {
         self.count_in(kinds, &[usize::from(self.round.load(Ordering::Relaxed) ^ 1)])
     }
 
-    /// Makes the present round the earlier one. Work that is left of the earlier one counts as new.
+    /// Starts a new round. Work that is left from the previous round then counts as new.
     pub(crate) fn next_round(&self) {
         self.round.fetch_xor(1, Ordering::Relaxed);
     }
 
-    /// Counts work of this kind.
+    /// Counts work of this kind until the guard is dropped.
     #[inline]
     pub(crate) fn busy(&self, work: WorkKind) -> WorkGuard<'_> {
         WorkGuard {
@@ -125,7 +125,7 @@ impl WorkCounter {
         self.sealed.load(Ordering::SeqCst)
     }
 
-    /// Returns whether it was sealed before.
+    /// Keeps all further writes from committing. Returns whether the counter was sealed already.
     pub(super) fn seal(&self) -> bool {
         // A write is counted before it reads this flag, and a stop reads the counts after it has set the flag.
         // All four operations are SeqCst, so either the stop sees the write, or the write sees the flag.
@@ -153,7 +153,7 @@ mod tests {
 
     use super::{WorkCounter, WorkKind, WorkTicket};
 
-    /// At least as many as a counter has.
+    /// At least as many threads as a counter has slots.
     const PLACES: usize = 64;
     const FIRST: WorkTicket = WorkTicket {
         work: WorkKind::Write,

@@ -1,9 +1,12 @@
-//! The ledger in a folder of a local disk: one file of an embedded store, one thread that commits to it, and
-//! a lock against a second instance.
+//! The ledger in a folder on a local disk. The marks are in one file of the embedded database redb. One thread commits
+//! to it, and a file lock keeps a second gate out.
 //!
-//! It never starts from marks that may lack something that was acknowledged: a damaged file, a lost file, or
-//! a file that lacks the latest acknowledged commit is an error at the start, and the error says what to do.
-//! It also never acknowledges a change that the next start would not find, because the files were moved away.
+//! A lost mark would admit stale tokens. So the ledger refuses to open if the file is damaged or missing, or lacks the
+//! latest acknowledged commit, and the error says what to do. It also never acknowledges a change that the next start
+//! would not find because the files were moved away.
+//!
+//! A *run* is one lifetime of a gate. At its start, a run stores a *marker* that says "not stopped cleanly", and how
+//! long the next run must then wait for writes in doubt. Only a clean stop changes that.
 
 mod compaction;
 mod database;
@@ -53,13 +56,13 @@ use crate::decide::proof::UncleanRunRecord;
 #[doc(hidden)]
 pub use crate::released::names::marks::ledger::file::*;
 
-/// Marks in a folder. If it is dropped without [`Ledger::close`], it commits what is queued, and the next
-/// start takes that for an unclean stop.
+/// The marks in a folder. If this is dropped without [`Ledger::close`], it commits the queued changes, and the next
+/// start treats that as an unclean stop.
 pub struct FileLedger {
     shared: Arc<FileLedgerShared>,
     jobs: Sender<FileJob>,
     writer: Option<JoinHandle<()>>,
-    /// Whether this run had its marker when it began.
+    /// Whether this run could store its marker at its start.
     was_marked: bool,
     /// The floors at the start.
     floors: Floors,
@@ -67,20 +70,20 @@ pub struct FileLedger {
 }
 
 impl FileLedger {
-    /// Opens the store in the folder `path` and verifies all of it, or makes a store if the folder never held
-    /// one. Then it writes the marker of this run, which says that the run is not cleanly ended. The marker
-    /// has the larger of `settle_after` and the value that an unclean earlier run left.
+    /// Opens the ledger in the folder `path` and verifies all of it, or creates one if the folder never held
+    /// one. Then it writes the marker of this run, which says that the run has not stopped cleanly. The marker
+    /// has the larger of `settle_after` and the value that an unclean earlier run has left.
     ///
-    /// `on_mark` gets each mark while it is read; after an error none of them counts. `on_commit` gets the
-    /// duration of each commit.
+    /// `on_mark` gets each mark while it is read. After an error, the caller must discard them all. `on_commit` gets
+    /// the duration of each commit.
     ///
     /// A full disk is no error: the marks are read, and each change is refused until there is room.
     ///
-    /// The resources in use are recorded once a keeper has asked for [`Ledger::footprint`]. After a crash before
-    /// that, all resources wait.
+    /// The resources in use are recorded once a keeper has called [`Ledger::footprint`]. After a crash before
+    /// that, new holders of all resources wait.
     ///
     /// # Errors
-    /// [`FileOpenError`]: another instance uses the folder, or the store can't be trusted.
+    /// [`FileOpenError`]: another gate uses the folder, or the marks can't be trusted.
     pub fn open(
         path: &Path,
         settle_after: Duration,
@@ -90,8 +93,8 @@ impl FileLedger {
         FileLedger::open_as(false, path, settle_after, on_commit, on_mark)
     }
 
-    /// The same. `is_for_keeper` promises that only a keeper lets writes through, so that a run that ends before
-    /// its keeper is made has used nothing.
+    /// Like [`FileLedger::open`]. `is_for_keeper` promises that only a keeper admits writes. So a run that ends before
+    /// its keeper exists has used no resource.
     pub(crate) fn open_as(
         is_for_keeper: bool,
         path: &Path,
@@ -138,7 +141,7 @@ impl FileLedger {
 
 impl Ledger for FileLedger {
     fn submit(&self, change: MarkChange, done: CommitCallback) {
-        // Fails only if the thread has panicked. Then nothing is known of the change, and it gets no answer.
+        // This fails only if the thread has panicked. Then the change's outcome is unknown, and it gets no response.
         let _ = self.jobs.send(FileJob::Change(change, done));
         self.shared.linger.record_change();
     }
@@ -172,8 +175,8 @@ impl Ledger for FileLedger {
         }
     }
 
-    /// True if this run began without its marker. Then nothing that is fenced may be sent until it has one,
-    /// because the next start would not notice a crash.
+    /// True if this run could not store its marker at its start. No fenced write may be sent until the marker is
+    /// stored, because the next start would not notice a crash.
     fn is_leased(&self) -> bool {
         !self.was_marked
     }
@@ -204,7 +207,7 @@ impl Drop for FileLedger {
     }
 }
 
-/// Makes the first store of a folder. It has another name until it is complete.
+/// Creates the file of the marks if the folder never had one. The file has a temporary name until it is complete.
 fn make_if_never_made(folder: &LockedFolder) -> Result<(), FileOpenError> {
     if folder.holds_marks()? {
         return Ok(());
@@ -219,8 +222,8 @@ fn make_if_never_made(folder: &LockedFolder) -> Result<(), FileOpenError> {
         .map_err(|e| MarksFileError::from_write("put it in place", &e).into_open_error(&folder.marks()))
 }
 
-/// Opens and verifies the store, and begins a run. The run's marker is durable before anything else happens.
-/// Also tells how the last run has ended, and gives the floors.
+/// Opens and verifies the database, and begins a run. The run's marker is durable before anything else happens.
+/// Also returns how the last run has ended, and the floors.
 fn begin(
     mut folder: LockedFolder,
     is_for_keeper: bool,
@@ -235,7 +238,7 @@ fn begin(
             (store, head, None)
         }
         Err(full @ MarksFileError::Full(_)) => {
-            // The last run has left something to repair, and there is no room for the repair either.
+            // The database needs a repair after the last run, and the disk has no room for that. So repair it in memory.
             let (store, head) = MarksDatabase::open_read_only(MarksFile::open(&file)?, on_mark)?;
             (store, head, Some(full))
         }
@@ -296,25 +299,25 @@ fn write_marker(
     let head = store.commit(head, std::iter::empty(), None, &journal.edit(Instant::now()))?;
     let disk = store.disk();
     let declared = writer::declare(folder, &disk, &head, journal.has_begun());
-    // Carries the witness of this commit to the disk.
+    // The fsync also makes this commit's number in the file's first page durable.
     FailedCommit::after(head, declared.and_then(|()| disk.sync()))
 }
 
-/// Begins a run while the disk is full. The marks can be read, and the file has a place for the marker that
-/// needs no new room. If even that can't be written, nothing that is fenced may be sent, because the next
-/// start would not notice a crash.
+/// Begins a run while the disk is full. The marks can be read, and the file's first page has a slot for the marker
+/// that needs no new space. If even that can't be written, no fenced write may be sent, because the next start
+/// would not notice a crash.
 fn begin_without_room(writer: &mut FileWriter, full: FailedCommit) -> Result<(), MarksFileError> {
     let error = full.error.clone();
     let marker = PageMarker {
         sequence: full.attempted.as_deref().unwrap_or(&writer.head).sequence,
         settle_ms: ceil_millis(writer.marker.settle_after),
     };
-    // Set before `close_after_failure`, which would log a failed commit otherwise.
+    // Set this first. Otherwise `close_after_failure` would log a failed commit.
     writer.shared.failing.store(true, Ordering::Relaxed);
     writer.close_after_failure(full);
     let disk = writer.disk.without_fault()?;
     // If the last run has ended uncleanly with the same wait or a longer one, its marker is enough. But the
-    // journal must not count any more, because it won't have this run's uses.
+    // journal must not be trusted any more, because it will lack the resources that this run uses.
     let is_enough = !writer.head.clean && writer.head.settle_ms >= marker.settle_ms;
     let is_marked =
         is_enough && writer.folder.clear_journal_flag().is_ok() || disk.mark_unclean(marker).is_ok();

@@ -1,5 +1,7 @@
-//! Floors: what is left of forgotten marks. A floor is at least as high as each forgotten mark of the names
-//! that its pattern has.
+//! *Floors* take the place of marks that were deleted (forgotten) after their rule's `forget_after`.
+//!
+//! A floor belongs to a pattern of resource names, and is at least as high as every forgotten mark that matches the
+//! pattern. So a stale token is still refused after its resource's mark has gone.
 
 use std::sync::Arc;
 
@@ -15,18 +17,18 @@ pub(crate) struct Floor {
 }
 
 impl Floor {
-    /// Floors are told apart and sorted by this.
+    /// The key by which floors are identified and sorted.
     pub(crate) fn sort_key(&self) -> (&str, &'static str) {
         (self.pattern.as_str(), self.mark.format.as_str())
     }
 
-    /// What the audit trail has in place of a resource.
+    /// The name that the audit trail shows for this floor, in place of a resource's name.
     pub(crate) fn audit_name(&self) -> String {
         format!("floor {}", self.pattern)
     }
 }
 
-/// The floors of a store.
+/// All floors of a ledger.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Floors(Vec<Floor>);
 
@@ -39,7 +41,7 @@ impl Floors {
         self.0.is_empty()
     }
 
-    /// The highest floor that counts for this resource. As with marks, `integer` and `hex` are one kind.
+    /// The highest floor that applies to this resource. As with marks, the formats `integer` and `hex` are comparable.
     pub(crate) fn floor_for(&self, resource: &str, format: TokenFormat) -> Option<&Floor> {
         let counts = |floor: &&Floor| floor.mark.format.same_kind(format) && floor.pattern.fits(resource);
         self.0.iter().filter(counts).max_by_key(|floor| floor.mark.token)
@@ -50,7 +52,7 @@ impl Floors {
         self.find(floor).ok().map(|at| &self.0[at])
     }
 
-    /// Adds a floor, or raises the one in its place. False if that one is high enough.
+    /// Adds a floor, or raises the one with the same pattern and format. Returns false if that one is high enough.
     pub(crate) fn raise(&mut self, floor: &Floor) -> bool {
         let rises = self
             .with_same_key(floor)
@@ -72,7 +74,7 @@ impl Floors {
         self.0.binary_search_by_key(&floor.sort_key(), Floor::sort_key)
     }
 
-    /// These floors after a change.
+    /// A copy of these floors with the change applied.
     pub(crate) fn with_change(&self, change: &FloorChange) -> Floors {
         let mut next = self.clone();
         for floor in change.floors.all() {
@@ -85,14 +87,14 @@ impl Floors {
     }
 }
 
-/// A change of floors. No mark is ever gone from the store while its floor is not there.
+/// A change of floors, and the marks that it deletes. The ledger never deletes a mark before its floor is stored.
 #[derive(Clone, Debug, Default)]
 pub struct FloorChange {
     /// The floors rise to these.
     pub(crate) floors: Floors,
     /// The marks to delete, each only if it still has this token. `floors` covers them all.
     pub(crate) marks: Vec<(Arc<str>, Token)>,
-    /// An operator sets the one floor, also to a lower token. The audit trail records that.
+    /// Set if an operator resets the single floor in `floors`, which may lower it. The audit trail records that.
     pub(crate) reset: Option<ResetAudit>,
 }
 
@@ -105,7 +107,7 @@ impl FloorChange {
         }
     }
 
-    /// What the audit trail gets, if anything.
+    /// The entry that this change adds to the audit trail, if any.
     pub(super) fn audit_record(&self) -> Option<(String, &Mark, &ResetAudit)> {
         let (floor, audit) = self.floors.0.first().zip(self.reset.as_ref())?;
         Some((floor.audit_name(), &floor.mark, audit))

@@ -1,6 +1,8 @@
-//! Which idle marks may go under `max_step`. The first token of a resource can have any size while there is no floor. If
-//! such a mark lifted the floor, one wrong token would shut out all new resources. So a floor rises in steps of
-//! `max_step` too, and a mark beyond that stays.
+//! Decides which idle marks may be deleted (forgotten) if their rule has `max_step`, the limit on a token's jump.
+//!
+//! Deleting a mark raises its *floor*: the lowest token that resources without a mark accept. While there is no floor,
+//! a resource's first token can have any size. If such a mark raised the floor, one wrong token would block all new
+//! resources. So a floor also rises in steps of at most `max_step`, and a mark beyond that is kept.
 
 use std::cmp::min_by_key;
 use std::collections::BTreeSet;
@@ -10,23 +12,23 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::rules::{MarkExpiry, NamePattern};
 use crate::observe::paced;
 
-/// The idle marks of one floor whose rules have `max_step`.
+/// Computes how far one floor may rise, from the idle marks below it whose rules have `max_step`.
 pub(crate) struct FloorLimit {
     pattern: NamePattern,
     format: TokenFormat,
     max_step: u64,
-    /// `None` also after a reset to 0, which says nothing of the lock service's tokens.
+    /// The current floor. It is `None` also after a reset to 0, which says nothing about the lock service's tokens.
     floor: Option<Mark>,
-    /// The highest idle mark that requests may have brought from the floor in steps.
+    /// The highest idle mark that may have grown from the floor in valid steps.
     climbed: Option<Token>,
     idle: BTreeSet<Token>,
-    /// The resource with the highest of them.
+    /// The highest idle token, and its resource.
     highest: (Token, String),
     latest: LatestMarks,
 }
 
 impl FloorLimit {
-    /// One for each floor that limits some of these marks.
+    /// Groups the idle marks by their floor and `max_step`. Marks without a `max_step` are skipped.
     pub(crate) fn all_for<'a>(
         idle: impl Iterator<Item = (&'a str, Token, MarkExpiry<'a>)>,
         floors: &Floors,
@@ -65,7 +67,8 @@ impl FloorLimit {
         (expiry.pattern, expiry.format, expiry.max_step) == (&self.pattern, self.format, Some(self.max_step))
     }
 
-    /// Unless the floor alone lets all go: the prefix of the marks that [`FloorLimit::compare_with`] has to get.
+    /// The prefix of the marks that the caller must pass to [`FloorLimit::compare_with`]. `None` if the current floor
+    /// already allows all idle marks to be deleted.
     pub(crate) fn prefix_to_read(&self) -> Option<String> {
         (self.reached() < Some(self.highest.0)).then(|| self.pattern.prefix().to_owned())
     }
@@ -83,7 +86,7 @@ impl FloorLimit {
         }
     }
 
-    /// The highest token that may go. It warns if a mark stays.
+    /// The highest token whose marks may be deleted. Logs a warning if a mark has to be kept.
     pub(crate) fn highest_to_forget(&self) -> Option<Token> {
         let reached = self.reached();
         let (token, resource) = &self.highest;
@@ -105,8 +108,8 @@ impl FloorLimit {
     }
 }
 
-/// The latest marks below one floor. Most of them show where the lock service's tokens are now. One
-/// holder can write many resources, so each token counts once.
+/// The most recently raised marks of one floor's pattern. Most of them show where the lock service's tokens are now.
+/// One holder can write many resources, so each token counts once.
 #[derive(Default, Debug)]
 struct LatestMarks(Vec<Mark>);
 
@@ -132,11 +135,12 @@ impl LatestMarks {
         tokens.sort_unstable();
         let usual = match tokens[..] {
             [] => return None,
-            // Nothing can confirm the only mark. It goes if it is so low that its counter has just begun.
+            // No other mark can confirm a single one. It is deleted only if it is as low as a new counter's.
             [only] if is_far(only, Token(0), max_step) => return None,
             _ => tokens[(tokens.len() - 1) / 2],
         };
-        // A higher mark may have grown in steps. New resources then begin there too, and a low floor would refuse them.
+        // A higher mark may have grown in valid steps. New resources then start that high too, and with a floor more
+        // than `max_step` below, they would be refused.
         let highest_valid = *tokens.iter().rfind(|token| !is_far(**token, usual, max_step))?;
         next_floor(usual, idle, max_step).filter(|floor| is_in_reach(highest_valid, *floor, max_step))
     }

@@ -1,6 +1,8 @@
-//! The id of the marks, which `store.id` names. With it, a gate can tell a lost folder or a wrong prefix from a first start.
+//! The id of the marks, which the configuration names in `store.id`. Without it, a lost folder or a wrong etcd prefix
+//! would look like a first start, and the gate would accept stale tokens.
 //!
-//! It is a memo, so versions without that key open such marks too. A gate never writes it.
+//! The id is stored in a metadata list beside the marks, so versions without `store.id` can still open them. Only
+//! commands write the id, and never a running gate.
 
 use std::path::Path;
 use std::{fmt, io};
@@ -9,13 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{MetadataEntries, MetadataError, MetadataList, MetadataStore};
 
-/// The one entry of [`MetadataList::Id`].
+/// The id of the marks. It is the only entry of [`MetadataList::Id`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct MarksId {
     id: String,
 }
 
-/// What a folder or a prefix holds.
+/// Whether a folder or an etcd prefix has marks, and with which id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum FoundId {
     NoMarks,
@@ -23,7 +25,7 @@ pub(crate) enum FoundId {
     Id(MarksId),
 }
 
-/// Why a gate doesn't serve from a place. `wanted` is its `store.id`.
+/// Why the marks at the configured location don't match `store.id`, which is `wanted`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MarksIdError {
     #[error(
@@ -49,7 +51,7 @@ impl MarksId {
         MarksId { id: id.to_owned() }
     }
 
-    /// It begins with a word, so that no reader of YAML takes it for a number.
+    /// A new id. It begins with a word, so that no YAML parser reads it as a number.
     pub(crate) fn random() -> io::Result<MarksId> {
         let mut bytes = [0; 8];
         getrandom::fill(&mut bytes).map_err(io::Error::other)?;
@@ -66,7 +68,7 @@ impl MarksId {
         Ok(ids.remove(0))
     }
 
-    /// Whether a gate with this `store.id` may serve.
+    /// Checks that a gate with this `store.id` may serve from the marks that were found.
     pub(crate) fn check(&self, found: FoundId) -> Result<(), MarksIdError> {
         let wanted = self.clone();
         match found {
@@ -79,12 +81,12 @@ impl MarksId {
 }
 
 impl FoundId {
-    /// For marks whose memo has these entries.
+    /// The result for existing marks whose list [`MetadataList::Id`] has these entries.
     pub(crate) fn of(ids: impl IntoIterator<Item = MarksId>) -> FoundId {
         ids.into_iter().next().map_or(FoundId::NoId, FoundId::Id)
     }
 
-    /// This makes no file and takes no lock, so a gate may be running.
+    /// Reads the id in a folder. This creates no file and takes no lock, so a gate may be running.
     pub(crate) fn in_folder(path: &Path) -> Result<FoundId, MetadataError> {
         match path.join("marks").try_exists() {
             Ok(false) => Ok(FoundId::NoMarks),

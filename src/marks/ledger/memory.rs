@@ -1,4 +1,5 @@
-//! Marks in memory, lost when the process ends. For trying fencegate out, and for tests.
+//! A ledger in memory, for trying fencegate out and for tests. The marks are lost when the process ends, so after a
+//! restart stale tokens are accepted.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,8 +15,8 @@ use super::{
     scan_start,
 };
 
-/// A ledger that nothing outlives. It calls each `done` from a thread of its own, so that a caller may hold a
-/// lock in `submit` that its `done` takes.
+/// A ledger that stores nothing durably. It calls each `done` from its own thread, so that a caller of `submit` may
+/// hold a lock that its `done` takes.
 pub struct MemoryLedger {
     stored: Arc<Mutex<MemoryContents>>,
     /// `None` only while the ledger is dropped.
@@ -36,7 +37,7 @@ impl MemoryLedger {
     /// An empty ledger.
     ///
     /// # Panics
-    /// If the system gives no thread.
+    /// If the thread can't be started.
     #[must_use]
     #[allow(clippy::new_without_default)]
     pub fn new() -> MemoryLedger {
@@ -74,7 +75,7 @@ impl MemoryContents {
         Ok(())
     }
 
-    /// The floors themselves are not kept: the keeper has them for as long as this ledger lives.
+    /// The floors themselves are not stored, because the keeper has them for as long as this ledger lives.
     fn change_floors(&mut self, change: &FloorChange) -> Result<(), LedgerError> {
         if self.closed {
             return Err(LedgerError::Closed);
@@ -135,7 +136,7 @@ impl Ledger for MemoryLedger {
     }
 
     fn close(&self, _clean: bool) -> Result<(), LedgerError> {
-        // This goes through the queue, so that all changes before it are taken.
+        // This goes through the queue, so that all earlier changes are applied first.
         let (closed, response) = sync_channel(1);
         self.run(move |stored| {
             stored.lock().closed = true;

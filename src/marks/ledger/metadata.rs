@@ -1,7 +1,9 @@
-//! *Memos*: what gates must not forget beside the marks. A memo is a named list of JSON objects, which only its user
-//! understands. Each has its own file or key, at which older versions never look.
+//! *Metadata lists*: small facts that gates must keep beside the marks, such as the newest primary of a store. Each is
+//! a named list of JSON objects, which only the module that uses it interprets. Each has its own file or etcd key,
+//! which older versions never read.
 //!
-//! Memos belong to no tenure, and no request waits for one. All calls block the thread.
+//! A gate need not own the marks to use the lists, and no client's request waits for one. Reads and changes block the
+//! calling thread.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,36 +16,37 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The name of a memo.
+/// The name of a metadata list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum MetadataList {
-    /// The rules under whose names the gates have fenced.
+    /// The rules by which the gates have named resources so far.
     Names,
     /// The newest known primary of each store that fails over.
     Primaries,
-    /// When a gate last began with empty marks. It is about this place, so it is not among [`MetadataList::ALL`].
+    /// When a gate last started with no marks. This describes the location and not the marks, so it is not in
+    /// [`MetadataList::ALL`].
     Start,
-    /// The id of the marks. It is the last one, so that an import writes it after all others.
+    /// The id of the marks. This variant is last, so that an import writes it after all others.
     Id,
 }
 
-/// The entries of several memos.
+/// The entries of several metadata lists.
 pub(crate) type MetadataEntries = BTreeMap<MetadataList, Vec<Value>>;
 
-/// The memos of one store.
+/// Reads and changes the metadata lists of one ledger.
 pub(crate) struct MetadataStore {
     backend: Box<dyn MetadataBackend>,
     /// What this process has read or written last.
     latest: Mutex<MetadataEntries>,
-    /// One call at a time, so that `latest` never goes back.
+    /// Allows one call at a time, so that an older result never replaces a newer one in `latest`.
     call_lock: Mutex<()>,
 }
 
-/// Why a memo can't be read or changed.
+/// Why a metadata list can't be read or changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MetadataError {
-    /// Another try may succeed.
+    /// Another attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
     #[error(
@@ -56,18 +59,18 @@ pub(crate) enum MetadataError {
 /// The cause of a [`MetadataError::Unavailable`].
 pub(super) type MetadataBackendError = Box<dyn std::error::Error>;
 
-/// Where the texts of memos are kept.
+/// Where the encoded metadata lists are stored.
 pub(super) trait MetadataBackend: Send + Sync {
-    /// The file or the key, for people.
+    /// Names the list's file or key, for error messages.
     fn describe(&self, list: MetadataList) -> String;
-    /// The text, and its revision.
+    /// The list's text, if it exists, and its revision.
     fn get(&self, list: MetadataList) -> Result<(Option<Vec<u8>>, i64), MetadataBackendError>;
-    /// Stores the text durably. False if another process has changed the memo since this revision.
+    /// Stores the text durably. Returns false if another process has changed the list since this revision.
     fn put(&self, list: MetadataList, text: String, revision: i64) -> Result<bool, MetadataBackendError>;
 }
 
 impl MetadataList {
-    /// Those that a gate must be able to read, and that move with the marks.
+    /// The lists that a gate must be able to read, and that move with the marks.
     pub(crate) const ALL: [MetadataList; 3] =
         [MetadataList::Names, MetadataList::Primaries, MetadataList::Id];
 
@@ -90,8 +93,8 @@ impl MetadataStore {
         }
     }
 
-    /// Those in the folder of a file store. Only the process that has locked the folder may change those that
-    /// gates write.
+    /// The lists in the folder of a file ledger. Only the process that has locked the folder may change the lists
+    /// that gates write.
     pub(crate) fn in_folder(path: &Path) -> MetadataStore {
         MetadataStore::with_backend(FolderMetadata(path.to_owned()))
     }
@@ -107,7 +110,7 @@ impl MetadataStore {
         self.change(list, |_| ())
     }
 
-    /// What this process has read or written last. It doesn't block.
+    /// The entries that this process has read or written last. This call doesn't block on I/O.
     pub(crate) fn latest<T: DeserializeOwned>(&self, list: MetadataList) -> Option<Vec<T>> {
         let latest = self.latest.lock();
         latest
@@ -117,7 +120,7 @@ impl MetadataStore {
             .collect()
     }
 
-    /// Changes the entries, and gives the result. `edit` runs again if another gate was faster, or an answer was lost.
+    /// Changes the entries, and returns the result. `edit` runs again if another gate was faster, or a response was lost.
     pub(crate) fn change<T: Serialize + DeserializeOwned>(
         &self,
         list: MetadataList,
@@ -155,7 +158,7 @@ impl MetadataStore {
             .collect()
     }
 
-    /// Adds the entries of another store. So the user of a memo must expect several entries about one thing.
+    /// Merges in the entries of another ledger. So the code that uses a list must expect several entries about one thing.
     pub(crate) fn add(&self, imported: &MetadataEntries) -> Result<(), MetadataError> {
         for (list, entries) in imported {
             self.change(*list, |held: &mut Vec<Value>| {
@@ -178,7 +181,7 @@ fn encode(entries: &[Value]) -> String {
     json!({ "format": FORMAT, "sha256": checksum(&entries), "entries": entries }).to_string()
 }
 
-/// The entries of a memo's text. A memo that was never written has none.
+/// Decodes the text of a metadata list. A list that was never written has no entries.
 pub(super) fn decode<T: DeserializeOwned>(place: &str, text: Option<&[u8]>) -> Result<Vec<T>, MetadataError> {
     let Some(text) = text else { return Ok(Vec::new()) };
     let unreadable = |what: String| MetadataError::Unreadable {

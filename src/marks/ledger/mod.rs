@@ -1,5 +1,6 @@
-//! Where marks are durable. A ledger keeps the mark of each resource: the highest token whose predecessors
-//! have all settled. It decides nothing.
+//! The *ledger* stores the marks durably: in a folder, in etcd, or (for trying out) in memory. A resource's mark is the
+//! highest token whose predecessors' writes have all settled. The keeper decides on each change, and the ledger only
+//! stores it. A *floor* is the lowest token for resources whose idle marks were deleted.
 //!
 //! The contract of a [`Ledger`]:
 //! - For each submitted change the ledger calls `done` exactly once, from a thread of its own. The order is not fixed.
@@ -52,7 +53,7 @@ pub struct Mark {
     pub token: Token,
     /// How the resource's tokens are written.
     pub format: TokenFormat,
-    /// When the mark was raised, in milliseconds since 1970 on the wall clock. No promise rests on it.
+    /// When the mark was raised, in milliseconds since 1970 on the wall clock. No guarantee depends on it.
     pub raised_at_ms: u64,
 }
 
@@ -160,19 +161,19 @@ pub struct AuditEntry {
 /// The callback that gets the result of a change.
 pub type CommitCallback = Box<dyn FnOnce(Result<(), LedgerError>) + Send>;
 
-/// The change could not be made durable now. The caller must assume that it may be durable all the same.
+/// An error of a ledger. After a failed change, the caller must assume that the change may be durable all the same.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LedgerError {
-    /// There is no room on the device. The store recovers when there is some.
+    /// There is no room on the device. The ledger recovers when there is some.
     #[error("there is no room for the marks: {0}")]
     Full(String),
-    /// A write or an fsync failed. The store reads itself again before it takes another change.
+    /// A write or an fsync failed. The ledger reads its marks again before it accepts another change.
     #[error("the marks can't be saved or read: {0}")]
     Failed(String),
-    /// The store did not answer, or not in time.
+    /// The ledger's server did not answer, or not in time.
     #[error("the marks can't be reached: {0}")]
     Away(String),
-    /// Another instance owns the marks, or none does.
+    /// Another gate owns the marks, or no gate does.
     #[error("this gate does not own the marks")]
     NotOwner,
     /// The ledger is closed.
@@ -180,8 +181,8 @@ pub enum LedgerError {
     Closed,
 }
 
-/// All that a ledger holds except its floors, read while no instance used it. The default is that of a ledger that doesn't
-/// exist yet.
+/// Everything in a ledger except its floors, read while no gate used it. The default stands for a ledger that
+/// doesn't exist yet.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LedgerContents {
     /// The mark of each resource, in the byte order of the names.
@@ -192,7 +193,7 @@ pub struct LedgerContents {
     pub found: RunMarker,
 }
 
-/// [`LedgerContents`] and floors. Whoever moves marks must move the floors too.
+/// [`LedgerContents`] and the floors. Code that moves marks to another ledger must move the floors too.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LedgerSnapshot {
     pub(crate) contents: LedgerContents,
@@ -224,7 +225,7 @@ impl SettleAfter {
     }
 }
 
-/// Changes floors, and waits for the answer.
+/// Changes floors, and blocks until the ledger has answered.
 pub(crate) fn change_floors_blocking(ledger: &dyn Ledger, change: FloorChange) -> Result<(), LedgerError> {
     let (reply, response) = std::sync::mpsc::sync_channel(1);
     ledger.change_floors(change, Box::new(move |result| drop(reply.send(result))));
@@ -253,20 +254,20 @@ fn scan_start<'n>(prefix: &'n str, after: Option<&'n str>) -> Bound<&'n str> {
     }
 }
 
-/// A place where marks are durable.
+/// Durable storage for marks. The module's documentation has the contract.
 pub trait Ledger: Send + Sync + 'static {
-    /// Takes a change. Never blocks on I/O.
+    /// Queues a change. Never blocks on I/O.
     fn submit(&self, change: MarkChange, done: CommitCallback);
 
     /// Up to `limit` marks whose names start with `prefix` and come after `after`, in the byte order of the
     /// names.
     ///
     /// # Errors
-    /// [`LedgerError`] if the store can't be read now.
+    /// [`LedgerError`] if the ledger can't be read now.
     fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, LedgerError>;
 
-    /// Calls `submit` once. A ledger that can do so puts all changes that come meanwhile into one commit. So `submit`
-    /// has to be short, and must not wait for an answer of the ledger.
+    /// Calls `submit` once. If possible, the ledger puts all changes that arrive meanwhile into one commit. So `submit`
+    /// has to be short, and must not wait for a response of the ledger.
     fn together(&self, submit: &mut dyn FnMut()) {
         submit();
     }
@@ -274,30 +275,30 @@ pub trait Ledger: Send + Sync + 'static {
     /// The latest `limit` resets, the newest first.
     ///
     /// # Errors
-    /// [`LedgerError`] if the store can't be read now.
+    /// [`LedgerError`] if the ledger can't be read now.
     fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, LedgerError>;
 
-    /// The floors that the store had when this ledger was opened.
+    /// The floors that were stored when this ledger was opened.
     fn floors(&self) -> Floors {
         Floors::default()
     }
 
-    /// Takes a change of floors. Never blocks on I/O.
+    /// Queues a change of floors. Never blocks on I/O.
     fn change_floors(&self, _change: FloorChange, done: CommitCallback) {
         done(Err(LedgerError::Failed("these marks have no floors".to_owned())));
     }
 
-    /// What this ledger records besides marks. Never changes.
+    /// The interfaces for the gate's recovery record, which this ledger stores besides the marks. Never changes.
     fn footprint(&self) -> RecoveryRecord<'_> {
         RecoveryRecord::default()
     }
 
-    /// Whether the gate has to ask [`Ledger::owned`]. Never changes.
+    /// Whether the gate has to check [`Ledger::owned`] before it sends. Never changes.
     fn is_leased(&self) -> bool {
         false
     }
 
-    /// Whether other instances may own the marks. Never changes.
+    /// Whether other gates may own the marks. Never changes.
     fn is_shared(&self) -> bool {
         false
     }
@@ -307,7 +308,7 @@ pub trait Ledger: Send + Sync + 'static {
         false
     }
 
-    /// Whether this instance may let fenced bytes through at this very moment. The gate asks before each
+    /// Whether this gate may send fenced bytes at this very moment. The gate checks it before each
     /// system call that could carry the last byte of a write.
     fn owned(&self) -> bool {
         true
@@ -317,13 +318,13 @@ pub trait Ledger: Send + Sync + 'static {
     /// own wait after an earlier crash is over, and when a new configuration has a larger `settle_after`.
     ///
     /// # Errors
-    /// [`LedgerError`]: the store keeps the value that it had.
+    /// [`LedgerError`]: the ledger keeps the value that it had.
     fn note_settle_after(&self, settle_after: Duration) -> Result<(), LedgerError>;
 
-    /// Commits what is queued, and closes the store. `clean` means that nothing is in flight; the marker then
-    /// says so.
+    /// Commits the queued changes, and closes the ledger. `clean` means that no write is in flight. The ledger's
+    /// marker then tells the next run that it need not wait.
     ///
     /// # Errors
-    /// [`LedgerError`] if the marker could not be written: then the next run takes this stop for a crash.
+    /// [`LedgerError`] if the marker could not be written. The next run then treats this stop as a crash.
     fn close(&self, clean: bool) -> Result<(), LedgerError>;
 }

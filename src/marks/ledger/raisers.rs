@@ -1,4 +1,5 @@
-//! Who has brought a mark's token, for a ledger that stores this with the mark. It is only shown to people.
+//! The *raiser* of a mark: which client, operator or lock watch has brought its token, at which gate, and when. The
+//! ledger in etcd stores this with the mark. It is only shown to people, and no decision depends on it.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ pub(crate) struct RaiseRecord {
     pub(crate) token: Token,
     pub(crate) format: TokenFormat,
     pub(crate) raise: LastRaise,
-    /// The name of the gate that the token came to. A gate that doesn't share its marks has none.
+    /// The name of the gate that received the token. `None` for a gate that doesn't share its marks.
     pub(crate) gate: Option<Arc<str>>,
     pub(crate) statement: Option<Arc<ClientStatement>>,
 }
@@ -26,13 +27,13 @@ pub(crate) const LATEST_RAISES: usize = 50_000;
 
 /// A ledger that stores a [`RaiseRecord`] with each mark.
 pub(crate) trait RaiseRecorder: Send + Sync {
-    /// This gate's name for people.
+    /// This gate's display name.
     fn gate(&self) -> Arc<str>;
 
     /// [`super::Ledger::submit`], with the origin of the change's token.
     fn submit_by(&self, change: MarkChange, raised_by: RaisedBy, done: CommitCallback);
 
-    /// The origin of a resource's durable mark. It blocks the thread.
+    /// Reads the origin of a resource's durable mark. The call blocks the thread.
     fn read(&self, name: &str) -> Result<RaisedBy, LedgerError>;
 
     /// The records of the [`LATEST_RAISES`] newest marks that were loaded, the oldest first. Only the first call gets them.

@@ -1,5 +1,9 @@
-//! What a run records about itself besides marks, so that others wait less after its crash: its backends, its
-//! sessions there, and the resources that it uses.
+//! The interfaces for a gate's *recovery record*: what it stores in the ledger besides marks, so that new holders wait
+//! less after it crashes. The record has the stores that the gate writes to, its sessions there ([`SessionRecorder`]), and
+//! the resources that it uses ([`UsageRecorder`]).
+//!
+//! If several gates are active, the records of the resources in use also coordinate their raises. The keeper then calls
+//! [`GroupLedger`] instead of [`UsageRecorder`], and is called back through [`KeeperHandle`].
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
@@ -14,7 +18,7 @@ use crate::decide::proof::{
 };
 use crate::decide::rules::ForgetPolicy;
 
-/// The records that a ledger can keep. The default is none.
+/// The parts of the recovery record that a ledger supports. The default is none.
 #[derive(Clone, Copy, Default)]
 pub struct RecoveryRecord<'l> {
     pub(crate) sessions: Option<&'l dyn SessionRecorder>,
@@ -31,86 +35,87 @@ impl Debug for RecoveryRecord<'_> {
 /// How a ledger records the resources in use.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum UsageTracking<'l> {
-    /// Not at all: after a crash, all resources wait.
+    /// They are not recorded. After a crash, new holders of all resources wait.
     #[default]
     Unrecorded,
-    /// No other gate writes meanwhile.
+    /// They are recorded for the next run. No other gate is active meanwhile.
     Alone(&'l dyn UsageRecorder),
-    /// Other gates write too.
+    /// They are recorded for the other active gates.
     Shared(&'l dyn GroupLedger),
 }
 
-/// The record of a run's backends and sessions.
+/// Records the stores that this run of the gate writes to, and its sessions there.
 pub(crate) trait SessionRecorder: Send + Sync {
-    /// Adds these reaches to those of this run, before a listener can use them. It may block. After `Ok` they are
-    /// durable, or the record doesn't count as complete.
+    /// Records which resources this run can write at which stores, before a listener uses them. The call may block.
+    /// After `Ok` the reaches are durable, or else the record doesn't count as complete.
     fn record_reaches(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError>;
 
-    /// Records a session under a number that is new in this run. After `Ok` the session may write: it is durable,
-    /// or the record doesn't count as complete. Never blocks on I/O.
+    /// Records a session under a number that is new in this run. After `Ok` the session may write: its record is
+    /// durable, or else the whole record doesn't count as complete. Never blocks on I/O.
     fn record(&self, number: u64, session: StoreSession, done: CommitCallback);
 
-    /// No write of this session can take effect any more. Its record may go at any later time.
+    /// Reports that no write of this session can take effect any more. Its record may be deleted at any later time.
     fn erase(&self, number: u64);
 
-    /// Notes whether a lost session has settled, so that nobody waits for it again after a crash. A record that is never
-    /// complete has no use for this. Never blocks on I/O.
+    /// Records whether a session with a lost response has settled, so that no holder waits for it again after a crash.
+    /// A ledger whose record is never complete can ignore this. Never blocks on I/O.
     fn settle(&self, _number: u64, _has_settled: bool) {}
 
-    /// The same for [`SessionRecorder::leftovers`].
+    /// Records which parts of [`SessionRecorder::leftovers`] have settled, so that no holder waits for them again after a crash.
     fn settle_leftovers(&self, _settled: SettledParts) {}
 
-    /// What the runs before have left, if one has ended uncleanly. The store keeps it, also over another crash,
-    /// until [`SessionRecorder::drop_leftovers`], or a clean stop without [`SessionRecorder::keep_after_stop`].
+    /// The record of earlier runs, if one has ended uncleanly. The ledger keeps it, even across another crash,
+    /// until [`SessionRecorder::drop_leftovers`], or until a clean stop without [`SessionRecorder::keep_after_stop`].
     fn leftovers(&self) -> Option<UncleanRunRecord> {
         None
     }
 
-    /// Some sessions were never seen to end. So their records outlast also a clean stop, which follows.
+    /// Makes the records outlast the clean stop that follows, because some sessions were never seen to end.
     fn keep_after_stop(&self);
 
-    /// Nothing waits for the runs before any more. Never blocks on I/O.
+    /// Drops the record of earlier runs, because nothing waits for them any more. Never blocks on I/O.
     fn drop_leftovers(&self) {}
 }
 
-/// The record of the resources in use. A raise or a reset that is answered with `Ok` has joined too. No call
-/// blocks on I/O, and calls take effect in their order.
+/// Records the resources in use, for a gate that is active alone. A raise or a reset that is answered with `Ok` also
+/// joins its resource. No call blocks on I/O, and calls take effect in their order.
 pub(crate) trait UsageRecorder: Send + Sync {
-    /// After `Ok`, the next run takes the resource for one in use. `done` may be called at once.
+    /// Records that the resource is in use. After `Ok`, the next run knows that. `done` may be called at once.
     fn join(&self, id: ResourceId, done: CommitCallback);
 
-    /// All writes to the resource have settled. Its record may go at any later time, unless it joins again.
+    /// Reports that all writes to the resource have settled. Its usage record may be deleted at any later time, unless
+    /// the gate joins again.
     fn leave(&self, id: ResourceId);
 }
 
-/// A shared ledger's answer.
+/// A shared ledger's response to [`GroupLedger::join`] or [`GroupLedger::conclude`].
 #[derive(Clone, Debug)]
 pub(crate) struct JoinResponse {
     pub(crate) join_result: JoinResult,
-    /// The standing is no older than this.
+    /// The join result is no older than this moment.
     pub(crate) sent_at: Instant,
-    /// Whether the join's offer has raised the mark.
+    /// Whether the token that the join proposed has raised the mark.
     pub(crate) has_raised: bool,
-    /// Whether it has become the want instead.
+    /// Whether the proposed token was stored as a pending change instead.
     pub(crate) wrote_pending_change: bool,
     /// The mark before a raise.
     pub(crate) before: Option<Token>,
     /// See [`crate::decide::membership::Membership::has_dropped_reset`].
     pub(crate) has_dropped_reset: bool,
-    /// The origin of the standing's want, or of its mark if there is no want.
+    /// The origin of the pending change in the join result, or of the mark if no change is pending.
     pub(crate) raised_by: RaisedBy,
 }
 
 /// The callback for [`JoinResponse`].
 pub(crate) type JoinCallback = Box<dyn FnOnce(Result<JoinResponse, LedgerError>) + Send>;
 
-/// From a resource's highest token to the one that it has to be raised to, if any.
+/// Maps a resource's highest token to the token that it has to be raised to, if any.
 pub(crate) type RaiseTarget = Box<dyn Fn(MarkLevel) -> Option<MarkLevel> + Send>;
 
-/// A store that several active gates share; see [`crate::decide::membership::Membership`]. No call blocks on I/O, and calls take effect
-/// in their order. `raised_by` is the origin of the token that a call brings.
+/// A ledger that several active gates share. [`crate::decide::membership::Membership`] has the protocol for one resource. No call
+/// blocks on I/O, and calls take effect in their order. `raised_by` is the origin of the token in a call.
 pub(crate) trait GroupLedger: Send + Sync {
-    /// Comes before all other calls.
+    /// Connects the keeper for the callbacks. Call this before all other methods.
     fn attach(&self, keeper: Weak<dyn KeeperHandle>);
 
     fn join(&self, name: Arc<str>, purpose: JoinPurpose, raised_by: RaisedBy, on_response: JoinCallback);
@@ -119,7 +124,8 @@ pub(crate) trait GroupLedger: Send + Sync {
 
     fn announce(&self, name: Arc<str>, level: MarkLevel, raised_by: RaisedBy);
 
-    /// `audit` belongs to a reset. The answer can take as long as other gates need.
+    /// Completes a change of the mark, after this gate has drained. Without `own`, the change is another gate's.
+    /// `audit` belongs to a reset. The response can take as long as the other gates need to leave.
     fn conclude(
         &self,
         name: Arc<str>,
@@ -129,35 +135,36 @@ pub(crate) trait GroupLedger: Send + Sync {
         on_response: JoinCallback,
     );
 
-    /// Raises a resource that has a mark, without joining it. It tries until it succeeds.
+    /// Raises a resource that has a mark, without joining it. The ledger retries until that succeeds.
     fn raise_unjoined(&self, name: Arc<str>, target: RaiseTarget);
 
-    /// From now on marks go by these rules.
+    /// Sets the rules by which idle marks are deleted from now on.
     fn set_forgetting_rules(&self, rules: Arc<ForgetPolicy>);
 
-    /// Asks the other gates to look for a recorded session whose answer is lost.
+    /// Asks the other gates to probe a recorded session in which a response was lost.
     fn publish_lost_session(&self, number: u64, session: StoreSession, resources: Vec<ResourceId>);
 
-    /// A case has a new finding.
+    /// Checks the waiting changes again, because a probe of an orphaned session has a new finding.
     fn reconsider(&self);
 
-    /// Once the membership is over: by when its connections must be reset, on the clock of
-    /// [`crate::base::clock::boot_now`].
+    /// By when the connections to the store must be reset, once this gate's registration has ended. The moment is
+    /// on the clock of [`crate::base::clock::boot_now`].
     fn reset_deadline(&self) -> Moment;
 
     /// Whether another gate has ended or is silent, and its writes may still take effect.
     fn has_unsettled_gate(&self) -> bool;
 
-    /// Which other gates a change of this resource waits for, in words for people.
+    /// Describes which other gates a change of this resource waits for.
     fn wait_reason(&self, name: &str) -> Option<String>;
 }
 
-/// The keeper, as a [`GroupLedger`] calls it.
+/// The calls from a shared ledger ([`GroupLedger`]) back to the keeper.
 pub(crate) trait KeeperHandle: Send + Sync {
-    /// Another gate wants to change the mark.
+    /// Reports a pending change of the resource's mark, for which this gate has to drain and leave.
     fn on_pending_change(self: Arc<Self>, name: &str, pending_change: PendingChange, raised_by: RaisedBy);
 
-    /// Leaves the resources whose brief use is over, and gives the age of the youngest one that goes on.
+    /// Leaves the resources that are due for an eager release: a leave right after a new holder's requests. Returns the
+    /// age of the youngest one that still awaits its release.
     fn release_eagerly(&self) -> Option<Duration>;
 
     /// Whether a request waits for this resource.
@@ -166,19 +173,19 @@ pub(crate) trait KeeperHandle: Send + Sync {
     /// Whether an unfinished rename may have given a resource this name.
     fn is_new_name(&self, name: &str) -> bool;
 
-    /// The store has these floors. This comes before each answer that depends on them.
+    /// Reports the ledger's floors. This call comes before each response that depends on them.
     fn set_floors(&self, floors: Floors);
 
-    /// [`GroupLedger::raise_unjoined`] has raised a resource.
+    /// Reports that [`GroupLedger::raise_unjoined`] has raised a resource.
     fn on_unjoined_raise(&self, name: &str, before: Token, level: MarkLevel);
 
-    /// This gate has deleted these marks.
+    /// Reports that this gate has deleted these marks.
     fn on_marks_forgotten(&self, names: &[Arc<str>]);
 
-    /// The case of a session of [`GroupLedger::publish_lost_session`], while it is open.
+    /// The orphaned session that was passed to [`GroupLedger::publish_lost_session`] with this number, while the keeper still tracks it.
     fn lost_session_orphan(&self, number: u64) -> Option<Arc<OrphanedSession>>;
 
-    /// Another gate has looked for a lost session.
+    /// Reports the result of another gate's probe of a lost session.
     fn on_probe_finding(self: Arc<Self>, orphan: Arc<OrphanedSession>, finding: ProbeFinding);
 
     /// Whether no write of this keeper is in flight or in doubt, or in a session that was never seen to end.
@@ -187,7 +194,7 @@ pub(crate) trait KeeperHandle: Send + Sync {
     /// Whether the keeper needs [`KeeperHandle::on_mark_event`].
     fn follows_marks(&self) -> bool;
 
-    /// Some gate has written this mark, or has deleted it.
+    /// Reports that some gate has written this mark, or has deleted it.
     fn on_mark_event(&self, name: &str, exists: bool);
 
     fn orphans(&self) -> &OrphanRegistry;

@@ -1,5 +1,5 @@
-//! The ledger of a standby instance: it holds nothing, takes nothing, and says that this instance does not
-//! own the marks.
+//! The placeholder ledger of a standby gate, which waits until it can take over the marks in etcd. It has no marks,
+//! refuses every change, and reports that this gate is not the owner. So the gate admits no fenced write.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::{AuditEntry, CommitCallback, Ledger, LedgerError, MarkChange, NamedMa
 #[doc(hidden)]
 pub use crate::released::names::marks::ledger::vacant::*;
 
-/// The ledger of an instance that owns no store.
+/// The ledger of a gate that doesn't own the marks.
 #[derive(Clone, Copy, Debug)]
 pub struct StandbyLedger;
 

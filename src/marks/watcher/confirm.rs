@@ -1,5 +1,7 @@
-//! Asks a lock service whether tokens are those of the present holders. Questions that wait at the same time
-//! share one request. No answer is cached: a new holder must never be refused for an old answer.
+//! The feature `confirm`: before a new token raises a mark, this task asks the lock service whether the lock's current
+//! holder has that token. Queries that wait at the same time share one request.
+//!
+//! No response is cached, because a new holder must never be refused on the basis of an old response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use crate::base::Token;
 use crate::base::backoff::Backoff;
 use crate::locks::{LockError, LockObserver, LockState};
 
-/// Does the holder of this lock have this token?
+/// A query whether the holder of this lock has this token. If it is dropped, the token stays unconfirmed.
 #[derive(Debug)]
 pub struct ConfirmQuery {
     pub lock: String,
@@ -20,15 +22,15 @@ pub struct ConfirmQuery {
     pub response: oneshot::Sender<bool>,
 }
 
-/// Answers questions until the task is ended.
+/// Answers queries until the task is dropped.
 pub async fn run(service: Arc<WatchedService>, mut queries: mpsc::Receiver<ConfirmQuery>) {
     let (mut observer, mut open) = (None, Vec::new());
     let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);
     loop {
-        // Without questions it asks about no lock. That keeps the connection and the service's health fresh.
+        // With no queries, this reads an empty list of locks. That keeps the connection and the health metric fresh.
         let began = Instant::now();
         let mut outcome = answer_queries(&service, &mut observer, &mut open).await;
-        // A failure that comes at once is mostly a connection that the service has closed since its last use.
+        // An immediate failure usually means that the service has closed the idle connection, so retry once.
         if outcome.is_err() && began.elapsed() < AT_ONCE {
             outcome = answer_queries(&service, &mut observer, &mut open).await;
         }
@@ -36,7 +38,7 @@ pub async fn run(service: Arc<WatchedService>, mut queries: mpsc::Receiver<Confi
         open.clear();
         match outcome {
             Ok(()) => retry.reset(),
-            // The questions that come meanwhile share the next attempt.
+            // The queries that arrive meanwhile share the next attempt.
             Err(_) => sleep(retry.next()).await,
         }
         let _is_quiet = timeout(QUIET_MAX, queries.recv_many(&mut open, super::QUERIES_MAX)).await;
@@ -45,7 +47,7 @@ pub async fn run(service: Arc<WatchedService>, mut queries: mpsc::Receiver<Confi
     }
 }
 
-/// Answers the questions, which are sorted by their locks. Those without an answer stay in `open`.
+/// Answers the queries, which must be sorted by their locks. After an error, the remaining ones stay in `open`.
 async fn answer_queries(
     service: &WatchedService,
     observer: &mut Option<Box<dyn LockObserver>>,
@@ -88,7 +90,8 @@ async fn answer_queries(
     }
 }
 
-/// Answers the questions about the first lock, if the service judges tokens itself. Its watch needs no hint then.
+/// Answers the queries about the first lock, if the service can verify tokens itself. Returns false if it can't. The
+/// watch of such a service needs no list of confirmed holders.
 async fn judge(observer: &mut dyn LockObserver, open: &mut Vec<ConfirmQuery>) -> Result<bool, LockError> {
     let Some(same) = open.chunk_by(|a, b| a.lock == b.lock).next() else {
         return Ok(false);

@@ -1,8 +1,11 @@
-//! Connects the lock services of the configuration with the fences. `watch.rs` raises a mark when its holder
-//! is gone, and `confirm.rs` asks whether a new token is the present holder's. `rollback.rs` notices a
-//! service that was restored, and `reset_plan.rs` plans the reset after that.
+//! Connects the configuration's lock services, which issue the tokens, with the fences:
 //!
-//! All this runs on one thread of its own, so a slow service delays no request that doesn't need it.
+//! - `watch.rs` raises a mark when its lock's holder is gone.
+//! - `confirm.rs` checks that a new token belongs to the lock's current holder.
+//! - `rollback.rs` detects a service whose tokens went back, as after a restore.
+//! - `reset_plan.rs` plans the reset of the marks after that.
+//!
+//! The tasks run on their own thread, so a slow service delays no request that doesn't need it.
 
 mod confirm;
 mod reset_plan;
@@ -37,39 +40,39 @@ pub use crate::released::names::marks::watcher::*;
 pub struct LockWatcher {
     services: Arc<WatchedServices>,
     current_keeper: Arc<CurrentKeeper>,
-    /// The first message starts the work, and the end of the channel stops it.
+    /// The first message on the channel starts the tasks, and closing the channel stops them.
     thread: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
 #[derive(Debug)]
 struct WatchedServices(Vec<(Arc<WatchedService>, mpsc::Sender<ConfirmQuery>)>);
 
-/// One lock service.
+/// One lock service, and the state that its tasks share.
 #[derive(Debug)]
 pub(crate) struct WatchedService {
     pub(crate) config: LockServiceConfig,
     metrics: Arc<Metrics>,
     /// For each lock, the resources that it guards and that have a mark.
     guarded: Mutex<HashMap<String, BTreeMap<Box<str>, GuardedResource>>>,
-    /// Holders that were confirmed, and that the watch may not have seen.
+    /// For each lock, the token of a holder that was confirmed, and that the watch may not have seen.
     confirmed: Mutex<HashMap<String, Token>>,
-    /// For each [`ServiceTask`], why its last question failed.
+    /// For each [`ServiceTask`], why its last request has failed.
     errors: Mutex<[Option<String>; 2]>,
     evidence: Mutex<RollbackEvidence>,
     /// See [`WatchedService::restart_watch`].
     restart: Notify,
 }
 
-/// What the watch knows of a resource whose fence may be away.
+/// What the watch knows about a resource, even while this gate has not joined it.
 #[derive(Clone, Copy, Debug, Default)]
 struct GuardedResource {
-    /// News of the lock below this token can't raise the mark.
+    /// The mark has this token, or a raise to it was already requested. Only an event above it can raise the mark.
     known_to: Option<Token>,
     /// See [`TokenIssuers::is_unheld`].
     is_unheld: bool,
 }
 
-/// Who asks a service. Each has a client of its own.
+/// A task that sends requests to a lock service. Each has its own client.
 #[derive(Clone, Copy)]
 enum ServiceTask {
     Watch,
@@ -77,10 +80,10 @@ enum ServiceTask {
 }
 
 impl LockWatcher {
-    /// Makes the thread, which does nothing before [`LockWatcher::start`].
+    /// Spawns the thread, which does nothing before [`LockWatcher::start`].
     ///
     /// # Errors
-    /// The system refuses a thread or a runtime.
+    /// If the thread or its runtime can't be created.
     pub fn new(
         configs: &[LockServiceConfig],
         current_keeper: &Arc<CurrentKeeper>,
@@ -110,13 +113,13 @@ impl LockWatcher {
         })
     }
 
-    /// From now on the fences use these services, in place of those before.
+    /// Starts the tasks. From now on the fences use these services, in place of those of the previous configuration.
     pub fn start(&self) {
         let issuers = self
             .thread
             .is_some()
             .then(|| Arc::clone(&self.services) as Arc<dyn TokenIssuers>);
-        // This comes before the marks are read, so that no new resource is missed.
+        // Do this before the watch reads the marks, so that it misses no new resource.
         self.current_keeper.set_issuers(issuers);
         if let Some((start, _)) = &self.thread {
             let _has_started_before = start.try_send(());
@@ -188,7 +191,7 @@ impl TokenIssuers for WatchedServices {
         match self.of(resource).and_then(|(service, queries_sender)| {
             Some((service.config.names.lock_of(resource)?, queries_sender))
         }) {
-            // A full queue drops the question, and the request gets 503.
+            // A full queue drops the query, and the request gets 503.
             Some((lock, queries_sender)) => drop(queries_sender.try_send(ConfirmQuery {
                 lock,
                 token,
@@ -245,23 +248,23 @@ impl WatchedService {
             .collect()
     }
 
-    /// The sign that its tokens went back, if there is one.
+    /// The symptom which shows that this service's tokens went back, if there is one.
     pub(crate) fn rollback_symptom(&self) -> Option<String> {
         self.metrics.locks.went_back(&self.config.name)
     }
 
-    /// Makes the watch forget the holders that it has seen. The end of one from before a restore would raise its
-    /// marks again.
+    /// Restarts the watch, so that it forgets the holders that it has seen. Otherwise the end of a holder from before
+    /// a restore would raise that holder's marks again.
     pub(crate) fn restart_watch(&self) {
         self.confirmed.lock().clear();
         self.restart.notify_waiters();
     }
 
-    /// Notes that a resource has a mark. `highest` is its highest token, if that was just read.
+    /// Records that a resource has a mark. `highest` is its highest token, if that was just read.
     fn remember(&self, resource: &str, highest: Option<Token>) {
         if let Some(lock) = self.config.names.lock_of(resource) {
             let mut guarded = self.guarded.lock();
-            // After a reset, the token is lower than the known one.
+            // Overwrite the known token even with a lower one, because a reset may have lowered the mark.
             guarded
                 .entry(lock)
                 .or_default()
@@ -281,7 +284,7 @@ impl WatchedService {
         }
     }
 
-    /// The client in `slot`. It is made anew if there is none, because its files may have been repaired.
+    /// The client in `slot`. If there is none, each call tries to create it, because its files may have been repaired.
     fn observer<'s>(
         &self,
         slot: &'s mut Option<Box<dyn LockObserver>>,
@@ -297,7 +300,8 @@ impl WatchedService {
         Ok(&mut **slot.insert(observer))
     }
 
-    /// What an observer lists and watches. For one lock, the gate may have no right to the keys of longer names.
+    /// The key prefix that an observer lists and watches. For a single lock, it excludes the keys of locks with longer
+    /// names, because the gate may have no permission for them.
     fn prefix(&self) -> String {
         let names = &self.config.names;
         match names.is_one_lock() && self.config.url.has_keys_below_names() {
@@ -306,7 +310,8 @@ impl WatchedService {
         }
     }
 
-    /// The service is up while no task fails. Otherwise the metric would follow the task that asked last.
+    /// Records a task's outcome for the health metric. The service counts as up only while no task fails. Otherwise
+    /// the metric would follow the task that has finished last.
     fn record_outcome<T>(&self, task: ServiceTask, outcome: &Result<T, LockError>) {
         let mut errors = self.errors.lock();
         errors[task as usize] = outcome.as_ref().err().map(ToString::to_string);
@@ -317,5 +322,5 @@ impl WatchedService {
 
 /// How many marks are read at a time.
 const PAGE: usize = 10_000;
-/// More than the fences of one request.
+/// The capacity of the queue of queries. It is more than the fences of one request.
 const QUERIES_MAX: usize = 16 * 1024;

@@ -1,5 +1,8 @@
-//! Compares marks and floors with what their lock service says now. A mark is always read before the service is
-//! asked, and no answer is older than its question. So a hand-over in between can't make a mark look too high.
+//! Compares marks and floors with the current tokens of their lock service, and plans how far a reset has to lower
+//! them. That is needed after the service's tokens went back, as after a restore from a backup.
+//!
+//! A mark is always read before the service is queried, and no response is older than its request. So a lock that
+//! changes hands in between can't make a mark look too high. A *ceiling* is a token that no valid mark is above.
 
 use std::panic::resume_unwind;
 
@@ -12,23 +15,23 @@ use crate::marks::keeper::Keeper;
 use crate::marks::ledger::{Floor, LedgerError};
 use crate::net::task;
 
-/// So many threads read marks side by side.
+/// How many threads read marks in parallel.
 const READERS: usize = 16;
 
 /// Resources, each with its highest token.
 pub(crate) type HighestTokens = Vec<(String, Token)>;
 
-/// What a reset of the service would lower, each with its new token. `None` means that it has to stay.
+/// The marks and floors that are too high, each with the token to reset it to. `None` means that it has to stay.
 #[derive(Debug, Default)]
 pub(crate) struct ResetPlan {
-    /// A mark stays if the service doesn't tell the holder's token.
+    /// Each resource with its current and its new mark. A mark stays if the service doesn't report the holder's token.
     pub(crate) marks: Vec<(String, Token, Option<Token>)>,
     /// A floor stays if it covers other resources too.
     pub(crate) floors: Vec<(Floor, Option<Token>)>,
 }
 
 impl WatchedService {
-    /// Visits the marks that this service's locks guard. It blocks the thread.
+    /// Visits the marks that this service's locks guard. The call blocks the thread.
     pub(crate) fn each_mark(
         &self,
         keeper: &Keeper,
@@ -49,7 +52,7 @@ impl WatchedService {
         }
     }
 
-    /// The marks of those among these resources that this service's locks guard. It blocks the thread.
+    /// Reads the marks of these resources, except those that no lock of this service guards. The call blocks the thread.
     pub(crate) fn marks_of(
         &self,
         keeper: &Keeper,
@@ -64,7 +67,7 @@ impl WatchedService {
             }
             Ok(marks)
         };
-        // Each mark can cost a round trip.
+        // Read in parallel, because each mark can cost a round trip to the ledger.
         let parts = resources.chunks(resources.len().div_ceil(READERS).max(1));
         std::thread::scope(|scope| {
             let readers: Vec<_> = parts.map(|part| scope.spawn(|| read(part))).collect();
@@ -76,7 +79,7 @@ impl WatchedService {
         })
     }
 
-    /// The floors over this service's resources, and for each whether it covers no others.
+    /// The floors that cover resources of this service, each with a flag that says whether it covers no others.
     pub(crate) fn floors(&self, keeper: &Keeper) -> Vec<(Floor, bool)> {
         let (names, floors) = (&self.config.names, keeper.fences.floors());
         let counts = |floor: &&Floor| {
@@ -93,7 +96,7 @@ impl WatchedService {
         .collect()
     }
 
-    /// The state of each mark's lock, and the ceiling that this lock had just before.
+    /// Reads the state of each mark's lock, and the ceiling that this lock had just before.
     pub(super) async fn states(
         &self,
         observer: &mut dyn LockObserver,
@@ -120,7 +123,7 @@ impl WatchedService {
         Ok(states)
     }
 
-    /// Asks the service how far these marks and floors have to go down. It blocks the thread.
+    /// Queries the service for how far these marks and floors have to be lowered. The call blocks the thread.
     pub(crate) fn plan(
         &self,
         marks: HighestTokens,
@@ -139,7 +142,7 @@ impl WatchedService {
     ) -> Result<ResetPlan, LockError> {
         let (mut slot, mut plan, format) = (None, ResetPlan::default(), self.config.format);
         let observer = self.observer(&mut slot)?;
-        // Before the locks are read: whoever takes a free one later has at least this token.
+        // Read the ceiling before the locks, so that any later holder of a free lock has at least this token.
         let ceiling = observer.ceiling(&self.prefix()).await?;
         let states = self.states(observer, &marks).await?;
         for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
@@ -174,7 +177,7 @@ impl WatchedService {
     }
 }
 
-/// The mark that shuts out the holder of this token.
+/// The lowest mark that refuses this token.
 pub(super) fn above(token: Token) -> Token {
     Token(token.0.saturating_add(1))
 }

@@ -1,6 +1,8 @@
-//! Notices that a service's tokens went back, as after a restore from a backup: a mark is above all that the
-//! service has given out, or above the token of its lock's latest holder. Refusals and the watch only name
-//! suspects, and a new question to the service decides. Nothing here changes a mark.
+//! Detects that a lock service's tokens went back, as after a restore from a backup. New holders are then refused as
+//! stale, until an operator resets the marks. Nothing here changes a mark.
+//!
+//! The symptom is a mark above the service's *ceiling* (the bound of all tokens that it has issued), or above the token
+//! of its lock's latest holder. Refusals and the watch only name suspects. A new request to the service decides.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use crate::locks::{LockObserver, LockState};
 use crate::marks::keeper::{CurrentKeeper, Keeper};
 use crate::observe::events::RaiseSource;
 
-/// What is known of one service.
+/// What is known so far about a possible rollback of one service.
 #[derive(Debug, Default)]
 pub(super) struct RollbackEvidence {
     suspects: BTreeMap<String, SuspectMark>,
@@ -31,13 +33,13 @@ pub(super) struct RollbackEvidence {
 struct SuspectMark {
     /// A token that was below the mark.
     token: Option<Token>,
-    /// The mark that was too high in the last looks, and their number.
+    /// The mark that was too high in the latest checks, and the number of these checks.
     found: Option<(Token, u8)>,
 }
 
 impl SuspectMark {
-    /// How many looks in a row have found this mark too high. Once that is proven, it also holds for a higher mark:
-    /// an old holder can still raise it, and so can the watch if it sees the end of that holder late.
+    /// How many checks in a row have found this mark too high. Once that is proven, it also holds for a higher mark.
+    /// An old holder can still raise the mark, and so can the watch if it sees the end of that holder late.
     fn checks_too_high(self, mark: Token) -> u8 {
         match self.found {
             Some((found, CHECKS_NEEDED)) if found <= mark => CHECKS_NEEDED,
@@ -48,12 +50,12 @@ impl SuspectMark {
 }
 
 impl RollbackEvidence {
-    /// The service has given out this token.
+    /// Records that the service has issued this token.
     pub(super) fn record_issued(&mut self, token: Token) {
         self.peak = self.peak.map(|peak| peak.max(token));
     }
 
-    /// Notes a token below a mark or a floor. Returns whether that is known to be too high.
+    /// Records a token below `highest`, which is a mark or a floor. Returns whether `highest` is known to be too high.
     pub(super) fn record_stale(&mut self, resource: &str, token: Token, highest: Token) -> bool {
         if self.suspects.len() < SUSPECTS_MAX && !self.suspects.contains_key(resource) {
             self.suspects.insert(resource.to_owned(), SuspectMark::default());
@@ -66,7 +68,7 @@ impl RollbackEvidence {
     }
 }
 
-/// Looks whenever this instance is the owner, until the task is ended.
+/// Checks once a second while this gate is an owner of the marks, until the task is dropped.
 pub(super) async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper>) {
     let (mut observer, mut went_back) = (None, false);
     let mut retry = Backoff::new(PAUSE, RETRY_MAX);
@@ -76,7 +78,7 @@ pub(super) async fn run(service: Arc<WatchedService>, current_keeper: Arc<Curren
         if keeper.is_owner() {
             outcome = check(&service, &keeper, &mut observer).await;
             if went_back && matches!(outcome, Ok(None)) {
-                // An operator may have lowered only some of the marks.
+                // An operator may have lowered only some of the marks, so scan all before the alarm is cleared.
                 service.evidence.lock().peak = None;
                 outcome = check(&service, &keeper, &mut observer).await;
             }
@@ -101,7 +103,7 @@ pub(super) async fn run(service: Arc<WatchedService>, current_keeper: Arc<Curren
     }
 }
 
-/// Returns a sign that the tokens went back, if there is one.
+/// Checks once whether the tokens went back. If so, returns a description of the symptom.
 async fn check(
     service: &Arc<WatchedService>,
     keeper: &Arc<Keeper>,
@@ -152,17 +154,19 @@ async fn check(
         let suspect = before.get(&resource).copied().unwrap_or_default();
         let (token, checks) = (suspect.token, suspect.checks_too_high(mark));
         let is_high = match state {
-            // The watch shuts out the holder of a Lease that has expired, but a read still names it.
+            // The watch raises the mark past the holder of an expired Kubernetes Lease, but a read still names
+            // that holder.
             LockState::Held(holder) if observer.tells_floors() => {
                 holder.as_token(format).is_some_and(|holder| above(holder) < mark)
             }
             LockState::Held(holder) => holder.as_token(format).is_some_and(|holder| holder < mark),
             _ if ceiling.is_some() => false,
-            // Where a clock makes the tokens, an old last number refuses nobody. So its holder must have come here.
+            // If tokens come from a clock, a free lock's old token doesn't mean that new holders are refused. So it
+            // counts only if this gate has seen it as a stale token, or the mark is already under suspicion.
             LockState::Free(Some(last)) => last
                 .as_token(format)
                 .is_some_and(|last| above(last) < mark && (checks > 0 || token == Some(last))),
-            // This answer can't tell whether a present holder has raised the mark since.
+            // This response can't show whether a current holder has raised the mark since, so only earlier proof counts.
             LockState::Free(None) | LockState::Unclear => suspect.found == Some((mark, CHECKS_NEEDED)),
         };
         let checks = match (ceiling.is_some_and(|ceiling| ceiling < mark), is_high) {
@@ -181,7 +185,7 @@ async fn check(
     Ok(symptom.map(|symptom| format!("{symptom}, which is above the service's tokens")))
 }
 
-/// Whether an operator has raised the mark, or a reader that may hold another lock.
+/// Whether the mark was raised by an operator, or by a read from a client that may hold another lock.
 fn has_other_cause(keeper: &Keeper, resource: &str) -> bool {
     let (raise, remarks) = keeper.explain_stale(resource, None, None, true);
     remarks.by_read || raise.is_some_and(|raise| raise.by == RaiseSource::Operator)
@@ -189,6 +193,7 @@ fn has_other_cause(keeper: &Keeper, resource: &str) -> bool {
 
 const PAUSE: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(4);
-/// A command, or a server during a failover, may name an earlier holder for a moment.
+/// How many checks in a row prove a rollback. One is too few, because a command, or a server during a failover, may
+/// name an earlier holder for a moment.
 const CHECKS_NEEDED: u8 = 3;
 const SUSPECTS_MAX: usize = 32;

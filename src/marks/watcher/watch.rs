@@ -1,5 +1,7 @@
-//! Follows the locks of one service, and tells the keeper which holders are gone. Only an answer of the
-//! service counts: an error or a silence means nothing.
+//! The feature `watch`: follows the locks of one lock service, and tells the keeper which holders are gone. The keeper
+//! then raises their marks, so that an old holder is refused even before a new one has written.
+//!
+//! Only a response of the service counts. An error or a timeout never means that a holder is gone.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use crate::locks::{LockChanges, LockError, LockObserver, LockState};
 use crate::marks::keeper::{CurrentKeeper, Keeper, LockUpdate};
 use crate::observe::paced;
 
-/// Watches whenever this instance is the owner, until the task is ended.
+/// Watches the locks whenever this gate is an owner of the marks, until the task is dropped.
 pub async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper>) {
     loop {
         let keeper = current_keeper.get();
@@ -45,14 +47,14 @@ pub async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper
                 () = watching => {}
                 () = read_marks_again(&service, &keeper), if keeper.fences.is_one_of_several => {}
             }
-            // An instance that stands by doesn't watch, so nothing else would end this trouble.
+            // A standby doesn't watch, so nothing else would clear this error.
             service.errors.lock()[ServiceTask::Watch as usize] = None;
         }
         sleep(PAUSE).await;
     }
 }
 
-/// Finds the marks of other gates whose news this gate has missed. It never returns.
+/// Rescans the marks from time to time, to find those of other gates whose events this gate has missed. Never returns.
 async fn read_marks_again(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) {
     let mut took = Duration::ZERO;
     loop {
@@ -63,7 +65,7 @@ async fn read_marks_again(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) {
     }
 }
 
-/// Finds the guarded resources that have a mark already. False if the marks can't be read now.
+/// Finds the guarded resources that already have a mark. Returns false if the marks can't be read now.
 async fn read_marks(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) -> bool {
     let (service, keeper) = (Arc::clone(service), Arc::clone(keeper));
     let reading = tokio::task::spawn_blocking(move || {
@@ -97,13 +99,13 @@ async fn read_marks(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) -> bool
     matches!(reading.await, Ok(Some(())))
 }
 
-/// The watch of one tenure.
+/// The state of the watch, for one term of this gate as an owner.
 struct LockWatch<'a> {
     service: &'a WatchedService,
     keeper: &'a Arc<Keeper>,
     /// The holder that was seen last, for each lock that was held.
     holders: HashMap<String, Token>,
-    /// Not all locks have been seen yet.
+    /// True until the first pass over the locks has finished.
     is_first: bool,
     /// See [`LockObserver::tells_floors`].
     are_lower_tokens_gone: bool,
@@ -141,8 +143,8 @@ impl LockWatch<'_> {
         self.check_confirmed(observer).await
     }
 
-    /// Finds confirmed holders that came and went between two looks of the watch. This needs a new question,
-    /// because the watch's own news can be older than the confirmation.
+    /// Finds confirmed holders that acquired and lost their lock between two polls of the watch. This needs a new
+    /// request, because the watch's own events can be older than the confirmation.
     async fn check_confirmed(&self, observer: &mut dyn LockObserver) -> Result<(), LockError> {
         let confirmed = &self.service.confirmed;
         confirmed
@@ -166,7 +168,8 @@ impl LockWatch<'_> {
                 };
                 self.notify_keeper(lock, event);
             }
-            // After a restore, the lock's next end must not bring the old token back.
+            // A holder with a lower token means a restore. Drop the confirmed token then too, or the lock's next
+            // release would raise the mark above it again.
             let is_settled = match state {
                 LockState::Held(holder) => holder.as_token(self.service.config.format) < Some(token),
                 LockState::Free(_) => true,
@@ -191,7 +194,7 @@ impl LockWatch<'_> {
         }
         let evidence = &self.service.evidence;
         reach.inspect(|reach| evidence.lock().record_issued(*reach));
-        // With a ceiling, the marks of a free lock can be judged too.
+        // With a ceiling (a token that no valid mark is above), the marks of a free lock can be checked too.
         let latest = match self.has_ceilings {
             true => reach.or(Some(Token(0))),
             false => event.holder.filter(|_| !self.are_lower_tokens_gone),
@@ -210,7 +213,8 @@ impl LockWatch<'_> {
         }
     }
 
-    /// Reads all locks that guard a mark. The pause after it leaves the service four fifths of its time.
+    /// Reads all locks that guard a mark. The pause before the next pass is four times as long as this pass, within
+    /// limits, so that the service is idle most of the time.
     async fn read_all(&mut self, observer: &mut dyn LockObserver) -> Result<(), LockError> {
         sleep_until(self.next_read).await;
         let (began, locks) = (Instant::now(), self.guarding_locks());

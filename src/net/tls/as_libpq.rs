@@ -1,4 +1,5 @@
-//! TLS with the modes of libpq, and with the names of its options in the errors.
+//! Builds the TLS configuration of a database client in the way of libpq, PostgreSQL's client library. The errors
+//! name libpq's options, such as `sslrootcert`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,11 +10,11 @@ use rustls::ClientConfig;
 pub(crate) use super::check::VerifyLevel;
 use super::{CertRules, CertVerifier, ClientTlsFiles, FileContents, PROVIDER, TlsFileError, client_config};
 
-/// A file that an option names can't be used.
+/// The error for a file that a TLS option names, and that can't be used.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) struct TlsOptionError(TlsFileError);
 
-/// Reads the files.
+/// Reads the files, and builds the configuration.
 pub(crate) fn config(
     files: &ClientTlsFiles,
     checked: VerifyLevel,
@@ -21,7 +22,7 @@ pub(crate) fn config(
     config_of(&files.read(), checked, files.alpn)
 }
 
-/// The same from files that have been read.
+/// Builds the configuration from files that have been read already.
 pub(crate) fn config_of(
     contents: &FileContents,
     checked: VerifyLevel,

@@ -1,4 +1,6 @@
-//! The checks of a single certificate: its dates, its uses, its key and its signature.
+//! The checks of a single X.509 certificate in a server's chain: its dates, its allowed uses, its key and its
+//! signature. `chain.rs` applies them along the chain, because rustls alone refuses many certificates of private
+//! networks.
 
 use std::sync::Arc;
 
@@ -37,7 +39,7 @@ pub(super) fn check_server(own: &X509Certificate<'_>, rules: CertRules, now: Uni
     ensure(is_for_tls && !is_of_other_type, own, cause)
 }
 
-/// Whether it may issue certificates. Its mark is `CA:TRUE`, which old roots lack.
+/// Checks that the issuer may issue certificates. That normally needs `CA:TRUE`, which old root certificates lack.
 pub(super) fn check_authority(
     issuer: &X509Certificate<'_>,
     authorities_below: usize,
@@ -99,7 +101,7 @@ fn check_dates_and_purpose(certificate: &X509Certificate<'_>, now: UnixTime) -> 
     )
 }
 
-/// Only gives a better text: with such a key, each signature would count as wrong.
+/// Refuses an unsupported key. This only improves the error: with such a key, every signature would count as wrong.
 pub(super) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), Error> {
     let mut algorithms = PROVIDER.signature_verification_algorithms.all.iter();
     let cause = match certificate.public_key().parsed() {
@@ -126,7 +128,7 @@ pub(super) fn check_issued_by(own: &X509Certificate<'_>, issuer: &X509Certificat
         .ok_or_else(|| refused(own, unknown))?
 }
 
-/// `None` if none of the algorithms is for the signer's key.
+/// Verifies a signature. `None` if none of the algorithms fits the signer's key.
 pub(super) fn check_signature(
     mut algorithms: impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm>,
     signer: &X509Certificate<'_>,
@@ -160,7 +162,7 @@ pub(super) fn limits_names(certificate: &X509Certificate<'_>) -> bool {
     !matches!(certificate.name_constraints(), Ok(None))
 }
 
-/// `cause` continues a sentence that begins with the certificate's subject.
+/// The error for a refused certificate. `cause` continues a sentence that begins with the certificate's subject.
 pub(super) fn refused(certificate: &X509Certificate<'_>, cause: &str) -> Error {
     let subject: String = certificate
         .subject()

@@ -1,7 +1,8 @@
-//! Finds the path from a server's certificate to a trusted one.
+//! Builds and validates the certification path from a server's certificate to a trusted one.
 //!
-//! rustls can't do that for a certificate of version 1 or with `CA:TRUE`, and it never looks at the dates and rights
-//! of the trusted certificate. For all other certificates, rustls has to accept the path too.
+//! rustls can't do that for a server certificate of X.509 version 1 or with `CA:TRUE`. It also never checks the
+//! dates and the allowed uses of the trusted certificate. For all other server certificates, rustls must accept
+//! the path too.
 
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -106,7 +107,8 @@ impl<'a> PathSearch<'a> {
         self.extend()
     }
 
-    /// Only rustls knows name constraints. So a path that it can't check must have none.
+    /// Lets rustls check the finished path too. Only rustls implements name constraints, so a path that rustls can't
+    /// check must have none.
     fn confirm(&self) -> Result<(), Error> {
         let own = &self.path[0];
         if is_version_1(own) || own.is_ca() {

@@ -1,4 +1,6 @@
-//! What a client checks of a server's certificate. It follows the service's own client: the rules of rustls are made
+//! The verifier for a server's certificate, when fencegate is the TLS client.
+//!
+//! It follows the rules of the service's own client, such as curl, psql or kubectl. The rules of rustls are made
 //! for the public web, and refuse many certificates of private networks.
 
 use std::sync::Arc;
@@ -15,10 +17,10 @@ use super::certificate::{check_key, check_signature, limits_names, parsed, refus
 use super::files::{FileContents, system_authorities};
 use super::{CertRules, PROVIDER, TlsFileError, chain};
 
-/// What the client checks of the server's certificate. Each level includes the one before.
+/// How much the client verifies of the server's certificate. Each level includes the one before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum VerifyLevel {
-    /// The connection is safe only from those who just listen.
+    /// The connection is protected only against passive eavesdropping.
     Nothing,
     Origin,
     OriginAndName,
@@ -28,9 +30,9 @@ pub(crate) enum VerifyLevel {
 pub(crate) struct CertVerifier {
     rules: CertRules,
     level: VerifyLevel,
-    /// A server may also show one of these as its own.
+    /// The trusted certificates. A server may also show one of these as its own.
     trusted: Arc<[CertificateDer<'static>]>,
-    /// The user has named the trusted certificates. They are not those of the machine.
+    /// Whether the user has named the trusted certificates. Otherwise they are those of the machine.
     is_private: bool,
     trusts_built_in: bool,
 }
@@ -76,7 +78,7 @@ impl CertVerifier {
         })
     }
 
-    /// `path` begins with the server's certificate.
+    /// Checks that the server's certificate is valid for `name`. `path` begins with that certificate.
     fn name(&self, path: &[X509Certificate<'_>], name: &ServerName<'_>) -> Result<(), Error> {
         let own = &path[0];
         let listed = own
@@ -95,7 +97,7 @@ impl CertVerifier {
                 name,
             );
         }
-        // Nothing has compared the subject with the limits of an authority.
+        // Under name constraints the subject doesn't count, because nothing has compared it with them.
         let subject_counts = self.rules != CertRules::Go && self.is_private && !path.iter().any(limits_names);
         // Of several common names, libpq reads the first and curl the last.
         let mut common = own.subject().iter_common_name();
@@ -176,7 +178,8 @@ impl ServerCertVerifier for CertVerifier {
     }
 }
 
-/// A `*` stands for the first label of a host name, if at least two more follow.
+/// Whether a common name matches `name`. A `*` stands for the first label of a host name, if at least two more
+/// follow.
 fn covers(common_name: &str, name: &ServerName<'_>) -> bool {
     let text = name.to_str();
     match (common_name.strip_prefix("*."), name, text.split_once('.')) {

@@ -1,4 +1,4 @@
-//! Reads certificates, keys and authorities from files in PEM, and says what is wrong with them.
+//! Reads certificates, private keys and CA bundles from PEM files. Its errors say what is wrong with a file.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -18,7 +18,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::{CertRules, PROVIDER, TlsFileError};
 use crate::net::tls_failure::USABLE_KEYS;
 
-/// What the files held at one moment, each with its key in the configuration.
+/// The contents of some files at one moment. Each file has the configuration key that names it.
 pub struct FileContents(pub(crate) Vec<(&'static str, PathBuf, io::Result<Vec<u8>>)>);
 
 /// Larger than any bundle of authorities.
@@ -52,7 +52,7 @@ impl FileContents {
         hasher.finish()
     }
 
-    /// A problem of the file of `key`.
+    /// An error about the file of `key`.
     pub fn error(&self, key: &'static str, what: impl Display) -> TlsFileError {
         let path = self.get(key).map(|(path, _)| path.display().to_string());
         TlsFileError {
@@ -104,7 +104,7 @@ impl FileContents {
         Ok(found)
     }
 
-    /// Whether a client can use those of its files that are here.
+    /// Checks that a client can use the CA file and the certificate with its key, as far as they are set.
     pub(crate) fn check_for_client(&self, rules: CertRules) -> Result<(), TlsFileError> {
         if self.get("ca_file").is_some() {
             self.trusted(rules)?;
@@ -160,7 +160,8 @@ impl FileContents {
         Ok((own.cert, self.key()?, not_after))
     }
 
-    /// Only the peer judges our certificate. rustls would refuse one of version 1 while it compares the keys.
+    /// Our certificate with its key, and when it expires. The keys are compared here, because rustls would refuse a
+    /// certificate of version 1, which only the peer should judge.
     pub(super) fn certified(&self, provider: &CryptoProvider) -> Result<(CertifiedKey, i64), TlsFileError> {
         let chain = self.certificates("cert_file", false)?;
         let key = provider.key_provider.load_private_key(self.key()?).map_err(|_| {

@@ -1,5 +1,6 @@
-//! A value that is made from files: a configuration of rustls, or a backend's credentials. It is replaced as
-//! a whole when the files have changed and fit.
+//! A value that is built from files, and rebuilt when they change: a rustls configuration, or a backend's
+//! credentials. That lets a running gate use a renewed certificate. The value is replaced as a whole, and only if
+//! the new files are valid.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use super::files::FileContents;
 use super::{RefreshOutcome, TlsFileError, WatchedFiles};
 
-/// The configuration in use, and what is needed to make it again.
+/// The value in use, and all that is needed to build it again.
 pub struct FromFiles<C> {
     /// The files, each with its key in the configuration of fencegate.
     files: Vec<(&'static str, PathBuf)>,
@@ -20,16 +21,16 @@ pub struct FromFiles<C> {
     only_when_steady: bool,
 }
 
-/// A configuration, and when its certificate expires.
+/// A built value, and when its certificate expires.
 pub type BuildResult<C> = Result<(C, Option<i64>), TlsFileError>;
 
 type BuildFn<C> = dyn Fn(&FileContents) -> BuildResult<C> + Send + Sync;
 
-/// Which contents were looked at.
+/// The hashes of the file contents that earlier polls have seen.
 struct SeenFingerprints {
-    /// The contents that were taken or refused last.
+    /// The contents that were last accepted or refused.
     judged: u64,
-    /// The contents that did not fit at the last look. Perhaps only some of the files have been replaced yet.
+    /// The contents that were invalid at the last poll. Perhaps only some of the files had been replaced by then.
     suspect: Option<u64>,
 }
 
@@ -54,8 +55,8 @@ impl<C> FromFiles<C> {
         })
     }
 
-    /// New contents are taken only if they are the same at two looks. This is for files whose content doesn't
-    /// show whether they are complete and belong together.
+    /// Accepts new contents only if they are the same at two polls. This is for files whose content doesn't show
+    /// whether they are complete and belong together.
     #[must_use]
     pub fn only_when_steady(self) -> Self {
         FromFiles {
@@ -74,7 +75,7 @@ impl<C> FromFiles<C> {
 }
 
 impl<C: Send + Sync> WatchedFiles for FromFiles<C> {
-    /// Contents that fit are taken at once. Others are refused only if they are the same at the next look,
+    /// Valid contents are accepted at once. Invalid contents are refused only if they are the same at the next poll,
     /// because a certificate and its key are replaced one after the other.
     fn refresh(&self) -> RefreshOutcome {
         let mut seen = self.seen.lock();

@@ -34,13 +34,13 @@ use super::{NetStream, TlsSession};
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
 
-/// Why a file can't be used.
+/// The reason why a file with a certificate, a key or another secret can't be used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{what}")]
 pub struct TlsFileError {
     /// The key of the configuration that names the file.
     pub key: &'static str,
-    /// What is wrong with it, and what would be right.
+    /// What is wrong with the file, and how to fix it.
     pub what: String,
 }
 
@@ -51,7 +51,7 @@ impl TlsFileError {
     }
 }
 
-/// The client whose rules for certificates apply.
+/// The client program whose rules for certificates fencegate follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CertRules {
     /// kubectl, etcdctl and consul.
@@ -62,7 +62,7 @@ pub(crate) enum CertRules {
     Database,
 }
 
-/// The result of a look at the files.
+/// The result of one poll of the files.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RefreshOutcome {
     /// There is nothing new.
@@ -74,9 +74,9 @@ pub enum RefreshOutcome {
     Refused(TlsFileError),
 }
 
-/// Files that are looked at from time to time.
+/// Files that are polled for changes.
 pub trait WatchedFiles: Send + Sync + fmt::Debug {
-    /// Looks at the files, and takes them if they have changed and fit.
+    /// Reads the files, and starts to use them if they have changed and are valid.
     fn refresh(&self) -> RefreshOutcome;
 
     /// When the certificate in use expires, in seconds since 1970; `None` where there is none.
@@ -86,7 +86,7 @@ pub trait WatchedFiles: Send + Sync + fmt::Debug {
 /// A listener's files.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerTlsFiles {
-    /// The certificate, and those between it and its authority.
+    /// The certificate, followed by its intermediate certificates.
     pub cert: PathBuf,
     /// Its key.
     pub key: PathBuf,
@@ -203,10 +203,10 @@ impl ClientTlsFiles {
 /// TLS towards a backend.
 #[derive(Debug)]
 pub struct ClientTls {
-    /// `None` until [`ClientTls::for_host`] has named one of several servers.
+    /// The name that the server's certificate must have. `None` until [`ClientTls::for_host`] has chosen a server.
     name: Option<ServerName<'static>>,
     held: Arc<FromFiles<ClientConfig>>,
-    /// What it was loaded with beside its files, and its protocol for ALPN. `None` if it has no files to compare.
+    /// The settings other than the files, including the ALPN protocol. `None` if there are no files to compare.
     settings: Option<(CertRules, VerifyLevel, &'static str)>,
 }
 
@@ -219,8 +219,8 @@ impl ClientTls {
         ClientTls::load_checking(CertRules::Curl, VerifyLevel::OriginAndName, files, name)
     }
 
-    /// Takes each certificate of a private authority, as a database's own client does with `verify-ca`. The server still
-    /// gets the name.
+    /// Accepts every certificate from a private authority, whatever name it has, as a database's own client does with
+    /// `verify-ca`. The name is still sent to the server.
     pub(crate) fn load_for_any_name(files: ClientTlsFiles, name: &str) -> Result<ClientTls, TlsFileError> {
         let level = match files.ca {
             Some(_) => VerifyLevel::Origin,
@@ -281,7 +281,7 @@ impl ClientTls {
         self.named(None)
     }
 
-    /// For the server at this host. It keeps its name if it has one.
+    /// A copy for the server at this host. If a name is set already, that name stays.
     pub(crate) fn for_host(&self, host: &str) -> ClientTls {
         self.named(self.name.clone().or_else(|| server_name(host).ok()))
     }
@@ -301,10 +301,10 @@ impl ClientTls {
         self.name == other.name && (has_same_source || Arc::ptr_eq(&self.held, &other.held))
     }
 
-    /// As [`ClientTls::connect`], on a connection that has begun without TLS.
+    /// Like [`ClientTls::connect`], on a connection that has begun without TLS.
     ///
     /// # Errors
-    /// The same.
+    /// Those of [`ClientTls::connect`].
     pub async fn upgrade(&self, stream: NetStream) -> io::Result<NetStream> {
         self.connect(stream.into_tcp().ok_or(io::ErrorKind::Unsupported)?)
             .await

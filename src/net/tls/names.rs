@@ -1,11 +1,11 @@
-//! The names in a client's certificate.
+//! Extracts the names from a certificate: its common name, and the DNS names and URIs among its alternative names.
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use crate::base::ClientCert;
 
-/// The names in a certificate that was verified already; none where it can't be read.
+/// The names in a certificate, which this function doesn't verify. There are none if it can't be parsed.
 pub fn names(certificate: &CertificateDer<'_>) -> ClientCert {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
         return ClientCert::default();

@@ -1,4 +1,4 @@
-//! TLS over real sockets, and files that change.
+//! Tests of TLS over real sockets, and of certificate files that change.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpListener;
@@ -12,7 +12,7 @@ use super::{ClientTls, ClientTlsFiles, RefreshOutcome, ServerTls, ServerTlsFiles
 use crate::base::ByteBuf;
 use crate::net::NetStream;
 
-/// A folder with an authority and a certificate of its for `localhost` and both loopback addresses.
+/// A folder with an authority, and a certificate from it for `localhost` and both loopback addresses.
 struct Folder {
     folder: tempfile::TempDir,
     authority: CertifiedIssuer<'static, KeyPair>,
@@ -156,7 +156,7 @@ async fn an_end_without_tls_own_word_is_no_end() {
     let (mut near, mut far) = folder.pair_of_ends().await;
     far.0.write_all(b"half").unwrap();
     far.0.flush().unwrap();
-    // The socket ends, and TLS has not.
+    // The socket ends without `close_notify`.
     far.0.sock.shutdown(std::net::Shutdown::Write).unwrap();
     let mut came = ByteBuf::default();
     assert_eq!(read(&mut near, &mut came).await.unwrap(), 4);
@@ -196,7 +196,7 @@ async fn tickets_and_new_keys_leave_an_idle_connection_usable() {
     assert_eq!(&came, b"with the new keys");
     far.0.write_all(b"x").unwrap();
     far.0.flush().unwrap();
-    // An answer that nobody asked for.
+    // A response that nobody asked for.
     while near.is_silent(true) {
         std::thread::yield_now();
     }
@@ -219,7 +219,7 @@ async fn a_connection_that_the_peer_closed_is_not_silent() {
     }
 }
 
-/// What the kernel took is what was said to be taken: never a byte of a record that has not left whole.
+/// The peer can read exactly the bytes that were reported as taken. A partly sent record never counts.
 #[tokio::test]
 async fn what_was_taken_can_be_read_by_a_peer_that_gets_nothing_more() {
     let folder = Folder::new();
@@ -238,7 +238,7 @@ async fn what_was_taken_can_be_read_by_a_peer_that_gets_nothing_more() {
         }
     }
     assert!(taken < body.len() && partial > 0, "{taken} {partial}");
-    // Ended in the middle of a record: not even TLS's own end can be sent.
+    // The connection ends in the middle of a record, so not even `close_notify` can be sent.
     near.end_writes().unwrap();
     let mut came = Vec::new();
     let ended = far.0.read_to_end(&mut came).unwrap_err();
@@ -272,7 +272,7 @@ async fn messages_of_tls_own_never_hide_that_a_record_has_left() {
     while let Ok(n) = near.try_write(&body[taken..]) {
         taken += n;
     }
-    // While a record is on its way, the peer asks for new keys: the answer to that must wait behind it, and
+    // While a record is on its way, the peer asks for new keys: the response to that must wait behind it, and
     // not be counted as a part of it.
     far.0.conn.refresh_traffic_keys().unwrap();
     far.0.conn.write_tls(&mut far.0.sock).unwrap();
@@ -300,7 +300,7 @@ async fn a_connection_dropped_at_rest_is_ended_in_order() {
     assert!(far.0.read(&mut [0; 8]).is_err());
 }
 
-/// Looks twice, as a change that doesn't fit is judged at the second look.
+/// Polls twice, because an invalid change is refused only at the second poll.
 fn refresh_twice(watched: &dyn WatchedFiles) -> RefreshOutcome {
     match watched.refresh() {
         RefreshOutcome::Same => watched.refresh(),

@@ -1,5 +1,5 @@
-//! The listeners' side of the events: a place in the ring, and the number of events that the listener has
-//! missed.
+//! The subscriber's side of the event stream. A [`EventSubscriber`] has a position in the shared ring buffer of events. If the
+//! ring has dropped events that the subscriber hasn't read, it gets a [`EventGap`] in their place.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,51 +8,51 @@ use std::time::Instant;
 
 use super::{EventBus, EventPosition, EventRemarks, EventRing, FOLLOWERS_MAX, GateEvent, GateEventKind};
 
-/// A client that listens. When the value is dropped, the client has left.
+/// A subscription to the events. Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct EventSubscriber {
     events: EventBus,
     id: u64,
     /// The last event that was seen, or missed.
     seen: u64,
-    /// The events that the client missed before it came.
+    /// The events that the client missed before it subscribed.
     missed: Option<EventGap>,
     /// Whether the client knows the present ownership. It learns that after the events that it had missed, so
     /// that the latest state comes last.
     knows_ownership: bool,
 }
 
-/// What a listener gets.
+/// One item that a subscriber receives.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SubscriberMessage {
     /// An event.
     Event(Arc<GateEvent>),
-    /// What this instance is now, for a client that has just come. `at_ms` is when the instance became that.
+    /// The present role of this instance, for a new subscriber. `at_ms` is when the instance got that role.
     Ownership {
         /// In milliseconds since 1970.
         at_ms: u64,
         /// A [`GateEventKind::Ownership`].
         what: GateEventKind,
     },
-    /// Events that the listener will not see.
+    /// Events that the subscriber will not see.
     Missed(EventGap),
 }
 
-/// A gap in what a listener sees.
+/// A gap in the events that a subscriber receives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventGap {
-    /// The listener came back too late for this number of events.
+    /// The subscriber reconnected too late for this number of events.
     NotKept(u64),
-    /// The listener came back after a time in which no events were kept, or from another run. The number of
-    /// events is unknown.
+    /// The subscriber reconnected after a time in which no events were kept, or its position is from another run. The
+    /// number of events is unknown.
     Unknown,
-    /// The listener reads too slowly, and has missed this number of events.
+    /// The subscriber reads too slowly, and has missed this number of events.
     TooSlow(u64),
 }
 
 impl EventBus {
-    /// Begins to listen: to new events, or to those after `since`, as far as they are kept. `None` if
-    /// [`FOLLOWERS_MAX`] clients listen already. `since` is `Some(None)` for a position that can't be read.
+    /// Subscribes to new events, or to those after `since` as far as they are kept. `since` is `Some(None)` for a position
+    /// that can't be parsed. Returns `None` if there are [`FOLLOWERS_MAX`] subscribers already.
     #[must_use]
     pub fn follow(&self, since: Option<Option<EventPosition>>) -> Option<EventSubscriber> {
         let mut state = self.0.state.lock();
@@ -85,8 +85,8 @@ impl EventRing {
         self.next - self.kept.len() as u64
     }
 
-    /// The last event that a listener counts as seen if it had seen everything up to `position`, and the gap
-    /// between the two.
+    /// Where a subscriber resumes that has seen everything up to `position`. Returns the last event that counts as seen,
+    /// and the gap between that and `position`.
     fn resume(&self, position: Option<EventPosition>) -> (u64, Option<EventGap>) {
         let oldest = self.oldest();
         match position.map(|position| position.sequence) {
@@ -106,7 +106,7 @@ impl EventRing {
 }
 
 impl EventSubscriber {
-    /// The position up to which the listener has got every event, or a [`SubscriberMessage::Missed`] for it.
+    /// The position up to which the subscriber has got every event, or a [`SubscriberMessage::Missed`] for it.
     #[must_use]
     pub fn position(&self) -> EventPosition {
         EventPosition {
@@ -115,12 +115,12 @@ impl EventSubscriber {
         }
     }
 
-    /// The next note for this listener. Pending means that its waker is registered.
+    /// The next item for this subscriber. With `Pending`, its waker is registered.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<SubscriberMessage> {
         self.poll_with_remarks(cx).map(|(message, _)| message)
     }
 
-    /// The same, with the remarks on a raise or a refusal.
+    /// Like [`EventSubscriber::poll_next`], with the remarks on a raise or a refusal.
     pub(crate) fn poll_with_remarks(
         &mut self,
         cx: &mut Context<'_>,
@@ -128,7 +128,7 @@ impl EventSubscriber {
         let mut wakers = Vec::new();
         let events = self.events.clone();
         let mut state = events.0.state.lock();
-        // Also here, since no further refusal may come that would report the number.
+        // Report surplus refusals here too, because no further refusal may come that would report their number.
         events.append_left_out(&mut state, &mut wakers);
         let next = self.next(&state);
         if next.is_none() {

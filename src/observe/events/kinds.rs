@@ -1,4 +1,5 @@
-//! The kinds of events, as listeners get them, and what the gates and the keeper report.
+//! The data types of the event stream. [`GateEventKind`] lists the kinds of events that subscribers get, with texts of
+//! bounded length. [`RaiseDetails`] and [`RefusalDetails`] are the borrowed forms in which the rest of the program reports them.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,7 +10,7 @@ use serde::Serialize;
 
 use crate::base::{Reason, Token, TokenFormat};
 
-/// Longer texts are cut there, and end with `…`.
+/// The longest text in an event. Longer texts are cut, and end with `…`.
 pub const TEXT_BYTES_MAX: usize = 512;
 
 /// A text in an event, of bounded length, since clients can send long ones.
@@ -40,7 +41,7 @@ impl Deref for BoundedText {
 /// An event.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GateEvent {
-    /// Its number: one more than the number of the event before.
+    /// The event's number: one more than that of the event before.
     pub sequence: u64,
     /// When it happened, in milliseconds since 1970. Only shown, never compared.
     pub at_ms: u64,
@@ -48,7 +49,7 @@ pub struct GateEvent {
     pub what: GateEventKind,
 }
 
-/// What has happened: a closed set.
+/// The kinds of events, with their details.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum GateEventKind {
     /// A mark has become durable: everything older has settled.
@@ -72,32 +73,32 @@ pub enum GateEventKind {
         token: BoundedText,
         /// The highest token seen before; empty if there was none.
         before: BoundedText,
-        /// The operator's words.
+        /// The reason that the operator has given.
         reason: BoundedText,
         /// The address of the operator.
         by: BoundedText,
     },
     /// A request was refused, or would have been.
     Refused(Box<RefusedEvent>),
-    /// A write's answer is lost: it may still take effect.
+    /// A write's response is lost: it may still take effect.
     InDoubt(Box<InDoubtEvent>),
     /// This instance became the owner of the fences, or is not the owner any more.
     Ownership {
         /// What this instance is now.
         role: InstanceRole,
-        /// Why.
+        /// The reason for the change.
         why: BoundedText,
     },
     /// Too many refusals in one second to report each of them.
     LeftOut {
-        /// How many.
+        /// The number of refusals that got no event.
         refusals: u64,
     },
     /// A listener has another primary or none, or something else has changed about its servers.
     Upstream(Box<UpstreamChange>),
 }
 
-/// What is new about the servers of a listener.
+/// A change in the status of a listener's servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpstreamChange {
     pub(crate) listener: String,
@@ -114,10 +115,10 @@ pub struct UpstreamChange {
 /// What the gate knows about the server of a listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum UpstreamState {
-    /// The first answers of several servers are still missing.
+    /// The first responses of several servers are still missing.
     Searching,
     Primary,
-    /// It was the primary, and nothing shows that this has changed.
+    /// The server was the primary and doesn't answer now, but nothing shows that its role has changed.
     Unconfirmed,
     /// None of several servers may be used, or a single server or its cluster is down.
     NoPrimary,
@@ -151,18 +152,18 @@ impl UpstreamState {
     }
 }
 
-/// A refusal, as listeners get it.
+/// A refusal, as subscribers get it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RefusedEvent {
     /// The listener's name.
     pub listener: BoundedText,
     /// The rule's name, if one is known.
     pub rule: Option<BoundedText>,
-    /// Why.
+    /// The reason for the refusal.
     pub reason: Reason,
     /// Whether the request went through all the same, because its rule only observes.
     pub observed: bool,
-    /// The status of the answer, if the protocol has one.
+    /// The status of the response, if the protocol has one.
     pub status: Option<u16>,
     /// The resource, as far as it is known.
     pub resource: Option<BoundedText>,
@@ -180,7 +181,7 @@ pub struct RefusedEvent {
     pub path: Option<BoundedText>,
 }
 
-/// A write whose answer is lost, as listeners get it.
+/// A write whose response is lost, as subscribers get it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InDoubtEvent {
     /// The listener's name, if it is known.
@@ -191,18 +192,18 @@ pub struct InDoubtEvent {
     pub resource: Option<BoundedText>,
     /// The write's token, if it had one.
     pub token: Option<BoundedText>,
-    /// Why its answer is lost.
+    /// Why its response is lost.
     pub reason: &'static str,
     /// When the doubt ends, in milliseconds since 1970. Only shown, never compared.
     pub until_ms: u64,
 }
 
-/// What an instance is to its fences.
+/// Whether an instance owns the fences, and so may admit writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InstanceRole {
     /// This instance owns the fences.
     Active,
-    /// Another instance may own them.
+    /// Another instance may own the fences.
     Standby,
 }
 
@@ -288,14 +289,14 @@ pub struct RefusalDetails<'a> {
     pub command: Option<&'a str>,
     /// For protocols without paths: a command's first key, or a login's database and user.
     pub subject: Option<&'a str>,
-    /// The id of the answer, if it has one.
+    /// The id of the response, if it has one.
     pub request_id: Option<&'a str>,
     /// The reason in words.
     pub detail: &'a str,
 }
 
 impl<'a> RefusalDetails<'a> {
-    /// A refusal of which only this is known.
+    /// A refusal with only its reason and its client.
     #[must_use]
     pub fn new(reason: Reason, client: IpAddr) -> RefusalDetails<'a> {
         RefusalDetails {

@@ -1,4 +1,4 @@
-//! Writes one event as one line of text or JSON.
+//! Formats one `tracing` event as one log line, in text or JSON.
 //!
 //! Values can come from clients. So each value is cut at [`VALUE_BYTES_MAX`], and quoted if it could look
 //! like several values. If a line becomes too long, its last fields are left out, and the line says so.
@@ -19,7 +19,7 @@ use crate::observe::record;
 pub const LINE_BYTES_MAX: usize = 8 * 1024;
 /// The longest value before it is escaped.
 pub const VALUE_BYTES_MAX: usize = 1024;
-/// The room for the end of a line, with the note about fields that are left out.
+/// The bytes kept free for the end of a line, including the flag that fields are left out.
 const END_BYTES: usize = 32;
 
 /// The format of a line.
@@ -37,7 +37,7 @@ impl LogStyle {
         self.warning(record::DROPPED, "lines", LogValue::Plain(&lines))
     }
 
-    /// The line that reports why the log goes on in a file that was moved away.
+    /// The line that reports why the log file can't be reopened after a rotation.
     pub fn not_opened(self, error: &str) -> String {
         let what = "log.file can't be opened again; fencegate keeps writing to the old file";
         self.warning(what, "error", LogValue::Text(error))
@@ -191,7 +191,7 @@ fn is_one_word(text: &str) -> bool {
     closed && !escaped
 }
 
-/// A value, cut at [`VALUE_BYTES_MAX`].
+/// A buffer that cuts a value at [`VALUE_BYTES_MAX`].
 struct TruncatedValue(String);
 
 impl fmt::Write for TruncatedValue {
@@ -244,7 +244,7 @@ mod tests {
         line.end()
     }
 
-    /// Without its time.
+    /// A line in the text format, without its time.
     fn text(fields: &[(&str, LogValue<'_>)]) -> String {
         line(LogStyle::Text, fields).split_once(' ').unwrap().1.to_owned()
     }

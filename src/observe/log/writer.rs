@@ -1,5 +1,5 @@
-//! The side of the log's writing thread: it writes to the file or to standard error, and counts the lines
-//! that could not be written.
+//! The log's writing thread. It takes formatted lines from the queue, and writes them in batches to the file or to
+//! standard error. It reopens the file after a rotation, and counts the lines that could not be written.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use tracing_appender::non_blocking::ErrorCounter;
 
 use super::line::LogStyle;
 
-/// What the writing thread shares with the rest of the process.
+/// The state that the writing thread shares with the rest of the process.
 #[derive(Debug, Default)]
 pub struct LogWriterState {
     /// Lines that reached the thread and could not be written.
@@ -97,7 +97,7 @@ fn open(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-/// A full disk, or a pipe that has no reader yet.
+/// Whether the error may pass by itself: a full disk, or a pipe that has no reader yet.
 fn is_temporary(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::ENXIO)
         || matches!(
@@ -201,7 +201,7 @@ impl LogWriter {
 }
 
 impl Write for LogWriter {
-    /// One line.
+    /// Adds one line to the batch.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.batch.len() + line.len() > BATCH_BYTES {
             self.write_batch();

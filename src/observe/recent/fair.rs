@@ -1,12 +1,13 @@
-//! A bounded map that many clients fill. Each entry counts towards a *share*, for example that of one client.
-//! When the map is full, the largest share loses its oldest entry. So a flood replaces its own entries.
+//! A bounded map with fair eviction, for records that many clients fill. Each entry counts towards a *share*, for
+//! example that of one client. When the map is full, the largest share loses its oldest entry. So a flood from one
+//! client evicts only its own entries.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use foldhash::fast::RandomState;
 
-/// Names a share.
+/// Identifies a share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct ShareId(pub(super) u64);
 
@@ -15,7 +16,7 @@ pub(super) struct ShareId(pub(super) u64);
 pub(super) struct FairMap<V> {
     entries: HashMap<u64, FairMapEntry<V>, RandomState>,
     shares: HashMap<ShareId, KeysByTick, RandomState>,
-    /// The shares by their size, then by the age of their oldest entry. The last share loses next.
+    /// The shares by their size, then by the age of their oldest entry. The next eviction hits the last share.
     ranks: BTreeSet<(usize, Reverse<u64>, ShareId)>,
     /// Grows with each use of an entry.
     tick: u64,
@@ -62,7 +63,7 @@ impl<V> FairMap<V> {
         self.touch_and(key, share, new, drop)
     }
 
-    /// The same. `on_evict` gets the value that makes room.
+    /// Like [`FairMap::touch`]. If an entry is evicted to make room, `on_evict` gets its value.
     pub(super) fn touch_and(
         &mut self,
         key: u64,

@@ -1,4 +1,5 @@
-//! The latest changes of one resource's mark, and whether two holders take the resource in turns.
+//! The latest *hand-overs* of one resource: the changes of its mark. The timeline also detects two clients that take
+//! the resource in quick turns, so that the admin address can point this out.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use crate::observe::events::{BoundedText, RaiseSource};
 
 /// How many hand-overs of one resource are kept.
 const HAND_OVERS_MAX: usize = 32;
-/// Four turns within this time are marked. Jobs that alternate more slowly are most likely meant to.
+/// Four turns within this time are flagged. Jobs that alternate more slowly are most likely meant to.
 const TURNS_WINDOW_MS: u64 = 10 * 60 * 1000;
 
 /// The latest hand-overs of a resource.
@@ -15,7 +16,7 @@ const TURNS_WINDOW_MS: u64 = 10 * 60 * 1000;
 pub struct MarkTimeline {
     /// The resource.
     pub resource: BoundedText,
-    /// The oldest is the first.
+    /// The hand-overs, oldest first.
     pub hand_overs: Vec<HandOver>,
 }
 
@@ -39,14 +40,14 @@ pub enum HandOverCause {
     Raise {
         /// Where the token came from.
         by: RaiseSource,
-        /// How long the raise waited for older writes and for the store.
+        /// How long the raise waited for older writes and for the ledger.
         drained: Duration,
     },
     /// An operator has set the mark.
     Reset {
         /// The operator's address.
         by: BoundedText,
-        /// The operator's words.
+        /// The reason that the operator has given.
         reason: BoundedText,
     },
 }

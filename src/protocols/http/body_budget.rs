@@ -1,7 +1,8 @@
-//! The memory for the bodies that the gate holds whole, for all listeners together. It counts the bytes that have come.
+//! Limits the memory for request bodies that the gate buffers whole, which it does when a rule has to read a body.
+//! All listeners share one budget. A body counts with the bytes that have arrived so far.
 //!
-//! When it is full, the oldest unfinished body loses its share. So clients that stop in the middle of their bodies can't
-//! keep others out.
+//! When the budget is full, the oldest unfinished body is evicted. So clients that stall in the middle of a body can't
+//! lock other clients out.
 
 use std::collections::BTreeMap;
 use std::task::{Context, Poll, Waker};
@@ -15,9 +16,9 @@ pub(super) struct BodyBudget(Mutex<BodyShares>);
 
 #[derive(Debug)]
 struct BodyShares {
-    /// Of all shares, also the finished ones.
+    /// The total size of all bodies, finished or not.
     bytes: usize,
-    /// By their serial numbers, so the oldest is first.
+    /// The bodies that are still arriving, by serial number, so the oldest is first.
     unfinished: BTreeMap<u64, UnfinishedBody>,
     next_serial: u64,
 }
@@ -28,7 +29,7 @@ struct UnfinishedBody {
     waker: Option<Waker>,
 }
 
-/// The bytes of one body. Dropping it gives them back.
+/// One body's part of the budget. Dropping it returns the bytes.
 #[derive(Debug)]
 pub(super) struct BodyShare<'b> {
     budget: &'b BodyBudget,
@@ -37,7 +38,7 @@ pub(super) struct BodyShare<'b> {
     finished_bytes: usize,
 }
 
-/// The body has lost its share.
+/// The body was evicted from the budget to make room.
 #[derive(Debug)]
 pub(super) struct BodyEvicted;
 
@@ -64,14 +65,14 @@ impl BodyBudget {
 }
 
 impl BodyShare<'_> {
-    /// Notes that the body has so many bytes now, and makes room for them in a budget of `bytes_max`.
+    /// Records that the body now has `bytes` bytes, and evicts the oldest bodies until the total fits `bytes_max`.
     pub(super) fn grow_to(&self, bytes: usize, bytes_max: usize) -> Result<(), BodyEvicted> {
         let mut shares = self.budget.0.lock();
         let own = shares.unfinished.get_mut(&self.serial).ok_or(BodyEvicted)?;
         let before = std::mem::replace(&mut own.bytes, bytes);
         shares.bytes = shares.bytes - before + bytes;
         while shares.bytes > bytes_max {
-            // A body of which nothing has come would free nothing.
+            // Evicting a body that has no bytes yet would free nothing.
             let mut holding = shares.unfinished.iter().filter(|(_, body)| body.bytes > 0);
             let Some((&oldest, _)) = holding.next() else { break };
             shares.remove(oldest).into_iter().for_each(Waker::wake);
@@ -82,7 +83,7 @@ impl BodyShare<'_> {
         Ok(())
     }
 
-    /// The body is whole, and keeps its share from now on.
+    /// Marks the body as complete. It can't be evicted after that.
     pub(super) fn finish(&mut self) -> Result<(), BodyEvicted> {
         let own = self.budget.0.lock().unfinished.remove(&self.serial);
         self.finished_bytes = own.ok_or(BodyEvicted)?.bytes;

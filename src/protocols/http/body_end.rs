@@ -1,7 +1,9 @@
-//! How much of a request the backend needs before it can carry out the write (S5).
+//! Works out how much of an upload the backend needs before it can carry out the write.
 //!
-//! That can be less than HTTP's framing says. A backend may stop reading at the end of a JSON document, or not
-//! read a body at all. So only the upload of a plain file counts as incomplete until its last byte.
+//! The gate compares the token once more just before it sends the last byte that the backend needs. That moment is the
+//! commit point (S5 in `contributing/design.md`). It can come earlier than HTTP's framing says: a backend may stop
+//! reading at the end of a JSON document, or not read a body at all. So only the upload of a plain file counts as
+//! incomplete until its last byte.
 
 use crate::base::field::is_named;
 use crate::wire::http1::RequestHead;
@@ -19,33 +21,33 @@ pub(crate) enum BodyEnd {
     Unknown,
 }
 
-/// What HTTP's framing holds.
+/// How the data is encoded inside HTTP's own framing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum PayloadEncoding {
     Data,
     /// An object in S3's own framing, `aws-chunked`.
     AwsChunks,
-    /// The same for an object without a byte. A store need not read that.
+    /// An empty object in `aws-chunked` framing. A store need not read such a body.
     EmptyAwsChunks,
 }
 
-/// The ends of the names of fields that give a body another length, that have it unpacked, or that take the
-/// data from another place.
+/// Suffixes of header names that can change where a body ends. Such a field gives the body another length, has it
+/// unpacked, or takes the data from another place.
 const UNUSUAL_FIELDS: &[&str] = &["-length", "-size", "-extract", "-source", "-from", "-rename"];
-/// The beginnings of the media types that a backend stores without parsing them.
+/// Prefixes of the media types that a backend stores without parsing them.
 const PLAIN_TYPES: &[&str] = &[
     "application/octet-stream",
     "binary/octet-stream",
-    // curl's default. It has no end of its own.
+    // This is curl's default type. The format has no end marker.
     "application/x-www-form-urlencoded",
     "text/plain",
     "text/csv",
 ];
-/// The beginnings of the query fields of S3's uploads. Any other field may select another operation.
+/// Prefixes of the query fields in S3's uploads. Any other field may select another operation.
 const PLAIN_QUERIES: &[&str] = &["partNumber=", "uploadId=", "x-id=", "x-amz-"];
 
 impl BodyEnd {
-    /// What the head of a write says.
+    /// Where the body of a write ends, as far as the request's head shows it.
     pub(crate) fn of(head: &RequestHead<'_, '_>) -> BodyEnd {
         if head.method != "PUT" || !has_plain_query(head.target) {
             return BodyEnd::Unknown;

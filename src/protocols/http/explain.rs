@@ -1,5 +1,5 @@
-//! `fencegate explain` for HTTP: writes the head of a request as a client would send it, and gives it to the
-//! parser and the rules that judge real requests.
+//! `fencegate explain` for HTTP: says what the gate would do with a request, without sending it. It builds the request's
+//! head as a client would, and runs it through the parser and the rules that judge real requests.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ use crate::wire::http1::{
     BodyFraming, HeaderStorage, RequestHead, parse_request, parse_request_with, write_request_head,
 };
 
-/// The request that is asked about.
+/// The request to explain, and the listener that would get it.
 #[derive(Clone, Copy)]
 struct ExplainedRequest<'q> {
     listener: &'q ListenerConfig,
@@ -29,7 +29,7 @@ struct ExplainedRequest<'q> {
     body_bytes_max: usize,
 }
 
-/// Explains the request that is asked about.
+/// Explains what the listener would do with the request in `asked`.
 pub fn explain(
     listener: &ListenerConfig,
     settings: &HttpSettings,
@@ -247,7 +247,7 @@ fn judge(
     judged.write
 }
 
-/// Adds the rules up to the one that takes the request, and returns that one.
+/// Adds a line for each rule up to the one that matches the request, and returns that rule.
 fn trace<'r>(
     settings: &'r HttpSettings,
     (request, content): (&HttpRuleInput<'_>, RequestContent<'_>),
@@ -290,7 +290,7 @@ fn passes(rule: Option<&HttpRule>, unit: VerdictUnit) -> &'static str {
     }
 }
 
-/// Notes what the backend gets in another form, and whether a client that sends the whole URL is refused.
+/// Adds notes on what the gate changes in the request, and on whether the request is refused with a whole URL.
 fn add_change_notes(head: &RequestHead<'_, '_>, with_url: &str, lines: &mut ExplainOutput) {
     let mut forwarded = Vec::new();
     write_request_head(&mut forwarded, head, None, false);

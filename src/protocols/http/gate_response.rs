@@ -1,5 +1,7 @@
-//! The answers that the gate gives itself: a [`Reason`] becomes a status and a body. `s3.rs` writes the body
-//! that clients of S3 read.
+//! Builds the HTTP responses that the gate sends itself, when it refuses a request or has lost the store's response.
+//!
+//! A [`Reason`] decides the status. The body is JSON (RFC 9457), or the XML that S3 clients expect (`s3.rs`). It also
+//! tells the client whether its write may have been applied.
 
 mod s3;
 
@@ -11,31 +13,31 @@ use crate::base::Reason;
 use crate::gate::admission::Refusal;
 use crate::wire::http1::HeadError;
 
-/// An answer of the gate's own, as it goes to the client.
+/// A response that the gate has built itself, ready to be sent to the client.
 #[derive(Debug)]
 pub struct GateResponse {
     /// The status.
     pub status: StatusCode,
-    /// The fields, with the Content-Length if the answer has one.
+    /// The fields, with the Content-Length if the response has one.
     pub fields: Vec<(&'static str, String)>,
-    /// The body; empty if the answer has none.
+    /// The body; empty if the response has none.
     pub body: Vec<u8>,
 }
 
-/// Why the gate answers itself, and what is known of the request.
+/// Why the gate refuses or fails a request, and the facts that shape its error response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HttpRefusal {
     /// The reason, and the resource and the token that it is about.
     pub refusal: Refusal,
     /// The status, if it isn't the usual one of the reason.
     pub status: Option<u16>,
-    /// The write was sent and its answer is lost: it may have taken effect.
+    /// The write was sent and its response is lost: it may have taken effect.
     pub in_doubt: bool,
-    /// The request is itself conditional: its client would take a 412 for the store's own answer.
+    /// The request has a condition such as `If-Match`. Its client would read a 412 as a failure of that condition.
     pub conditional: bool,
 }
 
-/// How the body is written.
+/// The format of an error response's body.
 #[derive(Clone, Copy, Debug)]
 pub enum ErrorBodyFormat<'a> {
     /// JSON, as RFC 9457 has it.
@@ -44,7 +46,7 @@ pub enum ErrorBodyFormat<'a> {
     S3 {
         /// The path that the request named; empty if it was not read.
         path: &'a str,
-        /// The name of this request, in the answer and in the log: a [`request_id`].
+        /// The id of this request, in the response and in the log. See [`request_id`].
         id: &'a str,
     },
 }
@@ -86,13 +88,13 @@ impl From<HeadError> for HttpRefusal {
 }
 
 impl HttpRefusal {
-    /// An answer for `reason` that names nothing yet.
+    /// A refusal for `reason`, without a resource or a token.
     #[must_use]
     pub fn new(reason: Reason, detail: impl Into<String>) -> HttpRefusal {
         Refusal::new(reason, detail).into()
     }
 
-    /// The answer to a request that is malformed, too large or too slow.
+    /// The response to a request that is malformed, too large or too slow.
     #[must_use]
     pub fn bad_request(status: u16, detail: impl Into<String>) -> HttpRefusal {
         HttpRefusal {
@@ -101,13 +103,13 @@ impl HttpRefusal {
         }
     }
 
-    /// The answer to a head that is larger than allowed.
+    /// The response to a head that is larger than allowed.
     #[must_use]
     pub fn too_large() -> HttpRefusal {
         HttpRefusal::bad_request(431, "the head is larger than max_header_bytes")
     }
 
-    /// The answer to a body that a rule reads, and that is larger than allowed.
+    /// The response to a body that a rule reads, and that is larger than allowed.
     pub(super) fn body_too_large(bytes_max: usize) -> HttpRefusal {
         let detail = format!(
             "the rule reads the body, and that has more than {bytes_max} bytes; send less at once, or raise limits.max_body_bytes"
@@ -115,7 +117,7 @@ impl HttpRefusal {
         HttpRefusal::bad_request(413, detail)
     }
 
-    /// The answer to a token, or another field that a rule reads, in the trailers. The rules need it before
+    /// The response to a token, or another field that a rule reads, in the trailers. The rules need it before
     /// the body is let through.
     #[must_use]
     pub fn in_trailers() -> HttpRefusal {
@@ -125,7 +127,8 @@ impl HttpRefusal {
         )
     }
 
-    /// The same for a write that may have taken effect. Clients and proxies would repeat it after a 503.
+    /// Marks the write as one that may have taken effect. A reason that invites a retry becomes `UpstreamFailed`,
+    /// because clients and proxies would repeat the write after a 503.
     pub(crate) fn with_doubt(mut self) -> HttpRefusal {
         let refusal = &mut self.refusal;
         if refusal.reason.invites_retry() {
@@ -162,7 +165,7 @@ impl HttpRefusal {
         })
     }
 
-    /// The answer as it goes to the client. `rule` is the name of the rule that takes the request. With
+    /// The response as it goes to the client. `rule` is the name of the rule that takes the request. With
     /// `head_only` (the request was a HEAD) the body is left out.
     #[must_use]
     pub fn reply(&self, form: ErrorBodyFormat<'_>, rule: Option<&str>, head_only: bool) -> GateResponse {
@@ -174,7 +177,7 @@ impl HttpRefusal {
             ("Fencegate-Reason", refusal.reason.as_str().to_owned()),
         ];
         if let ErrorBodyFormat::S3 { id, .. } = form {
-            // Clients of S3 read the name here, and an answer to a HEAD has no body that could tell it.
+            // S3 clients read the request's id from this field. A response to a HEAD has no body that could hold it.
             fields.push(("x-amz-request-id", id.to_string()));
             if head_only {
                 // Without a body, MinIO's SDK would read a 412 as `PreconditionFailed`, which restic retries.
@@ -188,7 +191,7 @@ impl HttpRefusal {
         if status == 503 {
             fields.push(("Retry-After", "1".to_owned()));
         }
-        // `hold` reads no bodies, and its user needs the names of both locks, or the key of a limit.
+        // `hold` reads no bodies. Its user still needs details such as the names of both locks, or the key of a limit.
         if head_only
             || refusal.reason == Reason::WrongLock
             || refusal.reason.may_be_a_limit()
@@ -210,7 +213,7 @@ impl HttpRefusal {
         }
         let refusal = &self.refusal;
         let problem = ProblemDetails {
-            // A name and not an address. The documentation explains it.
+            // The type is a URN and not a URL. The documentation explains each type.
             r#type: format!("urn:fencegate:{}", refusal.reason.as_str()),
             title: title(refusal.reason),
             status: self.status(),
@@ -232,7 +235,7 @@ impl HttpRefusal {
     }
 }
 
-/// Text that a field's value can hold.
+/// Makes a text safe as a header value: only printable ASCII, and at most 1000 characters.
 fn one_line(text: &str) -> String {
     let shown = |c: char| if matches!(c, ' '..='~') { c } else { '?' };
     text.chars().take(1000).map(shown).collect()

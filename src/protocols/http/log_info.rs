@@ -1,6 +1,7 @@
-//! The start of a request's first line, and what its client says about itself. The log names them for a
-//! refusal, and the head may be gone by then. Every request is noted here, so these are copies into room that
-//! the requests of a connection share.
+//! Keeps the details of the current request that the log needs: its method, the start of its path, and the holder and
+//! lock that its client names. The request's head may already be dropped when a refusal is logged.
+//!
+//! Every request is recorded here, so the copies go into buffers that the requests of a connection reuse.
 
 use crate::base::field::is_named;
 use crate::observe::statement::RawStatement;
@@ -42,7 +43,7 @@ impl RequestLogInfo {
         self.path = put(of_path, path);
     }
 
-    /// Notes what the client says about itself. Of repeated fields, the last one counts.
+    /// Records the fields `Fencing-Holder` and `Fencing-Lock`. If a field is repeated, the last one counts.
     pub(super) fn record_stated(&mut self, head: &RequestHead<'_, '_>) {
         for field in head.fields {
             if is_named(field.name, b"fencing-holder") {

@@ -1,4 +1,5 @@
-//! The login of a request to a listener with `clients`, and the answer if it fails.
+//! Checks the login of an HTTP request at a listener with `clients`, where the gate itself authenticates its clients. A
+//! login is a password, a bearer token or an S3 signature. If it fails, the client gets a response like a store's.
 
 use http::StatusCode;
 
@@ -14,10 +15,10 @@ use crate::wire::http1::RequestHead;
 use crate::wire::login::{HttpLogin, HttpLoginError, LoginRequestHead};
 use crate::wire::report::LOGIN_FIELD;
 
-/// A request whose login is right.
+/// The accepted login of a request.
 pub(super) struct CheckedHttpLogin<'g> {
     pub(super) client: &'g AllowedClient,
-    /// Anybody may have got such a URL. It allows only the request that was signed.
+    /// The login is a presigned URL. Anybody may have obtained it, so it allows only the request that was signed.
     is_presigned: bool,
     hash_in_query: Option<String>,
 }
@@ -84,8 +85,8 @@ fn has_bucket_in_path(gate: &HttpGate, head: &RequestHead<'_, '_>) -> bool {
     address.is_some_and(|address| address.bucket.is_none())
 }
 
-/// The answer that a store would give. It has no `Fencegate-Reason`, because `hold` would count it as a refused write,
-/// and many clients log in only after such an answer.
+/// The response to a failed login, in the form that a store would send. It has no `Fencegate-Reason`, because `hold`
+/// would count it as a refused write, and many clients log in only after such a response.
 pub(super) fn refusal(gate: &HttpGate, failure: LoginFailure<'_>, head_only: bool) -> GateResponse {
     let kinds = gate.login_kinds();
     let mut reply = match kinds.contains(&LoginKind::S3) {
@@ -109,7 +110,7 @@ pub(super) fn refusal(gate: &HttpGate, failure: LoginFailure<'_>, head_only: boo
         ("Content-Length", reply.body.len().to_string()),
         (LOGIN_FIELD, failure.label().into()),
         ("Fencegate-Detail", failure.detail().into()),
-        // The SDKs correct their clocks by it.
+        // The SDKs use this field to correct their clocks.
         (
             "Date",
             chrono::Utc::now().format("%a, %d %b %Y %T GMT").to_string(),

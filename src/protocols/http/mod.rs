@@ -1,8 +1,8 @@
-//! The gate for HTTP/1.1 and HTTP/2. One task relays a request and its answer.
+//! The gate for HTTP/1.1 and HTTP/2. One task relays a request and its response.
 //!
-//! [`client::RequestHandler::handle`] shows the way of a request: match the rule, read the tokens, compare them with
-//! the marks, wait for older writes, send all but the last piece, commit, send the last piece, pass the
-//! answer on, settle.
+//! [`client::RequestHandler::handle`] shows the steps of a request: match a rule, read the tokens, compare them with the marks,
+//! and wait for older writes. The gate then sends all but the last piece of the request, and compares the tokens again
+//! (the commit point). It sends the last piece, and relays the response. The end of the response settles the write.
 //!
 //! `h1/` and `h2/` read what clients send. The other files see both as a [`side::ClientSide`].
 
@@ -136,7 +136,7 @@ impl Protocol for Http {
     }
 }
 
-/// What one core keeps for one gate.
+/// The state of one HTTP gate on one CPU core.
 #[derive(Debug)]
 pub struct HttpCore {
     pool: UpstreamPool,

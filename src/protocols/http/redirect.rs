@@ -1,7 +1,7 @@
-//! Finds answers that would send a client past the gate. The client would repeat its write at the new place,
-//! at a time of its own choice, and no token would be compared there.
+//! Detects redirects that would send a client's write past the gate. The client would repeat the write at the new
+//! address, at a time of its own choice, and no token would be compared there.
 //!
-//! Clients differ in how they read an odd `Location`. So only plain spellings count as leading back.
+//! Clients differ in how they parse an unusual `Location`. So only a plain URL counts as leading back to the gate.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -33,7 +33,7 @@ struct UrlOrigin<'a> {
 }
 
 impl RequestOrigin {
-    /// Notes the origin of a request. A client that lies here only misleads itself.
+    /// Records the origin of a request. A client that lies here only misleads itself.
     pub fn record(&mut self, head: &RequestHead<'_, '_>, is_secure: bool) {
         head.host.clone_into(&mut self.host);
         self.front_host.clear();
@@ -63,7 +63,7 @@ impl RequestOrigin {
         self.leads_back(url.as_bytes(), listener.bind, backend(listener))
     }
 
-    /// Whether a client could take this answer to a write as the order to repeat it past the gate.
+    /// Whether a client could take this response to a write as the order to repeat it past the gate.
     pub fn is_bypassed_by(&self, head: &ResponseHead<'_, '_>, listener: &ListenerConfig) -> bool {
         // After a 303 the client reads the result of its write, and a 304 leads nowhere.
         if !matches!(head.status, 300..=302 | 305..=399) {
@@ -132,7 +132,7 @@ pub fn refusal(status: u16, is_sent: bool, doubtful: bool) -> HttpRefusal {
     }
 }
 
-/// For the log, if the write's rule only observes.
+/// The refusal that is only logged, because the write's rule only observes.
 #[cold]
 pub(super) fn observed(status: u16) -> Refusal {
     Refusal::new(

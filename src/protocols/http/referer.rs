@@ -1,5 +1,6 @@
-//! `upstream.referer_file`: a secret that tells the store that a write has come through the gate. The store's policy denies
-//! the job's writes unless `aws:Referer` has it, so the job keeps its own user, and the store stays the judge of its rights.
+//! `upstream.referer_file`: adds a secret `Referer` to writes, which shows an S3 store that they came through the gate.
+//! The store's policy denies the job's writes unless `aws:Referer` has this secret. So the job can't bypass the gate,
+//! although it keeps its own user, and the store still checks that user's rights.
 //!
 //! The secret goes only on writes that a rule has admitted. It is never signed, so no error of the store repeats it.
 
@@ -28,7 +29,7 @@ pub(super) fn add(secret: &Secret, outbox: &mut ByteBuf) {
     outbox.end().extend_from_slice(&changed);
 }
 
-/// For a write whose signature reaches the store.
+/// Checks that the secret can be added to a write that keeps its client's signature.
 ///
 /// # Errors
 /// The signature covers the client's own `Referer`, so the secret would break it.
@@ -49,7 +50,7 @@ pub(super) fn check_unsigned(head: &RequestHead<'_, '_>) -> Result<(), HttpRefus
     }
 }
 
-/// `text` is an `Authorization` field, or a decoded query.
+/// Whether a signature covers `Referer`. `text` is an `Authorization` field, or a decoded query.
 fn signs_referer(text: &[u8]) -> bool {
     let text = String::from_utf8_lossy(text).to_ascii_lowercase();
     let mut lists = text.split("signedheaders=").skip(1);

@@ -1,4 +1,5 @@
-//! What the gate keeps of a request's head after it has read the head, and which heads it refuses by their form.
+//! The facts that the gate keeps about an HTTP request after it has parsed the head and dropped it. This file also has
+//! the checks that refuse a head before any rule is applied, such as the check for a protocol upgrade.
 
 use super::body_end::{BodyEnd, PayloadEncoding};
 use super::site::OTHER_HOST;
@@ -16,7 +17,7 @@ use crate::wire::report::{FencingStatus, RequestAccess};
 pub struct RequestFacts {
     /// The length of the head.
     pub head_len: usize,
-    /// The method is HEAD, so answers have no body.
+    /// The method is HEAD, so responses have no body.
     pub head_only: bool,
     /// The request only claims a resource, and the gate itself answers: see `client/claim.rs`.
     pub claims: bool,
@@ -27,19 +28,19 @@ pub struct RequestFacts {
     /// Where the body of a write ends for the backend.
     pub(crate) body_end: BodyEnd,
     pub(crate) payload: PayloadEncoding,
-    /// What the answer tells a client that has said who holds its lock.
+    /// The fencing status that the response reports. It is set only if the client has sent `Fencing-Holder`.
     pub(crate) fencing: Option<FencingStatus>,
     /// The client keeps its connection.
     pub keep_alive: bool,
     /// The client waits for a 100.
     pub expect_continue: bool,
-    /// The request writes a part of a resource. Some backends write it in place (A3).
+    /// The request writes a part of a resource (`Content-Range`). Some backends write it in place as it arrives.
     pub is_partial: bool,
     /// The request is itself conditional.
     pub conditional: bool,
     /// It is a write. Until its rule is known, this says whether it could be one.
     pub write: bool,
-    /// For `hold`, if it would take the method for the other kind.
+    /// Whether the request is a read or a write. It is set only if `hold` would guess wrong from the method.
     pub(crate) access: Option<RequestAccess>,
     /// The client wants to speak another protocol, and the listener allows it.
     pub upgrade: bool,
@@ -115,8 +116,8 @@ impl RequestFacts {
         self.write && !self.claims
     }
 
-    /// Whether the request can be sent again if the first try gets no answer. That holds for reads without a
-    /// body. Their head is kept until the answer comes, and a large one would take room that the answer
+    /// Whether the request can be sent again if the first try gets no response. That holds for reads without a
+    /// body. Their head is kept until the response comes, and a large one would take room that the response
     /// needs.
     #[must_use]
     pub fn is_repeatable(&self) -> bool {
@@ -141,7 +142,7 @@ impl HttpSettings {
         (head.host.is_empty() && self.keys.s3.is_some()).then_some((Reason::BadRequest, detail))
     }
 
-    /// How the listener reads heads.
+    /// Whether the parser refuses a head that violates HTTP, or only records the violation.
     #[inline]
     pub(super) fn violation_policy(&self) -> ViolationPolicy {
         match self.only_observes() {
@@ -150,7 +151,7 @@ impl HttpSettings {
         }
     }
 
-    /// For a listener that only observes. A flaw of the head counts in place of what the rules say.
+    /// For a listener that only observes: records a violation in the head, in place of the verdict of the rules.
     #[inline(never)]
     pub(super) fn waive_head_violation(&self, head: &RequestHead<'_, '_>, claims: &mut RequestClaims) {
         if let Some((reason, detail)) = self.head_violation(head) {

@@ -1,8 +1,7 @@
-//! The client's side of one request. The rest of the gate doesn't see whether the client speaks HTTP/1.1
-//! (`h1/`) or HTTP/2 (`h2/`).
+//! [`ClientSide`]: how the gate reads one request from a client, and writes the response. The trait hides whether the
+//! client speaks HTTP/1.1 (`h1/`) or HTTP/2 (`h2/`). The *outbox* in its methods is the buffer of bytes for the backend.
 //!
-//! No method here waits, except [`ClientSide::wait_until_gone`]. A `poll_` method is ready when the next call of its
-//! partner can move something.
+//! No method waits, except [`ClientSide::wait_until_gone`]. A method `poll_x` is ready when a call of `x` can make progress.
 
 use std::future::Future;
 use std::io;
@@ -17,7 +16,7 @@ use crate::base::ByteBuf;
 use crate::net::{NetStream, SlowReader};
 use crate::wire::http1::{BodyFraming, ResponseHead};
 
-/// A request and its answer, as the client sends and gets them.
+/// A request and its response, as the client sends and gets them.
 pub(crate) trait ClientSide: Send {
     // ---- The request.
 
@@ -88,36 +87,36 @@ pub(crate) trait ClientSide: Send {
     /// Waits until the client has left.
     fn wait_until_gone(&mut self) -> impl Future<Output = ()> + Send;
 
-    // ---- The answer.
+    // ---- The response.
 
-    /// Sends an interim answer, if the client can take one.
+    /// Sends an interim (1xx) response, if the client can take one.
     fn send_interim_response(&mut self, head: &ResponseHead<'_, '_>);
 
-    /// Tells the client to send its body.
+    /// Sends `100 Continue`, which tells the client to send its body.
     fn send_continue(&mut self);
 
-    /// Begins the final answer. `keep` says whether the connection may take another request after it. Returns
+    /// Begins the final response. `keep` says whether the connection may take another request after it. Returns
     /// whether it still may.
     fn begin(&mut self, head: &ResponseHead<'_, '_>, keep: bool) -> bool;
 
-    /// The buffer into which the answer's body can be read directly. `None` if the body needs framing.
+    /// The buffer into which the response's body can be read directly. `None` if the body needs framing.
     fn direct_buffer(&mut self) -> Option<&mut ByteBuf>;
 
-    /// Adds a piece of the answer's body without copying it. `None` if that isn't possible.
+    /// Adds a piece of the response's body without copying it. `None` if that isn't possible.
     fn splice(&mut self, _from: UnreadBody<'_>) -> Option<io::Result<usize>> {
         None
     }
 
-    /// Adds a piece of the answer's body.
+    /// Adds a piece of the response's body.
     fn put(&mut self, payload: &[u8]);
 
-    /// Ends the answer. `trailers` are lines, each with its CRLF.
+    /// Ends the response. `trailers` are lines, each with its CRLF.
     fn finish(&mut self, trailers: &[u8]);
 
-    /// Gives an answer of the gate's own. It replaces what was not sent yet.
+    /// Gives a response of the gate's own. It replaces what was not sent yet.
     fn put_gate_response(&mut self, reply: GateResponse, keep: bool);
 
-    /// Whether more of the answer may be added. This bounds the memory that a slow client takes.
+    /// Whether more of the response may be added. This bounds the memory that a slow client takes.
     fn has_room(&self) -> bool;
 
     /// Whether the client has taken all that was added.
@@ -164,7 +163,7 @@ pub enum AfterRequest {
     Close,
     /// It closes, while the client may still be sending.
     Linger,
-    /// It is reset, because the client has left or its answer was broken off.
+    /// It is reset, because the client has left or its response was broken off.
     Reset,
 }
 

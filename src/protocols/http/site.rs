@@ -1,8 +1,8 @@
-//! `upstream.host`: the gate asks for one site of a server that has several, whatever name its client has used.
+//! `upstream.host`: the gate asks the store for one virtual host (the *site*), whatever host name its client has used.
 //!
-//! A store compares the URLs in some fields with `UrlHost`, so these get the site's name too. The site's own URLs in an
-//! answer would lead the client past the gate, so they get the name under which the client knows the gate. Bodies stay as
-//! they are.
+//! A store compares the URLs in some request fields with `Host`, so these URLs get the site's name too. In a response,
+//! the site's URLs would lead the client past the gate, so they get the name by which the client knows the gate. Bodies
+//! are not changed.
 
 use super::gate_response::HttpRefusal;
 use super::redirect::RequestOrigin;
@@ -17,7 +17,7 @@ pub(super) struct VirtualHost<'s> {
     /// `NAME` or `NAME:PORT`.
     pub(super) host: &'s str,
     pub(super) has_tls: bool,
-    /// The clients' signatures cover `UrlHost`, so they must name the site themselves.
+    /// The clients' signatures cover `Host`, so they must name the site themselves.
     pub(super) is_signed: bool,
 }
 
@@ -46,7 +46,7 @@ impl VirtualHost<'_> {
                 let pieces = value.split('<').map(|url| renamed(url).unwrap_or(url.into()));
                 Some(pieces.collect::<Vec<_>>().join("<"))
             }
-            // A rule can take the second place of a move from any field.
+            // Any field can hold the destination of a move, because a rule can name any field for it.
             _ => renamed(value),
         });
         if let Some(changed) = changed {
@@ -56,7 +56,7 @@ impl VirtualHost<'_> {
         Ok(())
     }
 
-    /// The head of an answer with the gate's URLs in place of the site's. `None` if it has none.
+    /// The head of a response with the gate's URLs in place of the site's. `None` if it has none.
     pub(super) fn replace_in(
         self,
         head: &[u8],
@@ -73,7 +73,8 @@ impl VirtualHost<'_> {
         })
     }
 
-    /// `gate` gives `SCHEME://HOST`. Without that, the URLs become paths, which some clients can't follow.
+    /// Replaces the site in `Location` and `Content-Location` by the `SCHEME://HOST` that `gate` returns. Without one,
+    /// the URLs become paths, which some clients can't follow.
     fn with_gate(self, head: &[u8], gate: impl Fn() -> Option<String>) -> Option<Vec<u8>> {
         with_fields(head, |name, value| {
             if !matches!(name, "location" | "content-location") {

@@ -1,7 +1,7 @@
-//! A piece of a large body that goes from one plain socket to another inside the kernel. That saves two
-//! copies of each byte (`cargo bench --bench peers -- 1m`).
+//! Moves a piece of a large body from one socket without TLS to another inside the kernel, with splice(2). That saves
+//! two copies of each byte (`cargo bench --bench peers -- 1m`).
 //!
-//! The piece stands behind the bytes of a buffer. Nothing may be added to that buffer until the piece has left.
+//! The piece is sent after the bytes of an ordinary buffer. Nothing may be added to that buffer until the piece has left.
 
 use std::io::{self, Write as _};
 
@@ -12,10 +12,10 @@ use crate::wire::http1::BodyReader;
 /// A shorter piece is cheaper to copy.
 pub const SPLICED_MIN: usize = 32 * 1024;
 
-/// At most one piece.
+/// A piece of a body that waits in a kernel pipe, if there is one.
 #[derive(Debug, Default)]
 pub struct SplicedPiece {
-    /// Never empty.
+    /// The pipe with the piece. If there is a pipe, it is not empty.
     pipe: Option<SplicePipe>,
     is_chunk: bool,
 }

@@ -1,4 +1,5 @@
-//! Finds out by the server's command table whether a command counts as a write.
+//! Decides whether a Redis command counts as a write, and so needs a token. It uses the flags in the server's command
+//! table (the reply to `COMMAND`). A command that the table lacks counts as a write.
 
 use super::keys::CommandKeys;
 use crate::decide::rules::redis::{CommandSpec, RedisRules};
@@ -45,8 +46,8 @@ pub(super) fn only_shows(command: &CommandSpec) -> bool {
     command.flags.readonly || WITHOUT_FLAG.split(' ').any(|known| Some(known) == first)
 }
 
-/// Whether a rule asks for a harmless command by its name, and so makes it a write. A rule for `config` takes
-/// `config set`, but no subcommand that only shows something.
+/// Whether a rule names this harmless command, which makes it count as a write. A rule for `config` matches
+/// `config set`, but no subcommand that only reads.
 fn is_guarded(name: &str, rules: &RedisRules) -> bool {
     let guarded_by_container = |(container, below): (&str, &str)| {
         rules.names_keyless(container) && !SHOWS.split(' ').any(|known| known == below)
@@ -54,7 +55,7 @@ fn is_guarded(name: &str, rules: &RedisRules) -> bool {
     rules.names_keyless(name) || name.split_once(' ').is_some_and(guarded_by_container)
 }
 
-/// Whether a command changes no data, although its server doesn't call it a read. It has no keys. All other
+/// Whether a command without keys is known to change no data, although its server doesn't flag it as a read. All other
 /// commands count as writes, because a renamed command or one of a module could do anything.
 fn is_harmless(name: &str) -> bool {
     let (known, name) = match name.split_once(' ') {

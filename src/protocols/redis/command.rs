@@ -1,5 +1,6 @@
-//! Commands that the gate itself has to understand, because they change the connection or the form of its
-//! replies; and commands that may block.
+//! Recognizes the Redis commands that the gate itself has to understand, because they change the state of the connection
+//! or the form of its replies: `MULTI`, `AUTH`, `SUBSCRIBE`, the gate's own `FENCE`, and others. It also recognizes the
+//! commands that may block. All other commands are looked up in the server's command table.
 
 use smallvec::SmallVec;
 
@@ -47,7 +48,7 @@ pub enum SubscriptionKind {
 }
 
 impl<'w> ConnectionCommand<'w> {
-    /// `None` for all other commands: the server's command table says what they do.
+    /// Recognizes a command by its words. `None` for a command that only the server's command table describes.
     pub fn read(words: &[&'w [u8]]) -> Option<Self> {
         let first = lower(words.first()?);
         let word = |index: usize| words.get(index).copied();

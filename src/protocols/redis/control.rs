@@ -1,11 +1,11 @@
-//! The control connection: the gate's own connection to the server. The gate uses it to read the server's
-//! command table, to ask for the keys of a command if the table can't tell them, and to unblock clients.
+//! The control connection: the gate's own connection to a Redis server. The gate uses it to read the server's command
+//! table (the reply to `COMMAND`), to ask for the keys of a command that the table doesn't describe, and to unblock clients.
 //!
 //! Each core has one for each address and login (`control_cache.rs`). The command table is discarded with the connection, because a
 //! server that was restarted may have other commands.
 //!
-//! Behind one address, a load balancer can lead two connections to two servers. So a question for a session only
-//! goes to the session's run of the server, if the runs of both connections are known.
+//! Behind one address, a load balancer can lead two connections to two servers. So a query on behalf of a client's session
+//! is only sent to the server process that has this session, if the `run_id` of both connections is known.
 
 use std::future::Future;
 use std::io;
@@ -45,7 +45,7 @@ struct ControlShared {
     pool: UpstreamPool,
     user: OwnRedisUser,
     timeout: Duration,
-    /// Taken out while a question is under way: see [`ControlConnection::with_timeout`].
+    /// It is taken out while a query is under way: see [`ControlConnection::with_timeout`].
     connection: Mutex<Option<OpenControlConnection>>,
 }
 
@@ -65,11 +65,11 @@ struct OpenControlConnection {
 enum ServerRunId {
     NotAsked,
     Is(String),
-    /// The gate's user may not ask, so only the address counts.
+    /// The gate's user may not run `INFO`, so only the address identifies the server.
     Hidden,
 }
 
-/// Why the server could not be asked.
+/// Why a query on the control connection has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
     /// The server can't be connected.
@@ -78,22 +78,22 @@ pub enum ControlError {
     /// The server has not answered. It may be busy with another client's slow command.
     #[error("the store has not answered the gate's own question within {0:?}")]
     TimedOut(Duration),
-    /// The connection broke, or the answer can't be read.
+    /// The connection broke, or the reply can't be parsed.
     #[error("asking the store failed: {0}")]
     Broken(#[from] io::Error),
     /// A Redis server does not answer like this.
     #[error("the store's answer to {what} doesn't look like the answer of a Redis server")]
     NoServer {
-        /// What was asked.
+        /// The command that was sent.
         what: &'static str,
     },
     /// A new connection doesn't lead to the server of the session.
     #[error("another server answers at the address of this connection's server; connect again")]
     OtherServer,
-    /// The server refuses the question.
+    /// The server has answered the query with an error.
     #[error("the store refuses {what}: {text}{advice}")]
     Refused {
-        /// What was asked.
+        /// The command that was sent.
         what: &'static str,
         /// The server's error.
         text: String,
@@ -103,7 +103,7 @@ pub enum ControlError {
 }
 
 impl ControlError {
-    /// The refusal of a command that needed the answer.
+    /// The refusal for a client's command that depended on the failed query.
     pub(super) fn refusal(&self) -> RedisRefusal {
         let is_misconfigured = match self {
             ControlError::NoServer { .. } => true,
@@ -119,7 +119,7 @@ impl ControlError {
         }
     }
 
-    /// The same for people who configure the gate. `secured`: the gate speaks TLS to the server.
+    /// This error with advice for the person who configures the gate. `secured`: the gate uses TLS to the server.
     pub fn into_probe_error(self, secured: bool) -> UpstreamProbeError {
         let advice = match self {
             ControlError::NoConn(PoolError::Unreachable(error)) => {
@@ -142,7 +142,7 @@ impl ControlError {
     }
 }
 
-/// A larger answer is an error.
+/// A larger reply is an error.
 const REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A command that the table lacks may be new on the server. Then the table is read again, but only if it is
 /// older than this.
@@ -151,8 +151,8 @@ const TABLE_AGE_MIN: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 impl ControlConnection {
-    /// Makes a control connection to a listener's server. It is opened for the first question. Each question
-    /// may take as long as `timeout`, and that includes the wait for earlier questions.
+    /// Makes a control connection to a listener's server. It is opened for the first query. Each query may take as
+    /// long as `timeout`, and that includes the wait for earlier queries.
     #[must_use]
     pub fn new(
         listener: &ListenerConfig,
@@ -167,7 +167,7 @@ impl ControlConnection {
         )
     }
 
-    /// It doesn't share the slots of the clients, because it must not wait until a client's connection ends.
+    /// A pool for one control connection. It has its own slot, so that it never waits for a client's connection to end.
     pub(super) fn pool(listener: &ListenerConfig) -> UpstreamPool {
         UpstreamPool::new(listener, ConnSlots::new(1))
     }
@@ -186,12 +186,12 @@ impl ControlConnection {
         }
     }
 
-    /// Its questions fail if they can't reach the server with this `run_id`.
+    /// Ties the queries to the server with this `run_id`. They fail if they can't reach that server.
     pub(super) fn for_run(self, run: Option<Arc<str>>) -> ControlConnection {
         ControlConnection { run, ..self }
     }
 
-    /// Whether an answer of the server with this `run_id` will do.
+    /// Whether a reply from the server with this `run_id` is acceptable.
     pub(super) fn accepts(&self, run: &str) -> bool {
         self.run.as_deref().is_none_or(|wanted| wanted == run)
     }
@@ -205,7 +205,7 @@ impl ControlConnection {
         self.read_table(false).await
     }
 
-    /// The same, but the table is read again, unless that was done a moment ago.
+    /// Like [`ControlConnection::table`], but reads the table again, unless it was read a moment ago.
     ///
     /// # Errors
     /// [`ControlError`].
@@ -260,14 +260,14 @@ impl ControlConnection {
             };
             let replies = exchange_all(&mut connection.conn, [&[b"MULTI"], command, &[b"DISCARD"]]).await?;
             let [began, is_allowed, ended] = replies.map(|reply| !matches!(reply, RespValue::Error(_)));
-            // In an open transaction, later questions would only be queued.
+            // If the transaction is still open, the connection is dropped: later queries would only be queued.
             *held = (ended || !began).then_some(connection);
             Ok(is_allowed)
         })
         .await
     }
 
-    /// Asks on a connection of its own, which is closed after the answer.
+    /// Sends one query on a separate connection, which is closed after the reply.
     pub(super) async fn query_once(&self, query: &[&[u8]]) -> Result<RespValue, ControlError> {
         self.with_timeout(async {
             let mut conn = self.logged_in().await?;
@@ -292,8 +292,8 @@ impl ControlConnection {
         Ok(reply)
     }
 
-    /// Asks on the open connection. If that fails, it asks again on a new one: a server may close a
-    /// connection that was idle. All answers come from one connection.
+    /// Sends the queries on the open connection. If that fails, it sends them again on a new one, because a server may
+    /// close an idle connection. All replies come from one connection.
     pub(super) async fn query_all<const N: usize>(
         &self,
         queries: [&[&[u8]]; N],
@@ -316,8 +316,8 @@ impl ControlConnection {
         .await
     }
 
-    /// While a question is under way, the connection is taken out of `self.line.connection`. After an error or a
-    /// timeout it is dropped. If it went back, the next question would read this question's answer.
+    /// Runs a query under the timeout. The query takes the connection out of `self.line.connection`, so an error or a
+    /// timeout drops that connection. If it went back, the next query would read this query's reply.
     pub(super) async fn with_timeout<T>(
         &self,
         query: impl Future<Output = Result<T, ControlError>>,
@@ -362,7 +362,8 @@ impl ControlConnection {
         )
     }
 
-    /// It only asks if a session's run is known. So a proxy that closes a connection for `INFO` is never asked.
+    /// Checks that the connection leads to the session's server. It sends `INFO` only if the session's `run_id` is known,
+    /// so a proxy that closes a connection after `INFO` never gets that command.
     async fn check_run(&self, connection: &mut OpenControlConnection) -> Result<(), ControlError> {
         if self.run.is_some() && matches!(connection.run, ServerRunId::NotAsked) {
             let info = exchange(&mut connection.conn, INFO).await?;
@@ -404,7 +405,7 @@ async fn is_alive(connection: &mut OpenControlConnection) -> bool {
     connection.pinged_at.is_some()
 }
 
-/// Waits for an answer on an older connection. After `None` the caller has to drop that connection.
+/// Waits for a reply on an older connection. After `None` the caller has to drop that connection.
 async fn with_silence_timeout<T>(reply: impl Future<Output = T>) -> Option<T> {
     let reply = timeout(SILENCE_MAX, reply).await.ok();
     if reply.is_none() {
@@ -416,7 +417,7 @@ async fn with_silence_timeout<T>(reply: impl Future<Output = T>) -> Option<T> {
     reply
 }
 
-/// Asks all questions in one round trip.
+/// Sends all queries in one round trip, and reads their replies.
 async fn exchange_all<const N: usize>(
     conn: &mut UpstreamConn,
     queries: [&[&[u8]]; N],
@@ -425,7 +426,7 @@ async fn exchange_all<const N: usize>(
     for query in queries {
         write_command(outbox.end(), query.iter().copied());
     }
-    // The gate's questions change nothing that is fenced.
+    // The gate's queries change nothing that is fenced.
     conn.send_whole(&mut Flight::unfenced(), &mut outbox).await?;
     let mut replies = [const { RespValue::Null }; N];
     for reply in &mut replies {
@@ -464,7 +465,7 @@ fn refused(what: &'static str, reply: &RespValue) -> ControlError {
     }
 }
 
-/// Reads the code of the server's error.
+/// Whether the server's error is about the login or about a missing permission.
 fn lacks_rights(error: &[u8]) -> bool {
     let codes = [&b"NOAUTH"[..], b"NOPERM", b"WRONGPASS"];
     codes.iter().any(|code| error.starts_with(code))

@@ -1,8 +1,8 @@
-//! One core's control connections: one for each address at which the gate has sessions. Listeners with the same server
-//! and login share it.
+//! A cache of control connections, on which the gate sends its own queries to Redis. Each core has one for each address
+//! at which the gate has sessions. Listeners with the same server and login share it.
 //!
-//! The upstream's name may lead to another server than it did when a session began. A client's id means nothing
-//! there, and that server may have other commands and modules.
+//! One connection for each listener would not be enough: the upstream's name may now resolve to another server than it
+//! did when a session began. A client's id means nothing there, and that server may have other commands and modules.
 
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
@@ -28,7 +28,7 @@ struct ControlCacheEntry {
     used_at: Instant,
 }
 
-/// A control connection, and all that decides where it leads. It is closed when its last entry is dropped.
+/// A control connection, and the settings that decide where it leads. It is closed when its last entry is dropped.
 #[derive(Debug)]
 struct SharedControl {
     control: ControlConnection,
@@ -40,7 +40,7 @@ struct SharedControl {
 }
 
 impl ControlCache {
-    /// The control connection to the address of a session's connection, and the survey of the server there.
+    /// The control connection to the address of a session's connection, and the cached capabilities of that server.
     pub(super) fn for_conn(
         &self,
         gate: &RedisGate,
@@ -91,8 +91,8 @@ impl SharedControl {
         user: Option<Arc<RedisUser>>,
     ) -> Arc<SharedControl> {
         let (upstream, core) = (&gate.listener.upstream, thread::current().id());
-        // A server that is busy with another client's slow command answers late. A client waits for the
-        // answer to the gate's question as long as it would for its own reply.
+        // A server that is busy with another client's slow command replies late. So a client waits for the gate's
+        // query as long as it would wait for its own reply.
         let timeout = gate.settings.keys.upstream.response_timeout;
         let fits = |other: &SharedControl| {
             (other.core, other.timeout) == (core, timeout)

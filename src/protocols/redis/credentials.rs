@@ -1,5 +1,6 @@
-//! `upstream.credentials` for Redis: the gate's user, and the commands that a client may not run as this
-//! user.
+//! `upstream.credentials` for Redis: the gate logs in to the server on behalf of its clients. This file has that user,
+//! reads the login in a client's `AUTH` or `HELLO`, and lists the commands that clients may not run as the gate's user,
+//! because they could reveal or change a password.
 
 use std::sync::Arc;
 

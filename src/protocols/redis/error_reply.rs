@@ -1,4 +1,4 @@
-//! Writes a refusal as an error of RESP.
+//! Writes the gate's refusal of a Redis command as an error reply of RESP.
 //!
 //! The line begins with `-FENCED` and fixed words that a program can look for. Then come the resource, the
 //! rule, and the reason for people, as far as they are known.
@@ -29,7 +29,7 @@ pub struct RedisRefusal {
     pub is_misconfigured: bool,
 }
 
-/// Longer names are cut in the answer. The log has them whole.
+/// Longer names are truncated in the reply. The log has them whole.
 const NAME_CHARS_MAX: usize = 200;
 
 impl RedisRefusal {

@@ -1,5 +1,5 @@
-//! `fencegate explain` for Redis: says what the gate would do with a command. It asks the server about the
-//! command, which is not executed.
+//! `fencegate explain` for Redis: says what the gate would do with a command. It asks the server which keys the command
+//! has, and applies the rules to them. The command is not executed.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::decide::rules::{BY_LOCK, ClientIdentity, MissingTokenPolicy, TokenSco
 use crate::gate::upstream::PrimaryTracker;
 use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
 
-/// Explains the command that is asked about.
+/// Explains what the listener would do with the command in `asked`.
 pub fn explain(
     listener: &ListenerConfig,
     settings: &RedisSettings,
@@ -41,7 +41,7 @@ pub fn explain(
             TokenTextError::Token => format!("{token:?} is not a token that a rule of this listener reads"),
             TokenTextError::Locks(why) => why.to_owned(),
         })?;
-        // The first place in a transaction counts under both scopes.
+        // A token at the start of a transaction is valid under both scopes.
         let presented = rules.present(&mut identity, &change, FencePosition::First);
         presented.map_err(|misplaced| misplaced.reason_and_hint().1)?;
     } else if labels.names_a_lock() {

@@ -1,4 +1,7 @@
-//! The keys of a command, and how the server is asked for those that its table can't tell.
+//! The keys that a Redis command reads or changes. The rules map these keys to resources.
+//!
+//! The server's command table usually shows which arguments are keys. For other commands, the gate asks the server with
+//! `COMMAND INFO` and `COMMAND GETKEYS`.
 
 use smallvec::SmallVec;
 
@@ -72,7 +75,7 @@ impl CommandKeys {
 /// # Errors
 /// [`ControlError`].
 pub async fn query_keys(control: &ControlConnection, words: &[&[u8]]) -> Result<CommandKeys, ControlError> {
-    // The table has a renamed command only under its first name. This question finds it by its new one.
+    // The table lists a renamed command only under its original name. `COMMAND INFO` finds it by its new one.
     let info = control.exchange(&[b"COMMAND", b"INFO", words[0]]).await?;
     if !matches!(info, RespValue::List(_)) {
         return Ok(CommandKeys::Withheld);
@@ -93,7 +96,7 @@ pub async fn query_keys(control: &ControlConnection, words: &[&[u8]]) -> Result<
         }
         // The server would only use the same range, which the gate can't follow.
         _ if command.range.0 != 0 => Ok(CommandKeys::Withheld),
-        // The server knows of no keys, and the question would show the command's words in its logs.
+        // The server knows of no keys, and `COMMAND GETKEYS` would show the command's words in its logs.
         _ => Ok(CommandKeys::Unknown),
     }
 }
@@ -103,7 +106,7 @@ async fn query_movable_keys(
     command: &CommandSpec,
     words: &[&[u8]],
 ) -> Result<CommandKeys, ControlError> {
-    // Servers before version 7 have neither key specifications nor the first question.
+    // Servers before version 7 have neither key specifications nor `GETKEYSANDFLAGS`.
     let queries: [&[u8]; 2] = [b"GETKEYSANDFLAGS", b"GETKEYS"];
     for query in queries.into_iter().skip(usize::from(command.specs.is_empty())) {
         let reply = control

@@ -123,11 +123,11 @@ impl Protocol for Redis {
         let mut closing = pin!(gate.phase.closing());
         loop {
             let serving = current_gate.get();
-            // One poll makes a reload wake this task, so that an idle client's login is checked again too.
+            // Polling once lets a reload wake this task, so that an idle client's login is checked again too.
             let mut replacing = pin!(serving.replacing());
             let _not_yet = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;
             if serving.gate.listener.behaviour.disconnects_in_outages {
-                // The same for a stop: see `RedisShell::rest`.
+                // Polling once lets a shutdown wake this task: see `RedisShell::rest`.
                 let _not_yet = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
             }
             let env = SessionEnv {
@@ -157,9 +157,9 @@ impl Protocol for Redis {
         }
     }
 
-    /// If the listener has another server now, the old configuration stays, because a connection stays with its
-    /// server. But a connection with the gate's credentials must not outlive the configuration that allowed them,
-    /// and none may stay out of the reach of `clients`.
+    /// Whether a connection moves to the new configuration. If the listener has another server now, it doesn't, because
+    /// a connection stays with its server. There are two exceptions. A connection with the gate's credentials must not
+    /// outlive the configuration that allowed them, and no connection may escape a new `clients`.
     fn follows(gate: &RedisGate, new: &RedisGate) -> bool {
         gate.settings.credentials().is_some()
             || new.listener.access.checks_logins()
@@ -222,8 +222,7 @@ impl RedisGate {
     }
 }
 
-/// A control connection for commands such as `fencegate explain`. A person waits for the answer, so it gives
-/// up earlier.
+/// A control connection for commands such as `fencegate explain`. A person waits for it, so its timeout is shorter.
 fn interactive_control(
     listener: &ListenerConfig,
     route: Option<&Arc<UpstreamRoute>>,
@@ -233,17 +232,17 @@ fn interactive_control(
     ControlConnection::new(listener, route, settings, timeout)
 }
 
-/// The longest time that a person has to wait for the server's answer.
+/// The longest time that a person has to wait for the server's reply.
 const REPLY_MAX: Duration = Duration::from_secs(5);
 
 /// How long a client's TLS handshake may take.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// What one core keeps for one gate.
+/// The state of one Redis gate on one CPU core.
 #[derive(Debug)]
 pub struct RedisCore {
     pool: UpstreamPool,
-    /// See `session/shell/spare.rs`.
+    /// A few connections beyond `max_connections`, on which a new holder can log in. See `session/shell/spare.rs`.
     spare: UpstreamPool,
     controls: ControlCache,
 }

@@ -1,5 +1,5 @@
-//! The gate's own connections for finding the primary and for proof. They are outside of all limits, because
-//! neither must wait for a free connection.
+//! Opens the gate's own connections to Redis, for two jobs: finding the primary, and ending the sessions whose writes are
+//! in doubt (proof). They don't count towards any connection limit, because neither job may wait for a free connection.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(super) async fn connect(upstream: &UpstreamConfig) -> Result<RedisClientConn
     Ok(RedisClientConnection::new(stream, REPLY_BYTES_MAX))
 }
 
-/// `keys` are those of the configuration that have this user.
+/// Logs in as `user`. `keys` names the configuration keys of this user, for the error message.
 pub(super) async fn log_in(
     conn: &mut RedisClientConnection,
     user: &RedisUser,

@@ -1,11 +1,12 @@
-//! The `run_id`, which tells a server from all others, and from itself after a restart.
+//! Reads a Redis server's `run_id` from its reply to `INFO`. This random id tells a server apart from all others, and
+//! from itself after a restart. A client id is only meaningful together with it.
 
 use crate::clients::redis::replies::info_fields;
 use crate::wire::resp::RespValue;
 
 pub(super) const INFO: &[&[u8]] = &[b"INFO", b"server"];
 
-/// The `run_id` in an answer to [`INFO`]. A proxy's answer may have several, or one that it has made up of zeros.
+/// The `run_id` in a reply to [`INFO`]. `None` if the reply has several, or only zeros, as that of a proxy may.
 pub(super) fn run_id(info: &RespValue) -> Option<String> {
     let mut all = info_fields(info.as_str()?).filter(|(name, _)| *name == "run_id");
     let ((_, run_id), None) = (all.next()?, all.next()) else {

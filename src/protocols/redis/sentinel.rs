@@ -1,4 +1,5 @@
-//! The commands and channels by which a client learns addresses from Sentinel.
+//! Recognizes the commands and channels by which a client would learn server addresses from Redis Sentinel. The gate
+//! refuses them, because the client would then connect to those servers directly, and bypass the gate.
 
 use super::command::lower;
 

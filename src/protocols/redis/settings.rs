@@ -1,4 +1,5 @@
-//! The keys of a listener that speaks RESP, the protocol of Redis, and what must hold between them.
+//! The configuration of a Redis listener. This file declares its keys, checks that they fit together, and builds the
+//! [`RedisSettings`] that the gate runs with. Users read the doc comments inside `section!` as help texts.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -370,7 +371,7 @@ pub fn check(reader: &mut ConfigReader, keys: RedisKeys) -> Option<CheckedListen
     })
 }
 
-/// The outer `None` means that a problem was reported, the inner one that none are set.
+/// The user of the gate's own connection. `None` means that a problem was reported, and `Some(None)` that no user is set.
 #[allow(clippy::option_option)]
 fn control_user(reader: &mut ConfigReader, keys: &RedisUpstreamKeys) -> Option<Option<RedisUser>> {
     match (&keys.username, &keys.password_file) {

@@ -1,5 +1,5 @@
-//! Reads the server's reply to `COMMAND` as a [`CommandTable`]. If the reply describes a command's keys in a way
-//! that the gate doesn't know, the keys count as unknown.
+//! Parses a Redis server's reply to `COMMAND` into a [`CommandTable`]. The gate uses that table to find each command's keys, and
+//! whether it writes. If the reply describes a command's keys in a way that the gate doesn't know, they count as unknown.
 
 #[cfg(test)]
 pub mod tests;
@@ -34,8 +34,8 @@ pub fn read_one(reply: &RespValue) -> Option<CommandSpec> {
     command(reply.list().first()?)
 }
 
-/// Name, arity, flags, first, last, step; from version 6 on: categories; from version 7 on: tips, key
-/// specifications, subcommands.
+/// Parses one entry. Its fields are name, arity, flags, first key, last key and step. Version 6 adds categories, and
+/// version 7 adds tips, key specifications and subcommands.
 fn command(entry: &RespValue) -> Option<CommandSpec> {
     let parts = entry.list();
     let name = String::from_utf8(parts.first()?.text()?.to_ascii_lowercase()).ok()?;

@@ -1,7 +1,7 @@
-//! Warnings about commands that a rule lists, and that it can never take.
+//! Lints for Redis rules. They warn about a command in a rule that the rule can never match, such as a misspelled name.
 //!
-//! `check` asks no server, so this module knows the commands of Redis 7.0 and 8.8 and of Valkey 9.1, from their
-//! answers to `COMMAND`. The lists only serve for warnings: the server's own table decides about each command.
+//! `fencegate check` asks no server, so this module lists the commands of Redis 7.0 and 8.8 and of Valkey 9.1, from their
+//! replies to `COMMAND`. The lists only serve for warnings: the server's own table decides about each command.
 
 use crate::config::nearest;
 use crate::decide::rules::RuleAction;
@@ -127,7 +127,7 @@ fn has(list: &str, name: &str) -> bool {
     list.split(' ').any(|known| known == name)
 }
 
-/// The gate answers or forwards these without a look at the rules.
+/// The gate answers or forwards these commands without applying the rules.
 const OF_THE_CONNECTION: &str = "\
     auth client command discard echo exec fence hello monitor multi ping psubscribe psync punsubscribe quit \
     replconf reset select ssubscribe subscribe sunsubscribe sync unsubscribe";

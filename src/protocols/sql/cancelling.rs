@@ -1,4 +1,5 @@
-//! Cancels a session's statements, and says when the gate stops waiting for their answers.
+//! Cancels the running statements of a PostgreSQL or MySQL session, for example because a newer lock holder waits for
+//! them. It also has the timers after which the gate stops waiting for their responses, and leaves them in doubt.
 
 use std::future::{pending, poll_fn};
 use std::time::Duration;
@@ -10,8 +11,8 @@ use super::{DatabaseDialect, SqlProtocol};
 use crate::gate::Gate;
 use crate::marks::keeper::ExpiryWaiter;
 
-/// Asks the server again and again, because a request stops one statement, and only if that has begun. False if a
-/// request may still be on its way at the end.
+/// Repeats the cancel request until `has_ended` is notified. One request stops only one statement, and only if that has
+/// begun. Returns false if a request may still be on its way at the end.
 pub(super) async fn cancel_until<D: DatabaseDialect>(
     dialect: &D,
     gate: &Gate<SqlProtocol<D>>,

@@ -1,4 +1,5 @@
-//! The two connections of a session, and why a session ends.
+//! The two connections of a PostgreSQL or MySQL session, one to the client and one to the server, with the simple reads and
+//! writes that a login needs. [`SqlSessionEnd`] says why a session ends.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -21,7 +22,7 @@ pub struct ClientServerLink<C> {
     pub client: SqlClientConn,
     /// To the server.
     pub server: UpstreamConn,
-    /// What has passed between them.
+    /// The state of the wire protocol, after the messages that have passed between them.
     pub conversation: C,
 }
 
@@ -129,7 +130,7 @@ impl SqlClientConn {
     }
 }
 
-/// Takes the answer to a statement of the gate out of the server's inbox, if one is due and has come.
+/// Takes the response to a statement of the gate out of the server's inbox, if one is due and has come.
 #[inline]
 pub(super) fn drop_own_response(
     server: &mut UpstreamConn,
@@ -164,7 +165,7 @@ pub async fn read_server(server: &mut UpstreamConn, len: usize) -> Result<&[u8],
     Ok(&server.inbox.filled()[..len])
 }
 
-/// Sends a message without a flight. The message must not be able to change data.
+/// Sends a message to the server without a check of any token. The message must not be able to change data.
 ///
 /// # Errors
 /// The connection broke.

@@ -1,4 +1,7 @@
-//! What the gate's error says about the statements that get no other answer.
+//! Chooses the error for SQL statements that the gate has stopped, or whose response the client won't get.
+//!
+//! A plain refusal tells the client that nothing was written. If the statements may have taken effect, the error says so
+//! instead, and its reason becomes `upstream-failed`.
 
 use crate::base::Reason;
 use crate::base::reason::INTERRUPTED;
@@ -8,14 +11,14 @@ use crate::base::reason::INTERRUPTED;
 pub(super) enum StatementOutcome {
     /// The server has not got them, or rolls them back.
     Nothing,
-    /// The gate has stopped them. But a procedure can commit on its way, and some tables know no rollback.
+    /// The gate has stopped them. But a procedure can commit before it ends, and some tables have no rollback.
     Partial,
     /// They may have succeeded, or may still do so.
     Unknown,
 }
 
 impl StatementOutcome {
-    /// The error for a refusal with this reason and text. `ended` names what the refusal ends.
+    /// The error for a refusal with this reason and text. `ended` names what has ended: the session or the transaction.
     pub(super) fn error(self, reason: Reason, text: String, ended: &str) -> (Reason, String) {
         let doubt = match self {
             _ if matches!(reason, Reason::UpstreamFailed | Reason::UpstreamTimeout) => return (reason, text),

@@ -1,9 +1,10 @@
-//! Ends a session: settles its flight, closes the connection to the server, and tells the client why.
+//! Ends a PostgreSQL or MySQL session: waits for its running statements, closes the connection to the server, and tells
+//! the client why. The server gets no more messages of the client.
 //!
-//! The server gets no more messages of the client. A flight is settled when the server has answered all
-//! that it owes. If the server may be waiting for the client, the gate ends its side of the connection, and
-//! the flight is settled when the server has closed its side too. Every other end leaves a doubt (S6), and so does
-//! an interrupted statement whose work may go on elsewhere (`proof/remote.rs`).
+//! A new lock holder waits until the session's flight (its statements at the server) is settled. That is the case when the
+//! server has sent all responses that it owes. If the server may be waiting for the client, the gate half-closes the
+//! connection, and the flight is settled when the server has closed its side too. Every other end leaves the writes in doubt
+//! (S6 in `contributing/design.md`). So does an interrupted statement whose work may go on elsewhere (`proof/remote.rs`).
 
 use std::future::{poll_fn, ready};
 use std::io;
@@ -29,7 +30,7 @@ use crate::wire::conversation::{ServerActivity, SqlConversation};
 
 /// Ends a session for this reason.
 pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSessionEnd, idle: &IdleFlag) {
-    // No fence waits for such a statement, so nobody reads its answer. The server may still commit it.
+    // No fence waits for such a statement, so the gate doesn't read its response. The server may still commit it.
     let runs_unfenced = session.is_fenced()
         && !session.has_fences()
         && session.link.conversation.activity() != ServerActivity::Idle;
@@ -84,7 +85,7 @@ pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSess
         }
         Some(flight) => {
             let was_at_work = drain.conversation.activity() != ServerActivity::Idle;
-            // Unless the drain wins, the flight is in doubt. It wins at once if the server owes no answer.
+            // Unless the drain wins, the flight is in doubt. It wins at once if the server owes no response.
             let settled = tokio::select! {
                 biased;
                 settled = drain.settle(&mut last, &signals) => settled,
@@ -159,11 +160,11 @@ pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSess
     let _in_time = timeout(delivery_timeout, last.deliver(client, reason, text)).await;
 }
 
-/// What the reader of the last answers tells the future that cancels statements.
+/// What the reader of the last responses tells the future that cancels statements.
 #[derive(Default)]
 struct DrainSignals {
     statement_failed: Notify,
-    /// Answers are being thrown away. A long result that nobody reads should not go on.
+    /// Responses are being thrown away. A long result that the client won't get should not go on.
     overflowed: Notify,
     /// Further statements wait at the server, and the session's end can be proved.
     has_batch: bool,
@@ -193,8 +194,8 @@ impl SessionDoubt {
     }
 }
 
-/// Cancels the session's statements, and returns when the gate stops waiting for their answers. If the
-/// client has left by itself, they may run until a newer holder comes (S8).
+/// Cancels the session's statements, and returns when the gate stops waiting for their responses. If the client has
+/// left by itself, they may run until a newer holder comes (S8 in `contributing/design.md`).
 async fn give_up<D: DatabaseDialect>(
     dialect: &D,
     holder: &mut SqlHolder<'_, D>,
@@ -241,7 +242,7 @@ struct ServerDrain<C> {
 }
 
 impl<C: SqlConversation> ServerDrain<C> {
-    /// Reads answers until the server has finished.
+    /// Reads responses until the server has finished.
     async fn settle(
         &mut self,
         last: &mut FinalResponses<C>,
@@ -276,7 +277,7 @@ impl<C: SqlConversation> ServerDrain<C> {
         }
     }
 
-    /// Asks for the answers that the server holds back, because it drops them at the end of the connection.
+    /// Asks for the responses that the server holds back, because it drops them at the end of the connection.
     /// False if that is not possible.
     async fn request_responses(&mut self) -> bool {
         let Some(flush) = self.conversation.flush() else {
@@ -290,7 +291,7 @@ impl<C: SqlConversation> ServerDrain<C> {
         matches!(sent, Ok(Ok(())))
     }
 
-    /// Keeps the answers in the inbox for the client. False if the gate can't follow them any more.
+    /// Keeps the responses in the inbox for the client. False if the gate can't follow them any more.
     fn take_responses(&mut self, last: &mut FinalResponses<C>, signals: &DrainSignals) -> bool {
         if drop_own_response(&mut self.server, &mut self.conversation).is_err() {
             return false;
@@ -336,5 +337,5 @@ impl<C: SqlConversation> ServerDrain<C> {
 
 /// How long the error waits for a client that is paused.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
-/// The same while the listener stops.
+/// How long the error waits for a paused client while the listener shuts down.
 const STOPPING_MAX: Duration = Duration::from_millis(200);

@@ -1,11 +1,12 @@
-//! `fencegate explain` for databases: says what the gate would do with a login.
+//! `fencegate explain` for PostgreSQL and MySQL: says what the gate would do with a login. It builds the login from the
+//! command's arguments, and applies the listener's rules to it. It doesn't connect to the server.
 
 use crate::config::ListenerConfig;
 use crate::decide::rules::database::{DatabaseLogin, DatabaseRules, LoginField, LoginLabel, ResourceNaming};
 use crate::decide::rules::{ClientIdentity, RuleScratch, TokenScope};
 use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
 
-/// Explains the login that is asked about.
+/// Explains what the listener would do with the login in `asked`.
 pub fn explain(
     listener: &ListenerConfig,
     rules: &DatabaseRules,

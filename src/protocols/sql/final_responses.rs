@@ -1,25 +1,26 @@
-//! What the client of a session that ends still gets: the answers to its last statements, and the error.
+//! Collects the server's last responses while the gate ends a PostgreSQL or MySQL session, and then delivers them to the
+//! client, followed by the gate's error. So the client learns which of its last statements have succeeded.
 
 use super::connections::SqlClientConn;
 use super::effect::StatementOutcome;
 use crate::base::Reason;
 use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 
-/// The answers that the client gets before the gate's error.
+/// The responses that the client gets before the gate's error.
 pub struct FinalResponses<C> {
     bytes: Vec<u8>,
     /// The session as the client sees it after these bytes.
     seen: C,
-    /// Further answers are thrown away.
+    /// Further responses are thrown away.
     pub is_full: bool,
-    /// A statement may have succeeded whose answer is not among these bytes.
+    /// A statement may have succeeded whose response is not among these bytes.
     pub is_incomplete: bool,
     failure: Option<TrailingErrors<C>>,
 }
 
-/// Errors at the end of the answers. The gate has most likely caused them, so its own text replaces them.
+/// Errors at the end of the responses. The gate has most likely caused them, so its own text replaces them.
 struct TrailingErrors<C> {
-    /// The length of the answers, and the client's view, before the first of these errors.
+    /// The length of the responses, and the client's view, before the first of these errors.
     len: usize,
     seen: C,
     /// The last message was an error. The next one only says that the server is ready.
@@ -65,8 +66,8 @@ impl<C: SqlConversation> FinalResponses<C> {
         }
     }
 
-    /// Of the statements that the gate's error answers, once the server has finished. `is_aborted` says that the server
-    /// has undone all their work.
+    /// What the statements that get the gate's error may have written. Call it once the server has finished.
+    /// `is_aborted` says that the server has undone all their work.
     pub(super) fn effect(&self, is_aborted: bool) -> StatementOutcome {
         let seen = self.failure.as_ref().map_or(&self.seen, |failure| &failure.seen);
         if self.is_incomplete {
@@ -78,7 +79,7 @@ impl<C: SqlConversation> FinalResponses<C> {
         }
     }
 
-    /// Sends the answers, and the error as soon as the client would read it. Without a `text`, there is no error.
+    /// Sends the responses, and the error as soon as the client would read it. Without a `text`, there is no error.
     pub async fn deliver(
         mut self,
         mut client: SqlClientConn,
@@ -129,5 +130,5 @@ impl<C: SqlConversation> FinalResponses<C> {
     }
 }
 
-/// So many bytes of answers are kept for the client. The rest is thrown away.
+/// So many bytes of responses are kept for the client. The rest is thrown away.
 const KEPT_MAX: usize = 192 * 1024;

@@ -1,4 +1,5 @@
-//! The statements that a rule lists as harmless.
+//! Parses a rule's `harmless_statements` in the SQL of the listener's protocol. These are statements that change no data
+//! and need no token under `scope: transaction`, such as the health check of a connection pool.
 
 use crate::wire::steps::HarmlessStatements;
 use crate::wire::{mysql, postgres};

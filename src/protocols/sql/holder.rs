@@ -1,4 +1,7 @@
-//! The client of a session as the fences see it: its rule, its resources and its tokens.
+//! The fencing state of one PostgreSQL or MySQL session. A [`SqlHolder`] stands for the client, which may hold a lock.
+//!
+//! It keeps the client's login, and the *claims* that the rules derive from it: the resources, each with its token. It admits
+//! statements, notices a newer holder, and reports refusals. The code for each database does the wire protocol.
 
 mod admit;
 mod outage;
@@ -51,7 +54,7 @@ pub struct SqlHolder<'k, D: DatabaseDialect> {
     pub(super) remote: RemoteWork,
     current_gate: CurrentGate<SqlProtocol<D>>,
     serving: Arc<GateOnCore<SqlProtocol<D>>>,
-    /// Tells that a reload ends the session.
+    /// Signals that a reload ends the session.
     open: OpenSession<SqlSettings<D::Options>>,
     /// The session keeps this while the server runs a statement that only earlier rules have admitted.
     earlier: Option<Box<EarlierGateEntry<D>>>,
@@ -76,7 +79,7 @@ pub struct SqlHolder<'k, D: DatabaseDialect> {
     has_unread_token: bool,
     /// There is one once the session was admitted with its present tokens.
     watch: Option<Box<SessionWatch<'k>>>,
-    /// There is one during a statement or a transaction, so that a stop waits for its end.
+    /// Set during a statement or a transaction, so that a graceful shutdown waits for its end.
     busy: Option<WorkGuard<'k>>,
     first_record: FirstRecord,
 }
@@ -169,7 +172,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         timeout_at(self.login_deadline, step).await.map_err(late)?
     }
 
-    /// Waits for the first byte of the server's answer. If the login's time ends here, the store has failed.
+    /// Waits for the first byte of the server's response. If the login's time ends here, the store has failed.
     pub(super) async fn await_server(&self, server: &mut UpstreamConn) -> Result<(), SqlSessionEnd> {
         let response = self
             .in_time(async { Ok(read_server(server, 1).await.map(drop)) })
@@ -207,7 +210,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         Ok(server)
     }
 
-    /// The core's part of the gate, the keeper, and what the session presents.
+    /// The gate's state on this core, the keeper of the fences, and the session's claims.
     pub(super) fn parts(&self) -> (&super::SqlCore, &Arc<Keeper>, &RequestClaims) {
         (&self.serving.core, self.keeper, &self.claims)
     }
@@ -243,7 +246,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         self.judge();
     }
 
-    /// Refuses what a client has sent, unless its session passes without a fence anyway.
+    /// Refuses what a client has sent, if the session's rule enforces. Otherwise the session goes on.
     pub(crate) fn refuse_if_enforced(&self, refusal: Refusal) -> Result<(), SqlSessionEnd> {
         if self.claims.is_enforced() {
             return Err(refusal.into());
@@ -401,7 +404,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         self.refuse_uncounted(refusal)
     }
 
-    /// The same without the count.
+    /// Like [`SqlHolder::refuse`], but the refusal is not counted.
     pub(super) fn refuse_uncounted(&self, refusal: &Refusal) -> String {
         self.report_refusal(refusal, false);
         text_for_client(refusal)
@@ -448,7 +451,7 @@ fn fences(claims: &RequestClaims) -> impl Iterator<Item = (&str, Claim)> {
         .map(|resource_claim| (resource_claim.name, resource_claim.claim))
 }
 
-/// The same at a listener that only observes.
+/// Like [`fences`], but includes the resources that are only observed.
 fn observed(claims: &RequestClaims) -> impl Iterator<Item = (&str, Claim)> {
     claims
         .all()

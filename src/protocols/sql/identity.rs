@@ -1,4 +1,7 @@
-//! What a session knows about itself at its server. `proof/` finds it out, and the holder keeps it.
+//! The identity of a PostgreSQL or MySQL session at its server: which run of which server, and which session there.
+//!
+//! The gate queries it at the login (`proof/`), and records it before the first fenced write. After a lost response or a
+//! crash, a gate can then find the session and kill it, which proves that its writes have settled.
 
 use std::mem::take;
 use std::net::IpAddr;
@@ -8,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::latest::LastValueCache;
 
-/// Who a session is. As JSON, it is the identity in the record of sessions.
+/// Identifies a session at its server. The session's record in the ledger stores it as JSON.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SqlSessionId {
     pub format: u32,
@@ -31,10 +34,10 @@ pub(crate) struct SqlSessionId {
     /// nor compare it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// The session's database, if each one has its own parts. Gates before 0.7.0 didn't record it.
+    /// The session's database, if `remote_parts` can differ between databases. Gates before 0.7.0 didn't record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<String>,
-    /// What the session's login has found: see `proof/remote.rs`.
+    /// The extensions or engines through which the session's work may reach another server: see `proof/remote.rs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_parts: Vec<String>,
 }
@@ -79,9 +82,9 @@ impl OwnSessionId {
 /// What a session knows for proof.
 #[derive(Debug, Default)]
 pub(crate) struct ProofState {
-    /// Who the session is, or why that is unknown. `None` if the gate has not asked.
+    /// The session's identity, or why it is unknown. `None` if the gate has not asked.
     pub own: Option<Result<OwnSessionId, Arc<str>>>,
-    /// The registry's count of cases at the session's last look.
+    /// The registry's count of orphaned sessions at this session's last probe.
     pub seen: u64,
 }
 

@@ -1,9 +1,10 @@
-//! Which sessions the gate's own user can end, as far as the last trial of its login has shown.
+//! Remembers which database sessions the gate's own user can kill, according to the last test of its login: none, those of
+//! the same user, or all. The gate lets a session pipeline its requests only if some login could kill that session.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// None before the first trial. The flags protect no other data.
+/// Which sessions the gate's own user can kill. Both flags are false before the first trial. They protect no other data.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct KillRights {
@@ -31,7 +32,7 @@ impl KillRights {
         self.own_sessions.load(Relaxed)
     }
 
-    /// It may only see some of them. New holders then wait for their end.
+    /// Whether the user has the rights for all sessions. It may only see some of them. New holders then wait for their end.
     pub(super) fn has_all_sessions(&self) -> bool {
         self.all_sessions.load(Relaxed)
     }

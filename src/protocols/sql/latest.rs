@@ -1,4 +1,5 @@
-//! The sessions of a pool come one after the other, and have equal values. They need only one copy.
+//! Saves memory by sharing equal values between sessions. The sessions of a connection pool log in one after the other, with
+//! equal logins and claims. So remembering only the latest value is enough for them to share one copy.
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! What the gates for PostgreSQL and MySQL share. Each of them is a [`DatabaseDialect`]: it logs a client in, and
 //! knows how to stop a statement.
 //!
-//! After the login, `session.rs` relays the messages. A session has a flight only while the server works for
-//! it. `holder.rs` gets these flights, and notices a newer holder. `ending.rs` then settles what is in
-//! flight, and tells the client why its session ends. `transaction/` is the relay for `scope: transaction`.
-//! `proof/` ends the sessions whose answers are lost.
+//! After the login, `session.rs` relays the messages. While the server works for it, a session holds a *flight*: its permit
+//! to send statements, for which a new lock holder waits. `holder.rs` gets these flights, and notices a newer holder.
+//! `ending.rs` then settles what is in flight, and tells the client why its session ends. `transaction/` is the relay for
+//! `scope: transaction`. `proof/` kills the sessions whose responses are lost.
 
 mod cancelling;
 mod connections;
@@ -102,7 +102,7 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
         Self::own_user(options).is_some()
     }
 
-    /// The name of that user, and what it can end.
+    /// The name of the gate's own user, and which sessions it can kill.
     #[doc(hidden)]
     fn own_user(_options: &Self::Options) -> Option<(&str, &KillRights)> {
         None
@@ -114,8 +114,8 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
         &[]
     }
 
-    /// Asks a server at rest for the parts that `proof/remote.rs` is about. An open transaction may be replaced by an
-    /// empty one. `answer_len` bytes at the front of the inbox are for the client.
+    /// Asks an idle server for the extensions or engines through which work can reach another server (`proof/remote.rs`).
+    /// An open transaction may be replaced by an empty one. `answer_len` bytes at the front of the inbox are for the client.
     #[doc(hidden)]
     fn remote_parts(
         &self,
@@ -230,11 +230,11 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
 #[derive(Debug)]
 pub struct SqlProtocol<D>(PhantomData<D>);
 
-/// What one core keeps for one gate.
+/// The state of one database gate on one CPU core.
 #[derive(Debug)]
 pub struct SqlCore {
     pool: UpstreamPool,
-    /// See `spare.rs`.
+    /// A few connections beyond `max_connections`, on which a new holder can log in. See `spare.rs`.
     spare: UpstreamPool,
     /// `upstream`, as the records of sessions name it.
     upstream: Arc<str>,
@@ -248,9 +248,9 @@ pub struct SqlCore {
     has_logged_no_proof: AtomicBool,
     /// The log has said that work can outlive a session.
     has_logged_gap: AtomicBool,
-    /// The log has said that requests don't go ahead of their answers.
+    /// The log has said that requests don't go ahead of their responses.
     has_logged_slow_batches: AtomicBool,
-    /// For each rule: see `proof/ahead.rs`.
+    /// For each rule, whether all holders of its resources log in as one user. See `proof/ahead.rs`.
     has_only_account: OnceLock<Box<[OnceLock<bool>]>>,
 }
 
@@ -340,7 +340,7 @@ impl<D: DatabaseDialect> Protocol for SqlProtocol<D> {
         peer: SocketAddr,
         idle: Arc<IdleFlag>,
     ) {
-        // Nothing is in flight during the login: a stop may end the connection at any moment.
+        // Nothing is in flight during the login, so a shutdown may end the connection at any moment.
         idle.set_idle();
         let keepers = KeeperChain::new(current_gate.get().gate.current_keeper.get());
         let Some(mut session) = boxed(|| log_in::<D>(current_gate, &keepers, socket, peer)).await else {

@@ -1,5 +1,7 @@
-//! The names of settings and attributes that belong to the gate. A client that gives one of them a value expects
-//! to be fenced by it. So the value takes effect, or the client gets an error.
+//! The names of PostgreSQL settings and of MySQL attributes and variables that belong to the gate, such as `fencegate.token`.
+//!
+//! A client that gives one of them a value expects to be fenced by it. So the gate never ignores such a value: it takes
+//! effect, or the client gets an error.
 
 use std::sync::{Arc, Weak};
 
@@ -29,7 +31,7 @@ struct RuleNames {
     rule: Option<usize>,
 }
 
-/// The harmless statements follow from the rule.
+/// The harmless statements are not compared, because they follow from the rule.
 impl PartialEq for SessionNames {
     fn eq(&self, SessionNames(other): &SessionNames) -> bool {
         let own = &self.0;
@@ -70,7 +72,7 @@ impl SessionNames {
         &self.0.names
     }
 
-    /// The same with the rule's harmless statements.
+    /// Like [`SessionNames::of`], together with the rule's harmless statements.
     pub fn with_harmless<D: DatabaseDialect>(
         &mut self,
         holder: &SqlHolder<'_, D>,

@@ -1,4 +1,5 @@
-//! How a rule's `match` names databases and users.
+//! Parses the patterns for databases and users in the `match` of a PostgreSQL or MySQL rule. It warns about the syntax of
+//! `pg_hba.conf` and `GRANT`, such as `all` or `'user'@'host'`, which has no special meaning here.
 
 use crate::config::{
     ConfigItem, ConfigReader, Lint, Linted, OneOrMore, ScalarKind, Text, ValueKind, ValueShape,

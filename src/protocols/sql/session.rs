@@ -1,8 +1,9 @@
-//! Relays the messages of a session until something ends it.
+//! Relays the messages of a PostgreSQL or MySQL session after its login, until something ends it.
 //!
-//! The session gets a flight when the client sends a message, and settles it when the server has answered
-//! everything. The messages of a pipeline share one flight. The flight is asked before each write to the
-//! server, so the end of a message or of a COPY never leaves after a newer holder has come (S5).
+//! When the client sends a message, the session gets a *flight*: its permit to send, for which a new lock holder waits. The
+//! flight is settled when the server has answered everything, so the messages of a pipeline share one. It is checked before
+//! each write to the server, so the end of a message or of a COPY never leaves after a newer holder has come (S5 in
+//! `contributing/design.md`).
 
 mod ahead;
 mod closing;
@@ -31,12 +32,12 @@ use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 pub struct SqlSession<'k, D: DatabaseDialect> {
     pub dialect: D,
     pub holder: SqlHolder<'k, D>,
-    /// It stands before the flight, so that a dropped session resets the connection before its doubt begins.
+    /// It is declared before `flight`, so that a dropped session resets the connection before its doubt begins.
     pub link: ClientServerLink<D::Conversation>,
     pub flight: Option<Flight<'k>>,
-    /// It stands behind the link and the flight, for the same reason.
+    /// It is declared after `connections` and `flight`, so that the connection is closed before the record ends.
     pub(super) record: SqlSessionRecord,
-    /// Bytes for the server. The conversation takes them for sent.
+    /// Bytes for the server. The conversation already counts them as sent.
     pub outbox: ByteBuf,
     /// The server had answered everything before the messages in the outbox, and has got none of them.
     was_at_rest: bool,
@@ -55,13 +56,13 @@ pub struct SqlSession<'k, D: DatabaseDialect> {
     /// When the server last got bytes that it has not answered. The clock is read only for fenced bytes that may lack
     /// proof, and for those that `fencegate traffic` counts.
     sent_at: Option<Instant>,
-    /// Extends `idle_timeout` while the client reads its answers.
+    /// Extends `idle_timeout` while the client reads its responses.
     reader: SlowReader,
     /// When the session next gives its empty buffers back.
     release_at: Instant,
     /// How many more times the session gives them back as soon as it is at rest, without waiting for `release_at`.
     early_releases: u8,
-    /// Only a stop needs it.
+    /// Only a graceful shutdown needs it.
     closing: Option<Box<GracefulClose>>,
     alarm: DeadlineTimer,
 }
@@ -335,7 +336,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
         }
         let mut flight = self.holder.admit_as(&self.link.client.stream, false).await?;
         self.holder.record(&flight, &mut self.record).await?;
-        // The server has messages already, so a raise has to wait for their answers.
+        // The server has messages already, so a raise has to wait for their responses.
         flight.go_on().map_err(|cut| self.holder.cut(cut))?;
         self.holder.record_flight(Some(&flight));
         if let Some(earlier) = self.flight.replace(flight) {
@@ -359,7 +360,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
             return Ok(());
         };
         self.was_at_rest = false;
-        // A stop can begin as soon as the server has the statement.
+        // A shutdown can begin as soon as the server has the statement.
         self.holder.tracked.set_idle(false);
         if !self.outbox.is_empty() && (self.holder.may_lack_proof() || self.holder.is_counted()) {
             self.sent_at = (flight.is_fenced_write() || self.holder.is_counted()).then(Instant::now);
@@ -477,7 +478,7 @@ fn grow_after(read: usize, buffer: &mut ByteBuf) {
     }
 }
 
-/// A session gives its empty buffers back so often. To know whether it is quiet, each message would need the clock.
+/// How often a session frees its empty buffers. Freeing them only when it is quiet would need the clock for each message.
 const RELEASE_EVERY: Duration = Duration::from_secs(1);
 /// A session that is mostly idle keeps no buffers at all, so many logins or health checks need only a few buffers.
 const EARLY_RELEASES: u8 = 16;

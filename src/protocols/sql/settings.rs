@@ -1,4 +1,5 @@
-//! The keys that the listeners for PostgreSQL and MySQL share.
+//! The configuration that PostgreSQL and MySQL listeners share. This file declares those keys, checks that they fit
+//! together, and builds the [`SqlSettings`] that the gate runs with. Users read the doc comments inside `section!` as help texts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ pub struct SqlSettings<O> {
     pub limits: SqlLimits,
     /// Whether each connection begins with a PROXY header.
     pub accept_proxy: bool,
-    /// How long the gate waits for the answer to a statement that it has cancelled.
+    /// How long the gate waits for the response to a statement that it has cancelled.
     pub response_timeout: Duration,
     /// The settings that only the listener's dialect has.
     pub options: O,

@@ -1,8 +1,8 @@
-//! Room for a new holder's login while older sessions have all of `max_connections`.
+//! Lets a new lock holder log in to a database while older sessions use all slots of `max_connections`.
 //!
-//! A token counts only after the server has accepted its login, so that login needs a connection before any older
-//! session is closed. A few spare connections serve for this, and for nothing else: before a session begins, its
-//! connection has to get a place among `max_connections`.
+//! A token counts only after the server has accepted its login, so that login needs a connection before any older session
+//! is closed. A few *spare* connections beyond the limit serve for this, and for nothing else: before a session begins, its
+//! connection has to get a slot among `max_connections`.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) async fn connect_for_token<D: DatabaseDialect>(
     }
 }
 
-/// Connects for a client that has said nothing yet. It first waits for a place, because with a spare connection
+/// Connects for a client that has said nothing yet. It first waits for a slot, because with a spare connection
 /// only a new holder is served.
 pub(crate) async fn connect_for_anyone<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
@@ -51,7 +51,7 @@ async fn connect<D: DatabaseDialect>(
     Ok(server)
 }
 
-/// Before the token is compared: a login that can close no session needs its place now.
+/// Before the token is compared: a login that can't displace an older session needs a free slot now.
 pub(crate) async fn take_free_slot<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
     server: &mut UpstreamConn,
@@ -62,7 +62,7 @@ pub(crate) async fn take_free_slot<D: DatabaseDialect>(
     }
 }
 
-/// After the token has counted: waits for the place of an older session.
+/// After the token was admitted: waits for the slot of an older session.
 pub(crate) async fn take_freed_slot<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
     server: &mut UpstreamConn,
@@ -96,7 +96,7 @@ fn may_raise<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> bool {
         && keeper.quick(&resource_claims_of(claims), false).is_none()
 }
 
-/// Two waits have to leave time for the login.
+/// The timeout for one wait for a connection. Two such waits have to leave time for the login.
 fn slot_timeout<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> Duration {
     let gate = holder.gate();
     let login_timeout = gate.settings.limits.login_timeout;

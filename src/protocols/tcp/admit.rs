@@ -1,5 +1,7 @@
-//! A session that has been opened, on its way to the backend: its resources and tokens, the comparison, the
-//! wait, the connection. If it is refused, nothing was sent, and mostly not even a connection was made.
+//! Admits a raw TCP session whose PROXY header and preface (its first line) have been read. It finds the session's resources
+//! and tokens, compares them with the marks, waits for older sessions, and connects to the backend.
+//!
+//! If the session is refused, none of its bytes were forwarded, and usually no connection to the backend was made.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -210,7 +212,7 @@ impl TcpSessionContext<'_> {
         self.gate.refuse(client, self.origin, &self.stated, &refusal);
     }
 
-    /// The session's flight ends without an answer. If the session has sent anything, that is in doubt from
+    /// The session's flight ends without a response. If the session has sent anything, that is in doubt from
     /// now on.
     pub fn lose(&self, flight: Flight<'_>, reason: &'static str) {
         flight

@@ -1,4 +1,7 @@
-//! What a session has presented, kept for the rules of later reloads.
+//! Keeps what a raw TCP session has presented when it opened: its TLVs, its preface, its address and its certificate.
+//!
+//! A session is judged only once, at its start. After a reload, the gate applies the new rule to this copy, to decide whether
+//! the session may go on.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,5 @@
-//! The keys of `upstream`: one backend, or the nodes of a cluster.
+//! The configuration keys below `upstream` of a raw TCP listener. They name one backend (`url`), or the nodes of a cluster
+//! (`destinations`). They also say whether a session's writes count as settled when the backend closes the connection.
 
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ pub enum AfterClose {
 /// Whether a backend is told the client's address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProxyProtocol {
-    /// It is not.
+    /// The backend gets no PROXY header.
     None,
     /// In a PROXY header of version 2, without TLVs.
     V2,

@@ -1,4 +1,7 @@
-//! Decides where a session may go. It runs before the token is compared, so a refused address raises nothing.
+//! Checks the destination of a raw TCP session. A client under `hold --catch` names the cluster node that it wants to reach,
+//! and the gate allows only the nodes in `upstream.destinations`, or the one in `upstream.url`.
+//!
+//! This runs before the token is compared, so a session with a refused address raises no mark.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -79,7 +82,7 @@ impl TcpGate {
     }
 
     async fn lists(&self, address: SocketAddr) -> bool {
-        // Whoever controls a name, or has a host in a listed network, must not reach the gate's own machine.
+        // A name or a listed network must not lead to the gate's own machine, so a local address has to be listed exactly.
         let is_exact =
             |nodes: &AddressSet| nodes.is_one_host() && nodes.name().is_none_or(|name| name == "localhost");
         let mut lookups = FuturesUnordered::new();

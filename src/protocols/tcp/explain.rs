@@ -1,5 +1,5 @@
-//! `fencegate explain` for raw TCP: says what the gate would do with a session that names this resource and
-//! presents this token, at the places where its rule looks.
+//! `fencegate explain` for raw TCP: says what the gate would do with a session that has a given resource and token. It puts
+//! both where the listener's rule expects them, in a PROXY header's TLVs or in the preface, and applies the rule.
 
 use super::TcpSettings;
 use crate::config::ListenerConfig;
@@ -8,7 +8,7 @@ use crate::decide::rules::{
 };
 use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
 
-/// Explains the session that is asked about.
+/// Explains what the listener would do with the session in `asked`.
 pub fn explain(
     listener: &ListenerConfig,
     settings: &TcpSettings,

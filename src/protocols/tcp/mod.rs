@@ -1,10 +1,10 @@
-//! The gate for any protocol over TCP. A session as a whole is admitted, and is in flight until the backend
-//! has closed its side.
+//! The gate for any protocol over TCP. It can't see single requests, so it fences a session as a whole: the token is
+//! compared at the start, and the session counts as one write in flight until the backend has closed its side.
 //!
 //! [`serve`] reads what the client sends first (`opening.rs`), compares the tokens, waits and connects
 //! (`admit.rs`), and then relays the bytes (`session.rs`). The gate can't answer in a protocol that it
 //! doesn't know: a refused client is reset, and the log says why. Only a client that asks for a node
-//! (`destination.rs`) gets an answer.
+//! (`destination.rs`) gets a response.
 
 mod admit;
 mod admitted;
@@ -137,7 +137,7 @@ struct TcpSessionContext<'a> {
     origin: ClientOrigin,
     /// The resources that the session names, and their tokens.
     scratch: RuleScratch,
-    /// Who the preface says the client is.
+    /// The holder and the lock that the preface names.
     stated: RawStatement,
     tracked: TrackedSession,
 }
@@ -149,7 +149,7 @@ async fn serve(
     peer: SocketAddr,
     idle: &IdleFlag,
 ) {
-    // No session has begun: a stop may end the connection at any moment.
+    // No session has begun, so a shutdown may end the connection at any moment.
     idle.set_idle();
     if gate.phase.is_closed() {
         return;

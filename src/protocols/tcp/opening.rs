@@ -1,5 +1,5 @@
-//! Reads what a client sends before the session's own bytes: the PROXY header, TLS's handshake, and the
-//! preface. Together they may take `header_timeout`.
+//! Reads what a raw TCP client sends before the session's own bytes: the PROXY header, the TLS handshake, and the *preface*,
+//! a first line `FENCE RESOURCE TOKEN`. The header or the preface carries the token. Together they may take `header_timeout`.
 
 use smallvec::SmallVec;
 use tokio::net::TcpStream;
@@ -136,7 +136,7 @@ impl OpenedConnection {
 }
 
 impl OpeningError {
-    /// `what` is wrong; `None` says that the client has left.
+    /// `what` describes the client's mistake. `None` means that the client has left.
     fn new(client: NetStream, what: Option<&'static str>) -> OpeningError {
         match what {
             Some(what) => OpeningError::Refused(client, Refusal::new(Reason::BadRequest, what)),

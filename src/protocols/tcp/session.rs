@@ -1,12 +1,12 @@
-//! A session under way: relays bytes in both directions, until the backend has closed its side.
+//! Relays the bytes of an admitted raw TCP session in both directions, until the backend has closed its side.
 //!
-//! Each byte may take effect, because the gate doesn't know the protocol. So the session commits with its
-//! first byte, and the flight is asked before each read from the client and each write to the backend. When a
-//! newer holder cuts the session, its client is reset, and the backend reads an end. The session is settled
-//! once the backend has closed its side after that. Any other end leaves a doubt. If some bytes had been read
-//! that the backend's socket has not taken, the connection is reset, because an end would make the stream
-//! look whole. A Unix socket has no reset, so there the backend reads a normal end.
-//! `store_end.rs` says what the backend's end proves, also if it comes first.
+//! The gate doesn't know the protocol, so any byte may take effect. The whole session is one *flight*, which commits with its
+//! first byte. Its token is checked before each read from the client and each write to the backend.
+//!
+//! When a newer holder cuts the session, its client is reset, and the backend reads an EOF. The session is settled once the
+//! backend has closed its side after that. Any other end leaves its writes in doubt. If the gate has read bytes that the
+//! backend's socket has not taken, the connection is reset, because an EOF would make the stream look complete. A Unix socket
+//! has no reset, so there the backend reads a normal EOF. `store_end.rs` says what the backend's close proves.
 
 mod relay_buf;
 mod store_end;
@@ -28,7 +28,7 @@ use crate::net::{DeadlineTimer, NetStream, SlowReader};
 /// A session that is admitted and connected.
 pub struct TcpSession<'a, 'k> {
     context: &'a TcpSessionContext<'a>,
-    /// Tells that a reload ends the session. `None` once it has done so.
+    /// Signals that a reload ends the session. `None` once it has done so.
     open: Option<&'a OpenSession<TcpSettings>>,
     /// `None` once the client has left or was reset.
     client: Option<NetStream>,
@@ -140,7 +140,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
     /// Runs the session until it ends.
     pub async fn run(mut self) {
         let mut closing = pin!(self.context.gate.phase.closing());
-        // This comes before the first look at the phase, so that the closing is not missed.
+        // This comes before the first check of the phase, so that the closing is not missed.
         closing.as_mut().enable();
         let mut busy = 0;
         loop {
@@ -205,8 +205,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
             }
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-            // With TLS also if the connection ended without TLS's own end: somebody on the way may have cut
-            // it off.
+            // That includes a TLS connection that ends without `close_notify`: an attacker may have truncated it.
             Err(_) => {
                 self.drop_client();
                 Ok(true)
@@ -222,7 +221,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
         if let Some(flight) = &mut self.flight
             && !self.outbox.is_empty()
         {
-            // A stop can begin as soon as the backend has these bytes.
+            // A shutdown can begin as soon as the backend has these bytes.
             self.context.tracked.set_idle(false);
             match self
                 .outbox

@@ -1,4 +1,5 @@
-//! The keys of a listener of raw TCP, and what must hold between them.
+//! The configuration of a raw TCP listener. This file declares its keys, checks that they fit together, and builds the
+//! [`TcpSettings`] that the gate runs with. Users read the doc comments inside `section!` as help texts.
 
 use std::sync::Arc;
 
@@ -217,7 +218,7 @@ impl TcpFenceKeys {
     }
 }
 
-/// Nothing is agreed on inside of TLS: whatever the clients and the backend speak.
+/// No ALPN protocol is offered, because the gate doesn't know what the clients and the backend speak.
 const ALPN: &[&[u8]] = &[];
 
 /// Checks the keys of a listener. `None` means that a problem was reported.

@@ -1,5 +1,5 @@
-//! Reads the JSON that an operator sends. Unknown keys are refused, bodies are limited in size and time, and
-//! a token is never rounded.
+//! Reads and checks the JSON bodies of requests to the admin API. Unknown keys are refused, bodies are limited in
+//! size and time, and a token is never rounded.
 
 use std::time::Duration;
 
@@ -66,12 +66,12 @@ pub(super) enum TokenText {
 }
 
 impl TokenText {
-    /// Reads it in the resource's format.
+    /// Parses the token in the resource's format.
     pub(super) fn read(&self, format: TokenFormat) -> Result<Token, AdminProblem> {
         let token = match (self, format) {
             (TokenText::Text(text), _) => format.parse(text.as_bytes()).ok(),
             (TokenText::Number(number), TokenFormat::Integer) => Some(Token(u128::from(*number))),
-            // The operator who wrote 10 meant ten, but as hex it would be sixteen.
+            // An operator who wrote the number 10 meant ten, but as hex it would be sixteen.
             (TokenText::Number(_), TokenFormat::Hex | TokenFormat::Pair) => None,
         };
         token.ok_or_else(|| {
@@ -120,7 +120,7 @@ async fn read_bytes(request: Request) -> Result<Bytes, AdminProblem> {
     })
 }
 
-/// How long an operator's request may wait.
+/// Parses a request's `timeout`: how long the operator waits for the change.
 pub(super) fn wait_max(text: Option<&str>) -> Result<Duration, AdminProblem> {
     let Some(text) = text else {
         return Ok(WAIT_DEFAULT);
@@ -140,7 +140,7 @@ pub(super) fn check_resource(resource: &str) -> Result<(), AdminProblem> {
     Ok(())
 }
 
-/// The operator's reason for the audit trail, without spaces around it.
+/// Checks the operator's reason for the audit trail, and returns it without surrounding spaces.
 pub(super) fn check_reason(reason: &str) -> Result<&str, AdminProblem> {
     match reason.trim() {
         "" => Err(AdminProblem::bad_request(

@@ -1,4 +1,5 @@
-//! The configuration in use, as far as the admin address and a new owner of the store need it.
+//! A summary of the configuration in use, which each reload replaces. The admin API shows it, and checks an
+//! operator's tokens against it. An instance that becomes the owner checks that the stored marks fit its rules.
 
 use serde_json::Value;
 
@@ -6,19 +7,19 @@ use crate::base::TokenFormat;
 use crate::decide::rules::TokenKinds;
 use crate::gate::GateConfig;
 
-/// What can be shown of a configuration, and which tokens its rules read.
+/// The configuration as it can be shown, and the token formats of its rules.
 #[derive(Clone, Debug)]
 pub struct EffectiveConfig {
     /// The whole configuration, with defaults and without secrets.
     pub json: Value,
-    /// Which kinds of tokens the rules read.
+    /// The kind of token (single number or pair) that the rules read for each resource.
     pub kinds: TokenKinds,
     /// The token format, if it is the same for all rules.
     pub format: Option<TokenFormat>,
 }
 
 impl EffectiveConfig {
-    /// Takes it from a checked configuration.
+    /// Summarizes a checked configuration.
     #[must_use]
     pub fn of(config: &GateConfig) -> EffectiveConfig {
         let mut formats = config.fences().map(|fence| fence.format);

@@ -1,8 +1,9 @@
-//! Sends what happens as server-sent events, each one a line of JSON. The answer has no end: it lasts until
-//! the client leaves, or until the process stops.
+//! Streams the gate's events (raises, refusals, changes of ownership and so on) to a client of the admin API. They
+//! are server-sent events, each with one line of JSON. The response lasts until the client disconnects, or until the
+//! process stops.
 //!
-//! All clients read the events from one shared, limited buffer. If a client reads too slowly, old events are
-//! gone before it gets them, and an event `missed` tells it so.
+//! All clients read from one shared ring buffer. If a client reads too slowly, old events are dropped before it gets
+//! them, and it gets an event `missed` instead.
 
 use std::convert::Infallible;
 use std::fmt::Write as _;
@@ -33,12 +34,11 @@ use crate::observe::events::{
 use crate::observe::statement::EventRemarks;
 
 const TICK: Duration = Duration::from_secs(1);
-/// After so many ticks without an event, the stream sends a comment, so that the client knows that it is
-/// alive.
+/// After so many ticks without an event, the stream sends a comment as a keep-alive.
 const QUIET_TICKS_MAX: u32 = 15;
-/// How much is written at a time.
+/// How many bytes of events are collected for one write.
 const PIECE_BYTES: usize = 16 * 1024;
-/// How long a client should wait before it connects again, in milliseconds.
+/// The first lines of the stream. `retry` is how long a client should wait before it reconnects, in milliseconds.
 const OPENING: &str = "retry: 2000\n: events of this gate, from here on\n\n";
 
 /// `GET /api/v1/events`.
@@ -50,7 +50,7 @@ pub(super) async fn follow(
 ) -> Result<Response, AdminProblem> {
     let fields = [
         (header::CONTENT_TYPE, "text/event-stream; charset=utf-8"),
-        // Some proxies keep answers until they have a buffer full.
+        // Otherwise some proxies hold the response back until their buffer is full.
         (header::HeaderName::from_static("x-accel-buffering"), "no"),
     ];
     if method == Method::HEAD {
@@ -68,14 +68,14 @@ pub(super) async fn follow(
         quiet: 0,
         piece: OPENING.into(),
         closed: Box::pin(async move {
-            // An error means the same: the sender is gone.
+            // An error also means that the admin address stops, because the sender is gone.
             let _closed = closed.changed().await;
         }),
     };
     Ok((fields, Body::from_stream(stream)).into_response())
 }
 
-/// The last event that the client has seen, if it sends one. `Some(None)` if the text is no position of ours.
+/// The last event that the client has seen, if it sends one. `Some(None)` if the text is not a valid position.
 fn since(headers: &HeaderMap) -> Option<Option<EventPosition>> {
     let text = headers.get("last-event-id")?.as_bytes();
     if text.is_empty() {
@@ -85,7 +85,7 @@ fn since(headers: &HeaderMap) -> Option<Option<EventPosition>> {
     Some(text.and_then(|text| text.parse().ok()))
 }
 
-/// The body of an answer.
+/// The endless body of the response.
 struct EventStream {
     subscriber: EventSubscriber,
     tick: Interval,
@@ -113,7 +113,7 @@ impl Stream for EventStream {
                 stream.subscriber.position(),
             );
         }
-        // Only when all events up to the stop are written.
+        // The stream ends only after all events up to the stop are written.
         if stream.piece.is_empty() && stream.closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);
         }
@@ -128,10 +128,10 @@ impl Stream for EventStream {
     }
 }
 
-/// The members of an event's data, in their order. A member without a value is left out.
+/// The JSON fields of an event, in their order. A field without a value is left out.
 type JsonFields = Vec<(&'static str, Value)>;
 
-/// Appends one event. Its `id` is `position`: a client that connects again goes on from there.
+/// Appends one event. Its `id` is `position`, from which a client that reconnects continues.
 fn write(out: &mut String, message: &SubscriberMessage, remarks: &EventRemarks, position: EventPosition) {
     let (at_ms, (kind, mut fields)) = match message {
         SubscriberMessage::Event(event) => (event.at_ms, event_fields(&event.what)),

@@ -1,5 +1,8 @@
-//! Shows the fences and the audit trail. It changes nothing. A thread that may wait for the disk reads the
-//! ledger.
+//! The read-only endpoints of the admin API for fences and for the audit trail of resets.
+//!
+//! A fence is shown with its mark, its writes in flight, and what a change of its mark waits for. If several gates
+//! are active, that includes the *pending changes*: raises and resets that are recorded in etcd and wait for other
+//! gates. Reading the marks can block, so it runs on a blocking thread.
 
 use std::collections::BTreeMap;
 
@@ -34,12 +37,12 @@ pub(super) struct FenceJson {
     /// What the change of the mark waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<String>,
-    /// Only the answer about a single resource has this member.
+    /// Only the response about a single resource has these fields.
     #[serde(flatten)]
     raiser: Option<MarkRaiser>,
 }
 
-/// Who has raised the durable mark. The members have the same names as in a refusal.
+/// The client that has raised the durable mark. The fields have the same names as in a refusal.
 #[derive(Serialize, Debug)]
 struct MarkRaiser {
     raised_by: String,
@@ -67,7 +70,8 @@ impl MarkRaiser {
 }
 
 impl FenceJson {
-    /// Adds what a change waits for, or would wait for. `pending` is the change that etcd had before the view.
+    /// Converts a view, and adds what a change of the mark waits for, or would wait for. `pending` is the change that
+    /// etcd had just before the view was taken.
     fn explained(mut view: FenceView, keeper: &Keeper, mut pending: Option<WaitingChange>) -> FenceJson {
         pending
             .take_if(|pending| matches!(pending.pending_change, PendingChange::Raise(level) if view.mark >= Some(level.token)));
@@ -95,7 +99,7 @@ fn is_changing(view: &FenceView) -> bool {
     view.highest != view.mark || view.waiting > 0
 }
 
-/// The fence of a change that this gate has no part in.
+/// A view of a fence from its pending change alone, for a change in which this gate has no part.
 fn view_of_pending(pending: &WaitingChange) -> FenceView {
     let (PendingChange::Raise(level) | PendingChange::Reset(level, _)) = pending.pending_change;
     let mark = pending.mark.map(|mark| mark.token);
@@ -103,7 +107,7 @@ fn view_of_pending(pending: &WaitingChange) -> FenceView {
     idle_view(pending.resource.clone(), mark, format)
 }
 
-/// A fence of which only the mark is known.
+/// A view of a fence of which only the mark is known.
 pub(super) fn idle_view(resource: String, mark: Option<Token>, format: TokenFormat) -> FenceView {
     FenceView {
         resource,
@@ -146,14 +150,14 @@ pub(super) struct FencePageJson {
 }
 
 impl FencePageJson {
-    /// A page of names that start with `prefix`. Only fences with a change under way say what they wait for.
+    /// A page of the fences whose names start with `prefix`. Only those with a change under way say what they wait for.
     fn listed(
         admin: &AdminState,
         prefix: &str,
         read: impl FnOnce() -> Result<FencePage, LedgerError>,
     ) -> Result<FencePageJson, LedgerError> {
         let (keeper, mut pending) = (admin.keeper(), pending(admin, prefix, LIMIT));
-        // After the pending changes: one that ends in between is then in both, and not in neither.
+        // Read the page after the pending changes. A change that ends in between then shows in both, and is not missed.
         let page = read()?;
         let fence = |view: FenceView| match pending.remove(&view.resource) {
             None if !is_changing(&view) => view.into(),
@@ -165,7 +169,7 @@ impl FencePageJson {
         })
     }
 
-    /// The fence of one resource, with the raiser of its mark.
+    /// The fence of one resource, with the client that has raised its mark.
     fn single(admin: &AdminState, keeper: &Keeper, resource: &str) -> Result<FencePageJson, LedgerError> {
         let mut pending = pending(admin, resource, 1);
         pending.retain(|name, _| name == resource);
@@ -194,7 +198,7 @@ impl FencePageJson {
     }
 }
 
-/// The changes that wait for an active gate, by their resources. It blocks the thread.
+/// The pending changes that wait for an active gate, by resource. It blocks the thread.
 fn pending(admin: &AdminState, prefix: &str, limit: usize) -> BTreeMap<String, WaitingChange> {
     let all = admin.agent.iter().flat_map(|agent| agent.pending(prefix, limit));
     all.map(|pending| (pending.resource.clone(), pending)).collect()
@@ -321,7 +325,7 @@ pub(super) async fn show(admin: &AdminState, resource: String) -> Result<Option<
     read(admin, move |keeper| keeper.show(&resource)).await
 }
 
-/// Asks the keeper on a thread that may wait for the disk.
+/// Queries the keeper on a blocking thread, because that may wait for the disk.
 async fn read<T: Send + 'static>(
     admin: &AdminState,
     query: impl FnOnce(&Keeper) -> Result<T, LedgerError> + Send + 'static,
@@ -337,7 +341,7 @@ pub(super) fn parse_query<T>(query: Result<Query<T>, QueryRejection>) -> Result<
         .map_err(|rejection| AdminProblem::bad_request(rejection.body_text()))
 }
 
-/// Limits the size of a page. `next` tells where the following page begins.
+/// The size of a page: the requested one up to a maximum, or else the default.
 pub(super) fn limit(requested: Option<usize>) -> Result<usize, AdminProblem> {
     match requested {
         None => Ok(LIMIT),

@@ -1,4 +1,5 @@
-//! Shows the floors, and sets one for an operator.
+//! The endpoints of the admin API that list and reset floors. When marks are forgotten (`forget_after`), a *floor*
+//! takes their place: the lowest token that is accepted for the resources without a mark that match a pattern.
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -62,7 +63,7 @@ pub(super) async fn reset(
     })
 }
 
-/// A standby doesn't know the floors, and must not say that there are none.
+/// Refuses the request on a standby. A standby doesn't know the floors, and must not say that there are none.
 pub(super) fn check_owner(keeper: &Keeper) -> Result<(), AdminProblem> {
     if keeper.is_owner() {
         return Ok(());
@@ -89,7 +90,7 @@ fn find_floor(keeper: &Keeper, body: &FloorResetBody) -> Result<Floor, AdminProb
     }
 }
 
-/// A floor as the admin address and `fencegate store inspect` show it.
+/// A floor as JSON, for the admin API and for `fencegate store inspect`.
 pub(crate) fn floor_json(Floor { pattern, mark }: &Floor) -> Value {
     json!({
         "pattern": pattern.as_str(),

@@ -1,4 +1,5 @@
-//! The gates that share this gate's marks, for the API, readiness and metrics.
+//! Shows the gates that share their marks with this one in etcd, and why this gate is on standby if it is. The list
+//! is for the admin API. Readiness and the metrics use the same data.
 
 use axum::Json;
 use axum::extract::State;
@@ -10,17 +11,18 @@ use crate::base::time::rfc3339;
 use crate::marks::ledger::etcd::{GateStatus, GateStatusKind};
 use crate::observe::instance;
 
-/// One gate. Of another gate with `store.active: one`, only the name is known.
+/// One gate. With `store.active: one`, only the name of another gate is known.
 #[derive(Serialize, Default, Debug)]
 struct GateJson {
     name: String,
-    /// One run of the gate, as the keys in etcd name it.
+    /// Identifies one run of the gate, as in the keys in etcd.
     id: Option<String>,
     state: &'static str,
     this: bool,
     version: Option<String>,
     since: Option<String>,
-    /// For a gate that was retired: how long new holders of its resources still wait, if no proof comes.
+    /// For a gate that the others have retired: how long new holders of its resources still wait, unless the store
+    /// proves earlier that its sessions are gone.
     wait_ms: Option<u64>,
     /// Why this gate stands by, or what else new holders wait for after a gate was retired.
     why: Option<String>,
@@ -46,7 +48,7 @@ impl From<GateStatus> for GateJson {
     }
 }
 
-/// `GET /api/v1/gates`. It asks nobody, so it also answers while etcd is unreachable, with what this gate knew last.
+/// `GET /api/v1/gates`. It shows what this gate knew last, so it also answers while etcd is unreachable.
 pub(super) async fn list(State(admin): State<AdminState>) -> Json<Value> {
     let (members, is_active) = (members(&admin), admin.keeper().is_owner());
     let mode = if members.is_some() { "all" } else { "one" };
@@ -75,7 +77,7 @@ pub(super) async fn list(State(admin): State<AdminState>) -> Json<Value> {
     Json(json!({ "active": mode, "gates": gates }))
 }
 
-/// Why this gate lets no fenced request through. Only for a gate that doesn't.
+/// Why this gate lets no fenced request through. Call it only while the gate is not an owner.
 pub(super) fn why_standing_by(admin: &AdminState) -> String {
     let Some(agent) = &admin.agent else {
         return admin.keeper().why_no_owner().1.to_owned();

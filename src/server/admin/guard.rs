@@ -1,11 +1,11 @@
-//! Decides which requests the admin address answers. If there is a token, each request must show it. Only
-//! health and readiness checks and the files of the page need none. With `open_reads`, only a change needs it.
+//! Access control for the admin address. If an admin token is configured, each request must present it. Only health
+//! and readiness checks and the files of the web page need none. With `open_reads`, only changes need it.
 //!
-//! Without a token, requests from pages of other sites are refused. Such a page, open in an operator's
-//! browser, can send requests to a loopback address, with the operator's certificate. If the page's own host
-//! name points to the loopback address (DNS rebinding), it can even read the answers. The browser reveals
-//! this in the fields Host and Origin. With TLS, any Host is allowed: the browser only accepts a certificate
-//! for the page's own name.
+//! Without a token, requests from pages of other sites are refused. Such a page, open in an operator's browser, can
+//! send requests to a loopback address, with the operator's certificate. If the page's own host name points to the
+//! loopback address (DNS rebinding), it can even read the responses. The browser reveals both cases in the headers
+//! Host and Origin. With TLS any Host is allowed, because the browser only accepts a certificate for the page's own
+//! name.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,17 +22,17 @@ use super::serve::AdminPeer;
 use crate::base::Secret;
 use crate::observe::paced;
 
-/// What a request must show.
+/// The conditions that a request must meet.
 #[derive(Debug)]
 pub(super) struct AccessPolicy {
-    /// The token, if there is one.
+    /// The admin token, if one is configured.
     pub(super) token: Option<Secret>,
     pub(super) has_open_reads: bool,
     /// Whether requests come over TLS.
     pub(super) has_tls: bool,
 }
 
-/// Refuses requests that are not allowed. It also tells browsers not to store the answers, and not to guess
+/// Refuses requests that are not allowed. It also tells browsers not to store the responses, and not to guess
 /// their type.
 pub(super) async fn guard(State(policy): State<Arc<AccessPolicy>>, request: Request, next: Next) -> Response {
     let mut response = match check(&request, &policy) {
@@ -85,7 +85,7 @@ fn check(request: &Request, policy: &AccessPolicy) -> Result<(), AdminProblem> {
     check_json(headers)
 }
 
-/// The value of a field that the request has exactly once.
+/// The value of a header, if the request has it exactly once.
 fn only_field(request: &Request, name: header::HeaderName) -> Option<&HeaderValue> {
     let mut fields = request.headers().get_all(name).iter();
     fields.next().filter(|_| fields.next().is_none())
@@ -149,7 +149,7 @@ fn named_host(request: &Request, has_tls: bool) -> Result<Authority, AdminProble
     Ok(host)
 }
 
-/// The port may be any: the operator may use a tunnel.
+/// Whether the host is `localhost` or a loopback address. Any port is fine, because the operator may use a tunnel.
 fn is_this_machine(authority: &Authority) -> bool {
     let host = authority.host();
     let address = host.trim_start_matches('[').trim_end_matches(']');
@@ -157,7 +157,7 @@ fn is_this_machine(authority: &Authority) -> bool {
     named || address.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Only pages of this very address may send requests. Programs send no Origin.
+/// Refuses a request from a page of another origin. Clients other than browsers send no Origin, and pass.
 fn check_origin(headers: &HeaderMap, host: &Authority, has_tls: bool) -> Result<(), AdminProblem> {
     let scheme = if has_tls { "https" } else { "http" };
     let own = format!("{scheme}://{host}");

@@ -1,11 +1,12 @@
-//! The members of `GET /api/v1/config` that the first release had, and that a configuration file doesn't have:
-//! `null` for what is left out, and `fences` for every rule. Programs that were written for it read them.
+//! Keeps `GET /api/v1/config` compatible with the first release. That release showed some fields that a
+//! configuration file doesn't have: `null` for each key that is left out, and `fences` for every rule. Programs that
+//! were written for it still read them.
 //!
-//! Nothing that is there gets changed, because programs that were written for later releases read that.
+//! This module only adds fields. It changes no existing one, because programs for later releases read those.
 
 use serde_json::{Value, json};
 
-/// Adds the older members to the JSON of a configuration.
+/// Adds the first release's fields to the JSON of a configuration.
 pub(super) fn add_legacy_fields(config: &mut Value) {
     if let Some(store) = config.get_mut("store").filter(|store| store["kind"] == "etcd") {
         add_to_etcd(store);
@@ -50,7 +51,7 @@ fn add_to_upstream(upstream: &mut Value) {
     }
 }
 
-/// `conditions` are the keys of `match`, with what stands for each if it is left out.
+/// `conditions` are the keys of `match`, each with the value to show if it is left out.
 fn add_to_rule(rule: &mut Value, conditions: &[(&str, Value)]) {
     if let Some(matching) = rule.get_mut("match") {
         for (name, left_out) in conditions {
@@ -72,7 +73,7 @@ fn only_fence(rule: &Value) -> Option<Value> {
     Some(json!({ "resource": respelled(resource), "token": respelled(token) }))
 }
 
-/// Of two spellings, the first release showed one: a single header without a list, and a TLV's type as a number.
+/// Converts to the spelling of the first release: a single header without a list, and a TLV's type as a number.
 fn respelled(source: &Value) -> Value {
     let mut older = source.clone();
     if let Some([header]) = source["header"].as_array().map(Vec::as_slice) {
@@ -121,7 +122,8 @@ const CLIENT_TLS: [&str; 4] = ["ca_file", "cert_file", "key_file", "server_name"
 mod tests {
     use serde_json::json;
 
-    /// The other members are compared with the release itself, in `tests/released/`. That etcd has no users.
+    /// `tests/released/` compares the other fields with the release itself. The etcd in those tests has no users, so
+    /// the password is tested here.
     #[test]
     fn the_file_of_etcds_password_is_shown_in_both_forms() {
         let mut config =

@@ -1,5 +1,5 @@
-//! Answers questions about the listeners: how often their rules match, what they would do with a request, and
-//! whether their backends are there. It changes no mark and sends no write.
+//! The endpoints of the admin API about listeners: how often their rules match, their warnings, what they would do
+//! with a request, and whether their backends are reachable. Nothing here changes a mark or sends a write.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -48,7 +48,7 @@ fn counters(gates: &ListenerGates) -> Json<Value> {
     Json(json!({ "rules": rules }))
 }
 
-/// The member `config_warnings` of the status: what `check` would have said when the configuration was read.
+/// The field `config_warnings` of the status: the warnings that `fencegate check` gives for this configuration.
 pub(super) fn config_warnings(gates: &ListenerGates) -> Value {
     let all = gates
         .first()
@@ -58,7 +58,7 @@ pub(super) fn config_warnings(gates: &ListenerGates) -> Value {
         .collect()
 }
 
-/// The member `warnings` of the status.
+/// The field `warnings` of the status: warnings about requests that have passed.
 pub(super) fn warnings(gates: &ListenerGates) -> Value {
     let mut all = Vec::new();
     for (listener, gate) in gates {
@@ -97,7 +97,7 @@ struct ExplainBody {
     from: Option<IpAddr>,
 }
 
-/// `POST /api/v1/explain`: as `fencegate explain`, with the configuration in use.
+/// `POST /api/v1/explain`: like `fencegate explain`, with the configuration in use.
 pub(super) async fn explain(
     State(admin): State<AdminState>,
     request: Request,
@@ -132,8 +132,8 @@ pub(super) async fn explain(
     Ok(Json(json!({ "findings": findings })))
 }
 
-/// `POST /api/v1/upstreams/check`: tests all backends as the start does. It is a POST, so that a page of
-/// another site can't make the gate open connections.
+/// `POST /api/v1/upstreams/check`: probes all backends, as at the start. It is a POST, so that a page of another
+/// site can't make the gate open connections.
 pub(super) async fn check_upstreams(State(admin): State<AdminState>) -> Json<Value> {
     let mut probes = JoinSet::new();
     for (index, (listener, gate)) in admin.gates.load_full().iter().cloned().enumerate() {

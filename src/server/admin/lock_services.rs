@@ -1,5 +1,8 @@
-//! Lowers the marks and floors of a lock service whose tokens went back. One request lists them. Another names
-//! those to lower, so that nothing is lowered that the operator hasn't seen.
+//! The endpoints of the admin API that lower marks after a lock service's tokens have gone backwards, for example
+//! after a restore from a backup. Until then, the service's new holders are refused as stale.
+//!
+//! There are two steps. `plan` lists the service's marks and floors (the lowest tokens for forgotten marks). `reset`
+//! names those to lower, so that nothing is lowered that the operator hasn't seen.
 
 use std::sync::Arc;
 
@@ -40,7 +43,7 @@ struct LockResetBody {
     timeout: Option<String>,
 }
 
-/// `POST /api/v1/locks/plan`: changes nothing.
+/// `POST /api/v1/locks/plan`: lists what a reset would lower. It changes nothing.
 pub(super) async fn plan(
     State(admin): State<AdminState>,
     request: Request,
@@ -64,7 +67,7 @@ pub(super) async fn plan(
     planning.await?
 }
 
-/// `POST /api/v1/locks/reset`: asks the service again, and answers with what it has lowered.
+/// `POST /api/v1/locks/reset`: queries the service again, lowers the named marks and floors, and lists the result.
 pub(super) async fn reset(
     State(admin): State<AdminState>,
     Extension(AdminPeer(peer)): Extension<AdminPeer>,

@@ -1,9 +1,10 @@
-//! The address for operators: a page, health, readiness, metrics, events, the configuration in use, and the
-//! fences, which an operator can raise and reset. Requests to the store never come through here.
+//! The *admin address*: the HTTP server for operators. It serves a web page, health, readiness, metrics, events, the
+//! configuration in use, and the fences, which an operator can raise and reset. Requests to the store never come
+//! through here. This file has the router, and the endpoints for readiness, status, metrics and the configuration.
 //!
-//! It listens on a loopback address only, unless clients must show a token or a certificate. With the token
-//! or the certificate, a client may do everything. `guard.rs` refuses requests that a page of another site
-//! sends from an operator's browser.
+//! The server listens only on a loopback address, unless clients must present an admin token or a certificate. With
+//! either, a client may do everything. `guard.rs` refuses requests that a page of another site sends from an
+//! operator's browser.
 
 mod body;
 mod effective;
@@ -55,12 +56,12 @@ use crate::observe::{GaugeLevels, Metrics, MetricsFormat};
 #[doc(hidden)]
 pub use crate::released::names::server::admin::*;
 
-/// What the admin address shows and acts on.
+/// The parts of the process that the admin endpoints show and act on.
 #[derive(Clone, Debug)]
 pub struct AdminState {
-    /// The fences.
+    /// The current keeper, which has the fences.
     pub current_keeper: Arc<CurrentKeeper>,
-    /// The agent that watches the ownership of a shared store.
+    /// The agent that manages the ownership, if the marks are in etcd.
     pub agent: Option<Arc<EtcdAgent>>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
@@ -71,15 +72,15 @@ pub struct AdminState {
     /// Whether this instance takes writes: from the moment that every listener is open until it is told to
     /// stop.
     pub ready: Arc<AtomicBool>,
-    /// TLS towards its clients.
+    /// The TLS settings of the admin address.
     pub tls: Option<Arc<ServerTls>>,
-    /// The token that clients must show, if there is one.
+    /// The admin token that clients must present, if one is configured.
     pub token: Option<Secret>,
     /// The configuration in use.
     pub effective: Arc<ArcSwap<EffectiveConfig>>,
     /// The listeners in use.
     pub gates: Arc<ArcSwap<ListenerGates>>,
-    /// Takes orders to read the configuration again.
+    /// The channel for requests to reload the configuration.
     pub reloads: mpsc::Sender<ReloadRequest>,
 }
 
@@ -142,10 +143,15 @@ fn router(admin: AdminState) -> Router {
         .with_state(admin)
 }
 
-/// Answers 200 as long as writes can be admitted. A store that fails counts only with `?store`: writes with the highest
-/// token go on. A listener without a primary counts only with `?upstreams`: the others go on. The wait after a crash
-/// changes nothing, because only raises have to wait, and another instance could not help. A role counts until its first keys
-/// have come, and later only with `?upstreams`. With `?unfenced`, the lease doesn't count if SQL work can go on without it.
+/// `GET /readyz`: answers 200 as long as writes can be admitted. Query options change what counts:
+///
+/// - `?store`: a ledger that can't save marks counts as not ready. By default it doesn't, because writes with the
+///   highest token go on.
+/// - `?upstreams`: a listener without a primary, or whose role has no valid keys, counts as not ready. By default it
+///   doesn't, because the other listeners go on. A role that has never had keys always counts.
+/// - `?unfenced`: a missing lease doesn't count, if SQL work can go on without it.
+///
+/// The wait after a crash never counts, because only raises have to wait, and another instance could not help.
 async fn readyz(State(admin): State<AdminState>, RawQuery(query): RawQuery) -> Response {
     let (mut code, mut body) = readiness(&admin);
     let options = query.as_deref().unwrap_or_default().split('&');
@@ -183,7 +189,7 @@ fn serves_unfenced(admin: &AdminState) -> bool {
         && upstreams::have_had_keys(admin)
 }
 
-/// Why no mark could be saved now.
+/// Why no mark could be saved now. `None` if marks can be saved.
 fn why_unwritable(admin: &AdminState) -> Option<String> {
     let of_disk = || "the marks can't be saved; check the disk's free space, and the log".to_owned();
     match &admin.agent {
@@ -192,7 +198,7 @@ fn why_unwritable(admin: &AdminState) -> Option<String> {
     }
 }
 
-/// The body of `/readyz`, and more about this instance.
+/// `GET /api/v1/status`: the body of `/readyz`, and more about this instance.
 async fn status(State(admin): State<AdminState>) -> Json<Value> {
     let (keeper, metrics) = (admin.keeper(), &admin.metrics);
     let (_, mut body) = readiness(&admin);
@@ -221,7 +227,7 @@ async fn status(State(admin): State<AdminState>) -> Json<Value> {
     Json(body)
 }
 
-/// It lasts for an hour, as the shipped alert does.
+/// A warning if a gate began with empty marks. It lasts for an hour, like the alert that ships with fencegate.
 fn warning_of_empty_start(metrics: &Metrics) -> Option<String> {
     let at_ms = metrics.empty_start.get().unsigned_abs() * 1000;
     (wall_ms().abs_diff(at_ms) < 3_600_000).then(|| {
@@ -325,7 +331,7 @@ async fn config(State(admin): State<AdminState>) -> Result<Response, AdminProble
     .await
 }
 
-/// Does slow work on another thread, because this thread also accepts the clients' connections.
+/// Runs slow work on a blocking thread, because the current thread also accepts the clients' connections.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, AdminProblem> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| AdminProblem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))

@@ -1,4 +1,7 @@
-//! Raises and resets fences for an operator. If the operator stops waiting, the raise or reset still goes on.
+//! The endpoints of the admin API that raise and reset a fence. A raise shuts out older holders, as a request with a
+//! higher token does. A reset sets the mark to any token, and is the only way to lower it.
+//!
+//! Both wait for older writes to settle. If the operator's request times out, the change still goes on.
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -49,7 +52,7 @@ pub(super) async fn raise(
     }
 }
 
-/// What a reset did.
+/// The response to a reset.
 #[derive(Serialize, Debug)]
 pub(super) struct ResetResponse {
     resource: String,
@@ -104,8 +107,8 @@ pub(super) async fn reset(
 const MARK_CHANGED: &str = "another gate has changed the mark while this reset waited, so it was dropped; look at the \
     fence, and reset it again if that is still right";
 
-/// The format of this resource's tokens, if a token was ever seen. If the store can't be read, nothing may be
-/// changed.
+/// The format of this resource's tokens, if a token was ever seen. It fails if the marks can't be read, and then
+/// nothing may be changed.
 async fn known_format(admin: &AdminState, resource: &str) -> Result<Option<TokenFormat>, AdminProblem> {
     let view = show(admin, resource.to_owned()).await?;
     Ok(view
@@ -113,7 +116,7 @@ async fn known_format(admin: &AdminState, resource: &str) -> Result<Option<Token
         .map(|view| view.format))
 }
 
-/// This format. If there is none, the format that all rules have.
+/// Returns `format` if it is given, or else the format that all rules share.
 fn format_or_default(admin: &AdminState, format: Option<TokenFormat>) -> Result<TokenFormat, AdminProblem> {
     format.or(admin.effective.load().format).ok_or_else(|| {
         AdminProblem::bad_request(
@@ -122,7 +125,7 @@ fn format_or_default(admin: &AdminState, format: Option<TokenFormat>) -> Result<
     })
 }
 
-/// Reads the token. Refuses a format that can't be compared with the tokens of the rules.
+/// Parses the token. Refuses a format that can't be compared with the tokens of the rules.
 fn parse_token(
     admin: &AdminState,
     resource: &str,
@@ -142,7 +145,8 @@ fn parse_token(
     Err(AdminProblem::bad_request(detail).about(resource))
 }
 
-/// The fence as it stands now. What was asked for is done, also where the store can't be read at this moment.
+/// The fence after a change. The change is done, so if the marks can't be read at this moment, the result is built
+/// from the new token.
 async fn fence_after_change(
     admin: &AdminState,
     resource: String,
@@ -153,7 +157,7 @@ async fn fence_after_change(
     FenceJson::from(view.unwrap_or_else(|| idle_view(resource, Some(token), format)))
 }
 
-/// `is_floor` says that the resource has no mark, and falls under a floor.
+/// The response to a change that the keeper has refused. `is_floor` says that the resource has a floor and no mark.
 pub(super) fn refusal_problem(
     error: &OperatorError,
     resource: &str,
@@ -191,7 +195,7 @@ pub(super) fn refusal_problem(
     problem.about(resource)
 }
 
-/// The answer when the time of the operator is over. The raise or reset goes on.
+/// The response when the operator's timeout has passed. The raise or reset goes on.
 pub(super) fn timeout_problem(admin: &AdminState, resource: &str) -> AdminProblem {
     let keeper = admin.keeper();
     let problem = if keeper.ledger_is_failing() {

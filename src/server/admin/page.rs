@@ -1,6 +1,6 @@
-//! Serves the files of the operators' page, which are in `page/`. They are the same for every gate and hold
-//! no data, so a browser gets them without the token. The page then asks for the token and sends it to the
-//! API.
+//! Serves the static files of the operators' web page, which are in `page/` and are compiled into the program. They
+//! are the same for every gate and hold no data, so a browser gets them without the admin token. The page then asks
+//! the operator for that token, and sends it to the API.
 
 use axum::Router;
 use axum::http::header;
@@ -8,7 +8,8 @@ use axum::routing::get;
 
 use super::AdminState;
 
-/// Only the page's own files run, text never becomes markup, and no other site can frame the page.
+/// The Content-Security-Policy: only the page's own files run, text never becomes markup, and no other site can
+/// frame the page.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
@@ -25,7 +26,7 @@ macro_rules! page_file {
     };
 }
 
-/// The path, the type and the text of each file.
+/// The path, the content type and the text of each file.
 const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     page_file!("style.css", "text/css; charset=utf-8"),

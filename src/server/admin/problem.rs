@@ -1,4 +1,5 @@
-//! The answer of the admin address to a request that it refuses or can't fulfil, in the format of RFC 9457.
+//! The error type of the admin API. It becomes a JSON response in the "problem details" format of RFC 9457, with
+//! extra fields for the reason, the resource and the tokens.
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -30,7 +31,7 @@ struct ProblemFields {
 }
 
 impl AdminProblem {
-    /// A problem; `detail` says what to do.
+    /// Creates a problem. `detail` should say what to do.
     pub(super) fn new(status: StatusCode, reason: &'static str, detail: impl Into<String>) -> AdminProblem {
         AdminProblem(Box::new(ProblemFields {
             r#type: "about:blank",
@@ -45,17 +46,17 @@ impl AdminProblem {
         }))
     }
 
-    /// The request can't be understood.
+    /// Status 400: the request can't be understood.
     pub(super) fn bad_request(detail: impl Into<String>) -> AdminProblem {
         AdminProblem::new(StatusCode::BAD_REQUEST, Reason::BadRequest.as_str(), detail)
     }
 
-    /// It can't be done now, but perhaps later.
+    /// Status 503: the request can't be carried out now, but perhaps later.
     pub(super) fn unavailable(reason: Reason, detail: impl Into<String>) -> AdminProblem {
         AdminProblem::new(StatusCode::SERVICE_UNAVAILABLE, reason.as_str(), detail)
     }
 
-    /// The store can't be read.
+    /// Status 503: the marks can't be read.
     pub(super) fn ledger_unreadable(error: &LedgerError) -> AdminProblem {
         let reason = match error {
             LedgerError::NotOwner => Reason::NotOwner,
@@ -66,25 +67,25 @@ impl AdminProblem {
         AdminProblem::unavailable(reason, format!("{error}; nothing was shown or changed"))
     }
 
-    /// The resource that it is about.
+    /// Adds the resource that the problem is about.
     pub(super) fn about(mut self, resource: &str) -> AdminProblem {
         self.0.resource = Some(resource.into());
         self
     }
 
-    /// The token that was presented.
+    /// Adds the token that was presented.
     pub(super) fn with_token(mut self, token: String) -> AdminProblem {
         self.0.token = Some(token);
         self
     }
 
-    /// The highest token seen.
+    /// Adds the highest token seen.
     pub(super) fn with_highest(mut self, highest: String) -> AdminProblem {
         self.0.highest = Some(highest);
         self
     }
 
-    /// What a reload has changed all the same.
+    /// Adds what a reload has changed despite the problem.
     pub(super) fn with_reloaded(mut self, reloaded: serde_json::Value) -> AdminProblem {
         self.0.reloaded = Some(reloaded);
         self

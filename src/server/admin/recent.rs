@@ -1,4 +1,5 @@
-//! Shows the refusals and hand-overs that this process remembers. It changes nothing.
+//! The read-only endpoints of the admin API for recent activity: the latest refusals, and each resource's timeline
+//! of *hand-overs* (changes of its mark). The data are in this process's memory only: see `observe/recent.rs`.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -18,7 +19,7 @@ use crate::base::time::rfc3339;
 use crate::observe::recent::{HandOver, HandOverCause, RepeatedRefusal, TimelineWithRaisers};
 use crate::observe::statement::{EventRemarks, RaiserInfo};
 
-/// If not all refusals fit into an answer, it has at most so many for one client, listener and reason.
+/// If not all refusals fit into a response, it has at most this many with the same client, listener and reason.
 const SIMILAR_MAX: usize = 5;
 
 #[derive(Deserialize, Debug)]
@@ -28,7 +29,7 @@ pub(super) struct RefusalsQuery {
     client: Option<IpAddr>,
     resource: Option<String>,
     listener: Option<String>,
-    /// Empty for the requests that no rule matches.
+    /// The empty string selects the requests that no rule matches.
     rule: Option<String>,
     observed: Option<bool>,
     limit: Option<usize>,
@@ -75,7 +76,7 @@ impl RefusalsQuery {
     }
 }
 
-/// Whether each of the words is part of a text of the refusal, in upper or lower case.
+/// Whether each of the words occurs in some field of the refusal, ignoring case.
 fn mentions(one: &RepeatedRefusal, remarks: &EventRemarks, words: &str) -> bool {
     let refused = &one.example.refused;
     let mut text = format!(
@@ -106,7 +107,7 @@ fn mentions(one: &RepeatedRefusal, remarks: &EventRemarks, words: &str) -> bool 
         .all(|word| text.contains(&word.to_lowercase()))
 }
 
-/// Keeps a flood of one client from hiding the other clients.
+/// Drops similar refusals beyond [`SIMILAR_MAX`], so that a flood from one client doesn't hide the other clients.
 fn thin_out(found: &mut Vec<(RepeatedRefusal, EventRemarks)>) {
     let mut counts = HashMap::new();
     found.retain(|(one, _)| {

@@ -1,4 +1,7 @@
-//! Reads the configuration again for an operator.
+//! The endpoint of the admin API that reloads the configuration, and the types of a reload's request and result.
+//!
+//! The endpoint hands the work to the main loop in `server/running.rs`. If the reload renames resources, the
+//! endpoint also waits until the writes under their old names have settled.
 
 use std::time::Duration;
 
@@ -14,12 +17,12 @@ use tokio::time::{sleep, timeout};
 use super::problem::AdminProblem;
 use super::{AdminState, blocking, body};
 
-/// An order to read the configuration file again, and to use it if it is valid.
+/// A request to read the configuration file again, and to use it if it is valid.
 #[derive(Debug)]
 pub struct ReloadRequest {
     /// Stop fencing requests under earlier names of their resources.
     pub forget_old_names: bool,
-    /// Where the outcome goes.
+    /// The channel for the outcome.
     pub reply: oneshot::Sender<Result<ReloadReport, ReloadError>>,
 }
 
@@ -34,7 +37,7 @@ pub struct ReloadReport {
     pub warnings: Vec<String>,
     /// The listeners whose requests are also fenced under earlier names.
     pub old_names: Vec<String>,
-    /// How many open sessions were ended, because they could have written past the new rules.
+    /// How many open sessions were ended, because they could have bypassed the new rules.
     pub ended_sessions: usize,
 }
 
@@ -75,7 +78,7 @@ pub(super) async fn reload(
             let has_settled = timeout(OLD_WRITES_WAIT_MAX, old_writes_settle(&admin))
                 .await
                 .is_ok();
-            // The answer can be large: a new first rule changes the index in the keys of all other rules.
+            // The response can be large: a new first rule changes the index in the keys of all other rules.
             blocking(move || match has_settled {
                 true => Json(reloaded).into_response(),
                 false => unsettled(&reloaded).into_response(),
@@ -91,7 +94,8 @@ pub(super) async fn reload(
     }
 }
 
-/// It also waits for those of an earlier reload, so that a repetition gives a true answer.
+/// Waits until the writes under old resource names have settled. That includes those from an earlier reload, so
+/// that a repeated request doesn't report success too early.
 async fn old_writes_settle(admin: &AdminState) {
     while admin.keeper().has_old_writes() {
         sleep(OLD_WRITES_PERIOD).await;

@@ -1,10 +1,11 @@
-//! The members in JSON for what clients say about themselves, and for raises that a read has made.
+//! Turns the [`EventRemarks`] on a raise or a refusal into JSON fields, for the event stream and the recent activity.
+//! Remarks are the clients' own statements of their names and locks, and whether a read has made the raise.
 
 use serde_json::{Value, json};
 
 use crate::observe::statement::{EventRemarks, READ_ADVICE};
 
-/// The members for a refusal, or else for a raise. Members without a value are left out.
+/// The JSON fields for the remarks on a refusal or on a raise. Fields without a value are left out.
 pub(super) fn remark_fields(
     remarks: &EventRemarks,
     is_refusal: bool,

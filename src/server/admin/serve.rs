@@ -1,5 +1,7 @@
-//! The socket of the admin address. The number of its connections is limited. At the limit a new connection
-//! replaces one that is idle, so that idle clients can't block a health check.
+//! The accept loop and the HTTP/1 connections of the admin address, which is the server for operators.
+//!
+//! The number of connections is limited. At the limit a new connection replaces an idle one, so that idle clients
+//! can't block a health check.
 
 use std::convert::Infallible;
 use std::io;
@@ -26,21 +28,21 @@ use crate::base::ByteBuf;
 use crate::net::{AsyncIoAdapter, NetStream, ServerTls};
 use crate::observe::{NO_LISTENER, paced};
 
-/// Where a request comes from.
+/// The address that a request comes from.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AdminPeer(pub(super) SocketAddr);
 
-/// Tells that the admin address stops. Answers without an end must end then.
+/// Signals that the admin address stops. Endless responses, such as the event stream, must end then.
 #[derive(Clone, Debug)]
 pub(super) struct AdminShutdown(pub(super) watch::Receiver<()>);
 
 /// How long a TLS handshake and the head of a request may take, and how long a connection may be idle.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a head may be, and how much of an answer is kept for a client that reads slowly.
+/// How long a head may be, and how much of a response is kept for a client that reads slowly.
 const BUF_BYTES_MAX: usize = 64 * 1024;
-/// How much the kernel keeps for a client that reads slowly. It counts more than the bytes alone.
+/// The kernel's send buffer for a client that reads slowly. The kernel counts its own overhead towards it too.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
-/// How long to wait after the system refused a connection. Most likely it has no more files.
+/// How long to wait after `accept` has failed. Most likely the process has run out of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the admin address until `stop` is ready. Requests that are under way may still finish.
@@ -139,7 +141,7 @@ impl Drop for ActiveRequestGuard {
     }
 }
 
-/// TLS, and where its failures are counted.
+/// The TLS settings, and the counter of failed handshakes.
 #[derive(Clone)]
 struct AdminTls {
     tls: Arc<ServerTls>,
@@ -147,7 +149,7 @@ struct AdminTls {
 }
 
 impl AdminTls {
-    /// Shakes hands, in bounded time.
+    /// Makes the TLS handshake, with a timeout.
     async fn open(&self, socket: TcpStream) -> io::Result<NetStream> {
         let opened = tokio::time::timeout(HEAD_TIMEOUT, self.tls.accept(socket)).await;
         let opened = opened.unwrap_or_else(|late| Err(late.into()));
@@ -188,7 +190,7 @@ async fn connection(
         let response = router.call(request);
         async move {
             let response: Response = response.await?;
-            // The request is under way until the whole answer was sent, or the client is gone.
+            // The request is under way until the whole response was sent, or the client is gone.
             Ok::<_, Infallible>(response.map(|body| {
                 body.map_frame(move |frame| {
                     let _until_dropped = &under_way;

@@ -1,4 +1,5 @@
-//! Shows what the listeners have observed, refused or left unmatched, and begins a new report.
+//! The endpoints of the admin API behind `fencegate traffic`. The report counts the requests that the listeners have
+//! observed, refused or left unmatched. An operator reads it to see what would break if the rules were enforced.
 
 use axum::Json;
 use axum::extract::State;
@@ -27,7 +28,8 @@ pub(super) async fn show(State(admin): State<AdminState>) -> Result<Json<Traffic
     .await
 }
 
-/// `POST /api/v1/traffic/reset`. The observed tokens go too, or one wrong token would make all later ones look stale.
+/// `POST /api/v1/traffic/reset`: begins a new report. The observed tokens are forgotten too. Otherwise one wrong
+/// token would make all later ones look stale.
 pub(super) async fn reset(State(admin): State<AdminState>) -> Result<Json<Value>, AdminProblem> {
     blocking(move || {
         admin

@@ -1,5 +1,7 @@
-//! What the listeners know about the roles of their servers, for the status, readiness, metrics and events. An
-//! operator can overrule it.
+//! The state of each listener's backend, for the status, readiness, metrics and events: which server is the primary,
+//! and whether the listener's *role* (its source of temporary keys for the store) has valid keys.
+//!
+//! It also has the endpoint with which an operator makes the gates forget which servers are old primaries.
 
 use std::time::SystemTime;
 
@@ -15,7 +17,7 @@ use crate::gate::upstream::UpstreamStatus;
 use crate::observe::UpstreamChange;
 use crate::observe::events::BoundedText;
 
-/// Each listener whose servers are asked, by its name.
+/// The name and the status of each listener whose servers are polled.
 fn statuses(admin: &AdminState) -> Vec<(String, UpstreamStatus)> {
     let gates = admin.gates.load();
     let found = gates
@@ -24,7 +26,7 @@ fn statuses(admin: &AdminState) -> Vec<(String, UpstreamStatus)> {
     found.collect()
 }
 
-/// The member `listeners` of the status.
+/// The field `listeners` of the status.
 pub(super) fn listeners_json(admin: &AdminState) -> Value {
     let one = |(name, status): (String, UpstreamStatus)| {
         json!({
@@ -37,7 +39,7 @@ pub(super) fn listeners_json(admin: &AdminState) -> Value {
     statuses(admin).into_iter().map(one).collect()
 }
 
-/// Whether each listener leads to a primary, as far as that is known. `None` if the gate asks no server.
+/// Whether each listener leads to a primary, as far as that is known. `None` if the gate polls no server.
 pub(super) fn have_primaries(admin: &AdminState) -> Option<bool> {
     let all = statuses(admin).into_iter();
     all.map(|(_, status)| !status.state.is_failing())
@@ -75,7 +77,7 @@ pub(super) fn set_gauges(admin: &AdminState) {
     admin.metrics.set_upstream_levels(levels);
 }
 
-/// The members of an event.
+/// The JSON fields of the event for a change of a listener's servers.
 pub(super) fn event_fields(change: &UpstreamChange) -> Vec<(&'static str, Value)> {
     vec![
         ("listener", json!(change.listener)),

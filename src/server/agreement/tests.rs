@@ -1,4 +1,5 @@
-//! Which gates may run beside each other.
+//! Tests of which gates may be active at the same time. Two gates must give the same requests a resource name in
+//! common, and their tokens must be comparable.
 
 use super::{AgreementOccasion, RulesProposal};
 use crate::config;
@@ -64,7 +65,7 @@ fn objection(config: &GateConfig, text: &str) -> Option<String> {
     RulesProposal::new(declared(config), config, AgreementOccasion::Start).objection(text)
 }
 
-/// Whether the gates can run together. That must not depend on which one asks.
+/// Whether the gates can run together. The result must not depend on which gate makes the comparison.
 #[track_caller]
 fn agree(one: &GateConfig, other: &GateConfig) -> bool {
     let asked = |(new, old): (&GateConfig, &GateConfig)| {
@@ -241,7 +242,7 @@ fn rules_that_do_not_fit_into_the_text_can_still_be_reloaded() {
     assert_eq!(forgetting.objection(&declared(&both).text()), None);
 }
 
-/// Gates of other versions read this text. A new key of `match` or `token` must stay out of it at its default.
+/// Gates of other versions read this text. So a new key of `match` or `token` must be left out at its default.
 #[test]
 fn the_text_has_no_default_and_nothing_that_names_do_not_depend_on() {
     let rule = rule("a", "a").replace("name: a,", "name: a, allow: { cidr: [10.0.0.0/8] },");

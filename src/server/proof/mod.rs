@@ -1,5 +1,10 @@
-//! The part of proof that all protocols share. It tells each keeper which resources the listeners can write at which
-//! backend, and `poller.rs` has the gates look for old sessions.
+//! Coordinates *proof* for all protocols. Proof is a store's confirmation that an old session is gone, so that its
+//! writes have settled. It lets a raise go on without waiting for `settle_after`. A session that awaits proof is an
+//! *orphan*.
+//!
+//! This module tells each keeper (the holder of the fences) which resources the listeners can write at which backend.
+//! It also knows the *provers*: the gates that can probe a backend for orphans without a client's login. `poller.rs`
+//! schedules their probes.
 
 mod own_logins;
 mod poller;
@@ -22,18 +27,19 @@ use crate::gate::AnyGate;
 use crate::marks::keeper::{CurrentKeeper, Keeper};
 use crate::marks::ledger::LedgerError;
 
-/// What the process knows about its backends.
+/// The backends of the process, with the resources that can be written at each, and their provers.
 pub struct ProofCoordinator {
     current_keeper: Arc<CurrentKeeper>,
-    /// A keeper is replaced under this lock, so that it misses no change.
+    /// A keeper is replaced under this lock, so that the new keeper misses no change.
     state: Mutex<CoordinatorState>,
-    /// There is another keeper, or there are other gates.
+    /// Is notified when the keeper or the gates are replaced.
     changed: Notify,
 }
 
 #[derive(Default)]
 struct CoordinatorState {
-    /// By upstream, for all configurations since the start: sessions can outlast a reload.
+    /// For each backend: the patterns of its resource names, and whether all its fenced sessions are recorded. This
+    /// covers all configurations since the start, because sessions can outlast a reload.
     reaches: BTreeMap<String, (NamePatternSet, bool)>,
     /// The present listeners, each with the number of its rules, and the patterns for its names.
     listeners: Vec<(Arc<ListenerConfig>, usize, NamePatternSet)>,
@@ -43,7 +49,7 @@ struct CoordinatorState {
 type NamePatternSet = BTreeSet<String>;
 
 impl ProofCoordinator {
-    /// Comes before the first listeners open.
+    /// Records what the listeners can write. Call it before the first listeners open.
     pub fn start(
         current_keeper: &Arc<CurrentKeeper>,
         all: &[ConfiguredListener],
@@ -58,7 +64,7 @@ impl ProofCoordinator {
         Ok(Arc::new(proof))
     }
 
-    /// Records what these listeners can write, before they serve. It may wait for the store.
+    /// Records what these listeners can write. Call it before they serve. It may block on the ledger.
     pub fn prepare(&self, all: &[ConfiguredListener], forget_old_names: bool) -> Result<(), LedgerError> {
         let mut state = self.state.lock();
         for (configured, patterns) in all.iter().zip(state.patterns_of(all, forget_old_names)) {
@@ -73,7 +79,7 @@ impl ProofCoordinator {
         keeper.record_upstreams(&reaches)
     }
 
-    /// The listeners serve now, with these gates in the same order.
+    /// Records that these listeners serve now. `gates` are their gates, in the same order.
     pub fn serve(
         &self,
         all: &[ConfiguredListener],
@@ -98,12 +104,12 @@ impl ProofCoordinator {
         let keeper = self.current_keeper.get();
         keeper.orphans().set_upstreams(upstreams_of(all));
         drop(state);
-        // A raise may wait for a prover that has gone.
+        // A raise may be waiting for a prover that the reload has removed.
         keeper.close_orphans();
         self.changed.notify_one();
     }
 
-    /// Records more patterns for each of the present listeners, before it fences under them. It may wait for the store.
+    /// Records more name patterns for each present listener, before it fences under them. It may block on the ledger.
     pub fn add_names(&self, added: Vec<Vec<String>>) -> Result<(), LedgerError> {
         if added.iter().all(Vec::is_empty) {
             return Ok(());
@@ -122,12 +128,12 @@ impl ProofCoordinator {
         keeper.record_upstreams(&reaches)
     }
 
-    /// Lets a new keeper admit, once it knows the backends.
+    /// Describes the backends to a new keeper, and then makes it the current keeper, so that it admits requests.
     pub fn replace_keeper(&self, keeper: Arc<Keeper>) -> Result<(), ServerError> {
         let state = self.state.lock();
         match keeper.record_upstreams(&state.reaches()) {
             Ok(()) => self.current_keeper.replace(keeper),
-            // Its tenure is over already, and the next one brings another keeper.
+            // The keeper's term is over already, and the next term brings another keeper.
             Err(LedgerError::NotOwner | LedgerError::Closed) => {}
             Err(error) => return Err(not_described(error)),
         }
@@ -135,7 +141,7 @@ impl ProofCoordinator {
         Ok(())
     }
 
-    /// Whether a finding is to come that can end a wait early.
+    /// Whether a probe is expected to bring proof that ends some wait early.
     pub fn is_coming(&self) -> bool {
         let (keeper, now) = (self.current_keeper.get(), Instant::now());
         let registry = keeper.orphans();
@@ -143,12 +149,12 @@ impl ProofCoordinator {
         orphans.any(|orphan| orphan.has_prover() && orphan.wait(registry, now) == RaiseWait::Proof)
     }
 
-    /// Gives the open cases to the gates, until the task is aborted.
+    /// Has the provers probe for the unresolved orphans, until the task is aborted.
     pub async fn poll_upstreams(self: Arc<Self>) {
         let mut poller = OrphanPoller::default();
         loop {
             let keeper = self.current_keeper.get();
-            // Before the cases are read, so that no new one is missed.
+            // Register for the notification before reading the orphans, so that no new one is missed.
             let opened = keeper.orphans().opened.notified();
             let provers = Arc::clone(&self.state.lock().provers);
             let due = poller.begin_probes(&keeper, &provers);
@@ -166,7 +172,7 @@ impl ProofCoordinator {
 }
 
 impl CoordinatorState {
-    /// The patterns for each of the new listeners. A listener may also fence under the names of those that it follows.
+    /// The name patterns for each of the new listeners. They include those of its predecessors, whose names it may keep.
     fn patterns_of(&self, all: &[ConfiguredListener], forget_old_names: bool) -> Vec<NamePatternSet> {
         let before = self.listeners.iter();
         let before: Vec<_> = before.map(|(listener, rules, _)| (&**listener, *rules)).collect();

@@ -1,4 +1,7 @@
-//! Tries the gate's own login at each backend, so that a wrong password or a missing right shows before proof is needed.
+//! Tests the gate's own login at each backend, after the start and each reload, and then periodically.
+//!
+//! The gate needs that login for *proof*: to end an old session and confirm that it is gone. That is rare, so without
+//! this test a wrong password or a missing right would only show when a raise depends on it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use crate::config::{ListenerConfig, OwnPassword};
 use crate::gate::AnyGate;
 use crate::gate::upstream::OwnLoginStatus;
 
-/// The trials for one configuration. They end when this is dropped.
+/// The test tasks for one configuration. They end when this is dropped.
 #[derive(Default)]
 pub(in crate::server) struct OwnLoginChecks {
     tasks: JoinSet<()>,
@@ -41,7 +44,7 @@ impl OwnLoginChecks {
         logins
     }
 
-    /// The faults for the answer to a reload. A server that is slow doesn't hold that up for long.
+    /// The failures of the first tests, for the response to a reload. It waits only briefly for a slow server.
     pub(in crate::server) async fn warnings(&mut self) -> Vec<String> {
         let (deadline, mut warnings) = (Instant::now() + RELOAD_WAIT_MAX, Vec::new());
         for (listener, result) in self.first_results.drain(..) {
@@ -53,7 +56,7 @@ impl OwnLoginChecks {
     }
 }
 
-/// Those of one listener.
+/// Tests the login of one listener repeatedly.
 struct LoginCheckTask {
     listener: Arc<ListenerConfig>,
     gate: Arc<dyn AnyGate>,

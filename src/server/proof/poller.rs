@@ -1,5 +1,8 @@
-//! When each upstream is asked about its open cases: at once about a new one, and again after a growing pause about
-//! the others. An upstream has one look at a time for its own sessions, and one for those of other URLs. No look holds up another.
+//! Schedules the probes for *orphans*: old sessions for which raises wait until the store confirms that they are gone.
+//! A new orphan is probed at once, and the others again after a growing pause.
+//!
+//! Each backend has at most two probes running. One is for the sessions that were recorded under its own URL. The
+//! other is for those of other URLs, which may lead to the same server. No probe delays another.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -12,19 +15,19 @@ use crate::decide::proof::{OrphanedSession, ProbeFinding, RaiseWait};
 use crate::gate::{AnyGate, PROOF_MAX};
 use crate::marks::keeper::Keeper;
 
-/// The gates that can look without a client, by their upstreams.
+/// The gates that can probe without a client's login, by the URLs of their backends.
 pub(super) type ProversByUpstream = HashMap<String, Vec<Arc<dyn AnyGate>>>;
 
-/// Dropping it ends the looks.
+/// The schedules and the running probes. Dropping it ends the probes.
 #[derive(Default)]
 pub(super) struct OrphanPoller {
     schedules: HashMap<ProbeScope, ProbeSchedule>,
     probes: JoinSet<Vec<ProbeFinding>>,
-    /// The URLs of stray sessions that the log has named since the cases have opened.
+    /// The URLs that the log has warned of, because no backend has their sessions. A URL stays while it has orphans.
     logged_strays: HashSet<Arc<str>>,
 }
 
-/// What a round is about.
+/// The scope of a schedule: one backend, and either its own sessions or those of other URLs.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct ProbeScope {
     upstream: String,
@@ -32,17 +35,17 @@ struct ProbeScope {
     is_home: bool,
 }
 
-/// The looks at one upstream, for as long as it has open cases.
+/// The timing of the probes in one scope. It exists as long as the scope has orphans.
 struct ProbeSchedule {
     probe: Option<RunningProbe>,
-    /// When the last look at all cases has ended.
+    /// When the last probe for all orphans has ended.
     probed_at: Instant,
     pause: Duration,
-    /// The pause with jitter, because all gates look at the same sessions.
+    /// The pause with jitter, because all gates probe for the same sessions.
     wait: Duration,
-    /// Something has changed since the last look began, for example a client has brought a login.
+    /// Something has changed since the last probe began, for example a client has brought a login.
     is_hurried: bool,
-    /// The findings that the log has already.
+    /// The findings that have been logged already.
     logged: Vec<ProbeFinding>,
 }
 
@@ -54,7 +57,7 @@ struct RunningProbe {
 }
 
 impl OrphanPoller {
-    /// Begins the looks that are due. Returns when the next one is.
+    /// Begins the probes that are due. Returns when the next one is due.
     pub(super) fn begin_probes(&mut self, keeper: &Arc<Keeper>, provers: &ProversByUpstream) -> Instant {
         let (registry, now) = (keeper.orphans(), Instant::now());
         let mut open = registry.unresolved();
@@ -95,7 +98,8 @@ impl OrphanPoller {
         next
     }
 
-    /// Without this, a session that was seen alive before a reload would be waited for without end.
+    /// Reports live orphans as unprovable if a reload has removed their backend's last prover. Otherwise a raise would
+    /// wait forever for a session that was seen alive before the reload.
     fn abandon(&self, keeper: &Arc<Keeper>, provers: &ProversByUpstream, open: &[Arc<OrphanedSession>]) {
         let upstreams = self.schedules.keys().map(|scope| &scope.upstream);
         for upstream in upstreams.filter(|upstream| !provers.contains_key(*upstream)) {
@@ -111,7 +115,8 @@ impl OrphanPoller {
         }
     }
 
-    /// Leaves the sessions to the time whose server no upstream has turned out to be.
+    /// Reports orphans as unprovable if their server is none of the configured backends. Raises then wait for
+    /// `settle_after`.
     fn report_strays(&mut self, keeper: &Arc<Keeper>, open: &[Arc<OrphanedSession>]) {
         let (mut findings, mut strays) = (Vec::new(), HashSet::new());
         for orphan in open {
@@ -133,14 +138,14 @@ impl OrphanPoller {
         keeper.report(findings);
     }
 
-    /// Shortens the pauses that run now.
+    /// Shortens the pauses before the next probes.
     pub(super) fn hurry(&mut self) {
         self.schedules
             .values_mut()
             .for_each(|schedule| schedule.is_hurried = true);
     }
 
-    /// Waits for the end of a look, and reports its findings. If it is dropped before, nothing is lost.
+    /// Waits for the end of a probe, and reports its findings. Cancelling this future loses nothing.
     pub(super) async fn end_probe(&mut self) {
         let (task, mut findings) = match self.probes.join_next_with_id().await {
             Some(Ok(ended)) => ended,
@@ -206,7 +211,7 @@ impl ProbeSchedule {
                 continue;
             }
             match finding {
-                // A session often needs a moment to end.
+                // Warn only once the pause has reached its maximum, because a session often needs a moment to end.
                 ProbeFinding::Alive if self.pause == ALIVE_PAUSE_MAX => tracing::warn!(
                     backend,
                     "an old session is still alive at the store: new holders wait until it has ended"
@@ -229,7 +234,7 @@ fn warn_of_no_proof(backend: &str, why: &str) {
     );
 }
 
-/// The cases that each prover is to look for.
+/// Groups the orphans by the scopes in which they have to be probed.
 fn scopes(
     open: &[Arc<OrphanedSession>],
     provers: &ProversByUpstream,
@@ -251,7 +256,8 @@ fn scopes(
     scopes
 }
 
-/// Each gate gets the cases that those before it can't say anything about: listeners can have different users.
+/// Probes through the gates one after the other. Each gate gets the orphans that the earlier ones could not decide,
+/// because listeners can have different users.
 async fn probe(gates: Vec<Arc<dyn AnyGate>>, orphans: Vec<Arc<OrphanedSession>>) -> Vec<ProbeFinding> {
     let mut findings = vec![ProbeFinding::Unprovable("it doesn't answer".into()); orphans.len()];
     let probing = async {
@@ -275,5 +281,5 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const HURRIED_PAUSE: Duration = Duration::from_millis(100);
 const ALIVE_PAUSE_MAX: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// A round logs no more different findings.
+/// How many different findings one schedule logs at most.
 const LOGGED_MAX: usize = 8;

@@ -1,5 +1,7 @@
-//! What `--add` changes in a draft. A new job gets listeners of its own, so that neither job gains the other's hosts or
-//! logins. A job's further folders and databases go into the listener that it has for their server.
+//! `fencegate init --add`: the parts of a [`ConfigDraft`] that extend an existing configuration file.
+//!
+//! A new job gets listeners of its own, so that no job gains the allowed hosts or the logins of another. If the file
+//! has the job already, further folders and databases go into the job's listener for that server.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +14,7 @@ use super::existing::{ExistingConfig, ExistingListener, RuleOwner};
 use super::{ConfigDraft, GateTls, InitOptions, Yaml};
 
 impl ConfigDraft {
-    /// A draft of what is to be added to this file.
+    /// Begins a draft that adds a job, or more stores of a job, to the `existing` configuration.
     pub fn adding_to(
         existing: ExistingConfig,
         output: &Path,
@@ -34,7 +36,7 @@ impl ConfigDraft {
             inherit_hosts(&mut options.jobs, &allow.cidr)?;
         }
         let mut draft = ConfigDraft::empty(output, options)?;
-        // The gate's certificate is as good for a new listener.
+        // A new listener can use the certificate of an existing one.
         let tls = match own {
             Some(own) => own.tls.as_ref(),
             None => existing.listeners.iter().find_map(|one| one.tls.as_ref()),
@@ -53,7 +55,7 @@ impl ConfigDraft {
         Ok(draft)
     }
 
-    /// A draft that only changes the listeners of this file.
+    /// Begins a draft that adds no job, and only changes the existing listeners.
     pub fn of_file(existing: ExistingConfig, file: &Path) -> io::Result<ConfigDraft> {
         let mut draft = ConfigDraft::empty(file, InitOptions::default())?;
         draft.existing = existing;
@@ -77,7 +79,7 @@ impl ConfigDraft {
             .flat_map(ExistingListener::rules)
             .map(|rule| &*rule.name);
         let of_locks = locks.iter().flatten().map(|lock| &*lock.name);
-        // A new resource's name begins with that of its listener.
+        // The name of a new resource begins with the name of its listener, so these prefixes are reserved too.
         let resources = listeners
             .iter()
             .flat_map(ExistingListener::fenced_rules)
@@ -92,22 +94,22 @@ impl ConfigDraft {
             .extend(names.chain(of_locks).chain(starts).map(str::to_owned));
     }
 
-    /// Whose tokens the new rules compare.
+    /// The owner of the rules that this draft adds.
     pub fn owner(&self) -> RuleOwner {
         self.options.owner()
     }
 
-    /// Whether a rule with this owner belongs to the job of this draft. Two services are never the same.
+    /// Whether a rule with this owner belongs to the draft's job. Two services never count as the same job.
     pub fn owns(&self, owner: &RuleOwner) -> bool {
         *owner == self.owner() && *owner != RuleOwner::Service
     }
 
-    /// Whether the job has this listener for itself alone.
+    /// Whether the listener has rules that compare tokens, and all of them belong to the draft's job.
     pub fn has_alone(&self, listener: &ExistingListener) -> bool {
         listener.fenced_rules().next().is_some() && listener.fenced_rules().all(|rule| self.owns(&rule.owner))
     }
 
-    /// Adds rules to a listener of the file. Returns the `HOST:PORT` at which the jobs reach it.
+    /// Adds rules to an existing listener. Returns the `HOST:PORT` at which the jobs reach that listener.
     pub fn extend(
         &mut self,
         listener: &ExistingListener,
@@ -132,7 +134,7 @@ impl ConfigDraft {
         self.address_for_jobs(SocketAddr::new(ip.unwrap_or(self.ip), port.unwrap_or_default()))
     }
 
-    /// Gives a listener of the file the key `upstream.referer_file`. Returns its value.
+    /// Adds the key `upstream.referer_file` to an existing listener. Returns the path that the key names.
     pub fn add_referer_file(&mut self, listener: &ExistingListener) -> io::Result<String> {
         let path = self.referer_file()?;
         self.changes.push(ConfigEdit {
@@ -142,7 +144,7 @@ impl ConfigDraft {
         Ok(path)
     }
 
-    /// Removes rules from a listener of the file. This must come before its other changes.
+    /// Removes rules from an existing listener. Call this before other changes of the listener, which shift indexes.
     pub fn remove_rules(&mut self, listener: &ExistingListener, indexes: &[usize]) {
         self.changes.extend(indexes.iter().rev().map(|index| ConfigEdit {
             list: EditedList::Rules(listener.index),
@@ -150,7 +152,7 @@ impl ConfigDraft {
         }));
     }
 
-    /// All changes of the file, in the order in which they must be made.
+    /// Takes all edits of the existing file out of the draft, in the order in which they must be applied.
     pub fn take_changes(&mut self) -> Vec<ConfigEdit> {
         let lists = [
             (EditedList::Locks, self.locks()),
@@ -166,14 +168,15 @@ impl ConfigDraft {
     }
 }
 
-/// Where new rules stand among those of a listener.
+/// Whether new rules go before or after the existing rules of a listener.
 #[derive(Clone, Copy)]
 pub(crate) enum RulePosition {
     First,
     Last,
 }
 
-/// A job has the same hosts at all its listeners.
+/// Replaces `jobs` with the networks that the file allows for this job, because a job has the same hosts at all its
+/// listeners. It is an error if `jobs` has a host outside these networks.
 fn inherit_hosts(jobs: &mut Vec<IpNet>, written: &[String]) -> io::Result<()> {
     let network = |text: &String| {
         text.parse()

@@ -1,14 +1,15 @@
-//! Changes the lists and maps of a file that people have edited. All other lines stay as they are, with their comments.
+//! Edits the text of an existing YAML configuration, for `init --add` and `lock-down --migrate`. People have edited
+//! that file too, so all other lines stay as they are, with their comments.
 //!
-//! YAML has many spellings, and an alias can carry a change to a second place. So each change can also be made to the
-//! file's values, and the caller compares the results.
+//! A text edit can go wrong: YAML has many spellings, and an alias can carry an edit to a second place. So each edit
+//! can also be applied to the parsed values, and the caller checks that both results agree.
 
 use saphyr_parser::{Event, Marker, Parser};
 use serde_json::Value;
 
 use super::Yaml;
 
-/// A change of one list or map.
+/// An edit of one list or map in the configuration.
 pub(crate) struct ConfigEdit {
     pub(super) list: EditedList,
     pub(super) kind: EditKind,
@@ -16,12 +17,12 @@ pub(crate) struct ConfigEdit {
 
 #[derive(Clone, Copy)]
 pub(super) enum EditedList {
-    /// It is made if the file lacks it.
+    /// The list `locks`. It is created if the file lacks it.
     Locks,
     Listeners,
-    /// Those of the listener with this index.
+    /// The `rules` of the listener with this index.
     Rules(usize),
-    /// The keys of that listener's `upstream`.
+    /// The map `upstream` of the listener with this index.
     Upstream(usize),
 }
 
@@ -29,21 +30,21 @@ pub(super) enum EditKind {
     Append(Vec<Yaml>),
     Prepend(Vec<Yaml>),
     Remove(usize),
-    /// For a map that lacks this key.
+    /// Adds a key and its value to a map. The map must not have that key yet.
     AddKey(&'static str, String),
 }
 
-/// A value of the file, and where it begins and ends. The places count bytes.
+/// A YAML value, with the byte offsets at which it begins and ends in the text.
 struct SpannedNode {
     start: usize,
     end: usize,
     text: Option<String>,
-    /// The items of a list. A map has each key before its value.
+    /// The items of a list. For a map, keys and values alternate.
     children: Vec<SpannedNode>,
 }
 
 impl ConfigEdit {
-    /// The changed text. `None` if the list is spelled in a way that can't be changed.
+    /// Applies the edit to the file's text. `None` if the list is written in a way that this code can't edit.
     pub(crate) fn apply_to_text(&self, text: &str) -> Option<String> {
         let root = SpannedNode::read(text)?;
         let list = match self.list {
@@ -69,7 +70,7 @@ impl ConfigEdit {
         Some([&text[..from], &new, &text[to..]].concat())
     }
 
-    /// The same change of the values that a file has.
+    /// Applies the edit to the file's parsed values.
     pub(crate) fn apply_to_values(&self, file: &mut Value) {
         let list = match self.list {
             EditedList::Locks => &mut file["locks"],
@@ -130,7 +131,7 @@ impl ConfigEdit {
     }
 }
 
-/// A new key, before the first one of the map.
+/// Inserts a key before the first key of the map. Returns the byte range to replace, and the new text.
 fn first_key(text: &str, map: &SpannedNode, key: &str, value: &str) -> Option<(usize, usize, String)> {
     let at = map.children.first()?.start;
     let after = match text[map.start..].starts_with('{') {
@@ -144,7 +145,7 @@ fn first_key(text: &str, map: &SpannedNode, key: &str, value: &str) -> Option<(u
     ))
 }
 
-/// The key `locks`, before the listeners.
+/// Inserts the key `locks` before the key `listeners`. Returns the byte range to replace, and the new text.
 fn first_locks(text: &str, root: &SpannedNode, locks: &[Yaml]) -> Option<(usize, usize, String)> {
     let key = root.entry("listeners")?[0].start;
     let locks = Yaml::List(locks.to_vec());
@@ -160,7 +161,7 @@ fn first_locks(text: &str, root: &SpannedNode, locks: &[Yaml]) -> Option<(usize,
     ))
 }
 
-/// Where the lines of an item begin and end, and how far its dash is indented.
+/// The byte offsets at which the lines of a list item begin and end, and the indentation of its dash.
 fn lines_of_item(text: &str, item: &SpannedNode) -> Option<(usize, usize, usize)> {
     let mut start = line_start(text, item.start);
     while !text[start..].trim_start_matches(' ').starts_with('-') {
@@ -182,7 +183,8 @@ fn lines_of_item(text: &str, item: &SpannedNode) -> Option<(usize, usize, usize)
     Some((start, end, indent))
 }
 
-/// The start of the comments that stand right above the line at `start`. They belong to that line.
+/// The offset of the comment lines right above the line at `start`. They belong to that line, so new text goes
+/// above them.
 fn before_comments(text: &str, start: usize) -> usize {
     let above = text[..start].split_inclusive('\n').rev();
     start
@@ -206,7 +208,7 @@ fn indented(value: &Yaml, indent: usize) -> String {
 }
 
 impl SpannedNode {
-    /// The first document that has a map.
+    /// Parses the text, and returns the root of its first document that has any entries.
     fn read(text: &str) -> Option<SpannedNode> {
         let after_bom = text.strip_prefix('\u{feff}').unwrap_or(text);
         let mut lines = vec![text.len() - after_bom.len()];
@@ -252,7 +254,7 @@ impl SpannedNode {
         None
     }
 
-    /// A key of a map, and its value.
+    /// The two nodes of a map's entry: this key, and its value.
     fn entry(&self, key: &str) -> Option<&[SpannedNode]> {
         let mut entries = self.children.chunks_exact(2);
         entries.find(|entry| entry[0].text.as_deref() == Some(key))

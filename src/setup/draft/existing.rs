@@ -1,6 +1,8 @@
-//! The file that `init --add` and `lock-down` read: which job has which data there. A job is known by its lock.
+//! A read-only view of an existing configuration, for `init --add` and `lock-down`. It shows which data each job has
+//! there. A job is identified by the name of its lock.
 //!
-//! Whatever may be the same data counts as the same, because two fences for one resource protect nothing.
+//! The comparisons are cautious: two addresses or paths that may lead to the same data count as the same. If such
+//! data got two fences, neither would protect it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +16,7 @@ use crate::base::lock_down::LockDown;
 use crate::base::url::{UrlHost, UrlParts};
 use crate::endpoint::{Endpoint, SCHEMES, UrlProtocol};
 
-/// The settings as a gate shows them, with all defaults. For a new file, it is empty.
+/// An existing configuration as a gate shows it, with all defaults filled in. It is empty if the file is new.
 #[derive(Default, Deserialize)]
 pub(crate) struct ExistingConfig {
     #[serde(default)]
@@ -40,7 +42,7 @@ pub(super) struct ExistingLock {
 
 #[derive(Clone, Deserialize)]
 pub(crate) struct ExistingListener {
-    /// Its place in the file's list.
+    /// The listener's position in the file's `listeners`.
     #[serde(skip)]
     pub(super) index: usize,
     pub name: String,
@@ -54,7 +56,7 @@ pub(crate) struct ExistingListener {
     pub clients: Value,
     #[serde(default)]
     pub s3: Value,
-    /// Only HTTP has them.
+    /// The methods that count as reads. Only HTTP listeners have them.
     #[serde(default)]
     pub safe_methods: Vec<String>,
     rules: Option<Vec<ExistingRule>>,
@@ -88,16 +90,16 @@ pub(crate) struct ExistingRule {
     pub owner: RuleOwner,
 }
 
-/// Whose tokens a rule compares.
+/// The job or the service whose tokens a rule compares.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) enum RuleOwner {
-    /// The rule only denies, or passes.
+    /// The rule compares no tokens: its action is `deny` or `pass`.
     #[default]
     Nobody,
     Lock(String),
-    /// The file doesn't say which lock it is.
+    /// The rule's resource has no entry in `locks`, so its lock is unknown.
     Unnamed,
-    /// The clients name their resources.
+    /// The rule is for a service whose clients name their own resources.
     Service,
 }
 
@@ -128,7 +130,8 @@ impl ExistingConfig {
         self.listeners.iter().filter(has_rule)
     }
 
-    /// The listeners that may lead to one of these servers. `service` is a name that Sentinels have for them.
+    /// The listeners whose upstream may be one of these servers. With Redis Sentinel, `service` is the name under
+    /// which the Sentinels know the primary.
     pub(crate) async fn listeners_at(
         &self,
         protocol: UrlProtocol,
@@ -174,7 +177,7 @@ impl ExistingListener {
         self.upstream["referer_file"].as_str()
     }
 
-    /// Whether it names an HTTP store as this URL does.
+    /// Whether `upstream.url` has the same scheme and address as this URL of an HTTP store.
     pub(crate) fn has_url_of(&self, store: &Endpoint) -> bool {
         let own = self.upstream["url"]
             .as_str()
@@ -182,7 +185,7 @@ impl ExistingListener {
         own.is_some_and(|own| own.address() == store.address() && own.family() == store.family())
     }
 
-    /// Each `HOST:PORT` of `upstream.url`, and the name of a service if they are Sentinels.
+    /// Each `HOST:PORT` in `upstream.url`. If these are Sentinels, the second value is the name of their service.
     fn servers(&self) -> (Vec<String>, Option<&str>) {
         let Some(url) = self.upstream["url"].as_str().and_then(UrlParts::split) else {
             return (Vec::new(), None);
@@ -197,7 +200,7 @@ impl ExistingListener {
         (hosts.map(|host| host.address(usual)).collect(), service)
     }
 
-    /// Why a job can't have data that this rule fences for another one.
+    /// The error for a job that asks for data which this rule fences for another job.
     pub(crate) fn shared_data_error(&self, rule: &ExistingRule, what: &str, hint: &str) -> io::Error {
         let other = match &rule.owner {
             RuleOwner::Lock(lock) => format!("the lock {lock}"),
@@ -211,7 +214,7 @@ impl ExistingListener {
         ))
     }
 
-    /// For data that the same job has in the file.
+    /// The error for a job that asks for data which this rule already fences for the same job.
     pub(crate) fn already_fenced_error(&self, rule: &ExistingRule, what: &str) -> io::Error {
         io::Error::other(format!(
             "the rule {:?} of the listener {:?} fences {what} for this lock already; for another job, give its lock's name to --name",
@@ -232,7 +235,7 @@ impl ExistingRule {
         }
     }
 
-    /// Its first resource, unless the client names that.
+    /// The rule's first resource. `None` if the client names the resource.
     pub(crate) fn resource(&self) -> Option<&str> {
         self.resource.as_str().or(self.fences[0]["resource"].as_str())
     }
@@ -242,7 +245,7 @@ impl ExistingRule {
         self.conditions[key].as_str()
     }
 
-    /// The methods that only read at its path.
+    /// The methods that count as reads at the rule's path.
     pub(crate) fn read_methods<'r>(&'r self, listener: &'r ExistingListener) -> Vec<&'r str> {
         let Some(own) = &self.safe_methods else {
             return listener.safe_methods.iter().map(String::as_str).collect();
@@ -253,7 +256,7 @@ impl ExistingRule {
         own.iter().chain(others).map(String::as_str).collect()
     }
 
-    /// Whether a key under `match` may take this value.
+    /// Whether the condition `key` under `match` may match this value. A missing condition matches every value.
     pub(crate) fn may_match(&self, key: &str, value: &str) -> bool {
         self.condition(key)
             .is_none_or(|pattern| match pattern.split_once('*') {
@@ -264,12 +267,12 @@ impl ExistingRule {
             })
     }
 
-    /// Whether the rule may take a path in this folder or above it. The folder has no slashes at its ends.
+    /// Whether the rule may match a path in this folder or above it. `folder` has no slashes at its ends.
     pub(crate) fn may_reach(&self, folder: &str) -> bool {
         self.may_reach_by(folder, |own, other| self.is_same(own, other))
     }
 
-    /// The same at a store that ignores letter case.
+    /// Like [`ExistingRule::may_reach`], for a store that ignores letter case.
     pub(super) fn may_reach_in_any_case(&self, folder: &str) -> bool {
         self.may_reach_by(folder, |own, other| own.to_lowercase() == other.to_lowercase())
     }
@@ -286,7 +289,7 @@ impl ExistingRule {
     }
 }
 
-/// A name that can't be resolved has no address.
+/// The addresses of all these hosts. A name that can't be resolved is skipped.
 async fn resolved(hosts: &[String]) -> Vec<SocketAddr> {
     let mut all = Vec::new();
     for host in hosts {

@@ -1,5 +1,7 @@
-//! The configuration that `init` writes, while the stores add their parts. All its paths are absolute, so that it means
-//! the same from any folder.
+//! The draft: the configuration that `fencegate init` is about to write, with its secret files and the instructions
+//! that `init` prints afterwards. The code for each store adds its listeners and rules to the [`ConfigDraft`].
+//!
+//! All paths in a draft are absolute, so the configuration means the same from any working folder.
 
 mod adding;
 mod edit;
@@ -35,9 +37,9 @@ use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 
 pub(crate) struct ConfigDraft {
-    /// The whole path of the configuration.
+    /// The absolute path of the configuration.
     file: String,
-    /// The configuration's path without its extension. The names of the other files begin with it.
+    /// The configuration's path without its extension. The paths of the secret files begin with it.
     stem: String,
     pub options: InitOptions,
     /// The `store.id` of a new file.
@@ -48,39 +50,39 @@ pub(crate) struct ConfigDraft {
     pub ip: IpAddr,
     pub tls: Option<GateTls>,
     pub existing: ExistingConfig,
-    /// The existing file has other stores of this job.
+    /// Whether the existing file has other stores of this job.
     pub is_known_job: bool,
-    /// A new listener has the role of the wishes.
+    /// Whether a new listener uses the role for S3 that the options name.
     pub uses_role: bool,
-    /// The ports and the names that are given out.
+    /// The ports and the names that are in use already.
     taken: HashSet<String>,
     admin: Yaml,
     listeners: Vec<Yaml>,
-    /// Those of the new listeners.
+    /// The names of the new listeners.
     new_names: Vec<String>,
-    /// Those of the existing listeners.
+    /// The edits of existing listeners.
     changes: Vec<ConfigEdit>,
-    /// The names of those that get more rules.
+    /// The names of the existing listeners that get more rules.
     extended: Vec<String>,
-    /// The file with the secret of the lock-down, if this draft has made it.
+    /// The path of the file with the lock-down's secret, if this draft has added that file.
     new_referer_file: Option<String>,
     pub resources: DraftResources,
-    /// Each file with its secret.
+    /// The secret files to write, each as its path and its content.
     pub secrets: Vec<(String, String)>,
-    /// What is to be tried before the file is written.
+    /// The reads that must succeed through a temporary gate before the configuration is written.
     pub trial_reads: Vec<TrialRead>,
     pub steps: NextSteps,
 }
 
-/// A read of one place, by the way that the job is to take.
+/// A read of one folder, bucket or database that `init` makes twice: directly, and through a temporary gate.
 pub(crate) struct TrialRead {
-    /// The name of its listener.
+    /// The name of the listener that the read goes through.
     pub listener: String,
-    /// The URL of `--via`.
+    /// The URL that the job will give to `--via`.
     pub via: String,
-    /// For the direct read, with the job's login.
+    /// The store's own URL with the job's login, for the direct read.
     pub store: Endpoint,
-    /// The `Host` of the job's requests, if that is not the local port.
+    /// The `Host` field of the job's requests. `None` if it is the address of `hold`'s local port.
     pub host: Option<String>,
 }
 
@@ -91,12 +93,13 @@ pub(crate) struct InitOptions {
     pub jobs: Vec<IpNet>,
     /// The files with the gate's certificate and its key.
     pub tls: Option<(PathBuf, PathBuf)>,
-    /// If there are any, the draft is for a service whose transactions send their own tokens.
+    /// The tables of `--guard`. If there are any, the draft is for a service whose transactions send their own
+    /// tokens.
     pub guards: Vec<(TableName, RowPattern)>,
-    /// `None` leaves the choice to what each store shows.
+    /// The value of `--lock-down`. With `None`, `init` chooses by what it finds at each store.
     pub lock_down: Option<LockDown>,
     pub role: RoleArgs,
-    /// The gate runs in the systemd unit.
+    /// Whether the gate will run as the systemd service (`--service`).
     pub is_for_unit: bool,
 }
 
@@ -111,7 +114,7 @@ impl InitOptions {
 }
 
 impl ConfigDraft {
-    /// A draft of a new file.
+    /// Begins the draft of a new configuration file.
     pub fn new(output: &Path, options: InitOptions) -> io::Result<ConfigDraft> {
         let mut draft = ConfigDraft::empty(output, options)?;
         draft.admin = draft.admin()?;
@@ -150,20 +153,23 @@ impl ConfigDraft {
         })
     }
 
-    /// Whether a store is closed by its network. `is_hosted`: it shows that its users can't change its accounts or files.
+    /// Whether a store's lock-down is by network, and not by account. A hosted store gets that by default, because
+    /// its users can't change its accounts or its files.
     pub fn locks_down_network(&self, is_hosted: bool) -> bool {
         self.options
             .lock_down
             .map_or(is_hosted, |choice| choice == LockDown::Network)
     }
 
-    /// The key `lock_down` of a listener. A later run must choose the same, even if it can't ask the store.
+    /// The key `lock_down` for a new listener. It records the choice, because a later run must choose the same even
+    /// if it can't reach the store.
     pub fn lock_down_key(&self, is_by_network: bool) -> Yaml {
         let chosen = self.options.lock_down.map(|_| "account");
         yaml! { lock_down: is_by_network.then_some("network").or(chosen) }
     }
 
-    /// All listeners of a file have one secret for their lock-downs. The names of the file's policies come from it.
+    /// The path of the secret that the gate sends in `Referer`, so that an S3 policy can recognize its writes. All
+    /// listeners of a configuration share this secret, and the names of its policies are derived from it.
     pub fn referer_file(&mut self) -> io::Result<String> {
         let known = self.existing.listeners.iter().find_map(|one| one.referer_file());
         if let Some(path) = known.or(self.new_referer_file.as_deref()) {
@@ -173,12 +179,12 @@ impl ConfigDraft {
         Ok(self.new_referer_file.insert(path).clone())
     }
 
-    /// The indented line that runs the script of this listener's lock-down.
+    /// The indented command line that runs this listener's lock-down script.
     pub fn run_line(&self, listener: &str) -> String {
         run_line(&self.file, listener)
     }
 
-    /// Without a token, each user of this host could change marks.
+    /// The section `admin`. It has a token, because otherwise every user of this host could change marks.
     fn admin(&mut self) -> io::Result<Yaml> {
         let bind = self.free_address(Ipv4Addr::LOCALHOST.into(), ADMIN_PORT);
         Ok(yaml! {
@@ -188,7 +194,8 @@ impl ConfigDraft {
         })
     }
 
-    /// Whether the store will take other hosts for this one.
+    /// Whether jobs on other hosts will use the gate. The store then sees their requests come from this host's
+    /// address.
     pub fn serves_other_hosts(&self) -> bool {
         self.options
             .jobs
@@ -196,7 +203,7 @@ impl ConfigDraft {
             .any(|jobs| *jobs != self.ip.into() && !jobs.addr().is_loopback())
     }
 
-    /// Who can connect to the listeners, in words.
+    /// The hosts that can connect to the listeners, as a phrase for the user.
     pub fn hosts(&self) -> &'static str {
         if self.serves_other_hosts() {
             "the hosts of --jobs"
@@ -205,7 +212,7 @@ impl ConfigDraft {
         }
     }
 
-    /// Adds a lock-down that knows the gate by its address.
+    /// Adds a lock-down step that recognizes the gate by its IP address.
     pub fn lock_down_by_address(&mut self, step: String) {
         if self.options.jobs.contains(&self.ip.into()) {
             self.steps.add_risk(
@@ -215,7 +222,7 @@ impl ConfigDraft {
         self.steps.add_lock_down(step);
     }
 
-    /// This name, with a number if it is given out already.
+    /// Reserves this name and returns it. If the name is in use, it gets a number at its end.
     pub fn unique_name(&mut self, name: &str) -> String {
         let numbered = (2..).map(|number| format!("{name}_{number}"));
         let mut names = [name.to_owned()].into_iter().chain(numbered);
@@ -224,8 +231,8 @@ impl ConfigDraft {
             .expect("the numbers don't end")
     }
 
-    /// Adds a listener with these further keys, at the first free port from this one on. Returns the `HOST:PORT` at
-    /// which the jobs reach it.
+    /// Adds a listener with these further keys, at the first free port from `port` on. Returns the `HOST:PORT` at
+    /// which the jobs reach the listener.
     pub fn add_listener(&mut self, name: &str, port: u16, keys: Yaml) -> String {
         let bind = self.free_address(self.ip, port);
         let start = yaml! {
@@ -244,7 +251,7 @@ impl ConfigDraft {
             .map_or(bind.to_string(), |name| format!("{name}:{}", bind.port()))
     }
 
-    /// The name by which the jobs must know the gate, if its address won't do.
+    /// The host name that the jobs must use for the gate, if its certificate lacks its IP address.
     pub fn host_name(&self) -> Option<&str> {
         self.tls.as_ref()?.name.as_deref()
     }
@@ -255,7 +262,7 @@ impl ConfigDraft {
         SocketAddr::new(ip, (port..u16::MAX).find(is_free).unwrap_or(port))
     }
 
-    /// Adds a `--via` that replaces this URL of the job. Returns its URL.
+    /// Adds a `--via` to the printed commands, in place of the job's `url`. Returns the URL of that `--via`.
     pub fn add_via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) -> String {
         let variable = self.unique_name(variable);
         let url = self.url_at(listener, url, user);
@@ -263,12 +270,13 @@ impl ConfigDraft {
         url
     }
 
-    /// The job's URL for the listener at this `HOST:PORT`.
+    /// Rewrites the job's `url` so that it leads to the listener at this `HOST:PORT`.
     pub fn url_at(&self, listener: &str, url: &Endpoint, user: &str) -> String {
         url.for_listener(listener, user, self.tls.is_some())
     }
 
-    /// Adds a file beside the configuration, and returns its path. Those of an earlier run stay as they are.
+    /// Adds a secret file beside the configuration, and returns its path. Files of an earlier run are not
+    /// overwritten.
     pub fn add_secret(&mut self, name: &str, secret: &str) -> io::Result<String> {
         if secret.trim_ascii() != secret {
             return Err(io::Error::other(
@@ -284,7 +292,7 @@ impl ConfigDraft {
         Ok(path)
     }
 
-    /// The secret in a file that this draft has added.
+    /// The content of a secret file that this draft has added.
     pub fn secret_in(&self, path: &str) -> Option<String> {
         let found = self.secrets.iter().find(|(own, _)| own == path);
         found.map(|(_, secret)| secret.clone())
@@ -323,7 +331,8 @@ impl ConfigDraft {
     }
 }
 
-/// The address at which these hosts reach this one. It completes the list.
+/// The IP address at which the hosts in `jobs` reach this host. That address is added to `jobs` if the list is empty
+/// or has a loopback address.
 fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
     let first = jobs
         .iter()
@@ -360,7 +369,7 @@ pub(crate) fn absolute_path(path: &Path) -> io::Result<String> {
     })
 }
 
-/// This host's address on the way to another. Nothing is sent.
+/// The source address that this host uses to reach `other`. No packet is sent.
 pub(crate) fn source_address_for(other: IpAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if other.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()

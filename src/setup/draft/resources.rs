@@ -1,8 +1,10 @@
-//! Chooses the resource of each new rule. A job has one resource for each kind of store, because two addresses or paths
-//! can lead to the same data: by a pooler, another node, an alias, or a request that names its target in the body.
+//! Chooses the resource name for each rule that `init` writes.
 //!
-//! Sharing is always safe for one lock. At worst, a new holder waits for an old write to another server. A server, a
-//! bucket or a folder gets its own resource only if it is known to be separate.
+//! By default a job has one resource for each kind of store, because two addresses or paths can lead to the same
+//! data: through a pooler, another node, an alias, or a request that names its target in the body. A server, a
+//! bucket or a folder gets a resource of its own only if its data is known to be separate.
+//!
+//! Under one lock, a shared resource is always safe. At worst, a new holder waits for an old write to another server.
 
 use std::collections::BTreeSet;
 
@@ -14,19 +16,20 @@ use crate::endpoint::{Endpoint, UrlProtocol};
 #[derive(Default)]
 pub(crate) struct DraftResources {
     new: Vec<NewResource>,
-    /// The URLs have several HTTP addresses. A folder at one of them may be any folder at another.
+    /// Whether `init` got URLs of several HTTP servers. A folder at one of them may be any folder at another.
     pub has_several_sites: bool,
 }
 
-/// What a new rule fences.
+/// The data that a new rule fences.
 pub(crate) struct RuleTarget<'t> {
     pub url: &'t Endpoint,
-    /// Servers with different ids have different data. The file doesn't keep these ids.
+    /// The server's own id. Servers with different ids have different data. The configuration doesn't store it.
     pub server_id: Option<&'t str>,
     pub is_s3: bool,
-    /// No other path at this address leads to its data, and no other URL of this run.
+    /// Whether this is the only path to the data: no other path at this address leads there, and no other URL of
+    /// this run.
     pub is_separate: bool,
-    /// The file's listeners at its server.
+    /// The existing listeners that may lead to the same server.
     pub existing_listeners: &'t [ExistingListener],
 }
 
@@ -43,7 +46,7 @@ struct StoreFamily {
 }
 
 impl ConfigDraft {
-    /// One of the job's resources that may have the target's data, or else a new one with this name.
+    /// Returns a resource of the job that may cover the target's data. If there is none, adds one with this name.
     pub fn choose_resource(&mut self, name: String, target: &RuleTarget<'_>) -> String {
         let known = self.resource_in_file(target);
         let known = known.or_else(|| self.resources.related(target).next().map(str::to_owned));
@@ -52,11 +55,11 @@ impl ConfigDraft {
         resource
     }
 
-    /// Of several, it takes the one that most likely has the same data.
+    /// A resource in the existing file that fits the target. Of several, the one most likely to have its data wins.
     fn resource_in_file(&self, target: &RuleTarget<'_>) -> Option<String> {
         let folder = target.url.login().path;
         let usable = self.related_rules(target).filter(|(listener, rule)| {
-            // A rule for another server may have another lock, unless the file names it.
+            // If the file names no lock for a rule at another server, that rule may belong to another lock.
             let has_lock = rule.owner != RuleOwner::Unnamed || target.is_behind(listener);
             let is_fixed = rule.resource().is_some_and(|name| !name.contains('{'));
             self.owns(&rule.owner) && has_lock && is_fixed
@@ -67,7 +70,8 @@ impl ConfigDraft {
         rule.resource().map(str::to_owned)
     }
 
-    /// Resources that exist are never joined: they may have marks, or different locks.
+    /// Warns if other resources may reach the target's data. Existing resources are never merged, because they may
+    /// have marks, or belong to different locks.
     fn warn_of_others(&mut self, resource: &str, target: &RuleTarget<'_>) {
         let others: BTreeSet<&str> = self
             .related_rules(target)
@@ -86,7 +90,7 @@ impl ConfigDraft {
         }
     }
 
-    /// The file's rules for this kind of store, except those that are known to have other data.
+    /// The existing rules for the target's kind of store, except those that are known to fence other data.
     fn related_rules(
         &self,
         target: &RuleTarget<'_>,
@@ -104,7 +108,7 @@ impl DraftResources {
         self.new.iter().map(|resource| &*resource.name)
     }
 
-    /// The names of those that may have the target's data.
+    /// The names of the new resources that may cover the target's data.
     fn related(&self, target: &RuleTarget<'_>) -> impl Iterator<Item = &str> {
         let is_related = |resource: &&NewResource| {
             let ids = resource.server_id.as_deref().zip(target.server_id);
@@ -126,7 +130,7 @@ impl DraftResources {
 }
 
 impl<'t> RuleTarget<'t> {
-    /// A whole server, at which the file has nothing for this job.
+    /// A target that is a whole server, for which the existing file has no rule of this job.
     pub fn server(url: &'t Endpoint, server_id: Option<&'t str>) -> RuleTarget<'t> {
         RuleTarget {
             url,

@@ -1,4 +1,4 @@
-//! The options that give the gate a role for S3.
+//! The options of `init` that let the gate get its keys for S3 from a role: by web identity, or from a command.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,8 @@ impl RoleArgs {
         }
     }
 
-    /// Asks for keys once. Here a command can show its messages, which the gate drops.
+    /// Fetches keys once, to check the options. Here the user sees the command's messages, which a running gate
+    /// drops.
     pub(crate) async fn try_fetch_keys(&self) -> io::Result<()> {
         match self.source() {
             Some(source) => Ok(S3Keys::fetch(source, None).await.map(drop)?),
@@ -59,7 +60,7 @@ impl RoleArgs {
     }
 }
 
-/// A program in a folder gets its whole path, because the gate may start in another one.
+/// Parses `--credential-process`. A program's path becomes absolute, because the gate may start in another folder.
 fn command(text: &str) -> Result<RoleSource, &'static str> {
     let mut words = split_words(text).ok_or("it is empty, or has a quote or a backslash without an end")?;
     if words[0].contains('/') {

@@ -1,10 +1,14 @@
-//! What `--guard` changes in a draft: the service takes its own locks, and each transaction names its resource.
+//! `fencegate init --guard`: the parts of a [`ConfigDraft`] for a service with a connection pool, in place of a job.
+//!
+//! Such a service acquires its own locks, and each transaction names its resource and its token. The *guards* are
+//! triggers in the database that refuse a change of a row without that row's token.
 
 use super::steps::options;
 use super::{ConfigDraft, Yaml, shell_quote, yaml};
 
 impl ConfigDraft {
-    /// The keys of a database's rule that say what it fences. The gate's names in `source` begin with `prefix`.
+    /// The keys that give a database's rule its resource and its token. `source` is the kind of field that the client
+    /// sends them in, and the names of these fields begin with `prefix`.
     pub fn database_fence(&self, resource: &str, source: &'static str, prefix: &str) -> Yaml {
         let from_client = |word| yaml! {}.with(source, format!("{prefix}{word}"));
         if self.options.guards.is_empty() {
@@ -19,7 +23,8 @@ impl ConfigDraft {
         }
     }
 
-    /// `client` gives the command that runs its input at a host and a port.
+    /// Adds the commands that install the guards through this listener. `client` returns a command that runs the
+    /// SQL on its standard input at a host and a port.
     pub fn install_guards(&mut self, product: &str, listener: &str, client: impl Fn(&str, &str) -> String) {
         let (host, port) = listener.rsplit_once(':').expect("a listener has a port");
         let client = client(host.trim_matches(['[', ']']), port);
@@ -37,7 +42,8 @@ impl ConfigDraft {
         }
     }
 
-    /// The guards come after the lock-down, because that renames the account under which MySQL runs a trigger.
+    /// The printed steps from 2 on. The guards come after the lock-down, because the lock-down renames the account
+    /// under which MySQL runs a trigger.
     pub(super) fn steps_of_service(&self) -> String {
         let steps = &self.steps;
         let guards = self.options.guards.iter().map(|(table, pattern)| {

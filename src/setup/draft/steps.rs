@@ -1,58 +1,61 @@
-//! What `init` prints. Each line that the user copies is indented. It should fit on one screen, so it
-//! has only what is unsafe or lost in this set-up. The manual has the rest.
+//! The text that `fencegate init` prints at its end: what it has found, the remaining risks, and the numbered steps
+//! that the user takes next. Each line that the user copies is indented.
+//!
+//! The text should fit on one screen, so it names only the risks and limits of this set-up. The manual has the rest.
 
 use std::path::Path;
 
 use super::ConfigDraft;
 
-/// The stores' parts of the text.
+/// The parts of the printed text, which the code for each store fills in.
 #[derive(Default)]
 pub(crate) struct NextSteps {
-    /// What each store is.
+    /// A description of each store.
     pub found: Vec<String>,
-    /// What the job loses, or must know.
+    /// The features that the job loses behind the gate, and other facts that the user must know.
     notes: Vec<String>,
-    /// What is unsafe even after the last step.
+    /// The risks that remain after the last step.
     risks: Vec<String>,
-    /// Each is `NAME=URL`.
+    /// The values for `--via`, each as `NAME=URL`.
     pub vias: Vec<String>,
-    /// The job must sign for the store's own name, so it takes the local port as its proxy.
+    /// Set if the job must sign requests for the store's own host name. It then uses `hold`'s local port as its
+    /// proxy.
     pub proxy: Option<ProxySetup>,
-    /// For `verify`.
+    /// The values for `--store` of `verify`.
     pub stores: Vec<String>,
     pub(super) lock_down: Vec<String>,
     /// The commands that install the guards.
     pub(super) guards: Vec<String>,
     pub lock: Option<LockSuggestion>,
-    /// The lock-down closes a whole server.
+    /// Whether the lock-down closes a whole server to the job.
     pub closes_server: bool,
-    /// `verify` needs `--anonymous`.
+    /// Whether `verify` needs `--anonymous`.
     pub is_anonymous: bool,
     /// The stores for which `init` has found no password and no keys.
     pub without_password: Vec<String>,
-    /// The job has TLS to some store.
+    /// Whether the job uses TLS to any of its stores.
     pub has_tls: bool,
 }
 
 pub(crate) struct ProxySetup {
-    /// Each is `NAME=VALUE`.
+    /// The job's environment variables, each as `NAME=VALUE`.
     pub variables: Vec<String>,
-    /// `HOST:PORT`, as the job names the store.
+    /// The store's `HOST:PORT`, as the job names it.
     pub store: String,
     pub gate: String,
 }
 
-/// What makes the gate use the file.
+/// The action that the user must take so that a gate uses the written configuration.
 pub(crate) enum StartAction {
     Serve,
     Reload,
     /// The running gate has other values for these keys, and no reload can change them.
     Restart(Vec<String>),
-    /// No gate is seen to run with the changed file.
+    /// `init` sees no gate that runs with the changed file.
     Unknown,
 }
 
-/// A place for the lock beside a store.
+/// A lock database beside one of the job's stores: its URL, and the instructions that create it.
 pub(crate) struct LockSuggestion {
     pub url: String,
     pub preparation: String,
@@ -79,7 +82,7 @@ fn add_once(lines: &mut Vec<String>, line: String) {
 }
 
 impl ConfigDraft {
-    /// The gate checks the job's login for a store.
+    /// Adds the risk that remains if the gate checks the job's login for a store.
     pub fn add_login_risk(&mut self) {
         self.steps
             .add_risk("A login that you revoke at a store can raise marks until you remove it at the gate.");
@@ -92,7 +95,7 @@ impl ConfigDraft {
         ));
     }
 
-    /// `is_default_path`: a command finds `output` without `-c`.
+    /// The whole text. `is_default_path` says that `output` is the default path, which a command finds without `-c`.
     pub fn next_steps(&self, output: &Path, is_default_path: bool, start: &StartAction) -> String {
         let steps = &self.steps;
         let file = shell_quote(&output.to_string_lossy());
@@ -235,7 +238,7 @@ impl ConfigDraft {
         format!("--lock {} --name {}{vias}", self.lock_url(), self.lock_name())
     }
 
-    /// As a word for a shell.
+    /// The value of `--lock`, quoted for a shell.
     fn lock_url(&self) -> String {
         let offered = self.steps.lock.as_ref().filter(|_| !self.is_known_job);
         offered.map_or(LOCK_VARIABLE.into(), |lock| shell_quote(&lock.url))
@@ -291,7 +294,7 @@ pub(super) fn options(name: &str, values: &[String]) -> String {
         .collect()
 }
 
-/// The indented line that runs the lock-down's script for a listener of this file.
+/// The indented command line that runs the lock-down script for a listener of this file.
 pub(crate) fn run_line(file: &str, listener: &str) -> String {
     format!(
         "    fencegate lock-down -c {} --run {}",
@@ -300,7 +303,7 @@ pub(crate) fn run_line(file: &str, listener: &str) -> String {
     )
 }
 
-/// One word for a shell.
+/// Quotes the text if necessary, so that a shell reads it as one word.
 pub(crate) fn shell_quote(text: &str) -> String {
     match text
         .chars()

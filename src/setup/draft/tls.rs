@@ -1,4 +1,5 @@
-//! The certificate of the listeners, and the name by which the jobs can check it.
+//! The TLS certificate for the listeners that `init` writes. The jobs must reach the gate by an address or a name
+//! that this certificate has, so this file finds out which one they can use.
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -13,12 +14,12 @@ use super::{Yaml, absolute_path, yaml};
 
 pub(crate) struct GateTls {
     pub(super) keys: Yaml,
-    /// `None` if the certificate has the gate's address.
+    /// The host name that the jobs must use. `None` if the certificate has the gate's IP address.
     pub(super) name: Option<String>,
 }
 
 impl GateTls {
-    /// For a gate that the jobs reach at `ip`.
+    /// Reads the certificate of a gate that the jobs reach at `ip`.
     pub(crate) fn read(cert: &Path, key: &Path, ip: IpAddr) -> io::Result<GateTls> {
         let keys = yaml! { cert_file: absolute_path(cert)?, key_file: absolute_path(key)? };
         let certificate = CertificateDer::from_pem_file(cert).map_err(io::Error::other)?;
@@ -26,7 +27,7 @@ impl GateTls {
         if verify_server_name(&parsed, &ip.into()).is_ok() {
             return Ok(GateTls { keys, name: None });
         }
-        // A host often knows its own name only as a loopback address.
+        // A host often resolves its own name only to a loopback address.
         let leads_here = |name: &String| {
             let mut addresses = (&**name, 0).to_socket_addrs().into_iter().flatten();
             addresses.any(|address| address.ip() == ip || address.ip().is_loopback() && name != "localhost")

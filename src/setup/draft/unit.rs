@@ -1,4 +1,5 @@
-//! What `--service` changes in a draft: the gate runs in `packaging/fencegate.service`, and the job gets a file.
+//! `fencegate init --service`: the parts of a [`ConfigDraft`] for a gate that runs as the systemd unit
+//! `packaging/fencegate.service`. They are the unit's paths, and the *job's file*, which `hold -f` reads.
 
 use super::steps::{CHOOSE_LOCK, LOCK_ELSEWHERE};
 use super::{ConfigDraft, Yaml, shell_quote};
@@ -11,12 +12,13 @@ pub(crate) const UNIT_MARKS: &str = "/var/lib/fencegate/marks";
 pub(crate) const UNIT_LOG: &str = "/var/log/fencegate/fencegate.log";
 
 impl ConfigDraft {
-    /// Whether `init` writes a file for the job. A known job has further stores, and `--guard` is for no job.
+    /// Whether `init` writes a job's file. It writes none for a job that the configuration has already, because
+    /// that job has further stores. With `--guard` there is no job.
     pub fn has_job_file(&self) -> bool {
         self.options.is_for_unit && self.options.guards.is_empty() && !self.is_known_job
     }
 
-    /// The name of the job's file without its extension. It is no path and no option, whatever the lock's name is.
+    /// The name of the job's file without its extension. No lock name can make it look like a path or an option.
     pub fn job_stem(&self) -> String {
         let name = self.lock_name().replace(['/', ':'], "-");
         match name.trim_start_matches(['-', '.']) {

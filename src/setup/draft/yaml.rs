@@ -1,17 +1,18 @@
-//! A value that is written as YAML. A text stays a text, whatever characters it has.
+//! A small YAML writer for the files that `init` generates. It keeps the order of keys, and can add comments. Strings
+//! are quoted where necessary, so the gate reads each one back as the same string.
 
 #[derive(Clone)]
 pub(crate) enum Yaml {
     Text(String),
     List(Vec<Yaml>),
     Map(Vec<(&'static str, Yaml)>),
-    /// It stands on one line, with a comment behind it.
+    /// A value that is written on one line, with a comment after it.
     Commented(Box<Yaml>, &'static str),
-    /// Its key is left out.
+    /// No value. [`Yaml::with`] leaves out a key that has it.
     Absent,
 }
 
-/// A map: `yaml! { name: "job", token: yaml! { header: "Fencing-Token" } }`. A key with `None` is left out.
+/// Builds a map: `yaml! { name: "job", token: yaml! { header: "Fencing-Token" } }`. A key with `None` is left out.
 macro_rules! yaml {
     ($($key:ident: $value:expr),* $(,)?) => {
         $crate::setup::draft::Yaml::Map(Vec::new())$(.with(stringify!($key), $value))*
@@ -28,7 +29,7 @@ impl Yaml {
         }
     }
 
-    /// The keys of both maps.
+    /// A map with the keys of this map, and then those of `other`.
     pub(crate) fn and(self, other: Yaml) -> Yaml {
         let (Yaml::Map(own), Yaml::Map(more)) = (self, other) else {
             unreachable!("only maps have keys");
@@ -40,7 +41,7 @@ impl Yaml {
         Yaml::Commented(Box::new(self), comment)
     }
 
-    /// A line for each entry, and further lines for the large ones.
+    /// The value in block style: one line for each entry, and further lines for a large entry.
     pub(crate) fn lines(&self) -> Vec<String> {
         let indented = |line: String| format!("  {line}");
         let mut lines = Vec::new();
@@ -71,7 +72,7 @@ impl Yaml {
         lines
     }
 
-    /// One line that can stand between brackets.
+    /// The value in flow style, on one line. It has no comments, so it can stand between brackets.
     pub(super) fn without_comments(&self) -> String {
         self.bare().inline()
     }
@@ -87,7 +88,7 @@ impl Yaml {
         }
     }
 
-    /// What the gate reads from the lines, before it replaces variables.
+    /// The value that the gate parses from the written lines, before it substitutes variables.
     pub(super) fn as_written(&self) -> serde_json::Value {
         match self {
             Yaml::Text(text) => without_variables(text).into(),
@@ -133,7 +134,7 @@ impl Yaml {
     }
 }
 
-/// The gate reads `${` as the start of a variable, and `$$` as one dollar sign.
+/// Escapes dollar signs. The gate reads `${` as the start of a variable, and `$$` as one dollar sign.
 fn without_variables(text: &str) -> String {
     match text.contains("${") || text.contains("$$") {
         true => text.replace('$', "$$"),
@@ -141,7 +142,7 @@ fn without_variables(text: &str) -> String {
     }
 }
 
-/// Whether the gate reads this text in the same way without quotes.
+/// Whether the text needs no quotes: the gate reads it as the same string without them.
 fn is_word(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text
@@ -163,7 +164,7 @@ impl From<String> for Yaml {
 }
 
 impl<T: Into<Yaml>> From<Vec<T>> for Yaml {
-    /// The configuration has no empty lists.
+    /// An empty list becomes [`Yaml::Absent`], because the configuration has no empty lists.
     fn from(entries: Vec<T>) -> Yaml {
         match entries.is_empty() {
             true => Yaml::Absent,

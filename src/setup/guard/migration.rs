@@ -1,6 +1,8 @@
-//! The statements of a guard as a file: plain SQL, or a migration of Django or Alembic.
+//! The output of `fencegate guard`: the statements that install or remove a table's guard (its triggers), as plain
+//! SQL, or as a migration for Django or Alembic.
 //!
-//! The migrations skip only SQLite, on which applications run their tests. A server of the wrong kind refuses the SQL.
+//! The migrations do nothing on SQLite, because applications run their tests on it. They skip no other database: a
+//! server of the wrong kind refuses the SQL.
 
 use super::{SqlProduct, TableGuard, fingerprint};
 
@@ -35,7 +37,8 @@ impl GuardMigration {
         )
     }
 
-    /// `after` is an app and one of its migrations. Django sends each statement of a list as it is.
+    /// The migration for Django. `after` names the app and the migration that it depends on. Django sends each
+    /// statement of a list unchanged.
     pub fn django(&self, after: Option<(&str, &str)>) -> String {
         let dependencies = match after {
             Some((app, name)) => format!("[({}, {})]", python_text(app), python_text(name)),

@@ -1,8 +1,9 @@
-//! The guard: triggers that refuse a change of a row unless the transaction has presented a token for that row's
-//! resource. This module writes their SQL, and judges what a server's catalogue says about them. It sends nothing.
+//! The *guard* of a table: triggers that refuse a change of a row unless the transaction has presented a token for
+//! that row's resource. This module writes their SQL for `fencegate guard`. For `verify`, it judges what a
+//! server's catalogue says about them. It sends nothing itself.
 //!
-//! The code of each trigger has a label with its [`GuardPolicy`]. `verify` writes that code again from the label, and
-//! compares the two. So a change of released code needs a new [`TriggerVersion`].
+//! The code of each trigger contains a label with its [`GuardPolicy`]. `verify` generates the code again from that label,
+//! and compares the two. So any change of released trigger code needs a new [`TriggerVersion`].
 
 mod migration;
 mod mysql;
@@ -25,21 +26,22 @@ pub(crate) struct TableGuard {
     pub policy: GuardPolicy,
 }
 
-/// Which lock a change needs.
+/// The rule that a guard enforces: which lock a change of a row needs.
 pub(crate) struct GuardPolicy {
     pub pattern: RowPattern,
     pub covers_inserts: bool,
 }
 
-/// A version of the triggers' code. Only the last one is installed, and `verify` accepts each.
+/// A version of the triggers' code. Only the newest is installed, but `verify` accepts all of them.
 #[derive(Clone, Copy)]
 enum TriggerVersion {
-    /// That of 0.8.0. It refuses each change that meets a NULL key, and doesn't know which rows are new.
+    /// The code of fencegate 0.8.0. It refuses each change that meets a NULL key, and doesn't know which rows are
+    /// new.
     First,
     Second,
 }
 
-/// `TABLE` or `TABLE=PATTERN`.
+/// The argument of `--guard`: `TABLE` or `TABLE=PATTERN`.
 #[derive(Clone)]
 pub(crate) struct NamedGuard {
     pub table: TableName,
@@ -53,7 +55,7 @@ pub(crate) enum SqlProduct {
     Mariadb,
 }
 
-/// Why a table is not known to be guarded.
+/// The reason why `verify` can't confirm that a table is guarded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GuardError {
     #[error("this login finds no such table; write its name as the catalogue has it")]
@@ -103,7 +105,8 @@ impl SqlProduct {
         }
     }
 
-    /// A query that reads only the catalogue and the session's settings. Each row is one text of JSON.
+    /// The query about the table's guard. It reads only the catalogue and the session's settings. Each row is one
+    /// JSON text.
     pub(super) fn catalog_query(self, table: &TableName) -> String {
         match self {
             SqlProduct::Postgres => postgres::catalog_query(table),
@@ -111,7 +114,7 @@ impl SqlProduct {
         }
     }
 
-    /// What the table's guard enforces, from the answer to [`SqlProduct::catalog_query`].
+    /// Returns the policy that the table's guard enforces. `rows` is the result of [`SqlProduct::catalog_query`].
     pub(super) fn judge(self, named: &NamedGuard, rows: &[String]) -> Result<GuardPolicy, GuardError> {
         let policy = match self {
             SqlProduct::Postgres => postgres::judge(rows)?,
@@ -127,7 +130,7 @@ impl SqlProduct {
 }
 
 impl GuardPolicy {
-    /// It has no character that needs an escape in a string of SQL.
+    /// The policy as a text for a trigger's code. It has no character that needs an escape in an SQL string.
     fn label(&self) -> String {
         const ENCODED: &AsciiSet = &percent::ENCODED
             .remove(b'/')
@@ -170,7 +173,8 @@ impl FromStr for NamedGuard {
     }
 }
 
-/// A name of at most 54 bytes that needs no quotes. `identity` tells apart tables whose names look alike in it.
+/// A name for a trigger or a function of this table. It has at most 54 bytes, and needs no quotes. A hash of
+/// `identity` tells apart two tables whose shortened names are the same.
 fn object_name(table: &TableName, identity: &str) -> String {
     let letters = table
         .name
@@ -184,12 +188,13 @@ pub(super) fn fingerprint(text: &str) -> String {
     hex(&digest(&SHA256, text.as_bytes()).as_ref()[..6])
 }
 
-/// Editors change indents and line ends. No pattern is affected, because [`is_plain`] takes no white space.
+/// Compares trigger code without regard to white space, because editors change indentation and line ends. That hides
+/// no change of a pattern, because [`is_plain`] accepts no white space.
 fn is_same_code(one: &str, other: &str) -> bool {
     one.split_ascii_whitespace().eq(other.split_ascii_whitespace())
 }
 
-/// Whether each server, driver and migration tool leaves this character alone between quotes.
+/// Whether every server, driver and migration tool leaves this character unchanged between quotes.
 fn is_plain(character: char) -> bool {
     character.is_ascii_alphanumeric() || "_-./:".contains(character)
 }

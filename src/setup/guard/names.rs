@@ -1,4 +1,5 @@
-//! Reads the name of a table, and a pattern such as `order/{id}`. Names keep their case, with or without quotes.
+//! Parses the arguments of `fencegate guard` and `--guard`: a table's name, and a pattern such as `order/{id}` that
+//! gives the name of each row's resource. Names keep their letter case, with or without quotes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +11,7 @@ pub(crate) struct TableName {
     written: String,
 }
 
-/// How the columns of a row give the name of its resource.
+/// A pattern that builds the name of a row's resource from its columns, such as `order/{id}`.
 #[derive(Clone)]
 pub(crate) struct RowPattern {
     pub(super) parts: Vec<RowPatternPart>,
@@ -27,9 +28,9 @@ pub(super) enum RowPatternPart {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ColumnEncoding {
     Plain,
-    /// Bytes, with small letters.
+    /// Bytes, as lowercase hexadecimal digits.
     Hex,
-    /// With hyphens and small letters, however the column stores it.
+    /// A UUID in lowercase with hyphens, however the column stores it.
     Uuid,
 }
 
@@ -50,7 +51,7 @@ pub(crate) enum GuardNameError {
 }
 
 impl TableName {
-    /// Reads the beginning of a text. A name without quotes goes up to one of `ends`.
+    /// Parses a table's name at the start of `rest`, and removes it there. An unquoted name ends at any of `ends`.
     pub(super) fn take(rest: &mut &str, ends: &[char]) -> Result<TableName, GuardNameError> {
         let whole = *rest;
         let first = take_name(rest, ends)?;
@@ -66,7 +67,7 @@ impl TableName {
         })
     }
 
-    /// An object in the table's schema.
+    /// The quoted `name` of an object, qualified with the table's schema if the table has one.
     pub(super) fn qualify(&self, name: &str, quote: fn(&str) -> String) -> String {
         match &self.schema {
             Some(schema) => format!("{}.{}", quote(schema), quote(name)),
@@ -124,7 +125,7 @@ impl fmt::Display for RowPattern {
     }
 }
 
-/// What follows an opening brace.
+/// Parses a column's placeholder. `rest` begins after the opening brace.
 fn take_column(rest: &mut &str) -> Result<RowPatternPart, GuardNameError> {
     let name = take_name(rest, &[':', '{', '}'])?;
     let ends = [

@@ -1,4 +1,4 @@
-//! The checks and keys that the drafts of several stores have.
+//! Checks and configuration keys that `init` needs for several kinds of stores, while it drafts their listeners.
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use crate::endpoint::Endpoint;
 use crate::hold::{ReportQuery, ReportQueryError};
 use crate::setup::draft::{ConfigDraft, Yaml, absolute_path, source_address_for, yaml};
 
-/// Makes sure that the URL names a store, and a place that a rule can spell.
+/// Checks that the URL leads to a store and not to a gate, and that a rule can spell its path or database.
 pub(super) async fn check_store(url: &Endpoint, name: &str) -> io::Result<()> {
     if url
         .login()
@@ -35,7 +35,8 @@ pub(super) async fn check_store(url: &Endpoint, name: &str) -> io::Result<()> {
     }
 }
 
-/// A hosted database may have a certificate for no host, which its own client takes with `verify-ca`.
+/// A hint for a TLS error. A hosted database may have a certificate that names no host, which the database's own
+/// client accepts with `verify-ca`.
 fn hint_for_tls(url: &Endpoint, error: &ClientError) -> String {
     match (url.check_without_name(), error) {
         (Some(options), ClientError::Tls(_)) if url.authority().is_some() && !url.waives_name() => format!(
@@ -45,14 +46,15 @@ fn hint_for_tls(url: &Endpoint, error: &ClientError) -> String {
     }
 }
 
-/// The key `upstream.tls`. It also names an authority from the environment, which the gate may lack.
+/// The key `upstream.tls`. It also names a CA file from `init`'s environment, because the gate may lack that
+/// variable.
 pub(super) fn upstream_tls(draft: &mut ConfigDraft, url: &Endpoint) -> io::Result<Option<Yaml>> {
     draft.steps.has_tls |= url.checks_certificate();
     let file = url.authority().map(|file| absolute_path(&file)).transpose()?;
     Ok(file.map(|file| yaml! { ca_file: file }))
 }
 
-/// This host's address on the way to a store.
+/// The source address that this host uses to reach the store.
 pub(super) async fn source_address_for_store(url: &Endpoint) -> io::Result<IpAddr> {
     source_address_for(
         lookup_host(url.address())
@@ -63,7 +65,7 @@ pub(super) async fn source_address_for_store(url: &Endpoint) -> io::Result<IpAdd
     )
 }
 
-/// The secret in a file that the configuration names, as the gate reads it.
+/// Reads a secret from a file that the configuration names, in the same way as the gate does.
 pub(super) fn read_secret_file(path: &str) -> io::Result<String> {
     let bytes = std::fs::read(path).map_err(|error| io::Error::other(format!("{path}: {error}")))?;
     let text = text_of(&bytes).ok_or_else(|| io::Error::other(format!("{path} has no text")))?;
@@ -76,7 +78,7 @@ pub(super) fn any_password_error(hint: &str) -> io::Error {
     ))
 }
 
-/// The items with the same key, in their order.
+/// Groups the items that have the same key, and keeps their order.
 pub(super) fn grouped<T, K: PartialEq>(
     items: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> K,

@@ -1,4 +1,5 @@
-//! The lock-down by network, which suits each store.
+//! The lock-down by network: firewall rules (`nft`) that let only the gates reach a store, so that a job can't write
+//! past the gate. It works for every kind of store. This file only builds the text of the instructions.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,15 +12,15 @@ use crate::endpoint::Endpoint;
 use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions, format_network};
 use crate::setup::stores::step::LockDownStep;
 
-/// The servers of one store. Each is `HOST:PORT`.
+/// The servers of one store, each as `HOST:PORT`.
 pub(super) struct Firewall {
     pub servers: Vec<String>,
-    /// They must still reach the servers, as the servers must reach each other.
+    /// The Sentinels of a Redis. They must still reach the servers, and the servers must still reach each other.
     pub sentinels: Vec<String>,
 }
 
 impl Firewall {
-    /// For the hosts of this URL.
+    /// The firewall for all hosts of this URL.
     pub fn of(url: &Endpoint) -> Firewall {
         Firewall {
             servers: url.for_each_host().iter().map(Endpoint::address).collect(),
@@ -34,12 +35,13 @@ impl Firewall {
         }))
     }
 
-    /// For a gate on this host.
+    /// The instructions that close the store to all but a gate on this host.
     pub async fn close_from_here(&self, url: &Endpoint) -> io::Result<String> {
         self.close(&[source_address_for_store(url).await?.into()]).await
     }
 
-    /// One call of `nft` changes all or nothing, and each port has a chain that a second run replaces.
+    /// The instructions that close the store to all but these gates. They are safe to repeat: one call of `nft` is
+    /// atomic, and each port has a chain that a second run replaces.
     async fn close(&self, gates: &[IpNet]) -> io::Result<String> {
         let allowed = self.with_peers(gates).await?;
         let rules = |chain: &str, port: &str| {
@@ -72,7 +74,7 @@ impl Firewall {
         )
     }
 
-    /// Empties the chain of each port, and goes on with its commands.
+    /// One call of `nft`. It empties the chain of each port, and then runs the commands that `of_port` returns.
     fn command(&self, of_port: impl Fn(&str, &str) -> Vec<String>) -> String {
         let ports = self.servers.iter().filter_map(|server| server.rsplit(':').next());
         let mut commands = vec!["add table inet fencegate".to_owned()];
@@ -86,7 +88,7 @@ impl Firewall {
         format!("    nft '{}'", commands.join("; "))
     }
 
-    /// Sorted, so that all nodes of a cluster have the same step.
+    /// The list of the servers. It is sorted, so that all nodes of a cluster get the same step.
     fn names(&self) -> String {
         let sorted = BTreeSet::from_iter(self.servers.iter().map(String::as_str));
         Vec::from_iter(sorted).join(", ")

@@ -1,4 +1,6 @@
-//! A folder or a bucket that `init` looks at. The server's answer shows which of them it is.
+//! Inspects a folder or a bucket at an HTTP server for `init`, with reads only. S3 and other HTTP stores have the
+//! same kind of URL, so the server's responses must show whether it is S3, WebDAV or neither, and which login it
+//! needs.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,19 +21,19 @@ use crate::setup::draft::{ConfigDraft, RuleTarget, TrialRead, Yaml, yaml};
 
 pub(super) struct HttpLocation<'u> {
     pub url: &'u Endpoint,
-    /// Decoded, and without slashes at its ends.
+    /// The decoded path, without slashes at its ends.
     pub path: String,
-    /// The answer to a read without a login.
+    /// The response to a read without a login.
     pub anonymous: Response<Bytes>,
     pub login: HttpStoreLogin,
     pub is_dav: bool,
-    /// See [`RuleTarget::is_separate`].
+    /// Whether no other path leads to this data, as in [`RuleTarget::is_separate`].
     pub is_separate: bool,
-    /// The file's listeners that may lead to its server.
+    /// The existing listeners that may lead to the same server.
     existing_listeners: Vec<ExistingListener>,
 }
 
-/// Sorts the URLs of one server into those of S3, and the others.
+/// Inspects the URLs of one server. Returns the buckets of S3, and then all other locations.
 pub(super) async fn inspect<'u>(
     draft: &ConfigDraft,
     urls: &[&'u Endpoint],
@@ -52,7 +54,8 @@ pub(super) async fn inspect<'u>(
     Ok(locations.into_iter().partition(HttpLocation::is_s3))
 }
 
-/// Only in S3 and WebDAV does the gate see all places that a request changes. No read shows whether a store ignores case.
+/// Whether each location can get its own resource. Only in S3 and WebDAV does the gate see all paths that a request
+/// changes. The paths are compared in lowercase, because no read shows whether a store ignores letter case.
 fn are_separate(locations: &[HttpLocation<'_>]) -> bool {
     let mut paths: Vec<PathBuf> = locations
         .iter()
@@ -68,14 +71,15 @@ fn are_separate(locations: &[HttpLocation<'_>]) -> bool {
 
 async fn existing_listeners(draft: &ConfigDraft, url: &Endpoint) -> Vec<ExistingListener> {
     let mut addresses = vec![url.address()];
-    // A site often has both schemes.
+    // The same site is often served both by HTTP and by HTTPS.
     if let Some((host, "80" | "443")) = url.address().rsplit_once(':') {
         addresses = vec![format!("{host}:80"), format!("{host}:443")];
     }
     draft.existing.listeners_at(url.protocol, &addresses, None).await
 }
 
-/// The listeners that the file has for this job at this server's address. It is an error if the file has one of the places.
+/// The existing listeners of this job at the server's address. It is an error if an existing rule fences one of the
+/// locations already.
 pub(super) fn own_listeners(
     draft: &ConfigDraft,
     locations: &[HttpLocation<'_>],
@@ -115,7 +119,8 @@ fn overlap_error(
     }
 }
 
-/// A read of a file that doesn't exist, and outside S3 a look at the folder.
+/// The trial read of `init`, directly and through the gate: a GET of a missing file, and outside S3 a HEAD of the
+/// folder.
 pub(super) async fn read_direct_and_via_gate(
     trial_read: &TrialRead,
     port: &InternalPort,
@@ -143,14 +148,14 @@ pub(super) async fn read_direct_and_via_gate(
     })
 }
 
-/// The status, and the code of an error of S3.
+/// The status of a response, and its S3 error code if it has one.
 pub(super) fn summarize_response(response: &Response<Bytes>) -> String {
     let code = s3_code(response).map(|code| format!(" ({code})"));
     format!("{}{}", response.status(), code.unwrap_or_default())
 }
 
 impl<'u> HttpLocation<'u> {
-    /// For a store of the file, whose job's login is unknown.
+    /// Inspects a store of an existing configuration without a login, because the job's login is unknown there.
     pub(super) async fn anonymous(url: &'u Endpoint) -> io::Result<HttpLocation<'u>> {
         let location = HttpLocation::without_login(url).await;
         location.map_err(|error| io::Error::other(format!("{} can't be asked: {error}", url.address())))
@@ -182,12 +187,12 @@ impl<'u> HttpLocation<'u> {
         Ok(location)
     }
 
-    /// A file that doesn't exist has a short answer, and in S3 one that nothing else has.
+    /// Reads a file that doesn't exist. The response is short, and that of S3 differs from that of any other store.
     pub(super) async fn read(&self, login: &HttpStoreLogin) -> io::Result<Response<Bytes>> {
         self.request(login, "GET", MISSING_FILE).await
     }
 
-    /// The same read with this `Host`.
+    /// Like [`HttpLocation::read`], with this value in the field `Host`.
     pub(super) async fn read_as(&self, host: &str, login: &HttpStoreLogin) -> io::Result<Response<Bytes>> {
         self.send(connect(self.url).await?, host, login, "GET", MISSING_FILE)
             .await
@@ -203,7 +208,7 @@ impl<'u> HttpLocation<'u> {
             .await
     }
 
-    /// A read of this target at the server, outside the place.
+    /// Sends a GET for this request target, which is relative to the server's root and not to this location.
     pub(super) async fn get(&self, login: &HttpStoreLogin, target: &str) -> io::Result<Response<Bytes>> {
         let head = OutgoingHead {
             method: "GET",
@@ -235,7 +240,7 @@ impl<'u> HttpLocation<'u> {
         login.send(stream, head, b"").await
     }
 
-    /// For the trial. `host` is what the job has in `Host`, if that is not the local port.
+    /// The trial read for this location. `host` is the job's `Host` field, unless that is `hold`'s local port.
     pub(super) fn trial_read(&self, listener: &str, via: &str, host: Option<String>) -> TrialRead {
         TrialRead {
             listener: listener.into(),
@@ -245,7 +250,8 @@ impl<'u> HttpLocation<'u> {
         }
     }
 
-    /// The keys of a rule that say what it fences. `pattern` is its path, or the capture that stands for each first segment.
+    /// The keys `resource` and `token` of a rule for this location. `pattern` is the location's path, or a capture
+    /// that stands for any first segment.
     pub(super) fn fence_keys(&self, draft: &mut ConfigDraft, listener: &str, pattern: &str) -> Yaml {
         let name = match self.is_whole_server() {
             true => listener.to_owned(),
@@ -261,7 +267,7 @@ impl<'u> HttpLocation<'u> {
         yaml! { resource: draft.choose_resource(name, &target), token: yaml! { header: DEFAULT_HEADER } }
     }
 
-    /// Whether it stands for all paths of a server, and these must have one resource.
+    /// Whether the location stands for all paths of a server, and these must share one resource.
     pub(super) fn is_whole_server(&self) -> bool {
         self.path.is_empty() && !self.is_separate
     }
@@ -282,7 +288,7 @@ impl<'u> HttpLocation<'u> {
         }
     }
 
-    /// `kind` is `folder` or `bucket`.
+    /// A description of the location for the user. `kind` is `folder` or `bucket`.
     pub(super) fn in_words(&self, kind: &str) -> String {
         match &*self.path {
             "" if self.is_whole_server() && !self.is_s3() => "all its paths".into(),

@@ -1,4 +1,5 @@
-//! What the user of `fencegate lock-down` asks of each store.
+//! The options of `fencegate lock-down`, as the code for each store gets them. That command closes stores to direct
+//! writes, so that only the gates can write, or opens them again.
 
 use std::io;
 use std::path::Path;
@@ -12,13 +13,13 @@ use crate::setup::draft::{absolute_path, run_line};
 
 /// The options of `fencegate lock-down`.
 pub(crate) struct LockDownOptions {
-    /// The whole path of the configuration.
+    /// The absolute path of the configuration.
     pub(super) file: String,
     pub(super) existing: ExistingConfig,
     pub direction: LockDownDirection,
-    /// The addresses of all gates. If there are none, the gate runs on this host.
+    /// The addresses of all gates. An empty list means that the gate runs on this host.
     pub gates: Vec<IpNet>,
-    /// The name that `mc` has for the store.
+    /// The alias under which MinIO's client `mc` knows the store.
     pub alias: String,
 }
 
@@ -39,7 +40,7 @@ impl LockDownOptions {
         })
     }
 
-    /// The listeners with these names, or else all that fence anything.
+    /// The listeners with these names. Without names, all listeners that have a rule which compares tokens.
     pub(crate) fn listeners(&self, names: &[String]) -> io::Result<Vec<&ExistingListener>> {
         let all = self.existing.listeners();
         if names.is_empty() {
@@ -60,7 +61,7 @@ impl LockDownOptions {
         names.iter().map(named).collect()
     }
 
-    /// The addresses that stay open. `seen` is this host's, if the store has said it.
+    /// The addresses that may still write to the store. `seen` is this host's address, if the store has reported it.
     pub(super) async fn gates_at(&self, store: &Endpoint, seen: Option<IpNet>) -> io::Result<Vec<IpNet>> {
         if !self.gates.is_empty() {
             return Ok(self.gates.clone());
@@ -76,7 +77,7 @@ impl LockDownOptions {
         }])
     }
 
-    /// The indented line that runs this listener's script.
+    /// The indented command line that runs this listener's script.
     pub(super) fn run_line(&self, listener: &str) -> String {
         let line = run_line(&self.file, listener);
         match self.direction {
@@ -86,7 +87,7 @@ impl LockDownOptions {
     }
 }
 
-/// A single address has no length behind it.
+/// Formats a network. A single address is written without a prefix length.
 pub(super) fn format_network(network: &IpNet) -> String {
     match network.prefix_len() == network.max_prefix_len() {
         true => network.addr().to_string(),

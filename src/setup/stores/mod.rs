@@ -1,6 +1,8 @@
-//! All that `init`, `lock-down`, `verify` and `bypass` must know about a kind of store: one trait, and a folder for each kind.
+//! All that `init`, `lock-down`, `verify` and `bypass` must know about a kind of store: the trait [`StoreDriver`], and a
+//! folder that implements it for each kind.
 //!
-//! `sql/` is what the databases share. S3 has the URLs of HTTP, so `http/` looks at the server, and leaves buckets to `s3/`.
+//! `sql/` has the code that PostgreSQL and MySQL share. S3 has no scheme of its own, so `http/` inspects the server
+//! first, and passes buckets on to `s3/`.
 
 mod drafting;
 mod firewall;
@@ -34,7 +36,7 @@ use crate::endpoint::{Endpoint, UrlDialect, UrlError, UrlLogin, UrlProtocol};
 use crate::hold::{HolderTokens, InternalPort};
 use crate::report::ProofStatus;
 
-/// The kind of store at this URL, or behind this gate.
+/// The driver for the kind of store at this URL. The URL may also be that of a gate in front of the store.
 pub(super) fn driver_for(url: &Endpoint) -> &'static dyn StoreDriver {
     match url.protocol {
         UrlProtocol::Http => &http::HttpStore,
@@ -45,7 +47,7 @@ pub(super) fn driver_for(url: &Endpoint) -> &'static dyn StoreDriver {
     }
 }
 
-/// The store of this URL. Any node of a cluster names the others, and so does a Sentinel.
+/// Parses a store's URL. Of several hosts it keeps the first, because any cluster node or Sentinel names the others.
 pub(super) fn endpoint_of(parts: UrlParts<'_>) -> Result<Endpoint, UrlError> {
     match Endpoint::of_store(parts, UrlDialect::Application) {
         Err(UrlError::Sentinels) => redis::of_sentinels(parts),
@@ -53,20 +55,21 @@ pub(super) fn endpoint_of(parts: UrlParts<'_>) -> Result<Endpoint, UrlError> {
     }
 }
 
-/// A kind of store. No default shows that anything is safe.
+/// The operations of the set-up commands for one kind of store. No default method reports anything as safe.
 #[async_trait(?Send)]
 pub(super) trait StoreDriver {
     fn profile(&self) -> StoreProfile;
 
-    /// The URL with the user and the password that the store's own client would find outside of it.
+    /// Completes the URL with the user and the password that the store's own client would find elsewhere.
     fn with_account(&self, url: &Endpoint, _warnings: &mut Vec<String>) -> Endpoint {
         url.clone()
     }
 
-    /// Inspects one server, and adds its listener, its rules and its lock-down to the draft. It only reads.
+    /// For `init`: inspects one server, and adds its listener, its rules and its lock-down to the draft. It only
+    /// reads.
     async fn draft(&self, draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()>;
 
-    /// The step that closes this listener's store, or opens it again. It only reads.
+    /// The step that closes this listener's store to direct writes, or opens it again. It only reads.
     async fn lock_down(
         &self,
         listener: &ExistingListener,
@@ -74,7 +77,7 @@ pub(super) trait StoreDriver {
         options: &LockDownOptions,
     ) -> io::Result<LockDownStep>;
 
-    /// Adds what a listener of an earlier version lacks for the present lock-down.
+    /// Adds the keys that a listener from an earlier version lacks for the present kind of lock-down.
     async fn migrate(
         &self,
         _listener: &ExistingListener,
@@ -84,20 +87,21 @@ pub(super) trait StoreDriver {
         Ok(())
     }
 
-    /// Makes the same read directly, and through the port. The answers should tell this store from others.
+    /// The trial read of `init`: makes the same read directly, and through the gate behind `port`. The responses
+    /// should tell this store from any other.
     async fn read_direct_and_via_gate(
         &self,
         trial_read: &TrialRead,
         port: &InternalPort,
     ) -> Result<TrialResponses, ClientError>;
 
-    /// Tries a harmless write without a gate.
+    /// For `bypass`: tries a harmless write without a gate.
     async fn write_directly(&self, probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError>;
 
-    /// The scratch object of a place. Nothing is sent yet.
+    /// The object that `verify` writes at this target. This call sends nothing.
     fn scratch<'p>(&self, target: &'p VerifyTarget) -> Box<dyn ScratchObject + 'p>;
 
-    /// Whether the gate could end a session of the job. `None` if the protocol has no way to do that.
+    /// Asks the gate whether it could end a session of the job at the store. `None` if the protocol can't do that.
     async fn proof(
         &self,
         _target: &VerifyTarget,
@@ -106,7 +110,7 @@ pub(super) trait StoreDriver {
         Ok(None)
     }
 
-    /// Whether the job has more rights through the gate, which has taken its write, than at this server.
+    /// Checks whether the job has more rights through the gate than at this server. The gate has accepted its write.
     async fn compare_rights(
         &self,
         _target: &VerifyTarget,
@@ -115,12 +119,12 @@ pub(super) trait StoreDriver {
         Ok(CheckOutcome::Unknown("only S3 has this check".into()))
     }
 
-    /// The accounts that a stranger tries without a password. `None` if a client needn't name one.
+    /// The accounts that an anonymous client tries without a password. `None` if a login needs no account name.
     fn accounts_to_try(&self, _job: &UrlLogin) -> Option<Vec<String>> {
         None
     }
 
-    /// What a gate or a store does with a stranger.
+    /// Finds out whether the gate or the store at `url` lets an anonymous client in.
     async fn try_anonymous(
         &self,
         client: AnonymousClient<'_>,
@@ -128,31 +132,34 @@ pub(super) trait StoreDriver {
     ) -> Result<AnonymousAccess, ClientError>;
 }
 
-/// A file, key or table with a random name. It is written through a local port, as a job under `hold` writes.
+/// The file, key or table with a random name that `verify` writes. The writes go through a local port, like those
+/// of a job under `hold`.
 #[async_trait(?Send)]
 pub(super) trait ScratchObject {
-    /// Writes through the first gate.
+    /// Creates the object through the first gate.
     async fn create(&mut self, token: &HolderTokens) -> Result<FirstWrite, ClientError>;
 
-    /// A write that [`ScratchObject::is_unchanged`] would notice.
+    /// Makes a write that [`ScratchObject::is_unchanged`] would notice.
     async fn change(&mut self, gate: &TargetGate, token: &HolderTokens) -> Result<(), ClientError>;
 
-    /// Where the protocol allows it, the read has no token: another rule could take it, and raise another mark.
+    /// Whether the object still has its first content. If the protocol allows it, the read has no token, because
+    /// another rule could match the read and raise another mark.
     async fn is_unchanged(&mut self, token: &HolderTokens) -> Result<bool, ClientError>;
 
     async fn remove(&mut self, token: &HolderTokens) -> Result<(), ClientError>;
 
-    /// Whether each other name of the object is fenced or refused. It raises no further mark.
+    /// Checks that each other spelling of the object's name is fenced or refused. It raises no further mark.
     async fn check_spellings(&mut self, _token: &HolderTokens) -> Result<CheckOutcome, ClientError> {
         Ok(CheckOutcome::Unknown(spelling::ONLY_ONE.into()))
     }
 
-    /// The cure, if other names are known to get past the rules. This needs neither the object nor a token.
+    /// A hint if other spellings are known to get past the rules. This needs neither the object nor a token.
     async fn gap_in_spellings(&mut self) -> Option<&'static str> {
         None
     }
 
-    /// Whether the store itself refuses the writes of a transaction without a token. A doubt is a failure.
+    /// Checks that the store itself refuses the writes of a transaction without a token. An unclear result is a
+    /// failure.
     async fn check_guards(&mut self, _token: &HolderTokens) -> CheckOutcome {
         CheckOutcome::failure(
             "a write without a token passes, and --guard is only for databases; give the rule missing: deny"
@@ -160,59 +167,60 @@ pub(super) trait ScratchObject {
         )
     }
 
-    /// Whether an upload that is cut before its commit point has no effect.
+    /// Checks that an upload has no effect if it is cut before its commit point.
     async fn check_cut_upload(&mut self, _token: &HolderTokens) -> Result<CheckOutcome, ClientError> {
         Ok(CheckOutcome::Unknown("only HTTP has uploads".into()))
     }
 }
 
-/// What the same read has given on both ways. Each is a short text that shows no secret.
+/// The results of the same read, made directly and through the gate. Each is a short text without secrets.
 pub(super) struct TrialResponses {
-    /// One for each server that may have answered the other read.
+    /// One result for each server that may have answered the read through the gate.
     pub direct: Vec<String>,
     pub through: String,
 }
 
 pub(super) struct StoreProfile {
     pub data: DataModel,
-    /// MySQL blocks a host that often connects without a login.
+    /// Whether a probe may connect without logging in. MySQL blocks a host that does so too often.
     pub tolerates_bare_connection: bool,
 }
 
-/// What a store has, and so what the gate's rules name.
+/// The kind of data in a store, which decides what the gate's rules match.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DataModel {
-    /// In folders, on a site that the host's name chooses.
+    /// Files in folders, on a site that the host name selects.
     Files,
     Keys,
-    /// The rules name their database.
+    /// Tables. The rules match their database.
     Tables,
-    /// Any store, of which only the port is known.
+    /// Any store of which only the port is known.
     Unknown,
 }
 
-/// What the first write has made.
+/// The result of the first write of `verify`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FirstWrite {
     Object,
-    /// The gate has taken the token. The text says why there is no object.
+    /// The gate has accepted the token, but there is no object. The text says why.
     Nothing(&'static str),
-    /// The gate has granted claims in place of a PUT. The store has answered one with this status, unless the path is exact.
+    /// The gate has granted claims in place of a PUT. The status is the store's response to a PUT. It is `None`
+    /// for an exact path, which gets no PUT.
     Claim(Option<hyper::StatusCode>),
 }
 
 /// A client without a password and without a certificate. It sends no token, and changes nothing.
 #[derive(Clone, Copy)]
 pub(super) struct AnonymousClient<'s> {
-    /// The account that it tries at a database.
+    /// The account that the client tries at a database.
     pub user: &'s str,
-    /// The encoded path or the key that it reads, or the database.
+    /// The encoded path or the key that the client reads, or the database that it logs in to.
     pub name: &'s str,
-    /// For HTTP, if it is not the host of the URL.
+    /// The `Host` field for HTTP. `None` means the host of the URL.
     pub host: Option<&'s str>,
 }
 
-/// What has happened to a [`AnonymousClient`]. After an error, that is unknown.
+/// Whether a [`AnonymousClient`] was let in. An error means that this is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AnonymousAccess {
     Admitted,

@@ -1,13 +1,14 @@
-//! Compares the fence of another spelling of a name with that of the name. The gate is only asked, so no mark is raised.
+//! The check `spellings` of `fencegate verify`. If the store takes two spellings of a name for the same data, both
+//! must have the same fence. The check only asks the gate which fence a spelling would get, so it raises no mark.
 
 use crate::clients::ClientError;
 use crate::setup::outcome::CheckOutcome;
 use crate::setup::target::VerifyTarget;
 
-/// Another name, and the cure if it gets past the fence.
+/// Another spelling of a name, and a hint for the case that it gets past the fence.
 pub(super) type AlternativeSpelling = (String, &'static str);
 
-/// `is_same` says whether the store takes a spelling for the same data.
+/// Checks each spelling at each gate. `is_same` says whether the store takes a spelling for the same data.
 pub(super) async fn check(
     target: &VerifyTarget,
     spellings: &[AlternativeSpelling],

@@ -1,13 +1,13 @@
-//! One step of a lock-down.
+//! One step of a lock-down, which closes a store to direct writes, and the code that assembles its shell script.
 //!
-//! A step that runs on the gate's host is a script, which can run again after each change. Any other is a text whose
-//! indented lines go to the store's administrator.
+//! A step that runs on the gate's host is a script, which can run again after each change. Any other step is a text,
+//! whose indented lines are for the store's administrator.
 
 use crate::setup::draft::shell_quote;
 
 #[derive(PartialEq)]
 pub(crate) struct LockDownStep {
-    /// For people. If there is a script, the indented line runs it.
+    /// The instructions for the user. If there is a script, their indented line runs it.
     pub text: String,
     pub script: Option<String>,
 }
@@ -18,7 +18,7 @@ impl From<String> for LockDownStep {
     }
 }
 
-/// A whole script: a comment, the variables, the function `steps` with these lines, and the functions that they call.
+/// Assembles a script: the comment `about`, the variables, a function `steps` with these lines, and `functions`.
 pub(super) fn script(about: &str, variables: &[(&str, &str)], steps: &[String], functions: &str) -> String {
     let mut lines = vec!["#!/bin/sh".to_owned()];
     lines.extend(about.lines().map(|line| format!("# {line}")));
@@ -36,7 +36,7 @@ pub(super) fn script(about: &str, variables: &[(&str, &str)], steps: &[String], 
     lines.join("\n")
 }
 
-/// A line of a script.
+/// A line of a script that calls `function` with these arguments, quoted for the shell.
 pub(super) fn call<'w>(function: &str, arguments: impl IntoIterator<Item = &'w str>) -> String {
     arguments
         .into_iter()

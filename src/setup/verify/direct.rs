@@ -1,4 +1,5 @@
-//! Checks that the store refuses a direct write: `bypass` at the gate's place, with the login that the gate got.
+//! The check `direct-write` of `fencegate verify`: the store must refuse a write that doesn't pass the gate. It
+//! runs the probe of `fencegate bypass` at the same folder or database, with the login that was used at the gate.
 
 use super::findings::{TargetFindings, VerifyCheck};
 use crate::endpoint::Endpoint;
@@ -29,7 +30,8 @@ pub(super) async fn check(
             false => bypass::try_direct_write(server, job, warnings).await,
         };
         let mut verdict = verdict.unwrap_or_else(|error| BypassVerdict::Unknown(error.to_string()));
-        // A mistyped login in `--store` is refused too. That of the gate's URL is known to work.
+        // A mistyped login in `--store` is refused too. So retry with the login of the gate's URL, which is known
+        // to work.
         if is_strict
             && matches!(verdict, BypassVerdict::Closed(_))
             && findings.is_shown(VerifyCheck::LateWrite)
@@ -75,7 +77,7 @@ fn judge(verdict: BypassVerdict, address: &str, is_upstream: bool) -> CheckOutco
     }
 }
 
-/// What the store's URL lacks comes from the gate's.
+/// Completes the store's URL with the user and the password of the gate's URL, unless it names another user.
 fn with_login(server: &Endpoint, gate: &Endpoint) -> Endpoint {
     let own = server.login();
     let of_job = gate.login();
@@ -86,7 +88,7 @@ fn with_login(server: &Endpoint, gate: &Endpoint) -> Endpoint {
     server.with_login(&of_job.user.unwrap_or_default(), password.as_deref())
 }
 
-/// The server with the gate's login, unless it has that already.
+/// The store's URL with the login of the gate's URL. `None` if it has that login already.
 fn with_other_login(server: &Endpoint, gate: &Endpoint) -> Option<Endpoint> {
     let own = server.login();
     let of_job = gate.login();

@@ -1,12 +1,14 @@
-//! A rule can fence one very path, as `/state` or `/orders/{id}`. No scratch file has that fence, and the path itself has
-//! real data. So `verify` only claims it.
+//! Lets `fencegate verify` check a rule that fences one exact path, such as `/state` or `/orders/{id}`.
+//!
+//! A scratch file below that path would not have its fence, and the path itself has real data. So `verify` writes
+//! nothing there, and only sends claims: requests that the gate judges like writes, but doesn't forward.
 
 use crate::hold::ReportQueryError;
 use crate::report::GateReport;
 use crate::setup::stores::{self, DataModel, WRITES};
 use crate::setup::target::{FenceExtent, TargetGate, VerifyTarget};
 
-/// Makes `request_target` the place, if a rule fences it and none fences the scratch file below it.
+/// Switches the check to the URL's exact path, if a rule fences that path and none fences the scratch file below it.
 pub(super) async fn narrow(
     mut target: VerifyTarget,
     request_target: &str,
@@ -23,7 +25,7 @@ pub(super) async fn narrow(
     else {
         return target;
     };
-    // A rule that is there, but gives no fence, says more than the lack of one below it.
+    // A rule that matches the path but gives no fence also counts. It explains more than the lack of a rule below.
     let has_rule =
         |report: &GateReport| is_fenced(report) || below.refusal.is_some() && report.refusal != below.refusal;
     if !write_at(&target.gates[0], request_target)
@@ -49,7 +51,8 @@ pub(super) async fn narrow(
     }
 }
 
-/// The report on the first kind of write that has a fence here. Otherwise that on one which passes, or on a PUT.
+/// The gate's report on the first write method that has a fence at this path. If none has one, the report on a method
+/// that passes, or else on a PUT.
 async fn write_at(gate: &TargetGate, request_target: &str) -> Result<GateReport, ReportQueryError> {
     let mut reports = Vec::new();
     for method in WRITES {

@@ -1,4 +1,7 @@
-//! Finds the places that the arguments name, each with its gates and its store, and asks the gates about them.
+//! The first phase of `fencegate verify`: turns the arguments into *targets*. A target is one folder, bucket or
+//! database, with the gates in front of it and its `--store`.
+//!
+//! Each gate is asked for a *report* on what it would do with a write there. That raises no mark.
 
 use std::collections::HashSet;
 
@@ -27,20 +30,20 @@ pub(crate) enum VerifyArgsError {
     GuardWithoutDatabase,
 }
 
-/// What the arguments say beside the options of `hold`.
+/// The arguments of `verify` beyond the options that it shares with `hold`.
 pub(crate) struct TargetSearch<'s> {
     pub stores: &'s [String],
     pub prefix: &'s str,
     pub guards: &'s [NamedGuard],
-    /// The locks with their services, without passwords.
+    /// A text that identifies the locks and their services. It has no passwords.
     pub locks: &'s str,
     pub accepts_claims: bool,
 }
 
-/// A gate in the arguments.
+/// A gate that the arguments name.
 struct NamedGate<'n> {
     url: &'n Endpoint,
-    /// The job's name for the store, under `--catch`.
+    /// Under `--catch`, the host name that the job uses for the store.
     host: Option<String>,
     path: String,
     /// The encoded path as the URL has it, with its query.
@@ -116,7 +119,7 @@ fn read_stores(texts: &[String]) -> Result<Vec<StoreServers>, UrlError> {
     texts.iter().map(read).collect()
 }
 
-/// A `--claim` narrows the place of its gate to its own folder.
+/// The gates of `--via`, `--catch` and `--claim`. A `--claim` narrows its gate's path to the claim's own folder.
 fn named_gates<'t>(trial: &'t VerifyPlan<'_>) -> Vec<NamedGate<'t>> {
     let mut all = Vec::new();
     for (url, host) in trial.gates() {
@@ -189,7 +192,7 @@ impl NamedGate<'_> {
         };
         let with_account = |url: &Endpoint| stores::driver_for(url).with_account(url, &mut Vec::new());
         let mut gates = Vec::new();
-        // A file with passwords can have a line for the first host, or one for each.
+        // A password file can have a line for the first host only, or one for each host.
         for url in with_account(&self.url.with_path(path)).for_each_host() {
             gates.push(self.query_host(with_account(&url), &subject).await);
         }
@@ -214,7 +217,7 @@ impl NamedGate<'_> {
             reports: Err(ReportQueryError::NoGate),
         };
         gate.reports = reports(&gate, subject).await;
-        // Under `--via`, a signed request keeps the name of the local port.
+        // Under `--via`, a signed request keeps the address of the local port in `Host`.
         if gate.host.is_none()
             && gate.report().is_some_and(|report| report.knows_s3)
             && aws::S3Keys::are_configured()
@@ -234,7 +237,7 @@ async fn reports(gate: &TargetGate, subject: &str) -> Result<[GateReport; 2], Re
     })
 }
 
-/// The stores that the place's gate leads to. If it names none of them, their order decides.
+/// The `--store` arguments that the target's gate leads to. If the gate confirms none of them, their order decides.
 async fn stores_of<'s>(
     target: &VerifyTarget,
     stores: &'s [StoreServers],
@@ -250,7 +253,7 @@ async fn stores_of<'s>(
             }
         }
     }
-    // One server can have several places, each with its own --store.
+    // One server can have several targets, each with its own `--store`.
     let has_path = |store: &&StoreServers| path_of(store) == target.path;
     if !target.path.is_empty() && own.iter().any(has_path) {
         own.retain(|store| has_path(store) || all.iter().all(|named| named.path != path_of(store)));
@@ -265,7 +268,7 @@ async fn stores_of<'s>(
     vec![possible.min_by_key(|store| (!is_alike(store), is_taken(store, earlier)))]
 }
 
-/// Whether both have gates for the same data.
+/// Whether the gates of both targets are in front of the same data.
 fn is_same(known: &VerifyTarget, other: &VerifyTarget) -> bool {
     let names = |report: &GateReport| {
         report

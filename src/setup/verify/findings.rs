@@ -1,4 +1,5 @@
-//! The outcomes of the checks at each place, and what follows from all of them.
+//! The results of `fencegate verify`: the outcome of each check at each target (a folder, bucket or database), and
+//! the conclusion from all of them, which decides the last line and the exit code.
 
 use std::collections::BTreeMap;
 
@@ -19,33 +20,34 @@ pub(crate) enum VerifyCheck {
     Guard,
 }
 
-/// The results for one place.
+/// The results for one target.
 pub(crate) struct TargetFindings<'p> {
     pub target: &'p VerifyTarget,
     pub outcomes: BTreeMap<VerifyCheck, CheckOutcome>,
-    /// A gate has shown that a server of `--store` is its upstream.
+    /// Whether a gate has shown that a server of `--store` is its upstream.
     pub(super) has_upstream: bool,
     /// The scratch object, if it could not be removed.
     pub leftover: Option<String>,
-    /// Claims stood in for the writes, because the path is exact or the store took no scratch file.
+    /// Whether claims have replaced the writes, because the path is exact or the store accepted no scratch file.
     pub is_by_claims: bool,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) enum VerifyConclusion {
-    /// So many checks have failed.
+    /// This number of checks have failed.
     Failed(usize),
     Stopped,
     NoLateWrite,
-    /// Each gate refuses a late write, but this check was asked for, and has no result.
+    /// Each gate refuses a late write, but this check has no result although the arguments ask for it.
     Incomplete(VerifyCheck),
-    /// Claims stood in for writes. A store that took no scratch file may be read-only, so only the user can accept that.
+    /// Claims have replaced writes. A store that accepted no scratch file may be read-only, so the user must
+    /// accept that.
     ByClaims {
         is_accepted: bool,
     },
-    /// All that was asked for is shown, but a place has no `--store`.
+    /// All requested checks have passed, but a target has no `--store`.
     Fenced,
-    /// Each store refuses a direct write too.
+    /// All requested checks have passed, and each store refuses a direct write too.
     Closed,
 }
 
@@ -105,7 +107,7 @@ impl<'p> TargetFindings<'p> {
         !self.target.guards.is_empty() || self.target.relies_on_guards()
     }
 
-    /// The first outcome of a check stays.
+    /// Records the outcome of a check, unless the check has one already.
     pub(super) fn record(&mut self, check: VerifyCheck, outcome: CheckOutcome) {
         self.outcomes.entry(check).or_insert(outcome);
     }

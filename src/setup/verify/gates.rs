@@ -1,4 +1,5 @@
-//! The checks that the gates answer themselves: their rules, and their rights for proof.
+//! The checks of `fencegate verify` that need only the gates' own reports. `gate` checks that a rule fences the
+//! target. `proof` checks that the gate has the rights to end an old holder's session at the store.
 
 use crate::clients::with_step_timeout;
 use crate::report::{GateReport, ProofStatus};
@@ -7,7 +8,7 @@ use crate::setup::stores::{self, DataModel};
 use crate::setup::target::{FenceExtent, VerifyTarget};
 use crate::wire::report::FencingStatus;
 
-/// Whether each address is a gate, and fences the place for these locks.
+/// Checks that each address is a gate, and that it fences the target for these locks.
 pub(super) fn check_rules(target: &VerifyTarget, locks: &[String]) -> CheckOutcome {
     let data = stores::driver_for(target.url()).profile().data;
     let hint = match data {

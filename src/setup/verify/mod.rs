@@ -1,8 +1,9 @@
-//! Shows on the user's own store that a late write is refused, and checks what the gate assumes.
+//! `fencegate verify`: shows on the user's own store that a late write is refused, and checks the gate's
+//! assumptions about that store. The checks run for each *target*: a folder, a bucket or a database behind a gate.
 //!
-//! It first asks each gate what a write would raise (`find.rs`, `gates.rs`), so that the user can confirm that. Only then
-//! does it take the lock twice, and writes a scratch object with both tokens (`writes.rs`). Last, it tries the gate without
-//! a login (`strangers.rs`), and the store directly (`rights.rs`, `direct.rs`).
+//! 1. It asks each gate which marks a write would raise (`find.rs`, `gates.rs`), so that the user can confirm that.
+//! 2. It acquires the lock twice, and writes a scratch file, key or table with both tokens (`writes.rs`).
+//! 3. It tries the gate without a login (`strangers.rs`), and the store directly (`rights.rs`, `direct.rs`).
 
 mod direct;
 mod exact;
@@ -23,19 +24,19 @@ use super::target::VerifyTarget;
 use crate::hold::{HoldError, HolderTokens, VerifyPlan};
 use crate::report::ReportedResource;
 
-/// One run over all places.
+/// One run of `verify` over all targets.
 pub(crate) struct Verification<'v> {
     trial: &'v VerifyPlan<'v>,
     pub(crate) findings: Vec<TargetFindings<'v>>,
     pub(crate) warnings: Vec<String>,
 }
 
-/// Why the checks have not ended.
+/// The reason why `verify` has stopped before the end of its checks.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VerifyError {
     #[error("nothing was written or raised; add --yes to confirm")]
     Unconfirmed,
-    /// A lock of the same name in another service has numbers of another size.
+    /// The token is far above the mark. It may come from a lock of the same name in another lock service.
     #[error(
         "nothing was written or raised: the token {token} is over a million times the mark of {resource}. If --lock is the \
          job's own service, add --yes"
@@ -45,7 +46,7 @@ pub(crate) enum VerifyError {
     Lock(#[from] HoldError),
 }
 
-/// How a raise could shut out true holders.
+/// The way in which a raise by `verify` could shut out the real lock holders.
 #[derive(Clone, Copy)]
 pub(crate) enum RaiseRisk {
     WritesWithoutToken,
@@ -53,7 +54,7 @@ pub(crate) enum RaiseRisk {
 }
 
 impl<'v> Verification<'v> {
-    /// Judges the gates' reports. Nothing is sent.
+    /// Begins a run, and judges the reports that the gates have given. It sends nothing.
     pub(crate) fn new(trial: &'v VerifyPlan<'v>, targets: &'v [VerifyTarget]) -> Verification<'v> {
         let begin = |target| TargetFindings::new(target, gates::check_rules(target, &trial.lock_names));
         Verification {
@@ -63,7 +64,7 @@ impl<'v> Verification<'v> {
         }
     }
 
-    /// The places that [`Verification::with_tokens`] writes to.
+    /// The targets that [`Verification::with_tokens`] writes to.
     pub(crate) fn targets_to_write(&self) -> Vec<&'v VerifyTarget> {
         let is_written = |one: &&TargetFindings<'_>| self.trial.has_tokens && one.is_shown(VerifyCheck::Gate);
         self.findings
@@ -112,7 +113,7 @@ impl<'v> Verification<'v> {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Runs the other checks, and gives the reason for each one that has not run.
+    /// Runs the checks that need no token. Then it records a reason for each check that has not run.
     pub(crate) async fn without_token(&mut self, is_strict: bool, is_anonymous: bool) {
         for findings in &mut self.findings {
             let target = findings.target;

@@ -1,14 +1,18 @@
-//! Under `scope: transaction`, each order has a mark, and forgotten marks lift a floor. A token of the wrong lock service
-//! would shut out all true holders there. So `verify` writes to a resource of its own wherever the rule allows that.
+//! Gives `fencegate verify` a resource of its own under a rule with `scope: transaction`.
 //!
-//! The gate knows such a resource by its name, and never forgets its mark. So each run with one lock uses the same name.
+//! Under such a rule each row, such as an order, has its own mark. When the gate forgets a mark, the mark lifts
+//! the *floor*: the lowest token for all forgotten resources. A token from the wrong lock service would then shut
+//! out all real holders. So `verify` writes to its own resource wherever the rule allows that.
+//!
+//! The gate recognizes that resource by its name, and never forgets its mark. So all runs with one lock use the
+//! same name.
 
 use crate::decide::rules::VERIFY_INFIX;
 use crate::report::{GateReport, ReportedResource};
 use crate::setup::guard::fingerprint;
 use crate::setup::target::VerifyTarget;
 
-/// `locks` tells the locks and their services from others. It has no password.
+/// The name of `verify`'s own resource. `locks` identifies the locks and their services, and has no password.
 pub(super) fn name(locks: &str) -> String {
     format!("{VERIFY_INFIX}{}", fingerprint(locks))
 }
@@ -17,7 +21,7 @@ pub(super) fn is_own(resource: &ReportedResource) -> bool {
     resource.name.contains(VERIFY_INFIX)
 }
 
-/// A database's gate has reported on a login with a token. This makes it the report on a transaction of `verify`.
+/// Turns a database gate's report on a login with a token into the report on a transaction of `verify`.
 pub(super) fn add_to(report: &mut GateReport, own: &str) {
     let Some(wanted) = &report.per_transaction else {
         return;
@@ -33,13 +37,15 @@ pub(super) fn add_to(report: &mut GateReport, own: &str) {
     }
 }
 
-/// For the prefix `orders:7:`, a key of the order `7{own}`.
+/// A Redis key with the shape of the job's keys, but another id: for the prefix `orders:7:`, a key of the order
+/// `7{own}`.
 pub(super) fn key_beside(prefix: &str, own: &str) -> String {
     let stem = prefix.trim_end_matches(|character: char| !character.is_alphanumeric());
     format!("{stem}{own}{}{own}", &prefix[stem.len()..])
 }
 
-/// Whether the rule that names the user's resources gives the other key resources that no lock guards.
+/// Whether the key from [`key_beside`] can replace the target's own key. Its resources must be the target's with
+/// `own` inserted, which shows that the same rule names them. No lock may guard them.
 pub(super) fn stands_for(beside: &VerifyTarget, target: &VerifyTarget, own: &str) -> bool {
     let names = beside.resources().into_iter().map(|resource| {
         (is_own(resource) && resource.lock.is_none()).then(|| resource.name.replacen(own, "", 1))

@@ -1,11 +1,12 @@
-//! Checks that the job has no more rights through the gate than the store gives it now.
+//! The check `rights` of `fencegate verify`: the job must have no more rights through the gate than the store
+//! gives it now. Only S3 has this check.
 
 use crate::clients::with_step_timeout;
 use crate::setup::outcome::CheckOutcome;
 use crate::setup::stores;
 use crate::setup::target::VerifyTarget;
 
-/// A right too many is a failure only under `--strict`.
+/// Runs the check. An extra right is a failure only under `--strict`, and otherwise a warning.
 pub(super) async fn check(target: &VerifyTarget, is_strict: bool) -> CheckOutcome {
     let Some(servers) = &target.store else {
         return CheckOutcome::Unknown("name the store's own address with --store".into());

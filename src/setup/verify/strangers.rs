@@ -1,4 +1,6 @@
-//! Checks that the gate refuses a client without the job's login, and compares that with the store.
+//! The check `stranger` of `fencegate verify`: the gate should refuse an anonymous client, which lacks the job's
+//! login. Otherwise such a client can raise marks. If the gate lets it in, the check tries the same client at the
+//! store.
 
 use crate::clients::{ClientError, with_step_timeout};
 use crate::endpoint::Endpoint;
@@ -7,7 +9,7 @@ use crate::setup::outcome::CheckOutcome;
 use crate::setup::stores::{self, AnonymousAccess, AnonymousClient};
 use crate::setup::target::{TargetGate, VerifyTarget};
 
-/// Only a stranger who gets in where the store refuses is a failure, and only under `--strict`.
+/// Runs the check. It fails only under `--strict`, and only if the gate admits a client that the store refuses.
 pub(super) async fn check(target: &VerifyTarget, is_strict: bool) -> CheckOutcome {
     let mut tries = Vec::new();
     for gate in &target.gates {
@@ -85,7 +87,7 @@ async fn with_accounts(
     })
 }
 
-/// The gate has admitted this stranger.
+/// The outcome for a client that the gate has admitted: a failure if the store refuses it, and otherwise a warning.
 async fn compare(target: &VerifyTarget, client: AnonymousClient<'_>, who: &str, hint: &str) -> CheckOutcome {
     let client = AnonymousClient { host: None, ..client };
     for server in target.store.iter().flat_map(|store| &store.each) {

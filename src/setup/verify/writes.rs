@@ -1,4 +1,5 @@
-//! The checks that write the scratch object with the two tokens.
+//! The checks of `fencegate verify` that use its two tokens. The main one is `late-write`: it creates a scratch
+//! file, key or table with the newer token, and the gate must then refuse a write with the older token.
 
 use std::time::Duration;
 
@@ -31,7 +32,8 @@ impl<'w> WriteChecks<'w> {
         }
     }
 
-    /// If this is cancelled, the object stays until [`WriteChecks::clean_up`].
+    /// Runs the checks, and removes the scratch object. If this is cancelled, the object stays until
+    /// [`WriteChecks::clean_up`].
     pub async fn check(&mut self, findings: &mut TargetFindings<'_>) {
         findings.record(VerifyCheck::LateWrite, self.late_write().await);
         findings.is_by_claims = self.is_by_claims;
@@ -55,7 +57,7 @@ impl<'w> WriteChecks<'w> {
         }
     }
 
-    /// The object, unless it is known to be gone.
+    /// A description of the scratch object, unless the object is known to be gone.
     pub fn leftover(&self) -> Option<String> {
         self.target.object.clone().filter(|_| self.may_exist)
     }
@@ -103,7 +105,7 @@ impl<'w> WriteChecks<'w> {
         }
     }
 
-    /// Adds what a read of the object shows.
+    /// Completes the outcome of `late-write` with a read, which must show the object unchanged.
     async fn with_data(&mut self, seen: String) -> CheckOutcome {
         let new = self.new.shown();
         match with_step_timeout(self.scratch.is_unchanged(self.new)).await {
@@ -116,7 +118,7 @@ impl<'w> WriteChecks<'w> {
     }
 
     async fn create(&mut self) -> Result<FirstWrite, ClientError> {
-        // Before the write, because a signal can end the wait for its answer.
+        // Set this before the write, because a signal can end the wait for the response.
         self.may_exist = true;
         let created = within(WRITE_MAX, self.scratch.create(self.new)).await;
         self.may_exist = match &created {
@@ -183,8 +185,9 @@ fn not_created(token: &str, error: &ClientError) -> CheckOutcome {
     CheckOutcome::failure(format!("the second token, {token}, can't write: {error}{hint}"))
 }
 
-/// Each has a connection of its own, which a load balancer may give to another gate.
+/// How often the late write is tried. Each try has its own connection, which a load balancer may give to another
+/// gate.
 const LATE_WRITES: usize = 8;
-/// The gate may wait for older writes.
+/// The timeout of a write. It is long because the gate may wait for older writes.
 const WRITE_MAX: Duration = Duration::from_secs(60);
 const SHARE: &str = "give all gates the same rules and the same store: { kind: etcd }, or run only one";

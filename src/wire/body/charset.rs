@@ -1,7 +1,8 @@
-//! Character sets: what a body declares, and which characters its bytes mean.
+//! The character sets of a request's body. This file reads what the body declares (its *labels*), and decodes the
+//! values that a rule selects. A value that stores could decode in different ways is refused.
 //!
-//! The readers work on bytes in which ASCII means ASCII. So only UTF-16 is converted as a whole. In all other
-//! character sets, only the selected names and values are decoded, and the other bytes may be anything.
+//! The parsers need bytes in which ASCII means ASCII. So only UTF-16 is converted as a whole. In all other character
+//! sets, only the selected names and values are decoded, and the other bytes may be anything.
 
 use std::borrow::Cow;
 
@@ -13,7 +14,7 @@ pub(super) enum Charset {
     Utf8,
     Latin1,
     Windows1252,
-    /// They aren't: we lack the table, or the declarations disagree.
+    /// Such bytes are refused, because the gate lacks the character set's table, or the declarations disagree.
     AsciiOnly,
 }
 
@@ -28,7 +29,7 @@ pub(super) enum CharsetLabel {
 }
 
 impl Charset {
-    /// The character set that these labels agree on. A body in UTF-16 is converted before.
+    /// The character set that these labels agree on. A body in UTF-16 must have been converted to UTF-8 already.
     pub(super) fn of(source: &[u8], labels: &[Option<CharsetLabel>]) -> Result<Charset, UnreadableBodyError> {
         if labels.contains(&Some(CharsetLabel::MultiByte)) && !source.is_ascii() {
             return Err(UnreadableBodyError::new(
@@ -47,7 +48,8 @@ impl Charset {
         })
     }
 
-    /// Stores disagree on whether UTF-16 applies to a whole form, to its escapes, or to nothing.
+    /// Like [`Charset::of`], but refuses UTF-16. Stores disagree on whether it applies to a whole form, to its
+    /// escapes, or to nothing.
     pub(super) fn of_form(
         source: &[u8],
         labels: &[Option<CharsetLabel>],

@@ -1,4 +1,5 @@
-//! Undoes the `Content-Encoding` of a body, up to a bound on the result.
+//! Decompresses a request's body (`Content-Encoding: gzip` or `deflate`), so that rules can find ids in it. The size
+//! of the result is bounded, because a small body can expand enormously.
 
 use std::io::Read;
 

@@ -1,4 +1,5 @@
-//! Runs the steps of a selector on a tree, and decodes the values that they lead to.
+//! Runs a selector, such as the JSON path `$.orders[*].id`, on the parsed body of a request, and decodes the selected
+//! values. Rules build resource names from them. If stores could find different values, the result is an error.
 //!
 //! Each step leads from one list of nodes to the next, and visits each node only a few times. So the time is linear in the
 //! size of the tree, also for `//a//b`.
@@ -37,7 +38,7 @@ pub(super) struct SelectorEvaluator<'t, 's> {
     source: &'s [u8],
 }
 
-/// Where the steps have led so far.
+/// A position in the tree that the selector's steps have reached so far.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TreeCursor {
     At(BodyNodeId),
@@ -84,7 +85,7 @@ impl<'t, 's> SelectorEvaluator<'t, 's> {
                 // After `//`, one element can be inside another. Their children are then out of order.
                 next.sort_unstable_by_key(|cursor| cursor.node());
             }
-            // If no document has the path, the body is no batch with gaps. It just lacks the field.
+            // If no document has the path, the body lacks the field. It is not a batch in which some items lack it.
             if !before.contains(&SelectorStep::Each)
                 && next.iter().all(|cursor| matches!(cursor, TreeCursor::Absent(_)))
             {
@@ -104,7 +105,7 @@ impl<'t, 's> SelectorEvaluator<'t, 's> {
         let mut descended_to = ROOT;
         for &cursor in cursors {
             match cursor {
-                // An earlier node has brought this one and its descendants.
+                // This node and its descendants were already added as descendants of an earlier node.
                 TreeCursor::At(id) if id < descended_to => {}
                 TreeCursor::At(id) => self.follow(id, step, &mut next)?,
                 TreeCursor::Inside(_) | TreeCursor::Absent(_) => next.push(cursor),
@@ -224,8 +225,8 @@ impl SelectorEvaluator<'_, '_> {
         }
     }
 
-    /// Whether `$[*].name` meets an object that is no list of objects for any store. Many APIs take one call or a list of
-    /// calls at one URL, and another selector is for the single call.
+    /// Whether a selector `$[*].name` is applied to an object that no store would read as a list of objects. Many APIs
+    /// accept one call or a list of calls at the same URL, and a rule has another selector for the single call.
     fn is_single_call(&self, steps: &[SelectorStep]) -> bool {
         let is_object = |id: BodyNodeId| matches!(self.tree.node(id).content, NodeContent::Object { .. });
         let is_call = |id: BodyNodeId| is_object(id) && !self.tree.children(id).all(is_object);
@@ -240,7 +241,8 @@ impl SelectorEvaluator<'_, '_> {
         ) && self.tree.children(ROOT).all(is_call)
     }
 
-    /// PHP goes through an object as through a list, and Jackson can take a single value for a list.
+    /// Adds the elements of a list. Any other value but null is an error: PHP iterates over an object as over a
+    /// list, and Jackson can treat a single value as a list.
     fn items(&self, id: BodyNodeId, next: &mut TreeCursors) -> Result<(), UnreadableBodyError> {
         match self.tree.node(id).content {
             NodeContent::List { .. } => next.extend(self.tree.children(id).map(TreeCursor::At)),
@@ -297,7 +299,7 @@ impl<'s> SelectorEvaluator<'_, 's> {
         Ok(self.tree.charset.decode(self.name(id))? == name)
     }
 
-    /// Adds each of the elements from which the step leads nowhere, if it leads somewhere from a sibling.
+    /// Adds [`TreeCursor::Absent`] for each element that lacks the step's child or attribute, if a sibling has it.
     fn add_lacking_siblings(
         &self,
         elements: &[TreeCursor],
@@ -330,8 +332,8 @@ impl<'s> SelectorEvaluator<'_, 's> {
         }
     }
 
-    /// In XML-RPC, `<value><int>7</int></value>` and `<value>7</value>` are the same to a store. No selector could
-    /// take both if the first were nested.
+    /// Whether `child` only gives the type of an XML-RPC value. `<value><int>7</int></value>` and
+    /// `<value>7</value>` are the same to a store, and one selector must find both.
     fn is_rpc_scalar(&self, id: BodyNodeId, child: BodyNodeId) -> bool {
         self.name(ROOT + 1) == b"methodCall"
             && self.name(id) == b"value"
@@ -410,7 +412,7 @@ impl TreeCursor {
     }
 }
 
-/// Whether a JSON key is no spelling of `wanted`. This test decodes nothing, and it rules out most keys.
+/// Whether a JSON key surely differs from `wanted`. This quick test decodes nothing, and rules out most keys.
 fn begins_differently(written: &[u8], wanted: &str) -> bool {
     let pairs = written.iter().zip(wanted.as_bytes());
     let mut comparable = pairs.take_while(|(left, right)| is_literal(left) && right.is_ascii());

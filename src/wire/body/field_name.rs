@@ -1,7 +1,8 @@
-//! The name of a form's field, and which other spellings a store takes for it.
+//! Compares the name of a form's field in a request with the name that a rule selects. Web frameworks accept many
+//! spellings of one name, and the gate must find every value that the store would use.
 //!
-//! Frameworks take a name apart at its brackets. Empty and numeric parts only say that the field is in a list, so
-//! `id[]`, `id[0]` and `[id]` are all `id`.
+//! Frameworks split a name at its brackets. Empty and numeric parts only say that the field is in a list, so `id[]`,
+//! `id[0]` and `[id]` are all `id`.
 
 use std::iter;
 
@@ -10,7 +11,8 @@ use super::charset::{fold_case, is_same_ignoring_case};
 /// The name in a selector.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct FormFieldName {
-    /// There is at least one. None is empty or numeric, unless the name is [`FormFieldName::literal`].
+    /// The parts between the brackets. There is at least one. No part is empty or numeric, unless the name comes from
+    /// [`FormFieldName::literal`].
     parts: Vec<String>,
     /// The positions of the parts that follow a `[]`.
     after_list: Vec<usize>,
@@ -45,7 +47,7 @@ impl FormFieldName {
         Ok(FormFieldName { parts, after_list })
     }
 
-    /// The name of one part, whatever characters it has.
+    /// A name with exactly one part, whatever characters it has.
     pub(super) fn literal(name: &str) -> FormFieldName {
         FormFieldName {
             parts: vec![name.to_owned()],
@@ -57,7 +59,7 @@ impl FormFieldName {
         self.parts.iter().all(|part| part.is_ascii())
     }
 
-    /// `name` has no escapes any more.
+    /// Compares the name of a request's field with this one. The escapes in `name` must be resolved already.
     pub(super) fn relation(&self, name: &str) -> NameRelation {
         if !self.has_same_initial(name) {
             return NameRelation::Other;
@@ -110,7 +112,7 @@ impl FormFieldName {
             && begins_with(named_parts(rest), self.wanted().skip(1))
     }
 
-    /// PHP and Rails go through `orders[a][id]` as through `orders[0][id]`.
+    /// PHP and Rails iterate over `orders[a][id]` as over `orders[0][id]`.
     fn is_similar_with_keys(&self, name: &str) -> bool {
         let (first, rest) = name.split_once('[').unwrap_or((name, ""));
         let keys = rest.split(']').map(|key| key.trim_start_matches(['[', '.']));

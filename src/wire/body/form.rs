@@ -1,5 +1,5 @@
-//! Reads `application/x-www-form-urlencoded`, in a body or in a query. Any bytes can be split into fields, so a
-//! mistake matters only in a selected field.
+//! Parses `application/x-www-form-urlencoded`, in a request's body or query, so that rules can select its fields. Any
+//! bytes can be split into fields. So a malformed value is an error only if a rule selects it.
 
 use std::borrow::Cow;
 
@@ -66,7 +66,7 @@ pub(super) fn decode(
     }
 }
 
-/// An invalid escape stays as it is.
+/// Resolves percent-encoding, and `+` if `plus_is_space`. An invalid escape stays as it is.
 pub(super) fn unescape(text: &[u8], plus_is_space: bool) -> Cow<'_, [u8]> {
     if !plus_is_space || !text.contains(&b'+') {
         return percent_decode(text).into();
@@ -86,7 +86,7 @@ fn split(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     pieces.filter(|piece| !piece.is_empty())
 }
 
-/// Without a `=`, the value is empty.
+/// Splits `name=value`. Without a `=`, the value is empty.
 fn split_pair(pair: &[u8]) -> (&[u8], &[u8]) {
     match memchr::memchr(b'=', pair) {
         Some(at) => (&pair[..at], &pair[at + 1..]),

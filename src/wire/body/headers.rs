@@ -1,4 +1,5 @@
-//! The header fields that say how to read a body or one of its parts, and their parameters.
+//! Parses the header fields that say how to read a request's body or one part of a multipart form, such as
+//! `Content-Type` with its parameters. Forms on which web frameworks disagree are refused.
 
 use std::iter;
 
@@ -31,7 +32,7 @@ impl<'a> ContentType<'a> {
         single(fields, "Content-Type").map(ContentType)
     }
 
-    /// PHP also ends the type at a comma or a space.
+    /// The type without its parameters. It also ends at a comma or a space, as it does for PHP.
     pub(super) fn media_type(&self) -> &'a [u8] {
         let end = self
             .0
@@ -163,7 +164,7 @@ fn split_quoted(text: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// Rack ends a boundary at a comma or a semicolon, also inside quotes.
+/// Whether all parsers read this boundary alike. Rack ends one at a comma or a semicolon, even inside quotes.
 fn is_plain_boundary(boundary: &[u8]) -> bool {
     let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && !b"\\\",;".contains(byte);
     !boundary.is_empty() && boundary.trim_ascii() == boundary && boundary.iter().all(is_plain)

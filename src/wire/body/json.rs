@@ -1,4 +1,4 @@
-//! Reads JSON as in RFC 8259, and JSON Lines.
+//! Parses a request's body as JSON (RFC 8259) or JSON Lines, so that rules can select ids in it.
 //!
 //! This reader checks the whole syntax, but it converts no number and no string. So it loses no digit and no repeated
 //! key, and a huge number or a lone surrogate matters only in a selected value.
@@ -29,10 +29,10 @@ pub(super) fn unescape(text: Cow<'_, str>) -> Option<Cow<'_, str>> {
     serde_json::from_str(&format!("\"{text}\"")).ok().map(Cow::Owned)
 }
 
-/// The small methods run for each token. Without `inline(always)`, they stay calls, and reading is slower.
+/// A recursive descent parser. Its small methods run for each JSON token, and are slower without `inline(always)`.
 struct JsonReader<'s> {
     source: &'s [u8],
-    /// The next byte. After an error, it is the place of the defect.
+    /// The offset of the next byte. After an error, it is the position of the error.
     at: usize,
     tree: BodyTree,
 }

@@ -1,6 +1,8 @@
-//! Finds values in the body of a request: in JSON, in XML, and in both encodings of a form.
+//! Finds values in the body of an HTTP request: in JSON, in XML, and in both encodings of a form. Rules use them to
+//! name the resource that a request writes, for example by the `id` in its JSON.
 //!
-//! The aim is to give every value that an ordinary framework could take for a field, or to refuse. The other fields
+//! If the gate and the store found different ids, a write would be fenced under the wrong resource. So this module
+//! returns every value that an ordinary web framework could read for a field, or it fails. Fields that no rule selects
 //! may hold anything that their format allows.
 //!
 //! Each format's reader makes a [`BodyTree`], at most once for each body. [`evaluate`] runs the steps of a [`BodySelector`]
@@ -48,15 +50,15 @@ pub(crate) struct LazyBody<'a> {
     bytes_max: usize,
     /// `None` if the body isn't compressed.
     inflated: OnceCell<Result<Option<Vec<u8>>, UnreadableBodyError>>,
-    /// One for each [`BodyFormat`].
+    /// The parse result for each [`BodyFormat`].
     parsed: [OnceCell<Result<ParsedBody, UnreadableBodyError>>; 3],
 }
 
-/// What one format has made of a body.
+/// A body, parsed in one format.
 #[derive(Debug)]
 struct ParsedBody {
     tree: BodyTree,
-    /// A body in UTF-16 as UTF-8. The tree then points into these bytes.
+    /// If the body is in UTF-16: its text in UTF-8. The tree then points into these bytes.
     transcoded: Option<Vec<u8>>,
     media_kind: MediaKind,
 }
@@ -80,8 +82,8 @@ impl<'a> LazyBody<'a> {
         })
     }
 
-    /// Whether this is a multipart body that we don't read as a form, and that has this word. Rack finds fields in each
-    /// kind of multipart, and even without a boundary.
+    /// Whether this is a multipart body that the gate can't read as a form, and that contains `name`. A store might
+    /// still find such a field: Rack does so in every kind of multipart body, even without a boundary.
     pub(crate) fn may_hide_part(&self, name: &str) -> bool {
         let is_multipart = ContentType::of(self.fields).map_or(true, |label| label.is_multipart());
         let begins_word = |at: usize| {
@@ -94,7 +96,7 @@ impl<'a> LazyBody<'a> {
             && memmem::find_iter(self.bytes, name).any(begins_word)
     }
 
-    /// Whether this format reads the body. Each format reads an empty body, which has no values.
+    /// Checks that the body is valid in this format. An empty body is valid in every format, and has no values.
     pub(crate) fn read_as(&self, format: BodyFormat) -> Result<(), UnreadableBodyError> {
         let content = self.content().map_err(UnreadableBodyError::clone)?;
         if content.is_empty() {
@@ -109,7 +111,7 @@ impl<'a> LazyBody<'a> {
         Ok(())
     }
 
-    /// Whether a reader has found that it is too large after gzip.
+    /// Whether decompression has shown that the body is too large.
     pub(crate) fn is_too_large(&self) -> bool {
         matches!(self.inflated.get(), Some(Err(error)) if error.is_too_large())
     }
@@ -138,7 +140,7 @@ impl<'a> LazyBody<'a> {
         Ok(values)
     }
 
-    /// Whether a store that trusts the label finds a field with the selector's first or last name.
+    /// Whether a store that trusts `Content-Type` would find a form field with the selector's first or last name.
     fn has_as_form(&self, selector: &BodySelector, document: &ParsedBody, content: &[u8]) -> bool {
         let Ok(form) = self.parse(BodyFormat::Form, content) else {
             // A store may find fields in a form that we refuse, but not in the bytes of UTF-16.
@@ -212,7 +214,7 @@ impl ParsedBody {
         SelectorEvaluator::new(&self.tree, self.transcoded.as_deref().unwrap_or(content))
     }
 
-    /// Many clients label each body as a form, also JSON and XML.
+    /// Whether the body is JSON or XML with the `Content-Type` of a form. Many clients send that type for every body.
     fn is_mislabelled_document(&self, content: &[u8]) -> bool {
         self.media_kind == MediaKind::UrlEncoded && form::begins_like_a_document(content)
     }

@@ -1,7 +1,7 @@
-//! Reads `multipart/form-data`.
+//! Parses a request's body as `multipart/form-data`, so that rules can select its fields.
 //!
-//! The parsers of stores differ on almost each mistake in the framing and in the name of a part. So these must be plain
-//! in all parts. The content of a part that nobody selects may be anything.
+//! The parsers of stores differ on almost every mistake in the framing and in the name of a part. So both must be
+//! well formed in all parts. The content of a part that no rule selects may be anything.
 
 use memchr::memmem;
 
@@ -94,7 +94,7 @@ fn add_part(tree: &mut BodyTree, part: &[u8], source: &[u8]) -> Result<(), &'sta
     Ok(())
 }
 
-/// httparse refuses folded lines, but it takes a bare LF.
+/// Parses the header fields of a part. A bare LF needs its own check, because httparse accepts it.
 fn part_fields<'h, 'b>(
     head: &'b [u8],
     slots: &'h mut [httparse::Header<'b>],
@@ -120,7 +120,7 @@ fn part_name(disposition: &[u8]) -> Option<&[u8]> {
     is_plain.then_some(name.value)
 }
 
-/// Returns `None` if only some stores take the bytes of the part for its text.
+/// The character set of a part's value. `None` if only some stores would read its bytes as its text.
 fn value_charset(fields: &[httparse::Header<'_>], value: &[u8], of_form: Charset) -> Option<Charset> {
     let encoding = headers::single(fields, "Content-Transfer-Encoding").ok()?;
     let is_plain = |plain: &&str| encoding.eq_ignore_ascii_case(plain.as_bytes());

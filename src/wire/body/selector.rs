@@ -1,5 +1,6 @@
-//! Selectors: from their text in a configuration to their steps. They are small subsets of JSONPath and XPath, and
-//! the names of a form's fields.
+//! Parses *selectors*, with which a rule in the configuration picks values out of a request's body. A selector is a
+//! small subset of JSONPath (`$.order.id`) or of XPath (`//Order/@id`), or the name of a form's field. It becomes a
+//! list of steps, which `evaluate.rs` runs.
 
 use std::hash::{Hash, Hasher};
 

@@ -1,7 +1,7 @@
-//! The tree that each format's reader makes: a flat list of nodes in the order of the body.
+//! The parse tree of a request's body, for JSON, XML and forms alike: a flat list of nodes in the order of the body.
 //!
-//! A node holds no text, only its place in the *source*: the bytes that the reader has read. So a tree needs one
-//! allocation, and a value that nobody selects is never decoded.
+//! A node holds no text, only a range of the *source*, which is the bytes that were parsed. So a tree needs one
+//! allocation, and a value that no rule selects is never decoded.
 
 use std::iter;
 use std::ops::Range;
@@ -31,7 +31,7 @@ pub(super) struct BodyNode {
     pub(super) content: NodeContent,
 }
 
-/// In a node with children, `end` is the first node after its descendants.
+/// The kind and the value of a node. In a node with children, `end` is the first node after its descendants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum NodeContent {
     List {
@@ -58,7 +58,7 @@ pub(super) enum NodeContent {
         value: BodySpan,
         plus_is_space: bool,
     },
-    /// A field that shares its place between two `&` with a `;`.
+    /// A field with a `;` between the same two `&`. Only some stores split a form at a `;`.
     FieldBesideSemicolon {
         plus_is_space: bool,
     },

@@ -1,4 +1,5 @@
-//! Why a body has no single reading. The texts go to clients and to the log, so they quote little of the body.
+//! The error for a request's body that is malformed, or that stores could read in different ways. Its text goes to the
+//! client and to the log, so it quotes only a few bytes of the body.
 
 use std::fmt::Display;
 

@@ -1,7 +1,8 @@
-//! Reads well-formed XML without a DOCTYPE. It resolves no namespace: a name is its part after the prefix.
+//! Parses a request's body as XML, so that rules can select ids in it. The XML must be well formed and have no DOCTYPE.
+//! Namespaces are not resolved: a name is compared without its prefix.
 //!
-//! quick-xml finds the tags and checks that they pair. This file checks the rest, because parsers that go on after a
-//! mistake don't agree on what they find.
+//! quick-xml finds the tags and checks that they pair. This file checks the rest, because parsers that continue after
+//! a mistake don't agree on what they find.
 
 use std::borrow::Cow;
 
@@ -23,7 +24,7 @@ pub(super) fn read(source: &[u8], charset: Charset) -> Result<BodyTree, Unreadab
     let mut builder = XmlBuilder::new(source, charset)?;
     let mut reader = Reader::from_reader(source);
     reader.config_mut().check_comments = true;
-    // quick-xml skips the mark, and doesn't count it.
+    // quick-xml skips the byte order mark, and doesn't count it in its positions.
     let bom_length = source.len() - charset::without_bom(source).len();
     let mut end = bom_length;
     loop {
@@ -33,7 +34,7 @@ pub(super) fn read(source: &[u8], charset: Charset) -> Result<BodyTree, Unreadab
         let with_place = |error: UnreadableBodyError| error.at_offset(source, start);
         match event.map_err(explain).map_err(with_place)? {
             Event::Eof => return builder.finish().map_err(with_place),
-            // `label` has checked it.
+            // `label` has already checked the declaration.
             Event::Decl(_) if start == bom_length => {}
             event => builder.add(&event, &source[start..end]).map_err(with_place)?,
         }
@@ -161,7 +162,7 @@ impl<'s> XmlBuilder<'s> {
         Ok(())
     }
 
-    /// quick-xml has checked that the element is open.
+    /// Closes the innermost element. quick-xml has checked that one is open.
     fn end(&mut self) {
         self.tree.close(self.open);
         self.open = self.tree.parent(self.open).unwrap_or(ROOT);
@@ -241,7 +242,7 @@ fn is_character(character: char) -> bool {
     character >= ' ' || matches!(character, '\t' | '\r' | '\n')
 }
 
-/// The texts of quick-xml can quote any amount of the body.
+/// Gives an error of quick-xml a fixed text, because its own texts can quote any amount of the body.
 fn explain(error: quick_xml::Error) -> UnreadableBodyError {
     use quick_xml::errors::IllFormedError::{MismatchedEndTag, UnclosedReference, UnmatchedEndTag};
     ill_formed(match error {

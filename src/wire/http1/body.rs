@@ -1,5 +1,6 @@
-//! Reading a body piece by piece out of a buffer that the caller fills. Chunks are read strictly, and their
-//! extensions are dropped. Trailers are checked as a whole. Payload is never copied.
+//! An incremental parser for the body of an HTTP/1 message. The caller fills a buffer, and the parser says which of
+//! its bytes are payload, so the payload is never copied. Chunks are parsed strictly, so that the gate and the
+//! backend agree on where a request ends. Chunk extensions are dropped, and trailers are checked as a whole.
 
 mod lenient;
 
@@ -42,7 +43,7 @@ pub enum BodyPiece {
     },
 }
 
-/// A body that can't be read on. Where the next message starts is unknown: the connection must be closed.
+/// An error in a body's framing. The start of the next message is then unknown, so the connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BodyFramingError {
     /// A chunk's line or its end.
@@ -61,7 +62,7 @@ pub enum BodyFramingError {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum BodyReaderState {
-    /// Payload of which so many bytes are to come: the whole body, or one chunk.
+    /// Inside the payload of the whole body or of one chunk, of which `left` bytes are still to come.
     Payload {
         left: u64,
         in_chunk: bool,
@@ -157,7 +158,8 @@ impl BodyReader {
         }
     }
 
-    /// Notes that the caller has taken `len` bytes of [`BodyReader::payload_ahead`] without showing them.
+    /// Records that the caller has consumed `len` bytes of [`BodyReader::payload_ahead`] without passing them to
+    /// the reader.
     pub fn pass(&mut self, len: usize) {
         if let BodyReaderState::Payload { left, in_chunk } = self.state {
             self.state = match (left - len as u64, in_chunk) {
@@ -168,7 +170,7 @@ impl BodyReader {
         }
     }
 
-    /// Notes that the connection has ended.
+    /// Records that the connection has ended.
     ///
     /// # Errors
     /// [`BodyFramingError::BrokenOff`] if the body was not over.
@@ -180,7 +182,7 @@ impl BodyReader {
         Ok(())
     }
 
-    /// Reads on. `buf` holds the bytes that follow those which the caller has dropped.
+    /// Parses the next piece. `buf` holds the bytes that follow those which the caller has dropped.
     ///
     /// # Errors
     /// [`BodyFramingError`] for malformed chunks and trailers; the reader must not be used afterwards.
@@ -219,13 +221,13 @@ impl BodyReader {
         }
     }
 
-    /// One byte between payloads.
+    /// The state after one byte of framing between two payloads.
     fn framing_byte(&mut self, byte: u8) -> Result<BodyReaderState, BodyFramingError> {
         match (self.state, byte) {
             (BodyReaderState::Size { digits, size }, _)
                 if let Some(digit) = char::from(byte).to_digit(16) =>
             {
-                // Smaller than 2^59 before this digit: smaller than 2^63 with it.
+                // A size below 2^59 stays below 2^63 with one more digit.
                 if digits == 16 || size >> 59 != 0 {
                     return Err(BodyFramingError::Chunk("the size is too large"));
                 }
@@ -313,7 +315,7 @@ pub fn check_trailers(section: &[u8]) -> Result<(), BodyFramingError> {
         Err(httparse::Error::TooManyHeaders) => return Err(BodyFramingError::TrailersTooLong),
         Err(_) => return Err(BodyFramingError::Trailer("a malformed field")),
     };
-    // For each field the end of the line before it is checked, and the first field has no such line.
+    // The check looks at the line end before each field, and the first field has no line before it.
     if !ends_lines_with_crlf(section, fields.get(1..).unwrap_or_default()) {
         return Err(BodyFramingError::Trailer("a bare LF"));
     }

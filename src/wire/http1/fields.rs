@@ -1,5 +1,6 @@
-//! The fields that mean something to this hop, read in one pass over a head: framing, Connection and the
-//! fields that it names, Host, Expect, Upgrade. The result says which fields must not go on.
+//! Reads the header fields of an HTTP/1 message that concern the gate as a proxy, in one pass: the framing fields,
+//! `Connection` and the fields that it names, `Host`, `Expect` and `Upgrade`. It refuses ambiguous framing, and
+//! lists the hop-by-hop fields, which must not be forwarded.
 
 use httparse::Header;
 use smallvec::SmallVec;
@@ -9,7 +10,7 @@ use super::target::read_host;
 use super::{BodyFraming, HeadError, HttpVersion};
 use crate::base::field::{is_named, overridden_by, same_variable};
 
-/// Fields that a Connection field may name; real ones name two or three.
+/// The most fields that a Connection field may name. Real clients name two or three.
 const NAMED_MAX: usize = 32;
 
 /// What one pass over the fields of a head found.
@@ -28,7 +29,7 @@ pub(super) struct HopFields<'b> {
     pub connection_auth: bool,
     /// The fields that Connection names.
     pub named: SmallVec<[&'b str; 4]>,
-    /// Indexes of the fields that end at this hop, ascending.
+    /// The indexes of the fields that are not forwarded, in ascending order.
     pub dropped: SmallVec<[u16; 8]>,
     /// Content-Length had other whitespace than one space. The field is among the dropped ones, and is
     /// written anew.
@@ -48,9 +49,9 @@ enum HopFieldKind {
     Host,
     ContentLength,
     TransferEncoding,
-    /// A framing field's name with another sign for its `-`: some backends read the two as one.
+    /// The name of a framing field with another character in place of its `-`. Some backends treat both as one field.
     Disguised,
-    /// A field by which the gate speaks for itself: in a backend's answer it would be a lie.
+    /// A field that only the gate may set. It is removed from a backend's response, where it would mislead the client.
     Gate,
     Connection,
     Upgrade,
@@ -143,7 +144,7 @@ fn index_of(index: usize) -> u16 {
 }
 
 impl<'b> HopFields<'b> {
-    /// Takes one field that is not plain. True if it ends at this hop.
+    /// Processes one field that is not [`HopFieldKind::Plain`]. Returns true if the field must not be forwarded.
     fn take(
         &mut self,
         kind: HopFieldKind,
@@ -225,7 +226,8 @@ impl<'b> HopFields<'b> {
         Ok(())
     }
 
-    /// HTTP/1.0 knows no expectations. There the field is dropped, because the request goes on as HTTP/1.1.
+    /// Processes `Expect`. HTTP/1.0 doesn't have it, so there it is dropped, because the request is forwarded as
+    /// HTTP/1.1.
     fn take_expect(&mut self, value: &[u8], version: HttpVersion) -> Result<bool, HeadError> {
         if version == HttpVersion::V10 {
             return Ok(true);
@@ -295,12 +297,12 @@ fn read_length(value: &[u8]) -> Result<u64, HeadError> {
     }
 }
 
-/// Whether the value of a Connection field would be taken.
+/// Whether the value of a Connection field is valid.
 pub(super) fn is_valid_connection(value: &[u8]) -> bool {
     HopFields::default().take_connection(value).is_ok()
 }
 
-/// Fields that a Connection field must not take out of the request.
+/// Whether a Connection field is forbidden to remove this field from the request.
 fn must_be_forwarded(name: &str) -> bool {
     name.eq_ignore_ascii_case("authorization")
         || matches!(
@@ -312,8 +314,8 @@ fn must_be_forwarded(name: &str) -> bool {
         )
 }
 
-/// The protocols that an Upgrade field names, without `h2c` and TLS. Clients offer these two with plain
-/// requests, and go on without them. Inside them, the gate would see no request.
+/// The protocols that an Upgrade field names, except `h2c` and TLS. Clients offer these two with ordinary requests, and
+/// continue if the offer is ignored. After such an upgrade, the gate would no longer see the requests.
 pub(super) fn upgrades(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     elements(value).filter(|protocol| !is_ignored(protocol))
 }
@@ -341,7 +343,7 @@ pub(super) fn token(text: &[u8]) -> Option<&str> {
 }
 
 /// Whether the value names a scheme that authenticates the connection as a whole. A request names one scheme,
-/// at the start of a value that may be long. An answer may list several.
+/// at the start of a value that may be long. A response may list several.
 fn binds_connection(value: &[u8], side: MessageSide) -> bool {
     let binds = |word: &[u8]| word.eq_ignore_ascii_case(b"ntlm") || word.eq_ignore_ascii_case(b"negotiate");
     let mut words = value.split(|b| matches!(b, b' ' | b'\t' | b','));

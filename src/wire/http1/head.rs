@@ -1,5 +1,6 @@
-//! Where a head ends, room for its fields, and where the line of each field lies in the raw bytes. Nothing
-//! but line ends is judged here.
+//! Low-level helpers for the *head* of an HTTP/1 message, which is its start line and its header fields. They find the
+//! end of a head, provide storage for its parsed fields, and locate each field's line in the raw bytes. Only line ends
+//! are validated here.
 
 use std::mem::MaybeUninit;
 
@@ -35,7 +36,7 @@ pub fn find_head_end(buf: &[u8], from: usize) -> Option<usize> {
     })
 }
 
-/// A CR or LF may be the start of a blank line.
+/// Whether no head can begin with this byte. A CR or LF can, as the start of a blank line.
 fn begins_no_head(first: u8) -> bool {
     !first.is_ascii_graphic() && first != b'\r' && first != b'\n'
 }
@@ -49,7 +50,7 @@ pub(super) fn blank_lines(buf: &[u8]) -> usize {
     skip
 }
 
-/// Room for the fields of one head: 64 in place, and more on the heap.
+/// Storage for the fields of one head: 64 inline, and more on the heap.
 pub struct HeaderStorage<'b> {
     inline: [MaybeUninit<Header<'b>>; INLINE_FIELDS],
     heap: Vec<MaybeUninit<Header<'b>>>,
@@ -73,7 +74,7 @@ impl<'b> HeaderStorage<'b> {
         }
     }
 
-    /// Runs a parser with the room in place, and again with room on the heap if the fields need more.
+    /// Runs a parser with the inline storage, and again with storage on the heap if the head has more fields.
     pub(super) fn parse<'h>(
         &'h mut self,
         mut parser: impl FnMut(&'h mut [MaybeUninit<Header<'b>>]) -> httparse::Result<usize>,

@@ -1,4 +1,5 @@
-//! Reads the lines of a head or of trailers as old servers write them, and writes them in their plain form.
+//! Helpers for repairing the HTTP/1 responses of old servers. They split header and trailer lines tolerantly (bare LF,
+//! stray blanks, folded lines), and write them again in standard form.
 
 pub(super) fn write_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     out.extend_from_slice(name);

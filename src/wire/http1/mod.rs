@@ -1,12 +1,12 @@
-//! HTTP/1.1 on the wire, without I/O: heads are found, parsed strictly and written; bodies are read piece by
-//! piece. `httparse` reads the tokens. Framing, chunks, and which fields go on are decided here.
+//! The HTTP/1.1 codec, without I/O. It finds, parses and writes the heads of messages, and parses bodies incrementally.
+//! `httparse` does the tokenising. This module decides the framing, and which fields are forwarded.
 //!
-//! A message that is let through has exactly one reading, so that the backend sees the request that the fence
-//! saw. A message that could be read in two ways is refused.
+//! A message that could be parsed in two ways is refused. Otherwise the backend could see another request than the
+//! gate has fenced, as in request smuggling.
 //!
-//! A request passes [`find_head_end`], [`parse_request`] and [`write_request_head`], and its body a
-//! [`BodyReader`]. An answer passes [`find_head_end`], [`parse_response`] and [`write_response_head`].
-//! If the strict reader refuses an answer, `repair.rs` and `body/lenient.rs` try it again.
+//! A request goes through [`find_head_end`], [`parse_request`] and [`write_request_head`], and its body through a
+//! [`BodyReader`]. A response goes through [`find_head_end`], [`parse_response`] and [`write_response_head`].
+//! If the strict parser refuses a response, `repair.rs` and `body/lenient.rs` try to repair it.
 
 mod body;
 mod fields;
@@ -54,7 +54,7 @@ pub enum BodyFraming {
     Length(u64),
     /// The body comes in chunks.
     Chunked,
-    /// The body ends with the connection. Only answers have this.
+    /// The body ends with the connection. Only responses have this.
     UntilClose,
 }
 
@@ -66,13 +66,12 @@ impl BodyFraming {
     }
 }
 
-/// Why a request's head is refused. Its connection must be closed, because nobody knows where the next
-/// request starts.
+/// Why a request's head is refused. The connection must be closed, because the start of the next request is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{detail}")]
 pub struct HeadError {
-    /// The status of the answer: 400, 417, 431, 501 or 505.
+    /// The status of the response: 400, 417, 431, 501 or 505.
     pub status: u16,
-    /// What is wrong, for the answer's detail.
+    /// What is wrong, for the response's detail.
     pub detail: &'static str,
 }

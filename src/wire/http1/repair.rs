@@ -1,7 +1,7 @@
-//! Repairs the head of an old server's answer, after the strict reader has refused it.
+//! Repairs the malformed head of an old server's HTTP/1 response, after the strict parser has refused it.
 //!
-//! Only what both haproxy and nginx pass on is repaired. The strict reader then reads the result, so a client never
-//! sees a defect. Requests are never repaired: the store might read them in another way than the gate.
+//! Only defects that both HAProxy and nginx pass on are repaired. The strict parser then reads the result, so a client
+//! never sees a defect. Requests are never repaired, because the store might read them in another way than the gate.
 
 use super::fields::{is_valid_connection, token};
 use super::loose_lines::{
@@ -10,7 +10,7 @@ use super::loose_lines::{
 use super::response::ResponseError;
 
 /// The same head in its plain form. It says `Connection: close`, because such a server may also be wrong about
-/// where its answer ends.
+/// where its response ends.
 ///
 /// # Errors
 /// The defect that can't be repaired.
@@ -34,7 +34,7 @@ pub(crate) fn repair_response_head(head: &[u8]) -> Result<Vec<u8>, ResponseError
     Ok(repaired)
 }
 
-/// The version is always 1.1, because some servers send chunks under the name of HTTP/1.0.
+/// The repaired status line. Its version is always 1.1, because some servers send chunks and claim HTTP/1.0.
 fn status_line(line: &[u8]) -> Result<Vec<u8>, ResponseError> {
     if line.is_empty() {
         return Err(ResponseError("blank lines before the status line"));
@@ -109,7 +109,7 @@ impl FramingFields {
         Ok(())
     }
 
-    /// Beside chunks, a length doesn't count (RFC 9112, 6.3).
+    /// Writes the one framing field. Chunked encoding overrides a length (RFC 9112, 6.3).
     fn write(&self, out: &mut Vec<u8>) {
         if self.is_chunked {
             write_field(out, b"Transfer-Encoding", b"chunked");
@@ -125,7 +125,7 @@ fn first_word(text: &[u8]) -> (&[u8], &[u8]) {
     (word, without_blanks(rest))
 }
 
-/// `str::parse` alone would take a sign too.
+/// Parses a number without a sign. `str::parse` alone would accept a `+`.
 fn number(digits: &[u8]) -> Option<u64> {
     let text = str::from_utf8(digits).ok()?;
     text.parse().ok().filter(|_| !text.starts_with('+'))

@@ -1,5 +1,6 @@
-//! Reading a request's head: what is refused, and what the gate needs to know about the rest. Paths and
-//! tokens are judged in `rules/`.
+//! Parses the head of an HTTP/1 request. It refuses a head that is malformed or that a backend could parse in
+//! another way, and extracts what the gate needs to forward the request. Paths and tokens are checked later, in
+//! `decide/rules/`.
 
 use httparse::{Header, Request, Status};
 
@@ -26,13 +27,13 @@ pub struct RequestHead<'h, 'b> {
     pub keep_alive: bool,
     /// The client waits for a 100 before it sends its body.
     pub expect_continue: bool,
-    /// The client wants to speak another protocol. A wish for `h2c` or TLS is dropped and doesn't count.
+    /// The client asks for an upgrade to another protocol. A request for `h2c` or TLS is dropped and doesn't count.
     pub wants_upgrade: bool,
     /// The Host field's value. HTTP/1.0 needs no such field: then it is the host in the target, or empty.
     pub host: &'b str,
     /// The client authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
-    /// Why [`parse_request`] would have refused it.
+    /// The violation for which [`parse_request`] would have refused this head.
     pub(crate) violation: Option<HeadViolation>,
     pub(super) raw: &'b [u8],
     pub(super) hop_fields: HopFields<'b>,
@@ -58,7 +59,7 @@ pub fn parse_request<'h, 'b>(
     parse_request_with(head, storage, ViolationPolicy::Refuse)
 }
 
-/// [`parse_request`], which may let a flaw pass.
+/// Like [`parse_request`], but may accept a violation that leaves the framing intact.
 pub(crate) fn parse_request_with<'h, 'b>(
     head: &'b [u8],
     storage: &'h mut HeaderStorage<'b>,

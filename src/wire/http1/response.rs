@@ -1,5 +1,6 @@
-//! Reading the head of a backend's answer, as strictly as a request's. An answer that is refused here, and that
-//! `repair.rs` can't repair, counts as lost.
+//! Parses the head of a backend's HTTP/1 response, as strictly as a request's. If it is refused here and
+//! `repair.rs` can't repair it, the response counts as lost. The gate then can't know whether the write has taken
+//! effect.
 
 use httparse::{Header, ParserConfig, Response, Status};
 
@@ -8,7 +9,7 @@ use super::head::{HeaderStorage, ends_lines_with_crlf};
 use super::{BodyFraming, HttpVersion};
 use crate::wire::report::{ACCESS_FIELD, FENCING_FIELD, FencingStatus, RequestAccess};
 
-/// An answer's head. Names, values and reason are the bytes as they came.
+/// A response's head. Names, values and reason are the bytes as they came.
 #[derive(Debug)]
 pub struct ResponseHead<'h, 'b> {
     /// The status, 100 to 999.
@@ -19,11 +20,11 @@ pub struct ResponseHead<'h, 'b> {
     pub fields: &'h [Header<'b>],
     /// How the body ends, given the request's method.
     pub framing: BodyFraming,
-    /// The backend keeps its connection after this answer.
+    /// The backend keeps its connection after this response.
     pub keep_alive: bool,
     /// The backend authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
-    /// What the gate adds for a client that has said who holds its lock.
+    /// The status that the gate adds for a client that has named its lock's holder: whether the write was fenced.
     pub(crate) fencing: Option<FencingStatus>,
     pub(crate) access: Option<RequestAccess>,
     pub(super) raw: &'b [u8],
@@ -31,13 +32,13 @@ pub struct ResponseHead<'h, 'b> {
 }
 
 impl ResponseHead<'_, '_> {
-    /// Whether another answer to the same request is still to come. After a 101 none is.
+    /// Whether another response to the same request will follow. None follows a 101.
     #[must_use]
     pub fn is_interim(&self) -> bool {
         self.status < 200 && self.status != 101
     }
 
-    /// Lets all fields of this name end at this hop.
+    /// Removes all fields of this name from the response that the client gets.
     pub fn drop_fields(&mut self, name: &str) {
         let named = (0u16..)
             .zip(self.fields)
@@ -47,7 +48,7 @@ impl ResponseHead<'_, '_> {
         self.hop_fields.dropped.dedup();
     }
 
-    /// The fields that do not end at this hop, in their order.
+    /// The fields that the client gets, in their order.
     pub fn kept_fields(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let fields = self.fields.iter().enumerate();
         fields
@@ -78,12 +79,12 @@ impl ResponseHead<'_, '_> {
     }
 }
 
-/// An answer that can't be used: the state of its connection is unknown, and the answer counts as lost.
+/// A response that can't be used: the state of its connection is unknown, and the response counts as lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the store's answer is malformed: {0}")]
 pub struct ResponseError(pub &'static str);
 
-/// Reads the head of an answer to a request with `method`: `head` is what
+/// Reads the head of a response to a request with `method`: `head` is what
 /// [`find_head_end`](super::find_head_end) delimited.
 ///
 /// # Errors

@@ -1,5 +1,6 @@
-//! The request target and the Host: which forms are accepted, and whether both name the same place. Nothing
-//! is decoded or normalised.
+//! Validates the target of an HTTP/1 request and its `Host` field. If the target is an absolute URL, both must name
+//! the same host and port, because the gate and the backend could otherwise use different ones. Nothing is decoded
+//! or normalised.
 
 /// A request target in parts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

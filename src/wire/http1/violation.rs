@@ -1,34 +1,35 @@
-//! Heads that the gate doesn't serve, although it is clear where their requests end. A listener that only observes
-//! forwards them.
+//! Violations in the head of an HTTP/1 request that leave its framing intact, such as a missing `Host`. An
+//! enforcing listener refuses such a request. A listener that only observes forwards it, because it still knows
+//! where the request ends.
 
 use super::HeadError;
 
-/// What is wrong with such a head.
+/// What is wrong with a head whose framing is intact.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HeadViolation {
-    /// The method sends credentials back.
+    /// The method is TRACE, whose response would echo credentials.
     Trace,
     NotAscii,
     Fragment,
     NoHost,
 }
 
-/// What the parser does with a flaw.
+/// What the parser does with a violation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ViolationPolicy {
     Refuse,
-    /// The head has the first one in [`super::RequestHead::violation`].
+    /// The head is accepted, and [`super::RequestHead::violation`] has the first violation.
     Record,
 }
 
 impl HeadViolation {
-    /// The first flaw of a request line. The method's letter case is ignored, because some backends ignore it.
+    /// The first violation in a request line. The method's letter case is ignored, because some backends ignore it.
     #[inline]
     pub(super) fn of_line(method: &str, target: &str) -> Option<HeadViolation> {
         if method.eq_ignore_ascii_case("TRACE") {
             Some(HeadViolation::Trace)
         } else if !target.is_ascii() {
-            // The token parser lets no space, no control byte and no DEL through.
+            // httparse has already refused spaces, control bytes and DEL.
             Some(HeadViolation::NotAscii)
         } else {
             memchr::memchr(b'#', target.as_bytes()).map(|_| HeadViolation::Fragment)
@@ -47,7 +48,7 @@ impl HeadViolation {
 }
 
 impl ViolationPolicy {
-    /// Returns the flaw, if it may pass.
+    /// Fails if there is a violation and this policy refuses it. Otherwise returns it.
     #[inline]
     pub(super) fn check(self, violation: Option<HeadViolation>) -> Result<Option<HeadViolation>, HeadError> {
         match violation {

@@ -1,5 +1,5 @@
-//! Writing heads and chunks. Field lines are copied as they came, in the same order. Fields that end at this
-//! hop are left out.
+//! Writes the heads and chunks of the HTTP/1 messages that the gate forwards. Field lines are copied byte for byte, in
+//! their order. Hop-by-hop fields are left out.
 
 use httparse::Header;
 
@@ -19,8 +19,8 @@ pub struct ForwardedFields<'a> {
     pub via: &'a str,
 }
 
-/// Appends the head as it goes to the backend. Without `pass_upgrade` the wish for another protocol is left
-/// out. The backend gets HTTP/1.1, which needs a Host field. It is `localhost` if the client has named no host.
+/// Appends the head as it goes to the backend. Without `pass_upgrade`, a request for an upgrade is left out. The
+/// backend gets HTTP/1.1, which needs a Host field. That is `localhost` if the client has named no host.
 pub fn write_request_head(
     out: &mut Vec<u8>,
     head: &RequestHead<'_, '_>,
@@ -92,20 +92,20 @@ fn copy_lines(out: &mut Vec<u8>, raw: &[u8], fields: &[Header<'_>], dropped: &[u
     out.extend_from_slice(&raw[start..raw.len() - 2]);
 }
 
-/// How an answer goes to its client.
+/// How a response goes to its client.
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseOptions {
     /// The client's version.
     pub client: HttpVersion,
-    /// The gate closes the connection after this answer.
+    /// The gate closes the connection after this response.
     pub close: bool,
     /// How the body is framed towards the client: [`ResponseHead::framing_for`]. [`BodyFraming::UntilClose`] goes
     /// with `close`.
     pub body: BodyFraming,
 }
 
-/// Appends the head as it goes to the client. An interim answer gets no Connection field, and must not go to
-/// a client of HTTP/1.0.
+/// Appends the head as it goes to the client. An interim response gets no Connection field, and must not go to a
+/// client of HTTP/1.0.
 pub fn write_response_head(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, options: ResponseOptions) {
     debug_assert!(options.body != BodyFraming::UntilClose || options.close);
     debug_assert!(options.client == HttpVersion::V11 || !head.is_interim());
@@ -156,8 +156,8 @@ fn write_response_fields(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, options
     }
 }
 
-/// Whether the answer keeps its Transfer-Encoding field. It does while its body has chunks, and also in an
-/// answer to HEAD and in a 304: these have no body, and say with the field what a GET would get.
+/// Whether the response keeps its Transfer-Encoding field. It does if its body is still chunked. It also does in a
+/// response to HEAD and in a 304, which have no body and use the field to describe what a GET would get.
 fn keeps_coding(head: &ResponseHead<'_, '_>, options: ResponseOptions) -> bool {
     match options.body {
         BodyFraming::Chunked => true,

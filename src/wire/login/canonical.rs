@@ -1,11 +1,12 @@
-//! Writes the canonical request of Signature Version 4, as S3 has it: the path is encoded once, and keeps its dots and
-//! empty segments.
+//! Builds the *canonical request* of AWS Signature Version 4: the normalised text that a client signs. The gate
+//! needs it to verify a client's signature. It follows S3's variant, in which the path is encoded once, and keeps
+//! its dots and empty segments.
 
 use percent_encoding::percent_decode_str;
 
 use super::{HttpLoginError, LoginRequestHead, is_same};
 
-/// `names` are the signed fields, with `;` between them.
+/// Appends the canonical request. `names` are the signed fields, with `;` between them.
 pub(super) fn write(
     out: &mut Vec<u8>,
     request: LoginRequestHead<'_>,
@@ -103,7 +104,7 @@ fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>, names: &str) -
     }
 }
 
-/// The signature covers the time and the body's hash in other places.
+/// Whether this field has to be among the signed ones. The time and the body's hash are signed in other places.
 fn must_be_signed(name: &str) -> bool {
     match is_of_amazon(name) {
         true => !is_same(name, "x-amz-date") && !is_same(name, BODY_HASH),
@@ -119,7 +120,8 @@ pub(super) fn is_of_amazon(name: &str) -> bool {
     ) && name.as_bytes()[2..5].eq_ignore_ascii_case(b"amz")
 }
 
-/// A proxy removes the fields that `Connection` names, and anybody can add that field.
+/// Whether `Connection` names a signed field. The gate would then drop that field as hop-by-hop, and an attacker can
+/// add `Connection` without breaking the signature.
 pub(super) fn loses_a_field<'n>(
     request: LoginRequestHead<'_>,
     signed: impl Iterator<Item = &'n str> + Clone,
@@ -137,7 +139,7 @@ pub(super) fn loses_a_field<'n>(
         })
 }
 
-/// Several spaces become one.
+/// Appends a field's value. Each run of white space becomes one space.
 fn write_value(out: &mut Vec<u8>, value: &[u8]) {
     if memchr::memchr2(b' ', b'\t', value).is_none() {
         return out.extend_from_slice(value);
@@ -160,7 +162,7 @@ fn write_encoded(out: &mut Vec<u8>, byte: u8) {
     }
 }
 
-/// It has no early exit, so the processor takes many bytes at once.
+/// Whether some byte is wanted. There is no early exit, so that the compiler can check many bytes at once.
 fn has_any(text: &str, is_wanted: impl Fn(u8) -> bool) -> bool {
     text.bytes().fold(false, |found, byte| found | is_wanted(byte))
 }
@@ -169,7 +171,7 @@ fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
 }
 
-/// The name of the field, and of the parameter.
+/// The name of the header field, and of the query parameter, that has the body's hash.
 pub(super) const BODY_HASH: &str = "x-amz-content-sha256";
 const NAMES_MAX: usize = 256;
 const WRONG_NAMES: HttpLoginError =

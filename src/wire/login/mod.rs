@@ -1,4 +1,5 @@
-//! Finds the login of an HTTP request: Basic, Bearer, or a signature of AWS. It knows no client's secret.
+//! Parses the credentials with which an HTTP client logs in at the gate: Basic, Bearer, or an AWS signature. This
+//! module knows no client's secret. The caller looks it up, and checks the login against it.
 //!
 //! This folder imports nothing from the rest of the crate, because `tests/fuzz` compiles it too.
 
@@ -24,7 +25,7 @@ pub(crate) struct LoginRequestHead<'a> {
     pub(crate) has_body: bool,
 }
 
-/// What a client shows to get in. It has no `Debug`, because that would show the secret.
+/// The credentials of a request. The type has no `Debug`, because that would show the secret.
 pub(crate) enum HttpLogin<'a> {
     Password {
         user: &'a [u8],
@@ -37,11 +38,11 @@ pub(crate) enum HttpLogin<'a> {
     SigV2Url(SigV2Url<'a>),
 }
 
-/// Why a request has no login that could be right.
+/// Why a request's login is invalid, whatever the client's secret is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HttpLoginError {
     Missing,
-    /// With the cure.
+    /// The text says what is wrong, or how to correct it.
     Malformed(&'static str),
     /// The store would get a field that the signature lacks, or lose one that it has.
     Unsigned,
@@ -51,7 +52,7 @@ pub(crate) enum HttpLoginError {
 }
 
 impl<'a> HttpLogin<'a> {
-    /// `buffer` is a buffer that the requests of a connection share.
+    /// Parses the login of a request. `buffer` is a buffer that the requests of a connection share.
     #[inline]
     pub(crate) fn read(
         request: LoginRequestHead<'a>,

@@ -1,4 +1,6 @@
-//! Signature Version 4, in the field `Authorization` or in a presigned URL. Only the head is checked.
+//! Parses and verifies AWS Signature Version 4, in the field `Authorization` or in a presigned URL. S3 clients log
+//! in at the gate with it. Only the head is checked: the body's hash is signed as the client states it, and is not
+//! recomputed.
 
 use std::borrow::Cow;
 use std::hint::black_box;
@@ -11,11 +13,11 @@ use ring::hmac::{self, HMAC_SHA256};
 use super::canonical::{self, BODY_HASH};
 use super::{ALGORITHM, HttpLoginError, INCOMPLETE, LoginRequestHead, OTHER_VERSION};
 
-/// A signature, and the text that it must be made of.
+/// A client's signature, and the text that it must be computed from.
 pub(crate) struct SigV4Signature<'a> {
     /// `ACCESS_KEY/DAY/REGION/SERVICE/aws4_request`
     credential: Cow<'a, str>,
-    /// Where the day begins in it.
+    /// The offset of `DAY` in `credential`.
     scope_at: usize,
     signed_text: &'a [u8],
     hex: &'a [u8; 64],
@@ -27,13 +29,13 @@ pub(crate) struct SigV4Signature<'a> {
     pub(crate) hash_in_query: Option<&'a str>,
 }
 
-/// A secret key for one day, region and service. Making it costs more than a check.
+/// A key that is derived from a secret for one day, region and service. Deriving it costs more than a check.
 pub(crate) struct SigV4Key {
     scope: Box<str>,
     key: hmac::Key,
 }
 
-/// What both forms have.
+/// The parts of a signature, from the field `Authorization` or from a presigned URL.
 struct SigV4Parts<'a> {
     credential: Cow<'a, str>,
     names: Cow<'a, str>,
@@ -43,7 +45,7 @@ struct SigV4Parts<'a> {
 }
 
 impl<'a> SigV4Signature<'a> {
-    /// `list` is what follows the algorithm in the field.
+    /// Parses the field `Authorization`. `list` is its text after the algorithm.
     pub(super) fn in_field(
         list: &'a str,
         request: LoginRequestHead<'a>,
@@ -114,7 +116,7 @@ impl<'a> SigV4Signature<'a> {
         self.credential.ends_with(FOR_S3)
     }
 
-    /// `now` is in seconds since 1970.
+    /// Checks that the signature is valid at `now`, in seconds since 1970.
     pub(crate) fn check_time(&self, now: i64) -> Result<(), HttpLoginError> {
         let age = now - self.made_at;
         match self.lifetime {
@@ -135,7 +137,7 @@ impl<'a> SigV4Signature<'a> {
         }
     }
 
-    /// It takes the same time however many digits are right.
+    /// Whether this key has made the signature. The comparison takes constant time.
     pub(crate) fn is_made_with(&self, key: &SigV4Key) -> bool {
         if *key.scope != *self.scope() {
             return false;
@@ -161,7 +163,7 @@ impl<'a> SigV4Parts<'a> {
         let mut slashes = memchr::memrchr_iter(b'/', self.credential.as_bytes());
         let scope_at = slashes.nth(3).ok_or(WRONG_SCOPE)? + 1;
         let scope = &self.credential[scope_at..];
-        // Otherwise the key of one day would sign for ever.
+        // The credential's day must be the request's. Otherwise the key of one day would be valid for ever.
         let rest = scope.strip_prefix(&self.time[..8]).ok_or(WRONG_SCOPE)?;
         if !rest.starts_with('/') || !rest.ends_with("/aws4_request") {
             return Err(WRONG_SCOPE);

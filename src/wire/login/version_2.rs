@@ -1,5 +1,5 @@
-//! A presigned URL of Signature Version 2, which boto3 and s3fs make by default. It doesn't cover `Host`, so the caller
-//! must make sure that the bucket is in the path.
+//! Parses and verifies a presigned URL of AWS Signature Version 2, which boto3 and s3fs make by default. This signature
+//! doesn't cover `Host`, so the caller must make sure that the bucket is in the path.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -70,7 +70,8 @@ fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<(), 
     }
 }
 
-/// Only some parameters are signed. Any other could choose another operation, and is refused.
+/// Appends the path and the signed query parameters. Any other parameter could choose another operation, so it is
+/// refused.
 fn write_resource(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<(), HttpLoginError> {
     out.extend(request.target.bytes().take_while(|byte| *byte != b'?'));
     let mut parameters = Vec::from_iter(request.parameters());

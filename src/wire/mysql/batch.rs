@@ -1,7 +1,9 @@
-//! Finds the commands that may go to the server before the earlier ones are answered, as drivers send a batch.
+//! Lets MySQL clients pipeline commands. The gate normally forwards a command only after the previous one is
+//! answered. This file finds the commands that may go earlier, as a *batch*.
 //!
-//! The server runs all commands that it has got, also after a `KILL QUERY`. So a batch has only *plain* commands: single
-//! statements that neither commit nor ask for a file, inside an open transaction. The gate can still roll them back.
+//! The server runs all commands that it has received, even after a `KILL QUERY`. So a batch has only *plain*
+//! commands: single statements inside an open transaction that neither commit nor ask for a file. The gate can
+//! still roll them back.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +18,13 @@ use crate::wire::sql::ReservedNames;
 /// What one session needs for its batches.
 #[derive(Debug, Default)]
 pub(crate) struct MysqlBatches {
-    /// The client has once sent a command early. The queries of other clients are not read for this.
+    /// The client has pipelined a command at least once. Until then, its queries are not parsed for batches.
     is_used: bool,
-    /// All commands without an answer are plain.
+    /// All commands without a response are plain.
     is_open: bool,
     /// Whether each prepared statement is plain. The server limits how many there are.
     prepared: BTreeMap<u32, bool>,
-    /// The same for the statement that the last command prepares.
+    /// Whether the statement that the last command prepares is plain.
     preparing: Option<bool>,
     latest: u32,
 }
@@ -34,7 +36,7 @@ impl MysqlBatches {
         self.is_used && conversation.in_transaction() && len_of(piece).is_some_and(|len| piece.len() < len)
     }
 
-    /// The command that begins with `piece` goes to a server at rest.
+    /// Records that the command which begins with `piece` goes to an idle server.
     #[inline]
     pub fn record_sent(
         &mut self,
@@ -58,12 +60,13 @@ impl MysqlBatches {
             && self.is_plain(piece, statements, conversation, names);
     }
 
-    /// No command may go behind the last one.
+    /// Ends the batch, so that the next command has to wait for all responses.
     pub fn close(&mut self) {
         self.is_open = false;
     }
 
-    /// For the client's next bytes, which are [`ClientInput::Early`]: a whole command if that may go now.
+    /// Decides about client bytes that are [`ClientInput::Early`]. Returns a whole command as a piece if it may join the
+    /// batch.
     pub fn next(
         &mut self,
         bytes: &[u8],
@@ -80,7 +83,7 @@ impl MysqlBatches {
         let Some(command) = bytes.get(..len) else {
             return ClientInput::Incomplete;
         };
-        // Any other command is read again when it is its turn.
+        // Any other command is read again when the server has answered the batch.
         self.is_open = self.is_plain(command, statements, conversation, names)
             && matches!(
                 statements.read_start(command, conversation, names),
@@ -102,16 +105,17 @@ impl MysqlBatches {
         let is_prepared = || self.statement(piece).and_then(|id| self.prepared.get(&id)) == Some(&true);
         match piece[HEADER..] {
             [COM_QUERY, ..] => has_plain_text(piece, statements, conversation, names),
-            // With a flag, the answer may be a cursor.
+            // With a flag, the response may be a cursor.
             [COM_STMT_EXECUTE, _, _, _, _, flags, ..] => flags & CURSOR_FLAGS == 0 && is_prepared(),
             [COM_STMT_BULK_EXECUTE, ..] => is_prepared(),
-            // A value for the next execution. It gets no answer, unless it is shorter than this.
+            // A value for the next execution. It gets no response, unless it is shorter than this.
             [COM_STMT_SEND_LONG_DATA, _, _, _, _, _, _, ..] => true,
             _ => false,
         }
     }
 
-    /// If the gate has refused the preparation, the conversation has the number of an earlier statement.
+    /// Records the statement that the last command has prepared. If the gate has refused that command, the conversation
+    /// still has the id of an earlier statement, whose entry must stay.
     #[cold]
     fn confirm(&mut self, is_plain: bool, conversation: &MysqlConversation) {
         self.latest = conversation.prepared().map_or(0, |(id, _)| id);
@@ -120,7 +124,7 @@ impl MysqlBatches {
         }
     }
 
-    /// The number of the statement that a command names. For MariaDB, -1 is the latest one.
+    /// The id of the statement that a command names. For MariaDB, -1 means the latest one.
     fn statement(&self, piece: &[u8]) -> Option<u32> {
         let id = u32::from_le_bytes(*piece.get(HEADER + 1..)?.first_chunk()?);
         Some(if id == u32::MAX { self.latest } else { id })

@@ -1,5 +1,7 @@
-//! Finds the steps of a client's commands. The steps of a prepared statement count with each execution, so they are
-//! remembered.
+//! Classifies the commands of a MySQL client, for rules with `scope: transaction`. There the gate has to see where
+//! a transaction begins and ends, and which statement sets its token. So each command is reduced to *steps* such as
+//! begin, commit, set a variable, or other work (see `wire/steps.rs`). The steps of a prepared statement apply to
+//! each execution, so they are remembered.
 
 use std::collections::HashMap;
 
@@ -20,12 +22,12 @@ use crate::wire::steps::{HarmlessStatements, MessageSteps, SqlOperand, SqlStep, 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MysqlCommands {
     has_attributes: bool,
-    /// By their numbers. The server limits how many there are.
+    /// The prepared statements, by their ids. The server limits how many there are.
     prepared: HashMap<u32, MysqlPrepared>,
     /// The steps of the statement that the last command prepares.
     preparing: Option<Vec<SqlStep>>,
     latest: u32,
-    /// A text has no name until the server has given it a number.
+    /// The texts of prepared statements, for refusals. A text has an empty name until the server has given it an id.
     texts: PreparedTexts,
 }
 
@@ -35,16 +37,16 @@ struct MysqlPrepared {
     parameters: usize,
     /// The types of the parameters. A client sends them only if they have changed.
     types: Vec<u8>,
-    /// They came with an execution that the gate has refused.
+    /// The types came with an execution that the gate has refused, so the server has never seen them.
     server_lacks_types: bool,
-    /// A value has come in a command of its own.
+    /// A value has come in a `COM_STMT_SEND_LONG_DATA`.
     has_long_data: bool,
 }
 
 /// The parts of a `COM_STMT_EXECUTE` with parameters.
 struct ExecuteParameters<'a> {
     nulls: &'a [u8],
-    /// Where in the payload the byte stands that says whether types follow.
+    /// The offset in the payload of the flag that says whether types follow.
     flag_at: usize,
     types: Option<&'a [u8]>,
     values: &'a [u8],
@@ -108,7 +110,7 @@ impl MysqlCommands {
         }))
     }
 
-    /// The command that begins with `piece` goes to the server. `message` is what it does.
+    /// Records that the command which begins with `piece` goes to the server. `message` is what it does.
     pub fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
         let payload = &piece[HEADER..];
         match (payload[0], self.statement(payload)) {
@@ -127,7 +129,8 @@ impl MysqlCommands {
         }
     }
 
-    /// Removes the markers from the command that begins with `piece`. Its length stays.
+    /// Replaces the *markers* in the command that begins with `piece` by spaces. A marker is text that makes a token's
+    /// statement fail at a server without a gate.
     pub fn remove_markers(
         statements: &mut MysqlStatements,
         piece: &mut [u8],
@@ -165,8 +168,8 @@ impl MysqlCommands {
         Some(outline_of_work(sql, statements.lexer(conversation), more))
     }
 
-    /// The gate answers the command that begins with `piece`. Returns a command for the server, after which the
-    /// server is in the state that the client expects.
+    /// Records that the gate itself answers the command which begins with `piece`. Returns a command that brings
+    /// the server into the state that the client expects.
     pub fn record_refused(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
         let payload = &piece[HEADER..];
         self.preparing = None;
@@ -174,11 +177,12 @@ impl MysqlCommands {
             .statement(payload)
             .filter(|_| payload[0] == COM_STMT_EXECUTE)?;
         self.record_execution(payload, false);
-        // It drops the values that have come in commands of their own.
+        // The reset drops the values that have come in `COM_STMT_SEND_LONG_DATA`.
         Some([&[COM_STMT_RESET][..], &id.to_le_bytes()].concat())
     }
 
-    /// If `piece` begins an execution that counts on types which the server never got: the same with these types.
+    /// If `piece` begins an execution that relies on parameter types which the server never got, returns the same piece
+    /// with these types.
     pub fn completed(&self, piece: &[u8]) -> Option<Vec<u8>> {
         let (payload, (len, _)) = (&piece[HEADER..], header(piece)?);
         let id = self
@@ -206,7 +210,7 @@ impl MysqlCommands {
         Some(longer)
     }
 
-    /// Takes the number of the statement that the last command has prepared. The server must be idle.
+    /// Records the id of the statement that the last command has prepared. The server must be idle.
     pub fn confirm(&mut self, conversation: &MysqlConversation) {
         let Some(steps) = self.preparing.take() else {
             return;
@@ -220,7 +224,7 @@ impl MysqlCommands {
                 server_lacks_types: false,
                 has_long_data: false,
             };
-            // If the gate has refused the command, this is the number of an earlier statement.
+            // If the gate has refused the command, this is the id of an earlier statement.
             self.prepared.entry(id).or_insert_with(|| {
                 self.texts.rename(b"", &id.to_le_bytes());
                 prepared
@@ -236,7 +240,7 @@ impl MysqlCommands {
         Some([execution.nulls, execution.values])
     }
 
-    /// The number of the statement that a command names. For MariaDB, -1 is the latest one.
+    /// The id of the statement that a command names. For MariaDB, -1 means the latest one.
     fn statement(&self, payload: &[u8]) -> Option<u32> {
         let id = u32::from_le_bytes(*payload.get(1..)?.first_chunk()?);
         Some(if id == u32::MAX { self.latest } else { id })
@@ -344,7 +348,8 @@ const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
 pub(crate) const COM_STMT_RESET: u8 = 0x1A;
 pub(crate) const COM_STMT_BULK_EXECUTE: u8 = 0xFA;
-/// The others are `COM_FIELD_LIST`, `COM_STATISTICS`, `COM_PING` and `COM_SET_OPTION`.
+/// The commands that run no statement. The numbers are `COM_FIELD_LIST`, `COM_STATISTICS`, `COM_PING` and
+/// `COM_SET_OPTION`.
 const RUN_NOTHING: [u8; 7] = [
     COM_STMT_SEND_LONG_DATA,
     COM_STMT_CLOSE,

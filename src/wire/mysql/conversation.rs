@@ -1,7 +1,7 @@
-//! Finds the end of the answer to each MySQL command.
+//! Follows a MySQL session to find the end of each response. Until then, the command may still take effect.
 //!
-//! A command goes to the server only when the one before it is answered. So it can never be taken for a part of a
-//! file that the server has asked for. The commands of a batch (`batch.rs`) are the exception.
+//! A command goes to the server only after the previous one is answered. So the server can never mistake it for a part
+//! of a file that it has asked for (`LOAD DATA LOCAL`). Pipelined batches (`batch.rs`) are the exception.
 
 use super::{
     COM_CHANGE_USER, COM_INIT_DB, EOF, ERR, HEADER, LOGIN_MAX, OK, PAYLOAD_MAX, PayloadReader, error, header,
@@ -19,7 +19,7 @@ pub struct MysqlConversation {
     after_sending: ExpectedPacket,
     sending: PacketProgress,
     receiving: PacketProgress,
-    /// The sequence number of the next packet of an answer.
+    /// The sequence number of the next packet of a response.
     sequence: u8,
     /// The command may open a cursor. Its result then has columns, but no rows.
     wants_cursor: bool,
@@ -31,15 +31,15 @@ pub struct MysqlConversation {
     is_interrupted: bool,
     /// The next packet is the OK for a statement of the gate.
     is_own_due: bool,
-    /// The last `COM_STMT_PREPARE` has made a statement with this number, and so many parameters.
+    /// The id and the number of parameters of the statement that the last `COM_STMT_PREPARE` has made.
     prepared: Option<(u32, u16)>,
-    /// So many commands of a batch wait behind the present one. Each gets a plain result.
+    /// The number of commands of a batch that wait behind the present one. Each gets a plain result.
     queued: u16,
     /// The last command was sent behind another one.
     is_batch: bool,
 }
 
-/// The form of the answer to a command.
+/// The form of the response to a command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ResponseShape {
     first: ExpectedPacket,
@@ -55,13 +55,13 @@ enum ExpectedPacket {
     File,
     /// The first packet of a result.
     Result,
-    /// So many descriptions of columns.
+    /// This many column definitions.
     Columns(u64),
     ColumnsEnd,
     Rows,
-    /// The first packet of the answer to `COM_STMT_PREPARE`.
+    /// The first packet of the response to `COM_STMT_PREPARE`.
     Prepared,
-    /// So many packets of any kind, and then the answer ends.
+    /// This many packets of any kind, and then the response ends.
     Packets(u64),
     /// Events for a replica. They may never end, and sending them changes nothing.
     Binlog,
@@ -93,7 +93,7 @@ impl ResponseShape {
         }
     }
 
-    /// Whether the command gets no answer.
+    /// Whether the command gets no response.
     pub(crate) fn is_nothing(self) -> bool {
         self.first == ExpectedPacket::Command
     }
@@ -122,7 +122,7 @@ impl MysqlConversation {
         }
     }
 
-    /// For a session whose client waits for the packet with this number, as the answer to its login.
+    /// For a session whose client waits for the packet with this number, as the response to its login.
     #[must_use]
     pub fn logging_in(sequence: u8) -> Self {
         Self {
@@ -132,12 +132,12 @@ impl MysqlConversation {
         }
     }
 
-    /// Notes the OK packet that ends a login.
+    /// Records the OK packet that ends a login.
     pub(crate) fn record_login(&mut self, ok: &[u8]) {
         self.flags = self.status(ok).unwrap_or_default();
     }
 
-    /// Notes that the gate sends a statement of its own in front of the client's next command. It must get a plain OK.
+    /// Records that the gate sends its own statement before the client's next command. It must get a plain OK.
     pub(crate) fn send_own(&mut self) {
         self.is_own_due = true;
     }
@@ -178,7 +178,7 @@ impl MysqlConversation {
         !matches!(self.expected, ExpectedPacket::Command | ExpectedPacket::File)
     }
 
-    /// If the present answer has ended, the next one is for the next command of the batch.
+    /// If the present response has ended, expects the response to the next command of the batch.
     fn go_on_in_batch(&mut self) -> Result<(), MalformedError> {
         match self.expected {
             ExpectedPacket::File => {
@@ -193,12 +193,12 @@ impl MysqlConversation {
         Ok(())
     }
 
-    /// In place of [`SqlConversation::send`], for a reader that lets commands pass early: the next packets answer this one.
+    /// Replaces [`SqlConversation::send`] for a caller that forwards commands early. The next packets answer this command.
     pub(crate) fn await_response(&mut self, shape: ResponseShape) {
         self.expected = self.record_command(shape);
     }
 
-    /// In place of [`SqlConversation::receive`], for that reader: takes a whole packet of the server by its start.
+    /// Replaces [`SqlConversation::receive`] for a caller of `await_response`. Records a whole packet, given only its start.
     pub(crate) fn receive_packet(&mut self, start: &[u8]) -> Result<(), MalformedError> {
         // The server sends nothing until it has the whole file.
         if self.expected == ExpectedPacket::File {
@@ -335,7 +335,7 @@ impl SqlConversation for MysqlConversation {
             }
             Some(COM_INIT_DB | COM_CHANGE_USER) if bytes.len() < HEADER + len => Ok(ClientInput::Incomplete),
             Some(COM_INIT_DB | COM_CHANGE_USER) => Ok(ClientInput::ForGate(HEADER + len)),
-            // MySQL answers these only if they are too short. That error would pass for the next answer.
+            // MySQL answers these only if they are too short. That error would be mistaken for the next response.
             Some(COM_STMT_CLOSE) if len < 5 => Err(super::SHORT),
             Some(COM_STMT_SEND_LONG_DATA) if len < 7 => Err(super::SHORT),
             None | Some(COM_CLONE | COM_MULTI) => {
@@ -453,7 +453,7 @@ fn packet_start(bytes: &[u8]) -> Option<(usize, u8, &[u8])> {
 /// The status flags of an OK packet end here at the latest.
 const START_MAX: usize = 21;
 
-/// A batch needs one round trip for so many commands. A new holder may have to wait for all of them.
+/// The most commands in one round trip of a batch. A new holder may have to wait for all of them.
 const QUEUED_MAX: u16 = 1024;
 
 const LOCAL_FILE: u8 = 0xFB;

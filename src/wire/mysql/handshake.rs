@@ -1,5 +1,6 @@
-//! The server's greeting and the client's login. Both lose the capabilities that would change where an answer
-//! ends in a way that the gate doesn't know.
+//! Parses and rewrites the two packets of a MySQL handshake: the server's greeting and the client's login. The gate
+//! reads the user, the database and the connection attributes here, which can carry the token. It removes
+//! capabilities such as compression from both packets, because with them it could not find the end of a response.
 
 use super::{COM_CHANGE_USER, PayloadReader};
 use crate::wire::MalformedError;
@@ -48,7 +49,7 @@ impl MysqlGreeting {
         &self.version
     }
 
-    /// See [`LoginPacket::nonce`].
+    /// The random bytes that the server mixes into the password check.
     pub(crate) fn nonce(&self) -> &[u8] {
         &self.nonce
     }
@@ -70,7 +71,7 @@ impl MysqlGreeting {
     }
 }
 
-/// A client's answer to the greeting, or its `COM_CHANGE_USER`. The gate writes the packet anew, so the
+/// A client's response to the greeting, or its `COM_CHANGE_USER`. The gate writes the packet anew, so the
 /// server reads the same user and database as the gate.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LoginPacket {
@@ -81,7 +82,7 @@ pub struct LoginPacket {
     /// The connection attributes.
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
     terms: SessionCapabilities,
-    /// The proof of the password, with its length.
+    /// The client's response to the password challenge, with its length.
     auth_response: Vec<u8>,
     plugin: Vec<u8>,
     /// The character set of a `COM_CHANGE_USER`; `None` in the first login.
@@ -94,7 +95,7 @@ pub(crate) struct SessionCapabilities {
     capabilities: u32,
     /// The largest packet, the character set, and MariaDB's capabilities.
     fixed: [u8; TLS_REQUEST - 4],
-    /// That of the greeting.
+    /// The nonce of the server's greeting.
     nonce: Box<[u8]>,
 }
 
@@ -108,7 +109,7 @@ impl LoginPacket {
                 .is_ok_and(|flags| flags as u32 & SSL != 0)
     }
 
-    /// Reads the payload of an answer to this greeting.
+    /// Reads the payload of a response to this greeting.
     ///
     /// # Errors
     /// It is malformed, or needs a capability that the gate has not offered.
@@ -125,7 +126,7 @@ impl LoginPacket {
                 "fencegate can't read compressed sessions; turn compression off in the client",
             ));
         }
-        // Some clients name these also if the server lacks them, and then don't use them.
+        // Some clients set these two flags even if the server lacks them, and then don't use them.
         let capabilities = wanted & (greeting.capabilities | !(DEPRECATE_EOF | QUERY_ATTRIBUTES));
         let mut fixed = [0; TLS_REQUEST - 4];
         fixed.copy_from_slice(rest.take(TLS_REQUEST - 4)?);
@@ -220,7 +221,7 @@ impl LoginPacket {
         }
     }
 
-    /// As [`Self::set_default_database`], and tells the gate that the client doesn't need this database to exist.
+    /// Like [`Self::set_default_database`], and tells the gate that the client doesn't need this database to exist.
     pub(crate) fn set_optional_database(&mut self, name: &[u8]) {
         if self.database.is_empty() && !name.is_empty() {
             // Older gates don't know the attribute.
@@ -325,7 +326,7 @@ impl SessionCapabilities {
     }
 }
 
-/// Never shows the proof, which can be the password itself.
+/// Never shows the response to the password challenge, which can be the password itself.
 impl std::fmt::Debug for LoginPacket {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "login of {}", self.user.escape_ascii())

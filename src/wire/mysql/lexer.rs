@@ -1,5 +1,8 @@
-//! Splits MySQL's SQL into words, strings, user variables and signs. The text may come in any pieces, and only
-//! the start of each lexeme is kept. The text of `/*! … */` counts as SQL, whichever version it names.
+//! A streaming lexer for MySQL's SQL. It splits a text into *lexemes*: words, strings, user variables and signs.
+//! The gate uses it to find statements that set a token, without being misled by strings or comments.
+//!
+//! The text may arrive in any pieces, and only the start of each lexeme is kept. The text of `/*! … */` counts as
+//! SQL, whichever version it names.
 
 use memchr::memchr2;
 
@@ -64,7 +67,7 @@ impl MysqlLexer {
         (self.state, self.is_in_pair, self.is_conditional) = (MysqlLexerState::Between, false, false);
     }
 
-    /// Takes bytes up to the end of the next lexeme. `None` if they end before it.
+    /// Consumes bytes up to the end of the next lexeme. `None` if they end before it.
     #[inline]
     pub fn next(&mut self, bytes: &mut &[u8]) -> Option<MysqlLexeme> {
         loop {

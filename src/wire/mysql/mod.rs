@@ -1,4 +1,5 @@
-//! The protocol of MySQL and MariaDB, version 4.1 and newer, without compression.
+//! The codec for the client/server protocol of MySQL and MariaDB, version 4.1 and newer, without compression. This file
+//! has the packet framing, the gate's error packets, and a reader for the fields of a payload.
 
 mod batch;
 mod commands;
@@ -29,14 +30,14 @@ use super::MalformedError;
 #[doc(hidden)]
 pub use crate::released::names::wire::mysql::*;
 
-/// The length of a packet and its sequence number take so many bytes.
+/// The size of a packet's header, which has the payload's length and the sequence number.
 pub const HEADER: usize = 4;
 /// A packet with a payload of this length is continued by the next packet.
 pub const PAYLOAD_MAX: usize = 0xFF_FFFF;
 /// The longest payload of a login. Servers take 64 KiB of connection attributes.
 pub const LOGIN_MAX: usize = 128 * 1024;
 
-/// The first byte of an answer that reports success.
+/// The first byte of a response that reports success.
 pub const OK: u8 = 0x00;
 /// The first byte of an error.
 pub const ERR: u8 = 0xFF;
@@ -72,7 +73,7 @@ pub fn error(sequence: u8, text: &str) -> Vec<u8> {
     long_error(sequence, &text[..text.floor_char_boundary(500)])
 }
 
-/// The same for our own client, which has room for more.
+/// Like [`error`], with a longer text. It is for fencegate's own client, which has room for it.
 pub(crate) fn long_error(sequence: u8, text: &str) -> Vec<u8> {
     let text = &text[..text.floor_char_boundary(60_000)];
     packet(

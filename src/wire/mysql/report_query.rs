@@ -1,9 +1,10 @@
-//! The start of a connection that only asks a gate a question (`wire/report.rs`).
+//! The MySQL handshake for a *report query*: a connection on which `hold` or `verify` only asks the gate whether a
+//! write would be fenced (see `wire/report.rs`).
 //!
-//! A server counts each connection that doesn't log in as a failed login or as an error of its host. But a server speaks
-//! first, so a gate has to connect to it before an ordinary client says anything. A question therefore sends its first
-//! byte at once, and the gate then greets by itself. Servers and older gates read that byte later, as the start of the
-//! first packet.
+//! Such a connection must not reach the server, which would count it as a failed login or as an error of the host.
+//! But in MySQL the server speaks first, so the gate normally connects to it before the client says anything. A
+//! report query therefore sends its first byte at once, and the gate then sends a greeting of its own. Servers and
+//! older gates read that byte later, as the start of the first packet.
 
 use super::handshake::{
     ATTRIBUTES, LONG_AUTH_RESPONSE, NONCE, PLUGIN, PROTOCOL_41, SECURE_CONNECTION, TLS_REQUEST, WITH_DATABASE,
@@ -11,10 +12,10 @@ use super::handshake::{
 use super::{LoginPacket, MysqlGreeting, packet};
 use crate::wire::MalformedError;
 
-/// The low byte of the first packet's length. It has to fit a request for TLS too.
+/// The byte that is sent first. It is the low byte of the first packet's length, and has to fit a TLS request too.
 pub(crate) const REPORT_QUERY_START: u8 = TLS_REQUEST as u8;
 
-/// The first packet of a question, without [`REPORT_QUERY_START`]. Zeros behind a login give it the right length.
+/// The first packet of a report query, without [`REPORT_QUERY_START`]. The login is padded with zeros to the right length.
 pub(crate) fn rest_of_report_query(mut payload: Vec<u8>) -> Vec<u8> {
     let padding = REPORT_QUERY_START.wrapping_sub(payload.len() as u8);
     payload.resize(payload.len() + usize::from(padding), 0);
@@ -22,7 +23,7 @@ pub(crate) fn rest_of_report_query(mut payload: Vec<u8>) -> Vec<u8> {
 }
 
 impl MysqlGreeting {
-    /// The gate's own greeting. No password is checked behind it.
+    /// The gate's own greeting. No password is checked after it.
     pub(crate) fn for_report_query() -> MysqlGreeting {
         let capabilities = CAPABILITIES.to_le_bytes();
         let nonce = [b'-'; NONCE];

@@ -1,4 +1,6 @@
-//! Finds the statements in a text of MySQL's SQL that set a user variable with one of the gate's names.
+//! Scans MySQL's SQL for statements that set a user variable with a *reserved name*, which is a name from which the
+//! gate reads tokens or resources. A client that sets such a variable believes that it has presented a token, so
+//! the gate must not forward the statement unnoticed.
 
 use super::lexer::{MysqlLexeme, MysqlLexer};
 use crate::wire::sql::{ClientEncoding, ReservedNames, StringSyntax, contains};
@@ -18,11 +20,11 @@ struct MysqlScanState {
     verb: Option<MysqlVerb>,
     /// The number of open parentheses.
     depth: usize,
-    /// The list in which a comma begins another target.
+    /// The role of a variable after the next comma.
     list: VariableRole,
     role: VariableRole,
-    /// The lexemes before this one are a variable of the gate's, and maybe a colon. The flag says that `=`
-    /// would assign to it.
+    /// The name of the reserved variable that the last lexemes were, perhaps followed by a colon. The flag says
+    /// whether a `=` would assign to it.
     variable: Option<(Vec<u8>, bool)>,
     /// The next word may name the client's character set.
     is_before_charset: bool,
@@ -42,7 +44,7 @@ enum MysqlVerb {
     Other,
 }
 
-/// What a variable in this place would be.
+/// The role that a variable has at a position in a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum VariableRole {
     #[default]
@@ -70,7 +72,7 @@ impl MysqlScanner {
         self.statement = MysqlScanState::default();
     }
 
-    /// Reads the next piece of the text, up to the first of the gate's names that it sets.
+    /// Reads the next piece of the text, up to the first reserved name that it sets. Returns that name.
     pub fn read(&mut self, mut piece: &[u8], names: &ReservedNames) -> Option<Vec<u8>> {
         while let Some(lexeme) = self.lexer.next(&mut piece) {
             if let Some(name) = self.take(lexeme, names) {
@@ -80,7 +82,7 @@ impl MysqlScanner {
         None
     }
 
-    /// The text has ended.
+    /// Ends the text. Returns the reserved name that its last lexemes set, if any.
     pub fn finish(&mut self, names: &ReservedNames) -> Option<Vec<u8>> {
         self.read(b"\n;", names)
     }
@@ -153,8 +155,8 @@ impl MysqlScanState {
         }
     }
 
-    /// The server doesn't announce the character set. It announces `sql_mode`, but too late for the next
-    /// statements of the same text.
+    /// Follows a `SET` that changes how strings are parsed. The server doesn't announce a new character set. It
+    /// announces `sql_mode`, but too late for the next statements of the same text.
     fn follow_syntax(&mut self, lexer: &MysqlLexer) {
         let (text, mut syntax) = (&lexer.text, self.syntax.unwrap_or(lexer.syntax));
         if self.is_before_charset && !text.is("set") {

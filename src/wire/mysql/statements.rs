@@ -1,6 +1,8 @@
-//! Reads a client's commands before they go to the server, and finds those that set one of the gate's names: as
-//! a user variable, or as a query attribute. A long command is read in pieces, and its last piece is read before
-//! the server gets it.
+//! Inspects the commands of a MySQL client before they go to the server. It finds those that set a *reserved name*
+//! (a name from which the gate reads tokens or resources), as a user variable or as a query attribute.
+//!
+//! A long command is read in pieces. Its last piece is read before the server gets it, so the gate can still stop
+//! it.
 
 use memchr::memchr;
 
@@ -12,13 +14,13 @@ use crate::wire::MalformedError;
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::sql::{ClientEncoding, ReservedNames, contains};
 
-/// What the commands of one session have to do with the gate's names.
+/// Scans the commands of one session for reserved names.
 #[derive(Clone, Debug, Default)]
 pub struct MysqlStatements {
     has_attributes: bool,
     encoding_of_login: ClientEncoding,
     scanner: MysqlScanner,
-    /// Of a text that is being read: the bytes of its present packet that are still to come, and whether another
+    /// While a long text is being read: how many bytes of its present packet are still to come, and whether another
     /// packet follows.
     rest: Option<(usize, bool)>,
 }
@@ -27,7 +29,7 @@ pub struct MysqlStatements {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum MysqlScanResult {
-    /// It sets none of the gate's names.
+    /// It sets no reserved name.
     Nothing,
     /// It sets the user variable with this name.
     Variable(Vec<u8>),
@@ -48,8 +50,8 @@ impl MysqlStatements {
         statements
     }
 
-    /// Reads the piece that [`SqlConversation::peek`] has found, before the conversation notes it. `None` if more
-    /// of the command has to come first. After a finding, the rest of the command is not read.
+    /// Reads the piece that [`SqlConversation::peek`] has found, before the conversation records it. `None` if more of the
+    /// command has to arrive first. Once a reserved name is found, the rest of the command is not read.
     ///
     /// # Errors
     /// The gate can't find the end of the query attributes.
@@ -65,7 +67,7 @@ impl MysqlStatements {
         self.read_start(piece, conversation, names)
     }
 
-    /// The same for a piece that begins a command.
+    /// Like [`MysqlStatements::read`], for a piece that begins a command.
     #[inline]
     pub(super) fn read_start(
         &mut self,
@@ -109,7 +111,7 @@ impl MysqlStatements {
         lexer
     }
 
-    /// The SQL in the whole payload of a command that has none of the gate's names among its attributes.
+    /// The SQL in the whole payload of a command that has no reserved name among its attributes.
     pub(crate) fn text<'a>(
         &self,
         payload: &'a [u8],
@@ -120,7 +122,7 @@ impl MysqlStatements {
         Ok(rest.0)
     }
 
-    /// The first of the gate's names that a whole text sets.
+    /// The first reserved name that a whole text sets.
     pub(super) fn find(&mut self, sql: &[u8], names: &ReservedNames) -> Option<Vec<u8>> {
         self.scanner.restart();
         self.scanner
@@ -149,8 +151,8 @@ impl MysqlStatements {
         found.map_or(MysqlScanResult::Nothing, MysqlScanResult::Variable)
     }
 
-    /// Reads the query attributes, up to the first one with a name of the gate's. Otherwise `rest` is then at
-    /// the text of a query.
+    /// Reads the query attributes, and returns the first reserved name among them. If there is none, `rest` is left
+    /// at the text of a query.
     fn attributes<'a>(
         &self,
         command: u8,
@@ -189,7 +191,7 @@ impl MysqlStatements {
     }
 }
 
-/// False for most statements, which then need no scanner.
+/// A quick test whether a text needs the scanner. It is false for most statements.
 fn may_matter(sql: &[u8]) -> bool {
     let may_set_syntax = || contains(sql, b"names") || contains(sql, b"char") || contains(sql, b"sql_mode");
     memchr(b'@', sql).is_some() || contains(sql, b"set") && may_set_syntax()

@@ -1,5 +1,6 @@
-//! Recognises MySQL's transaction control, its settings, and the statements with which drivers and pools open and
-//! check a connection.
+//! Reduces MySQL statements to *steps* (see `wire/steps.rs`), for rules with `scope: transaction`. It recognises
+//! transaction control, settings, and the statements with which drivers and pools open and check a connection.
+//! These need no token. Every other statement counts as *work*, which may write.
 
 use std::sync::LazyLock;
 
@@ -21,7 +22,8 @@ pub(super) fn recognise<'a>(
 ) -> (Vec<SqlStep>, Option<&'a [u8]>) {
     let mut steps = Vec::new();
     let work = each_statement(sql, items(lexer), |items, bytes| {
-        // Only the server knows whether it runs such a comment. And a setting can change where the next string ends.
+        // Only the server knows whether it runs a conditional comment. An earlier setting can change where a string
+        // ends.
         let is_unsure = has_conditional_comment(bytes)
             || steps.contains(&SqlStep::Setting) && (bytes.contains(&b'\\') || !bytes.is_ascii());
         let found = statement(items, more).filter(|_| !is_unsure);
@@ -64,7 +66,7 @@ fn has_conditional_comment(sql: &[u8]) -> bool {
             .any(|start| memmem::find(sql, *start).is_some())
 }
 
-/// See [`blank_markers`]. The marker is `fencegate = ON,` in a `SET`, before one of the gate's variables.
+/// See [`blank_markers`]. The marker is `fencegate = ON,` in a `SET`, before a variable with a reserved name.
 pub(super) fn without_markers(
     sql: &[u8],
     lexer: MysqlLexer,
@@ -94,7 +96,7 @@ pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<Har
     HarmlessStatements::of(texts, || items(MysqlLexer::default()))
 }
 
-/// For a reader that doesn't follow the session's settings.
+/// A lexer with fixed settings, for a caller that doesn't follow those of the session.
 pub(in crate::wire) fn lexer(
     syntax: StringSyntax,
     has_ansi_quotes: bool,
@@ -126,7 +128,7 @@ fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlSt
     let (verb, mut rest) = items.split_first()?;
     let known = match &verb.text[..] {
         _ if verb.kind != LexemeKind::Word => None,
-        // With other words, it begins a block of MariaDB.
+        // With other words after it, `BEGIN` starts a compound statement of MariaDB.
         b"begin" => rest.iter().all(|item| item.is("work")).then(|| begin(false)),
         b"start" if eat(&mut rest, &["transaction"]) => {
             Some(begin(rest.iter().any(|item| item.is("snapshot"))))
@@ -136,7 +138,8 @@ fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlSt
         b"savepoint" | b"release" => Some(vec![SqlStep::Setting]),
         b"show" => is_plain(rest).then(Vec::new),
         b"set" => variables(rest).or_else(|| sets_session(rest).then(|| vec![SqlStep::Setting])),
-        // A driver's timeout. `KILL CONNECTION` is work, because the gate would not learn when the statement has ended.
+        // Drivers send `KILL QUERY` on a timeout. `KILL CONNECTION` counts as work, because the gate would not
+        // learn when the killed statement has ended.
         b"kill" => {
             matches!(rest, [what, id] if what.is("query") && id.kind == LexemeKind::Number).then(Vec::new)
         }
@@ -183,7 +186,7 @@ fn begin(takes_snapshot: bool) -> Vec<SqlStep> {
     steps.chain(takes_snapshot.then_some(SqlStep::Read)).collect()
 }
 
-/// What follows `COMMIT` or `ROLLBACK`.
+/// The steps of a `COMMIT` or `ROLLBACK`. `rest` is what follows the keyword.
 fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     eat(&mut rest, &["work"]);
     if step == SqlStep::Rollback && eat(&mut rest, &["to"]) {
@@ -199,7 +202,7 @@ fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     })
 }
 
-/// What follows `SET`, if it gives nothing but literals and parameters to user variables.
+/// The steps of a `SET` that gives user variables nothing but literals and parameters. `rest` follows the keyword.
 fn variables(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     let (mut steps, mut parameters) = (Vec::new(), 0..);
     loop {
@@ -255,8 +258,8 @@ fn sets_session(rest: &[SqlLexeme]) -> bool {
         })
 }
 
-/// Whether these lexemes can run no code of the database: they have no subquery and no stored function. They have
-/// no user variable either, because that could be the gate's.
+/// Whether these lexemes can run no code of the database: they have no subquery and no stored function. They have no
+/// user variable either, because its name could be reserved.
 fn is_plain(items: &[SqlLexeme]) -> bool {
     items
         .iter()
@@ -297,9 +300,9 @@ pub(in crate::wire) const NON_SESSION_TARGETS: [&str; 7] = [
     "resource",
     "statement",
 ];
-/// It is more than both limits of `SET STATEMENT` need.
+/// The most lexemes that are read between `SET` and `FOR`. That is more than both limits of `SET STATEMENT` need.
 const LIMIT_ITEMS_MAX: usize = 16;
-/// No stored function can take the place of these.
+/// Harmless built-in functions, which no stored function can override.
 const FUNCTIONS: [&str; 8] = [
     "concat",
     "replace",

@@ -1,17 +1,18 @@
-//! What a message of a client runs, for a reader that only watches.
+//! Decodes the messages of a PostgreSQL client as far as needed to see what they run: the SQL text, the statement's
+//! name and the bound values. It is for code that only watches a session, and changes nothing in it.
 
 use super::HEADER;
 use super::messages::parameters;
 use super::statements::take_name;
 
 pub(crate) enum FrontendMessage<'m> {
-    /// A text ends with a zero byte, if it is whole.
+    /// The SQL text. It ends with a zero byte if it is complete.
     Query(&'m [u8]),
     Parse {
         name: &'m [u8],
         text: &'m [u8],
     },
-    /// With the values that have come. A null is `None`.
+    /// `values` are those that have arrived so far. A null is `None`.
     Bind {
         name: &'m [u8],
         values: Vec<Option<&'m [u8]>>,
@@ -49,7 +50,7 @@ impl BoundValues {
         })
     }
 
-    /// The start of the next piece, as far as it has values and their lengths.
+    /// The start of the next piece that still belongs to the values and their lengths.
     pub(crate) fn within<'p>(&mut self, piece: &'p [u8]) -> &'p [u8] {
         let mut at = 0;
         loop {

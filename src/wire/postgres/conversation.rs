@@ -1,10 +1,11 @@
-//! Counts the answers that a PostgreSQL server still owes.
+//! Follows a PostgreSQL session, and counts the responses that the server still owes. While it owes one, a
+//! statement may still take effect, so a new holder has to wait.
 //!
 //! A *batch* is a Query, a FunctionCall, or messages of the extended protocol up to a Sync. The server
 //! answers each batch with at least one message and then ReadyForQuery. A Sync alone is no batch, and a
 //! ReadyForQuery alone ends none. So it doesn't matter which Syncs the server ignores during a COPY.
 //!
-//! The count may be too high, but never too low.
+//! The count may be too high, which only causes a wait. It must never be too low.
 
 use memchr::memmem;
 
@@ -28,15 +29,15 @@ pub struct PostgresConversation {
     may_owe_less: bool,
     /// A batch has begun, and its Sync was not sent yet.
     needs_sync: bool,
-    /// The Executes of that batch whose answers have not ended.
+    /// The Executes of that batch whose responses have not ended.
     executing: u32,
     /// The last batch uses the extended protocol.
     is_extended: bool,
     /// The server has answered something since its last ReadyForQuery.
     has_answered: bool,
-    /// An error was among these answers.
+    /// An error was among these responses.
     has_failed: bool,
-    /// The last batch with an answer has committed or prepared a transaction. It may have begun another one since.
+    /// The last batch with a response has committed or prepared a transaction. It may have begun another one since.
     has_committed: bool,
     is_interrupted: bool,
     copy: CopyInState,
@@ -90,7 +91,7 @@ impl PostgresConversation {
         self.transaction.unwrap_or(b'I')
     }
 
-    /// Notes the body of a ParameterStatus.
+    /// Records the body of a ParameterStatus.
     pub(crate) fn record_status(&mut self, body: &[u8]) {
         let mut parts = body.split(|byte| *byte == 0);
         match (parts.next(), parts.next()) {
@@ -155,7 +156,7 @@ impl PostgresConversation {
         is_known.then_some((self.owed, self.executing))
     }
 
-    /// The server has got a whole message of this type.
+    /// Records that the server has received a whole message of this type.
     fn sent_whole(&mut self, kind: u8) {
         match kind {
             b'E' => self.executing = self.executing.saturating_add(1),
@@ -187,7 +188,7 @@ impl PostgresConversation {
         }
     }
 
-    /// A message of the server begins. `body` is empty unless the message is one that has to be read.
+    /// Records the start of a server's message. `body` is empty unless the gate has to read this type of message.
     fn begin_response(&mut self, kind: u8, body: &[u8]) -> Result<(), MalformedError> {
         self.has_committed &= self.has_answered || matches!(kind, b'S' | b'N' | b'A' | b'Z');
         if self.owed == 0 && matches!(kind, b'C' | b'I' | b's') {

@@ -1,5 +1,6 @@
-//! Splits PostgreSQL's SQL into words, strings and signs, as the server does. The text may come in any pieces,
-//! and only the start of each lexeme is kept.
+//! A streaming lexer for PostgreSQL's SQL. It splits a text into *lexemes* (words, strings and signs) as the server
+//! does. The gate uses it to find statements that set a token, without being misled by strings or comments. The
+//! text may arrive in any pieces, and only the start of each lexeme is kept.
 
 use std::borrow::Cow;
 
@@ -73,7 +74,7 @@ enum PostgresLexerState {
         dashes: u8,
     },
     Tag,
-    /// Inside dollar quotes, after so many bytes of the closing delimiter.
+    /// Inside dollar quotes, after this many bytes of the closing delimiter.
     Dollars(usize),
 }
 
@@ -92,7 +93,7 @@ impl PostgresLexer {
         (self.syntax, self.state, self.is_in_pair) = (syntax, PostgresLexerState::Between, false);
     }
 
-    /// Takes bytes up to the end of the next lexeme. `None` if they end before it.
+    /// Consumes bytes up to the end of the next lexeme. `None` if they end before it.
     ///
     /// # Errors
     /// The end of a string can't be found with bounded memory.
@@ -281,7 +282,7 @@ impl PostgresLexer {
     }
 }
 
-/// Comments can be nested.
+/// The state after one byte inside a block comment. Such comments can be nested.
 fn in_comment(depth: u32, last: u8, byte: u8) -> PostgresLexerState {
     let (depth, last) = match (last, byte) {
         (b'*', b'/') if depth == 1 => return PostgresLexerState::Between,
@@ -343,7 +344,8 @@ fn take_number(text: &mut &[u8], radix: u32, digits_max: usize) -> Option<u32> {
     u32::from_str_radix(str::from_utf8(text.split_off(..len)?).ok()?, radix).ok()
 }
 
-/// Half of a surrogate pair becomes a byte that is not UTF-8, so that nobody takes the value for a good one.
+/// Appends a character. Half of a surrogate pair becomes a byte that is not UTF-8, so that the value is visibly
+/// invalid.
 fn push_character(value: &mut Vec<u8>, code: Option<u32>) {
     match code.and_then(char::from_u32) {
         Some(character) => value.extend(character.encode_utf8(&mut [0; 4]).bytes()),

@@ -1,4 +1,7 @@
-//! Finds the steps of a client's messages. The steps of a Parse count with each Bind, so they are remembered.
+//! Classifies the messages of a PostgreSQL client, for rules with `scope: transaction`. There the gate has to see
+//! where a transaction begins and ends, and which statement sets its token. So each message is reduced to *steps*
+//! such as begin, commit, set a setting, or other *work* (see `wire/steps.rs`). The steps of a Parse apply to each
+//! Bind, so they are remembered.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -19,13 +22,13 @@ use crate::wire::steps::{HarmlessStatements, MessageSteps, SqlOperand, SqlStep, 
 /// What one session has prepared.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PostgresMessages {
-    /// The statements at the server that are more than plain work.
+    /// The server's prepared statements, except those whose only step is work.
     prepared: HashMap<Vec<u8>, PreparedEntry>,
     uses: u64,
     texts: PreparedTexts,
     /// Each Parse since the server was last idle. The first ones succeed, and the others fail or are skipped.
     unconfirmed: Vec<(Vec<u8>, Option<Arc<PreparedSteps>>)>,
-    /// How many had succeeded before these.
+    /// How many Parse messages had succeeded before those in `unconfirmed`.
     parsed: u64,
     /// The portal of the last Bind, if it does no work.
     portal: Option<Vec<u8>>,
@@ -37,9 +40,10 @@ pub(crate) struct PostgresMessages {
 #[derive(Clone, Debug)]
 struct PreparedEntry {
     prepared: Arc<PreparedSteps>,
-    /// The number of its last use.
+    /// The value of the counter `uses` when the statement was last used.
     used: u64,
-    /// A statement has removed it. That can fail, so it is forgotten only when its room or its name is needed.
+    /// A `DEALLOCATE` or `DISCARD` has removed it. That can fail, so the entry stays until its room or its name is
+    /// needed.
     is_released: bool,
 }
 
@@ -103,7 +107,7 @@ impl PostgresMessages {
         }))
     }
 
-    /// The message that begins with `piece` goes to the server. `message` is what it does.
+    /// Records that the message which begins with `piece` goes to the server. `message` is what it does.
     pub fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
         let (kind, mut body) = (piece[0], &piece[HEADER..]);
         let closes = kind == b'C' && body.split_off_first() == Some(&b'S');
@@ -136,7 +140,8 @@ impl PostgresMessages {
         }
     }
 
-    /// Removes the markers from the message that begins with `piece`. Its length stays.
+    /// Replaces the *markers* in the message that begins with `piece` by spaces. A marker is text that makes a token's
+    /// statement fail at a server without a gate.
     pub fn remove_markers(
         piece: &mut [u8],
         conversation: &PostgresConversation,
@@ -181,7 +186,7 @@ impl PostgresMessages {
             && !self.is_scanning
     }
 
-    /// The gate has ended the transaction, and with it all portals.
+    /// Records that the gate has ended the transaction, which closes all portals.
     pub fn forget_portal(&mut self) {
         self.portal = None;
     }
@@ -216,7 +221,7 @@ impl PostgresMessages {
             let mut uses: Vec<u64> = self.prepared.values().map(|entry| entry.used).collect();
             uses.sort_unstable();
             let oldest = uses[uses.len() - PREPARED_MAX];
-            // A token must never pass unread.
+            // Statements that may set a token are never evicted, because a token must not pass unread.
             self.prepared
                 .retain(|_, entry| entry.used >= oldest || entry.prepared.sets() && !entry.is_released);
         }
@@ -236,14 +241,14 @@ impl PostgresMessages {
         }
         Ok(Some(match self.text(body, conversation, known)? {
             Err(unsupported) => unsupported,
-            // The second step tells that its parameters have to be looked at.
+            // A second `Work` marks a statement whose parameters have to be checked for reserved names at each Bind.
             Ok((_, true)) => MessageSteps::Prepares(vec![SqlStep::Work, SqlStep::Work]),
             Ok((steps, false)) => MessageSteps::Prepares(steps),
         }))
     }
 
-    /// The steps of a text, and whether its work takes the name of a setting from a parameter. Or else why the
-    /// gate can't let it pass.
+    /// The steps of a text, and whether its work takes the name of a setting from a parameter. The inner error says why
+    /// the gate can't let the text pass.
     fn text(
         &mut self,
         body: &[u8],
@@ -413,9 +418,9 @@ fn as_text(kind: u32, is_binary: bool, value: &[u8]) -> Option<Vec<u8>> {
     Some(number.to_string().into_bytes())
 }
 
-/// A statement that the gate knows has fewer parameters.
+/// The most bytes of parameter types that are kept. The statements that the gate recognises need fewer.
 const TYPES_BYTES_MAX: usize = 1024;
-/// Work without one of these sets no name, and changes no prepared statement.
+/// A text without any of these sets no reserved name, and changes no prepared statement.
 const MAY_MATTER: [&str; 6] = ["set", "&", "execute", "prepare", "deallocate", "discard"];
 
 const BOOL: u32 = 16;
@@ -427,9 +432,9 @@ const TEXT: u32 = 25;
 const UNKNOWN: u32 = 705;
 const VARCHAR: u32 = 1043;
 
-/// At least so many statements are remembered. Of more, the oldest ones count as work.
+/// At least this many statements are remembered. Beyond that, the oldest ones are forgotten and count as work.
 const PREPARED_MAX: usize = 1000;
-/// The answers to so many Parse messages overflow the buffer in which the server holds answers back.
+/// The responses to this many Parse messages overflow the server's send buffer, so the server has to send some.
 const UNCONFIRMED_MAX: usize = 10_000;
 const TOO_MANY: MalformedError = MalformedError(
     "the session has more than 2000 prepared statements that set settings; send them without preparing",

@@ -1,5 +1,5 @@
-//! The protocol of PostgreSQL, versions 3.0 to 3.2: the first packet of a connection, and the messages after
-//! it.
+//! The codec for PostgreSQL's frontend/backend protocol, versions 3.0 to 3.2. This file has the message framing and the
+//! gate's error messages. `startup.rs` reads the first packet of a connection, which has another form.
 
 mod command;
 mod conversation;
@@ -25,7 +25,7 @@ use crate::base::Reason;
 #[doc(hidden)]
 pub use crate::released::names::wire::postgres::*;
 
-/// The type of a message and its length take so many bytes.
+/// The size of a message's header, which has its type and its length.
 pub const HEADER: usize = 5;
 
 /// The type of the message at the start of `bytes`, and its length with the header. `None` if the header has

@@ -1,8 +1,10 @@
-//! Finds the messages of a pipeline that may commit: a Query, a FunctionCall, the end of a COPY, a Sync outside a
-//! transaction block, and the Execute of any statement that is not *plain*.
+//! Finds the messages that may commit when a PostgreSQL client pipelines its requests. These are a Query, a
+//! FunctionCall, the end of a COPY, a Sync outside a transaction block, and the Execute of any statement that is
+//! not *plain*. A plain statement, such as `INSERT`, neither begins nor ends a transaction.
 //!
-//! If each of them waits for the earlier answers, a lost connection leaves at most one request that can take effect.
-//! The server may run the plain statements that it has got, but rolls them back.
+//! The gate holds each such message back until the earlier responses have come. A lost connection then leaves at
+//! most one request that can take effect. The server may still run the plain statements that it has received, but
+//! rolls them back.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -18,7 +20,7 @@ pub(crate) struct PostgresPipeline {
     unnamed: CommitEffect,
     /// The named statements that are not plain. SQL's `PREPARE` makes only plain ones.
     named: Vec<(NameHash, CommitEffect)>,
-    /// There were more of them than can be kept.
+    /// There were more such statements than `named` can hold, so every named statement may commit.
     has_overflowed: bool,
     /// The portal of the last Bind. Any other one may commit.
     portal: (NameHash, CommitEffect),
@@ -39,7 +41,7 @@ enum CommitEffect {
 enum TransactionBlock {
     #[default]
     Unknown,
-    /// An error may make it skip the `BEGIN`, but then it also skips the rest of this batch.
+    /// A `BEGIN` was sent since the last Sync. An error may make the server skip it, but then it skips the rest too.
     InThisBatch,
     Open,
 }
@@ -66,7 +68,8 @@ impl PostgresPipeline {
         }
     }
 
-    /// Call this before the conversation notes the piece. A first piece has the names of its message.
+    /// Records a piece that goes to the server. Call this before the conversation records it. The first piece of a
+    /// message must contain the message's names.
     #[inline]
     pub fn record_sent(&mut self, piece: &[u8], conversation: &PostgresConversation) {
         if conversation.is_sending() {
@@ -144,7 +147,7 @@ impl PostgresPipeline {
 }
 
 impl CommitEffect {
-    /// The server takes only one statement in a Parse.
+    /// Classifies the text of a Parse by its first word. The server accepts only one statement there.
     fn of(text: &[u8]) -> CommitEffect {
         let word = first_word(text);
         let is_among = |words: &[&str]| words.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));

@@ -1,13 +1,16 @@
-//! Finds the statements in a text of PostgreSQL's SQL that set one of the gate's names.
+//! Scans PostgreSQL's SQL for statements that set a *reserved name*: a setting from which the gate reads tokens or
+//! resources, such as `fencegate.token`. A client that sets one believes that it has presented a token, so the gate
+//! must find every spelling.
 //!
-//! The body of a routine or of a `DO` block is a string, so nothing is found in it. A view or a `BEGIN ATOMIC` body is
-//! no string. If it sets one of the names, its definition is refused, and has to go to the server directly.
+//! The body of a routine or of a `DO` block is a string, so nothing is found in it. A view or a `BEGIN ATOMIC` body
+//! is not a string. If it sets a reserved name, its definition is refused, and has to be sent to the server
+//! directly.
 
 use super::lexer::{PostgresLexeme, PostgresLexer, StringEscapes, resolve_unicode};
 use crate::wire::MalformedError;
 use crate::wire::sql::{ReservedNames, StringSyntax};
 
-/// A statement that gives one of the gate's names a value.
+/// A statement that assigns a value to a reserved name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SettingAssignment {
     /// The name, in lower case.
@@ -54,7 +57,7 @@ pub enum ScanFinding {
     TakesName(u64),
     /// It is `PREPARE` with this name. The statement sets a name that can depend on the parameters.
     Prepares(Vec<u8>, u64),
-    /// It is `EXECUTE` with this name. One of the gate's names may be among its strings.
+    /// It is `EXECUTE` with this name. The second field is a string among its arguments that may be a reserved name.
     Executes(Vec<u8>, Option<Vec<u8>>),
     /// It removes the prepared statement with this name, or all of them.
     Releases(Option<Vec<u8>>),
@@ -65,7 +68,7 @@ pub enum ScanFinding {
 /// The state between two pieces of one text.
 #[derive(Clone, Debug, Default)]
 pub struct PostgresScanner {
-    /// The text has a statement that is not an assignment to one of the gate's names.
+    /// The text has a statement that is not an assignment to a reserved name.
     pub has_others: bool,
     /// It has a statement that is neither `SET` nor `RESET`.
     has_work: bool,
@@ -87,7 +90,7 @@ struct PostgresScanState {
     parameters: u64,
     /// It sets a name that only the server can compute.
     computes_name: bool,
-    /// A string that may become one of the gate's names.
+    /// A string that may become a reserved name.
     mention: Option<Vec<u8>>,
     executes: Option<Vec<u8>>,
 }
@@ -148,7 +151,7 @@ impl PostgresScanner {
         Ok(())
     }
 
-    /// The text has ended. If it ends inside a string or a comment, the server runs nothing of it.
+    /// Ends the text. If it ends inside a string or a comment, the server runs nothing of it.
     pub fn finish(
         &mut self,
         names: &ReservedNames,
@@ -462,5 +465,5 @@ const HAVE_SETTINGS: [&str; 7] = [
     "procedure",
     "routine",
 ];
-/// So many lexemes of a statement are kept.
+/// The most lexemes of a statement that are kept.
 const ITEMS_MAX: usize = 32;

@@ -1,4 +1,6 @@
-//! The first packet of a connection. It has a length and a code, but no type.
+//! Parses and rewrites the first packet of a PostgreSQL connection, which has a length and a code, but no type
+//! byte. A startup packet names the user and the database, and its `options` can carry the token. The gate must
+//! read these exactly as the server does, so it refuses ambiguous forms.
 
 use crate::wire::MalformedError;
 use crate::wire::sql::is_space;

@@ -1,7 +1,9 @@
-//! Reads a client's messages before they go to the server, and says which of the gate's names they set.
+//! Inspects the messages of a PostgreSQL client before they go to the server. It reports which *reserved names*
+//! they set: the settings from which the gate reads tokens or resources, such as `fencegate.token`.
 //!
 //! A Query assigns its values at once. The text of a Parse assigns them with each Bind, so such statements are
-//! remembered. A long message is read in pieces, and its last piece is read before the server gets it.
+//! remembered. A long message is read in pieces. Its last piece is read before the server gets it, so the gate can
+//! still stop it.
 
 mod prepared;
 
@@ -14,10 +16,11 @@ use crate::wire::MalformedError;
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::sql::{ClientEncoding, ReservedNames, StringSyntax, begins_with};
 
-/// What the statements of one session have to do with the gate's names.
+/// Scans the messages of one session for reserved names.
 #[derive(Clone, Debug, Default)]
 pub struct PostgresStatements {
-    /// The first one reads the text as the server has announced. Others read it in the other possible ways.
+    /// The first scanner uses the string syntax that the server has announced. The others try every other syntax,
+    /// while a change may be pending.
     scanners: Vec<PostgresScanner>,
     /// The text whose rest is still to come.
     text: Option<PendingText>,
@@ -31,7 +34,7 @@ pub struct PostgresStatements {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct PostgresScanResult {
-    /// The values that it gives the gate's names, in order.
+    /// The values that it assigns to reserved names, in order.
     pub assignments: Vec<SettingAssignment>,
     /// What else it does.
     pub effect: MessageEffect,
@@ -58,8 +61,8 @@ enum PendingText {
 }
 
 impl PostgresStatements {
-    /// Reads the piece that [`SqlConversation::peek`] has found, before the conversation notes it. `None` if more
-    /// of the message has to come first. The first piece of a message may be read more than once.
+    /// Reads the piece that [`SqlConversation::peek`] has found, before the conversation records it. `None` if more of the
+    /// message has to arrive first. The first piece of a message may be read more than once.
     ///
     /// # Errors
     /// The gate can't tell what the message sets.
@@ -164,8 +167,8 @@ impl PostgresStatements {
         self.read_text(body, names, true)
     }
 
-    /// False for most statements, which then need no scanner. `RESET`, `set_config` and `pg_settings` contain
-    /// `set`, unless they are written with `U&`.
+    /// A quick test whether a text needs the scanner. It is false for most statements. `RESET`, `set_config` and
+    /// `pg_settings` all contain `set`, unless they are written with `U&`.
     fn may_matter(&self, sql: &[u8]) -> bool {
         let matters = |at: usize| sql[at] == b'&' || begins_with(&sql[at..], b"set");
         !self.prepared.is_empty() || memchr3_iter(b's', b'S', b'&', sql).any(matters)
@@ -362,9 +365,9 @@ pub(super) fn take_name<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(truncate_name(&body.split_off(..=len)?[..len]))
 }
 
-/// A text is read once it has come whole, or so many bytes of it have.
+/// A text is read once it is complete, or once this many bytes of it have arrived.
 const START_MAX: usize = 8 * 1024;
-/// A parameter that can be the name of a setting must end within so many bytes.
+/// A parameter that can be the name of a setting must end within this many bytes.
 const VALUES_MAX: usize = 1024 * 1024;
 /// The OID of the function `set_config`.
 pub(super) const SET_CONFIG: u32 = 2078;

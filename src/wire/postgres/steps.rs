@@ -1,5 +1,6 @@
-//! Recognises PostgreSQL's transaction control, its settings, and the statements with which drivers and pools open,
-//! check and reset a connection.
+//! Reduces PostgreSQL statements to *steps* (see `wire/steps.rs`), for rules with `scope: transaction`. It
+//! recognises transaction control, settings, and the statements with which drivers and pools open, check and reset
+//! a connection. These need no token. Every other statement counts as *work*, which may write.
 
 use std::sync::LazyLock;
 
@@ -26,7 +27,7 @@ pub(super) fn recognise<'a>(
     (steps, work)
 }
 
-/// See [`blank_markers`]. The marker is the schema in `fencegate.set_config('NAME', …)`, with one of the gate's names.
+/// See [`blank_markers`]. The marker is the schema in `fencegate.set_config('NAME', …)`, with a reserved name.
 pub(super) fn without_markers(
     sql: &[u8],
     syntax: StringSyntax,
@@ -92,7 +93,7 @@ fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlSt
         .or_else(|| Some(vec![more.step(items)?]))
 }
 
-/// What follows `COMMIT` or `ROLLBACK`.
+/// The steps of a `COMMIT` or `ROLLBACK`. `rest` is what follows the keyword.
 fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     let _is_wordy = eat(&mut rest, &["work"]) || eat(&mut rest, &["transaction"]);
     if step == SqlStep::Rollback && eat(&mut rest, &["to"]) {
@@ -107,7 +108,7 @@ fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     })
 }
 
-/// What follows `SET` or `RESET`. Neither can have an expression.
+/// The steps of a `SET` or `RESET`. `rest` is what follows the keyword, and can't contain an expression.
 fn set(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     if rest.iter().any(|item| item.is("uescape")) {
         return None;
@@ -143,7 +144,7 @@ fn set(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     })])
 }
 
-/// What follows `SELECT`, if it is nothing but calls of `set_config`.
+/// The steps of a `SELECT` that consists only of calls of `set_config`. `rest` is what follows the keyword.
 fn set_configs(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     let mut steps = vec![SqlStep::Read];
     loop {

@@ -1,4 +1,5 @@
-//! The PROXY header against another implementation, against every split, and against what is malformed.
+//! Tests the PROXY header's codec against another implementation, with every split of the bytes, and with malformed
+//! input.
 
 use proxy_header::{ParseConfig, ProxiedAddress, Tlv};
 
@@ -184,7 +185,7 @@ fn lengths_that_do_not_fit_are_malformed() {
     );
     refused(&with_length(13));
     assert!(ProxyHeader::parse(&with_length(12), MAX).unwrap().is_some());
-    // By its length alone, before it is there.
+    // The header is refused by its length alone, before the rest has arrived.
     let (_, len) = ProxyHeader::parse(&bytes, bytes.len()).unwrap().unwrap();
     assert_eq!(len, bytes.len());
     ProxyHeader::parse(&bytes[..16], bytes.len() - 1).unwrap_err();

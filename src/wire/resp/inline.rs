@@ -1,5 +1,5 @@
-//! Commands as a person types them: words with spaces between, quoted where needed. They are split as Redis
-//! splits them.
+//! Splits an *inline command* of Redis into words. That is a line as a person types it, with spaces between the
+//! words and quotes where needed. The splitting follows Redis's own, so that a client's command keeps its meaning.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ pub(super) fn split(line: &[u8], text: &mut Vec<u8>, words: &mut Vec<Range<usize
     Ok(())
 }
 
-/// A space as C has it: with the vertical tab, which Rust leaves out.
+/// Whether C's `isspace` accepts this byte. Unlike Rust's function, it includes the vertical tab.
 fn is_space(byte: u8) -> bool {
     byte.is_ascii_whitespace() || byte == 0x0b
 }

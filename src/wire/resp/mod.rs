@@ -1,5 +1,5 @@
-//! RESP, the protocol of Redis, in versions 2 and 3: commands as clients send them ([`CommandParser`]), where each
-//! reply of the server ends ([`ReplyParser`]), and small replies as values ([`RespValue`]).
+//! The codec for RESP, the protocol of Redis, in versions 2 and 3. [`CommandParser`] parses the commands of a client.
+//! [`ReplyParser`] finds the end of each reply of the server. [`RespValue`] decodes small replies.
 //!
 //! The result is the same however the bytes are split. The readers are at least as strict as Redis: bytes
 //! that Redis could read in another way are a [`RespError`], after which the connection has to be closed.
@@ -22,7 +22,7 @@ pub use self::write::{write_command, write_error};
 #[doc(hidden)]
 pub use crate::released::names::wire::resp::*;
 
-/// The bytes are not RESP, or pass a bound. The texts are those of Redis, as far as Redis has one.
+/// The bytes are not RESP, or exceed a limit. The texts are those of Redis, where Redis has one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RespError {
     /// A command that is typed as a line, and too long for that.

@@ -1,5 +1,6 @@
-//! Where each reply of the server ends. Replies are not kept: only the first bytes are, which tell an error,
-//! a push or a message to a subscriber.
+//! A streaming parser that finds where each reply of a Redis server ends. The gate needs this to pair replies with
+//! commands, and so to know when a write has finished. It keeps only the first bytes of a reply, which are enough
+//! to recognise an error, a push or a message to a subscriber.
 
 use smallvec::SmallVec;
 
@@ -43,7 +44,7 @@ enum ReplyParserState {
     Text(u64),
 }
 
-/// What is known of a reply.
+/// The few facts that the parser keeps about a reply.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplySummary {
     /// Its first bytes, without those of an attribute.
@@ -54,7 +55,7 @@ pub struct ReplySummary {
 }
 
 const HEAD_BYTES_MAX: usize = 64;
-/// So much of an error is enough for [`ReplySummary::breaks_off`].
+/// This many bytes of an error are enough for [`ReplySummary::breaks_off`].
 const ERROR_BYTES_MAX: usize = 256;
 /// Replies of Redis are never nested so deep, not even those of scripts: Lua's stack ends after 8000.
 const DEPTH_MAX: usize = 10_000;
@@ -69,7 +70,7 @@ impl ReplyParser {
         self.read_values(bytes, |_, _| {})
     }
 
-    /// The same. For each value that begins, `begins` gets its index in `bytes`, and how many values are around it.
+    /// Like [`ReplyParser::read`]. For each value that begins, `begins` gets its index in `bytes` and its nesting depth.
     pub(super) fn read_values(
         &mut self,
         bytes: &[u8],
@@ -227,7 +228,7 @@ impl ReplyParser {
         }
     }
 
-    /// Notes that a value has ended, and so perhaps the values around it. True if the whole reply has ended.
+    /// Records that a value has ended, and so perhaps the values around it. True if the whole reply has ended.
     fn close(&mut self) -> Result<bool, RespError> {
         loop {
             if self.asides.last() == Some(&self.open.len()) {
@@ -281,7 +282,7 @@ pub fn short_reply(bytes: &[u8]) -> Option<usize> {
 }
 
 impl ReplySummary {
-    /// Its type.
+    /// The reply's type byte.
     #[must_use]
     pub fn kind(&self) -> u8 {
         self.head.first().copied().unwrap_or_default()
@@ -293,12 +294,13 @@ impl ReplySummary {
         matches!(self.kind(), b'-' | b'!')
     }
 
-    /// Whether it has an error with which the server stops waiting for a command that blocks, also as an element.
+    /// Whether the reply or one of its elements is an error with which the server aborts a blocking command.
     pub(crate) fn is_broken_off(&self) -> bool {
         self.is_broken_off
     }
 
-    /// Whether this is the text of such an error. The second one comes in a script or a transaction.
+    /// Whether this is the text of an error that aborts a blocking command. The error about a module's command
+    /// comes in a script or a transaction.
     pub(crate) fn breaks_off(error: &[u8]) -> bool {
         const OF_MODULE: &[u8] = b"ERR Blocking module command";
         // Redis 6 puts the script's name and line before the error.
@@ -320,7 +322,7 @@ impl ReplySummary {
         self.head.starts_with(bytes)
     }
 
-    /// The last integer in it. In the answer to a SUBSCRIBE this is the number of subscriptions.
+    /// The last integer in it. In the response to a SUBSCRIBE this is the number of subscriptions.
     #[must_use]
     pub fn integer(&self) -> Option<i64> {
         self.integer

@@ -1,4 +1,5 @@
-//! Commands as they come from a client: arrays of bulk strings, or lines.
+//! A streaming parser for the commands of a Redis client. A command is an array of bulk strings, or an inline
+//! command (one line of text). Its *words* are its name and its arguments.
 //!
 //! A command that fits the buffer is read whole. A command with a value that is too large for the buffer is
 //! read as far as it has come ([`CommandParser::known`]), and then followed to its end without being kept
@@ -50,7 +51,7 @@ enum CommandParserState {
 pub enum CommandStatus {
     /// Not all of a command yet.
     More,
-    /// An empty command of this many bytes.
+    /// An empty command of this many bytes, which runs nothing.
     Nothing(usize),
     /// A command of this many bytes. [`CommandParser::words`] gives its words.
     Command(usize),
@@ -61,7 +62,7 @@ pub enum CommandStatus {
 pub struct PartialCommand {
     /// How many words it has.
     pub count: usize,
-    /// How many of them have come.
+    /// How many of them have arrived.
     pub come: usize,
 }
 
@@ -151,8 +152,8 @@ impl CommandParser {
         Some(self.at)
     }
 
-    /// The length of the array that [`CommandParser::read`] would find whole, what `classify` says about its first word, and its second
-    /// word. `None` proves nothing.
+    /// Peeks at a complete array without changing the parser's state. Returns its length, the result of `classify` for
+    /// its first word, and its second word. After `None`, only [`CommandParser::read`] can tell what the buffer holds.
     #[inline(always)] // each command of a pipeline comes here
     pub(crate) fn peek_command<'b, T>(
         &self,

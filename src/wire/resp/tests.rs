@@ -1,4 +1,4 @@
-//! The codec against what Redis does, in one piece and in every two.
+//! Tests the RESP codec against the behaviour of Redis, with the input in one piece and split at every position.
 
 use super::{
     CommandParser, CommandStatus, ReplyParser, RespError, RespValue, short_reply, write_command, write_error,

@@ -1,4 +1,5 @@
-//! Small replies as values. The gate reads the answers to its own commands with them.
+//! Decodes a small, complete Redis reply into a tree of values. fencegate uses this for the replies to its own
+//! commands. The replies to a client's commands are only scanned (see `reply.rs`).
 
 use super::{RespError, number};
 
@@ -11,7 +12,7 @@ pub enum RespValue {
     Error(Vec<u8>),
     /// An integer.
     Integer(i64),
-    /// An array, a set, or a push; of a map its keys and values in turn.
+    /// An array, a set, a push or a map. In a map, keys and values alternate.
     List(Vec<RespValue>),
     /// Nothing, or a value of a type that the gate never asks for.
     Null,

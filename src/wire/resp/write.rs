@@ -1,4 +1,4 @@
-//! Writing commands and errors.
+//! Encodes Redis (RESP) messages: commands for a server, and error replies for a client.
 
 use std::io::Write as _;
 

@@ -1,4 +1,4 @@
-//! Checks of a body, for requests and for answers: it reads the same in one piece and in several, a simple
+//! Checks of a body, for requests and for responses: it reads the same in one piece and in several, a simple
 //! second reader finds the same payload, and the body that is written again ends at the right place.
 
 use fencegate::wire::http1::{

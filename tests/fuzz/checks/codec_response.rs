@@ -1,5 +1,5 @@
 //! Answers: any bytes, in any pieces, are read for several methods and written to clients of both versions. A
-//! client that knows only RFC 9112 reads the same answer as the codec has written.
+//! client that knows only RFC 9112 reads the same response as the codec has written.
 
 use fencegate::wire::http1::{
     BodyFraming, HeaderStorage, HttpVersion, ResponseHead, ResponseOptions, find_head_end, parse_response,
@@ -14,7 +14,7 @@ use super::{Draw, shown};
 /// Later answers of the same connection are not checked. Interim answers count too.
 const RESPONSES_MAX: usize = 4;
 
-/// The input is everything that a backend sends. It is checked as the answer to each of these methods.
+/// The input is everything that a backend sends. It is checked as the response to each of these methods.
 pub fn check(data: &[u8]) {
     for method in ["GET", "HEAD", "PUT"] {
         let mut draw = Draw::of(data);
@@ -98,7 +98,7 @@ fn framing(framing: BodyFraming) -> Body {
     }
 }
 
-/// The head that goes to the client is the same answer, and the codec reads it back with the same result. Its
+/// The head that goes to the client is the same response, and the codec reads it back with the same result. Its
 /// body ends as `options` say.
 fn check_written(head: &ResponseHead<'_, '_>, received: &PlainHead, method: &str, options: ResponseOptions) {
     let mut out = vec![];

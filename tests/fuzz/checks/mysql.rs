@@ -1,5 +1,5 @@
 //! MySQL: a session reads the same at every split. A greeting or a login that is written again reads the
-//! same. With a model of the server, the conversation is idle exactly when an answer has come whole.
+//! same. With a model of the server, the conversation is idle exactly when a response has come whole.
 //! The same name is found in a command wherever it is split.
 
 use fencegate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};

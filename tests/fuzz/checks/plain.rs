@@ -89,7 +89,7 @@ impl PlainHead {
         self.framing(Body::None)
     }
 
-    /// How an answer's body ends.
+    /// How a response's body ends.
     pub fn response_body(&self, method: &str, status: u16) -> Option<Body> {
         let framing = self.framing(Body::UntilClose)?;
         let bodiless = method == "HEAD" || status < 200 || status == 204 || status == 304;

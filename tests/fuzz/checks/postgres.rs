@@ -71,7 +71,7 @@ fn only_the_token_changes(before: &StartupMessage) {
     assert_eq!(split(&after), (vec![token], split(before).1));
 }
 
-/// The client sends any messages at any time, and the server's answers arrive in pieces.
+/// The client sends any messages at any time, and the server's responses arrive in pieces.
 fn talk_to_model(draw: &mut Draw) {
     let (mut conversation, mut server, mut inbox) =
         (PostgresConversation::default(), Server::default(), vec![]);

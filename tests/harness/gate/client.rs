@@ -38,7 +38,7 @@ impl Reply {
             .unwrap_or_else(|error| panic!("{error}: {}", String::from_utf8_lossy(&self.body)))
     }
 
-    /// Asserts the status and the refusal's reason. On a failure, it prints the whole answer.
+    /// Asserts the status and the refusal's reason. On a failure, it prints the whole response.
     #[track_caller]
     pub fn is(&self, status: u16, reason: &str) -> &Self {
         assert!(
@@ -133,13 +133,13 @@ impl Conn {
         self
     }
 
-    /// Reads the answer to any request but HEAD.
+    /// Reads the response to any request but HEAD.
     #[track_caller]
     pub fn reply(&mut self) -> Reply {
         self.try_reply(false).unwrap()
     }
 
-    /// Reads the answer to a HEAD request, which has no body.
+    /// Reads the response to a HEAD request, which has no body.
     #[track_caller]
     pub fn reply_to_head(&mut self) -> Reply {
         self.try_reply(true).unwrap()
@@ -365,7 +365,7 @@ impl Ask {
             .iter()
             .any(|(name, _)| name.starts_with("x-stub-") && name.ends_with("hold"))
         {
-            // The answer comes only after many other steps of the test, each with its own patience.
+            // The response comes only after many other steps of the test, each with its own patience.
             conn.timeout(super::HOLD_MAX);
         }
         conn.try_send(self.bytes())?;

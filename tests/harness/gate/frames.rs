@@ -38,7 +38,7 @@ pub struct Frame {
 pub enum Outcome {
     /// A complete answer: its status and its body.
     Answered(u16, String),
-    /// RST_STREAM with this code. The status is there if an answer had begun.
+    /// RST_STREAM with this code. The status is there if a response had begun.
     Reset(u32, Option<u16>),
     /// The connection has ended. The code is that of the GOAWAY frame, if one came.
     Closed(Option<u32>),

@@ -1,8 +1,8 @@
 //! A translator in front of the gate: the tests' HTTP/1.1 requests reach the gate as HTTP/2.
 //! `FENCEGATE_FRONT=h2` turns it on for all tests of a run, except for those in [`HTTP_1_ONLY`].
 //!
-//! The translator passes on heads and pieces of bodies as they come. If an answer comes before the request
-//! has ended, it closes the client's connection after the answer. If the gate resets a stream, it resets the
+//! The translator passes on heads and pieces of bodies as they come. If a response comes before the request
+//! has ended, it closes the client's connection after the response. If the gate resets a stream, it resets the
 //! client's connection, and the other way round.
 
 use std::future::{Future, poll_fn};
@@ -174,7 +174,7 @@ async fn serve(mut client: TcpStream, link: Arc<Link>) {
             }
         }
     }
-    // Wait until the client has closed, so that a reset can't destroy the answer.
+    // Wait until the client has closed, so that a reset can't destroy the response.
     let _gone_by_now = client.shutdown().await;
     let drain = async { while client.read(&mut [0; 64 * 1024]).await.is_ok_and(|read| read > 0) {} };
     let _long_enough = tokio::time::timeout(Duration::from_secs(10), drain).await;
@@ -214,7 +214,7 @@ async fn upload(mut reader: Reader<'_, '_>, mut send: SendStream<Bytes>, head: &
             Ok(Some(trailers)) => drop(send.send_trailers(trailers)),
             Ok(None) => drop(send.send_data(Bytes::new(), true)),
             Err(Ended::ByClient) => return,
-            // The answer of the gate tells the client.
+            // The response of the gate tells the client.
             Err(Ended::ByGate) => std::future::pending().await,
         }
         sent.store(true, Ordering::Relaxed);
@@ -263,7 +263,7 @@ async fn download(
     Ok(if close { Next::Close } else { Next::Request })
 }
 
-/// Passes the answer's body on. False if the client has disconnected.
+/// Passes the response's body on. False if the client has disconnected.
 async fn relay(body: &mut RecvStream, write: &mut WriteHalf<'_>, chunked: bool) -> Result<bool, h2::Error> {
     while let Some(piece) = body.data().await {
         let piece = piece?;

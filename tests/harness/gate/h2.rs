@@ -128,7 +128,7 @@ fn request(ask: &Ask) -> Request<()> {
     request.body(()).unwrap()
 }
 
-/// A request whose answer has not been read yet.
+/// A request whose response has not been read yet.
 pub struct Exchange {
     send: SendStream<Bytes>,
     response: ResponseFuture,
@@ -137,7 +137,7 @@ pub struct Exchange {
 impl Exchange {
     /// Queues a piece of the body, and does not wait for flow control.
     pub fn offer(&mut self, piece: impl Into<Bytes>, last: bool) {
-        // If the gate has reset the stream, the answer explains it better than this error.
+        // If the gate has reset the stream, the response explains it better than this error.
         let _told_by_the_response = self.send.send_data(piece.into(), last);
     }
 
@@ -189,7 +189,7 @@ impl Exchange {
         wait(self.read())
     }
 
-    /// Waits for the answer's head. The caller reads the body.
+    /// Waits for the response's head. The caller reads the body.
     #[track_caller]
     pub fn head(self) -> (Reply, RecvStream, SendStream<Bytes>) {
         let Exchange { send, response } = self;

@@ -109,7 +109,7 @@ fn read_line(reader: &mut impl BufRead) -> io::Result<String> {
     }
 }
 
-/// An answer without a body.
+/// A response without a body.
 pub const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
 
 /// A backend that runs a function of the test for each connection. The function gets the connection's number,
@@ -142,7 +142,7 @@ impl RawBackend {
         RawBackend { port, connections }
     }
 
-    /// A backend that sends this answer to every request. The receiver gets all requests with their bodies.
+    /// A backend that sends this response to every request. The receiver gets all requests with their bodies.
     pub fn answering(response: impl Into<Vec<u8>>) -> (RawBackend, Receiver<(Request, Vec<u8>)>) {
         let (sender, received) = channel();
         let response = response.into();

@@ -3,8 +3,8 @@
 //!
 //! - `x-stub-delay: SECONDS`: apply the request only after this time.
 //! - `x-stub-hold: NAME`: apply the request only after the test has released NAME.
-//! - `x-stub-answer-delay`, `x-stub-answer-hold`: apply the request at once, and delay only the answer.
-//! - `x-stub-body-hold: NAME`: send half of the answer's body, and the rest after NAME has been released.
+//! - `x-stub-answer-delay`, `x-stub-answer-hold`: apply the request at once, and delay only the response.
+//! - `x-stub-body-hold: NAME`: send half of the response's body, and the rest after NAME has been released.
 //! - `x-stub-answer-size: BYTES`: send a body of this size.
 //! - `x-stub-drop: late`: close the connection at once, and apply the request after the delay or the hold.
 //! - `x-stub-drop: never`: close the connection at once, and never apply the request.

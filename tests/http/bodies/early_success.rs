@@ -15,7 +15,7 @@ fn assert_no_success(reply: &Reply) {
     assert_eq!(reply.is(502, "upstream-failed").json()["applied"], "unknown");
 }
 
-/// The gate should see the store's answer before the client's next bytes.
+/// The gate should see the store's response before the client's next bytes.
 fn let_the_response_arrive() {
     std::thread::sleep(Duration::from_millis(200));
 }
@@ -89,7 +89,7 @@ fn a_success_stands_if_only_framing_follows() {
             .unwrap();
         let_the_response_arrive();
         client.send(rest);
-        // This store ends its answer only after the last chunk.
+        // This store ends its response only after the last chunk.
         assert!(
             BufReader::new(&store)
                 .lines()
@@ -119,7 +119,7 @@ fn a_success_fails_if_data_comes_with_the_end() {
         client.send(head("POST", "/orders/1", Some(33), length, &fields) + first);
         let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
         store.write_all(STREAMED).unwrap();
-        // The 100 shows that the gate has read the answer.
+        // The 100 shows that the gate has read the response.
         client.read_head().unwrap();
         assert_no_success(&client.send(rest).reply());
     }

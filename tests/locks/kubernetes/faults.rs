@@ -31,7 +31,7 @@ enum Fault {
     Silent,
     /// The server doesn't see the write.
     Status(u16),
-    /// The answer is changed.
+    /// The response is changed.
     Edit(fn(&mut Value)),
 }
 

@@ -264,7 +264,7 @@ fn assert_outlasts_limits(database: &Database, disturb: &[&dyn Fn()]) {
     assert!(waiter.number() > before);
 }
 
-/// Each answer of the server comes so late.
+/// Each response of the server comes so late.
 fn assert_works_from_afar(database: &Database, options: &str, delay: Duration) {
     let network = Forwarder::before(database.port());
     network.set(Mode::LateResponses(delay));

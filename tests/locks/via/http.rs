@@ -86,7 +86,7 @@ fn answers_are_matched_with_their_requests_byte_by_byte_with_a_stub_gate() {
         let mut conn = Conn::open(held.port);
         let all: Vec<_> = harmless.iter().chain(more).map(|ask| ask.bytes()).collect();
         conn.send(all.concat()).reply_to_head();
-        // The client leaves with answers that it hasn't read.
+        // The client leaves with responses that it hasn't read.
         drop(conn);
         assert_ends(held.end(), code, text);
     }

@@ -19,7 +19,7 @@ pub enum Mutant {
     SkipsCommitPoint,
     /// S5: the socket has accepted the last byte, but the shell treats it as not sent.
     CompleteWriteCountsAsShort,
-    /// S6: a write with a lost answer counts as settled at once.
+    /// S6: a write with a lost response counts as settled at once.
     DoubtEndsAtOnce,
     /// S6: the time in doubt is one tick too short.
     DoubtEndsEarly,

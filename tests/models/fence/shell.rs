@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    /// The answer is lost. From now on the write is in doubt.
+    /// The response is lost. From now on the write is in doubt.
     pub fn lose_answer(&self, state: &mut State, at: usize) {
         let settle_after = self.settle_after(state.run);
         lose_connection(state, at, settle_after);

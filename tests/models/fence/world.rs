@@ -230,7 +230,7 @@ pub struct Flight {
     pub phase: Phase,
     /// The fences whose doors count it. One bit for each fence.
     pub counted: u8,
-    /// Truth: the whole request was sent, and has no answer yet.
+    /// Truth: the whole request was sent, and has no response yet.
     pub sent: Option<Sent>,
 }
 
@@ -246,7 +246,7 @@ pub enum Phase {
     },
     /// It is being sent, except for the last piece, which the gate holds back.
     Admitted,
-    /// It has passed its commit point, and waits for the answer.
+    /// It has passed its commit point, and waits for the response.
     Committed,
     Ended(End),
 }

@@ -14,7 +14,7 @@ pub enum Rule {
     MarksRise,
     /// No mark changes while a run that has recorded no uses may still write.
     Hold,
-    /// A reset sets its own token, at most once. It has happened when the operator gets the answer.
+    /// A reset sets its own token, at most once. It has happened when the operator gets the response.
     ResetOnce,
     /// A reset undoes no change that came after its order, except for a raise that its gate had seen by then.
     ResetAsOrdered,

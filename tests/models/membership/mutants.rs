@@ -102,7 +102,7 @@ pub enum Mutant {
     SendsWithoutValidity,
     /// Time settles a gate although its session is alive.
     TimeOverridesProof,
-    /// The answer to a kill counts as proof.
+    /// The response to a kill counts as proof.
     TrustsAKill,
     /// A retired gate can record a session.
     RecordsWhileRetired,

@@ -62,7 +62,7 @@ impl World {
             && max_steps.all(|step| step.is_some_and(|step| token.0 > highest + u128::from(step)))
     }
 
-    /// Notes for each request that has no answer yet whether the store refuses it now.
+    /// Notes for each request that has no response yet whether the store refuses it now.
     pub fn note_refusable(&self, state: &mut State) {
         // Without a clock, no refusal can be too old.
         if self.faults.delays == 0 {

@@ -32,7 +32,7 @@ impl World {
                 flight.wait.is_woken = false;
                 flight.wait.is_registered = request.claims.map(|claim| claim.is_some());
             }
-            // The lock service says yes, and its answer wakes the request.
+            // The lock service says yes, and its response wakes the request.
             ArrivalOutcome::Unconfirmed(_) => {
                 flight.wait.is_confirmed = true;
                 flight.wait.is_woken = true;
@@ -139,7 +139,7 @@ impl World {
         }
     }
 
-    /// The answer to a write is lost.
+    /// The response to a write is lost.
     pub fn lose(&self, state: &mut State, at: usize) {
         state.flights[at].phase = Phase::InDoubt;
         let until = self.end_of_doubt();

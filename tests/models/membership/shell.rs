@@ -1,5 +1,5 @@
 //! The shell around the seats of one gate, as in `src/marks/ledger/etcd/all`: it takes the keeper's commands, sends the
-//! plans to the store, and passes on the answers and the news of wants.
+//! plans to the store, and passes on the responses and the news of wants.
 
 use crate::decide::membership::{
     GateId, JoinPurpose, LocalChange, Membership, PendingChange, PlanContext, PlannedOp, PlannedStep,
@@ -198,7 +198,7 @@ impl World {
         }
     }
 
-    /// The gate plans for these resources, and gets no answer.
+    /// The gate plans for these resources, and gets no response.
     pub fn time_out(&self, state: &mut State, gate: usize, resources: u8) {
         let transaction = self.transaction(state, gate, resources);
         self.fail_to_publish(state, &transaction);

@@ -29,11 +29,11 @@ pub enum Action {
     Reset(usize),
     /// The store carries out a gate's next transaction for these resources, which are given as bits.
     Transact(usize, u8),
-    /// The same transaction gets no answer.
+    /// The same transaction gets no response.
     TimeOut(usize, u8),
-    /// A slow answer of the store reaches its gate.
+    /// A slow response of the store reaches its gate.
     Receive(usize),
-    /// A transaction without an answer takes effect. With its index among the gate's late transactions.
+    /// A transaction without a response takes effect. With its index among the gate's late transactions.
     Land(usize, usize),
     /// The ledger of a single gate carries out the command with this index.
     StoreCommand(usize),

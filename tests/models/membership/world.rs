@@ -37,7 +37,7 @@ pub struct World {
     pub has_no_user: bool,
     /// A run that has recorded no uses may write until the first tick.
     pub is_held: bool,
-    /// Other steps come between a transaction and its answer.
+    /// Other steps come between a transaction and its response.
     pub has_slow_responses: bool,
     /// Other commands of the keeper overtake an announcement.
     pub has_slow_announcements: bool,
@@ -101,9 +101,9 @@ pub struct Reset {
 pub struct Faults {
     pub crashes: u8,
     pub wrong_retirements: u8,
-    /// The backend's answer to a write is lost.
+    /// The backend's response to a write is lost.
     pub lost_responses: u8,
-    /// A transaction gets no answer. It lands at once, late or never.
+    /// A transaction gets no response. It lands at once, late or never.
     pub store_failures: u8,
     /// A gate hears of a want that has gone.
     pub old_news: u8,
@@ -185,7 +185,7 @@ pub struct Gate {
     /// Commands that wait for the end of a transaction, each with its resource.
     pub commands: Vec<(usize, Command)>,
     pub announcements: Vec<(usize, MarkLevel)>,
-    /// The answer that is on its way from the store.
+    /// The response that is on its way from the store.
     pub response: Option<Response>,
     /// Transactions that were given up, and may still land.
     pub late: Vec<Transaction>,
@@ -362,7 +362,7 @@ pub enum Phase {
     New,
     Waiting,
     Sent,
-    /// Only for a write: no answer will come.
+    /// Only for a write: no response will come.
     InDoubt,
     Ended,
 }

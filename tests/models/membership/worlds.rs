@@ -113,7 +113,7 @@ pub fn first_token() -> World {
     }
 }
 
-/// Transactions get no answer, and land late.
+/// Transactions get no response, and land late.
 pub fn late_transactions() -> World {
     World {
         has_early_cleanup: true,

@@ -117,7 +117,7 @@ fn all_ends(world: &World, state: &State) -> bool {
 }
 
 impl World {
-    /// Whether every request, every raise and every reset has ended, and no instance waits for an answer.
+    /// Whether every request, every raise and every reset has ended, and no instance waits for a response.
     pub fn is_done(&self, state: &State) -> bool {
         let ended = |phase| matches!(phase, Phase::Ended(_));
         let rests = |term: &Term| !term.shutting_down && term.core.step() == FenceStep::Open;

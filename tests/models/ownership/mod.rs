@@ -4,7 +4,7 @@
 //! The model has no copy of this code: `term.rs` calls [`fencegate::decide::owner`], `shell.rs` calls
 //! [`fencegate::decide::fence`], and `truth.rs` judges both by the effects at the backend. Instances are paused,
 //! crash, or lose their connection to the store. Their clocks run at different speeds. Leases end early.
-//! Transactions execute late, without an answer, or never. Each rule is broken once (`mutants.rs`), and the
+//! Transactions execute late, without a response, or never. Each rule is broken once (`mutants.rs`), and the
 //! checker must find a counterexample. `FENCEGATE_LONG=1` explores larger worlds.
 
 mod checks;
@@ -32,7 +32,7 @@ fn is_long_run() -> bool {
     std::env::var_os("FENCEGATE_LONG").is_some_and(|value| value == "1")
 }
 
-/// An owner is paused, or the answers to its renewals are late. Its clock is slow, and the clock of the next
+/// An owner is paused, or the responses to its renewals are late. Its clock is slow, and the clock of the next
 /// owner is fast.
 fn lost_owner() -> World {
     World {
@@ -90,7 +90,7 @@ fn expire_and_go_on() -> World {
     }
 }
 
-/// Raises and a reset without an answer from the store.
+/// Raises and a reset without a response from the store.
 fn raises_without_responses() -> World {
     World {
         faults: Faults {
@@ -104,7 +104,7 @@ fn raises_without_responses() -> World {
     }
 }
 
-/// Raises without an answer, while the owner changes.
+/// Raises without a response, while the owner changes.
 fn raises_across_owners() -> World {
     World {
         faults: Faults {
@@ -118,7 +118,7 @@ fn raises_across_owners() -> World {
     }
 }
 
-/// A reset without an answer, while the owner changes.
+/// A reset without a response, while the owner changes.
 fn reset_across_owners() -> World {
     World {
         faults: Faults {

@@ -5,7 +5,7 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {
     // ---- staying the owner
-    /// The lease counts from the answer to a renewal, and not from its request.
+    /// The lease counts from the response to a renewal, and not from its request.
     ValidFromTheResponse,
     /// There is no margin for clocks with different speeds.
     NoMargin,
@@ -32,7 +32,7 @@ pub enum Mutant {
     TakesOverFromAnOwner,
     /// An instance takes over although the marker has changed since it was read.
     TakesOverAnotherMarker,
-    /// A take-over without an answer counts as successful.
+    /// A take-over without a response counts as successful.
     TimedOutTakeOverIsWon,
     /// The marks are read before the owner's key is written.
     MarksReadBefore,
@@ -44,7 +44,7 @@ pub enum Mutant {
     TrustsTheEndOfALease,
     /// An owner that stops says so for the owner before it too.
     OverlapIsNotInherited,
-    /// The wait counts from the request to take over, and not from its answer.
+    /// The wait counts from the request to take over, and not from its response.
     HoldCountsFromTheRequest,
     /// The wait is only the `settle_after` of the new owner.
     HoldOfThisConfigOnly,
@@ -60,9 +60,9 @@ pub enum Mutant {
     RaisesWithoutOwnerCompare,
     /// A raise doesn't compare the mark's revision.
     RaisesWithoutRevisionCompare,
-    /// A raise without an answer counts as done.
+    /// A raise without a response counts as done.
     TimedOutIsDone,
-    /// A raise without an answer counts as not done, and is forgotten.
+    /// A raise without a response counts as not done, and is forgotten.
     TimedOutIsForgotten,
     /// A refused raise counts as done.
     RefusedIsDone,

@@ -30,19 +30,19 @@ pub enum Action {
     TryTakeOver(usize),
     /// The transaction with this index of [`State::network`] reaches the store.
     Deliver(usize),
-    /// An instance gets the answer to its transaction.
+    /// An instance gets the response to its transaction.
     Reply(usize),
-    /// No answer came in time, and the instance reads the store again.
+    /// No response came in time, and the instance reads the store again.
     ReadAgain(usize),
-    /// No answer to a raise came in time, and the store can't be read.
+    /// No response to a raise came in time, and the store can't be read.
     GiveUpRaise(usize),
     /// The instance notices that its validity has ended.
     Expire(usize),
     /// The lease is renewed.
     Renew(usize),
-    /// The lease is renewed, but the answer is late.
+    /// The lease is renewed, but the response is late.
     RenewWithLateResponse(usize),
-    /// The late answer arrives.
+    /// The late response arrives.
     LateResponse(usize),
     /// The wait after a crash is over, and the instance writes this to the store.
     HoldIsOver(usize),

@@ -1,5 +1,5 @@
 //! The store: it executes transactions. A transaction may execute at any time after it was sent, even when no
-//! instance waits for its answer any more, or never.
+//! instance waits for its response any more, or never.
 
 use std::time::Duration;
 

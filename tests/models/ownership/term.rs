@@ -121,7 +121,7 @@ impl World {
     pub fn granted_ttl(&self) -> Duration {
         let ttl = self.ttl();
         if self.breaks(Mutant::NoMargin) {
-            ttl + margin(ttl) // cancels the margin that `Validity` subtracts
+            ttl + margin(ttl) // cancels the margin that `LeaseValidity` subtracts
         } else {
             ttl
         }
@@ -168,7 +168,7 @@ impl World {
         }
     }
 
-    /// A renewal with its answer. If the lease is gone, the tenure ends.
+    /// A renewal with its response. If the lease is gone, the tenure ends.
     pub fn renew(&self, state: &mut State, instance: usize) {
         if !self.send_renewal(state, instance) {
             return self.lose_term(state, instance);
@@ -191,7 +191,7 @@ impl World {
         }
     }
 
-    /// The answer to a renewal arrives.
+    /// The response to a renewal arrives.
     pub fn renewed(&self, state: &mut State, instance: usize) {
         let now = self.clock(state, instance);
         let term = owned(state, instance);
@@ -214,7 +214,7 @@ impl World {
 // ---- answers and timeouts
 
 impl World {
-    /// The answer to this instance's transaction arrives.
+    /// The response to this instance's transaction arrives.
     pub fn reply(&self, state: &mut State, instance: usize) {
         let transaction = take_awaited_transaction(state, instance);
         let outcome = transaction
@@ -241,7 +241,7 @@ impl World {
         }
     }
 
-    /// No answer came in time. The instance reads the store again, and decides by what it finds.
+    /// No response came in time. The instance reads the store again, and decides by what it finds.
     pub fn read_again(&self, state: &mut State, instance: usize) {
         let transaction = give_up(state, instance);
         let (owner, held) = (state.store.term(), state.store.held());
@@ -264,7 +264,7 @@ impl World {
         }
     }
 
-    /// No answer came in time, and the store can't be read. The fence learns that the result is unknown, and
+    /// No response came in time, and the store can't be read. The fence learns that the result is unknown, and
     /// tries again.
     pub fn give_up_raise(&self, state: &mut State, instance: usize) {
         let _transaction = give_up(state, instance);
@@ -361,7 +361,7 @@ impl World {
         state.instances[instance] = Instance::standby();
     }
 
-    /// The tenure is over for this instance. It resets all connections, and waits for no answers.
+    /// The tenure is over for this instance. It resets all connections, and waits for no responses.
     pub fn end_term(&self, state: &mut State, instance: usize) {
         for request in 0..state.flights.len() {
             if state.flights[request].phase.at() == Some(instance) {
@@ -398,7 +398,7 @@ impl World {
     }
 }
 
-/// The index of the transaction whose answer this instance waits for.
+/// The index of the transaction whose response this instance waits for.
 pub fn awaited_transaction(state: &State, instance: usize) -> Option<usize> {
     let mut network = state.network.iter();
     network.position(|transaction| transaction.instance == instance && !transaction.given_up)

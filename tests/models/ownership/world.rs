@@ -58,10 +58,10 @@ pub struct Faults {
     pub crashes: u8,
     /// An instance shuts down gracefully, and starts again.
     pub shutdowns: u8,
-    /// The answer to a transaction doesn't come in time. The transaction may have executed already, or
+    /// The response to a transaction doesn't come in time. The transaction may have executed already, or
     /// execute later.
     pub timeouts: u8,
-    /// The answer to a renewal is late.
+    /// The response to a renewal is late.
     pub late_renewals: u8,
     /// The leader of the store changes, and every lease starts again.
     pub lease_extensions: u8,
@@ -208,7 +208,7 @@ pub struct State {
     pub now: u8,
     pub store: Store,
     pub instances: SmallVec<[Instance; 3]>,
-    /// Transactions that were sent, and whose answers haven't arrived.
+    /// Transactions that were sent, and whose responses haven't arrived.
     pub network: SmallVec<[Transaction; 3]>,
     /// One for each of [`World::requests`], in the same order.
     pub flights: SmallVec<[Flight; 4]>,
@@ -255,14 +255,14 @@ pub struct OwnerKey {
     pub lease_end: u8,
 }
 
-/// A transaction on its way to the store, or its answer on the way back.
+/// A transaction on its way to the store, or its response on the way back.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Transaction {
     pub instance: usize,
     pub operation: Operation,
     /// The result at the store. The instance doesn't know it yet.
     pub outcome: Option<Outcome>,
-    /// The instance doesn't wait for the answer any more. The transaction may still execute.
+    /// The instance doesn't wait for the response any more. The transaction may still execute.
     pub given_up: bool,
 }
 
@@ -332,7 +332,7 @@ pub enum Role {
     Owner(Box<Term>),
 }
 
-/// The data that a candidate needs when the answer arrives.
+/// The data that a candidate needs when the response arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Candidate {
     pub sent_at: Moment,
@@ -348,7 +348,7 @@ pub struct Candidate {
 pub struct Term {
     pub since: Revision,
     pub validity: LeaseValidity,
-    /// The time at which the last renewal was sent, if its answer hasn't arrived yet.
+    /// The time at which the last renewal was sent, if its response hasn't arrived yet.
     pub renewal: Option<Moment>,
     /// The end of the wait after a crash (S10).
     pub hold: Moment,

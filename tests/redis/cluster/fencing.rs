@@ -95,7 +95,7 @@ fn a_slot_that_moves_keeps_its_fence() {
     target.send_all(&transaction);
     assert_eq!(target.replies(5)[4], "[+OK y]");
 
-    // None of these answers has left a write in doubt.
+    // None of these responses has left a write in doubt.
     assert_eq!(all.holder(0, 34).ask("SET orders:{b} x"), ask);
     assert!(!all.gate.log().contains("doubt"), "{}", all.gate.log());
     target.send_all(&[&["ASKING", "SET orders:{b} z"], &transaction[..]].concat());

@@ -1,5 +1,5 @@
 //! Checks the effects at a Redis server and their order. The effects come from the server's own log of writes
-//! (`appendonly`). They are compared with the answers that the clients got.
+//! (`appendonly`). They are compared with the responses that the clients got.
 //!
 //! Each write adds a unique element `TOKEN-NUMBER` to a key `orders:RESOURCE…`. [`Outcome`] says what its
 //! client knows about it. [`check`] lists the rules.

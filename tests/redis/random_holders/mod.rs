@@ -1,6 +1,6 @@
 //! Random holders write through a Redis gate with pipelines, transactions, scripts and blocking pops.
 //! Meanwhile connections are delayed and cut, the server pauses, and the gate is killed. The effects at the
-//! server must match the answers that clients got, and the tokens on each resource must never get lower.
+//! server must match the responses that clients got, and the tokens on each resource must never get lower.
 //!
 //! `FENCEGATE_SEED` selects the random numbers, and `FENCEGATE_ROUNDS` the number of rounds.
 //! `FENCEGATE_LONG=1` makes the run long.

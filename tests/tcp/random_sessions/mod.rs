@@ -248,7 +248,7 @@ impl<'w> Session<'w> {
         }
     }
 
-    /// Ends the client's side, and reads the last answer of the backend.
+    /// Ends the client's side, and reads the last response of the backend.
     fn finish(&mut self, dice: &mut Dice) {
         if self.stream.shutdown(Shutdown::Write).is_err() {
             return;
@@ -309,7 +309,7 @@ fn cause_fault(what: u64, dice: &mut Dice, world: &World, gate: &mut Gate, relay
         }
         3 => relay.cut(1),
         4 => relay.cut(3),
-        // The data arrives after the gate was killed, or its answers never arrive.
+        // The data arrives after the gate was killed, or its responses never arrive.
         5 => {
             match dice.one_in(3) {
                 true => relay.hold(Way::Down, time),

@@ -63,7 +63,7 @@ impl Client {
             .or_else(|why| self.query("ROLLBACK").and(Err(why)))
     }
 
-    /// Each statement waits for the answer to the one before, as in an ORM.
+    /// Each statement waits for the response to the one before, as in an ORM.
     fn transact_in_postgres(&mut self, order: usize, token: usize) -> Outcome<()> {
         self.query("BEGIN")?;
         self.query(&format!(

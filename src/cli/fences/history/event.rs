@@ -1,4 +1,5 @@
-//! What a line of the log means for one resource.
+//! Turns a parsed log line into an event of one resource, for `fencegate fences history`: a raise, a reset, a
+//! refusal, or a gap in which the log may have missed a change of the mark.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -15,14 +16,14 @@ pub(super) struct HistoryEvent {
     /// The mark before a raise or a reset.
     pub(super) before: Option<String>,
     pub(super) by: Option<String>,
-    /// Who the client says it is, and which lock it names.
+    /// The client's own statement of its name and its lock, and its login.
     pub(super) client: ClientLabels,
-    /// For a stale token: the same of the client that has raised the mark.
+    /// For a stale token: the labels of the client that has raised the mark.
     raiser: ClientLabels,
-    /// A read has made this raise, or the raise that has shut out this write.
+    /// Whether a read has caused this raise, or the raise that has shut out this write.
     pub(super) by_read: bool,
     detail: String,
-    /// This gap stands for raises of any resource that the log has only counted.
+    /// Whether this is a gap for raises that the log has only counted. They may be of any resource.
     pub(super) is_sum_of_raises: bool,
 }
 
@@ -67,7 +68,7 @@ impl HistoryEvent {
     /// `None` if the line says nothing about this resource.
     pub(super) fn of(line: &ParsedLogLine, resource: &str) -> Result<Option<HistoryEvent>, LogLineError> {
         let (kind, required) = match line.message.as_str() {
-            // These follow the tokens. A line that ends before them may have half a token.
+            // The required field follows the tokens. A line that ends before it may have half a token.
             record::RAISED | record::SHUT_OUT => (HistoryEventKind::Raised, "drained_ms"),
             record::RESET => (HistoryEventKind::Reset, "peer"),
             record::REFUSED | record::REFUSED_AGAIN => (HistoryEventKind::Refused, "listener"),

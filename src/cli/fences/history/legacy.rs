@@ -1,20 +1,21 @@
-//! Translates the lines of earlier builds. Logs are kept longer than programs.
+//! Translates log lines of earlier fencegate versions into the present messages, for `fencegate fences history`. Logs
+//! are often kept for longer than the version that wrote them.
 
 use super::line::{ParsedLogLine, unquote};
 use crate::base::Reason;
 use crate::observe::record;
 
-/// Goes through the lines of one file, in their order.
+/// Translates the lines of one file. It must get them in their order.
 #[derive(Default)]
 pub(super) struct LegacyTranslator {
-    /// How many resets such a build has announced and not yet logged. The line of the reset itself has the
-    /// same message in all versions.
+    /// How many resets an earlier version has announced and not yet logged. Only the announcement shows the version:
+    /// the line of the reset itself has the same message in all of them.
     resets: u64,
 }
 
 impl LegacyTranslator {
-    /// Gives the line the present words. Returns whether raises may be missing around it: the first release
-    /// logged none.
+    /// Rewrites the line with the present message. Returns whether raises may be missing around it, because the first
+    /// release logged none.
     pub(super) fn translate(&mut self, line: &mut ParsedLogLine) -> bool {
         match line.message.as_str() {
             MARKS_READ | STOPPING => return true,
@@ -38,14 +39,15 @@ impl LegacyTranslator {
     }
 }
 
-/// Such a write was not refused: it may have taken effect.
+/// Whether a "refusal" is really a lost response. Such a write may have taken effect.
 fn is_lost_response(line: &ParsedLogLine) -> bool {
     let lost = [Reason::UpstreamFailed, Reason::UpstreamTimeout];
     lost.iter()
         .any(|reason| line.get("reason") == Some(reason.as_str()))
 }
 
-/// In JSON, the resource and the reason of a reset had the quotes of the text format inside their strings.
+/// Removes extra quotes. In JSON, earlier versions quoted the resource and the reason of a reset inside their
+/// strings.
 fn unquote_again(line: &mut ParsedLogLine) {
     for (name, value) in line.fields.iter_mut().flatten() {
         if matches!(name.as_str(), "resource" | "reason")

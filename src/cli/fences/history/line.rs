@@ -1,7 +1,7 @@
-//! Reads one line of the log, in text or JSON.
+//! Parses one line of the gate's log, in text or JSON, for `fencegate fences history`.
 //!
-//! Values hold text of clients, which can look like fields or like whole lines. So nothing here searches in a
-//! line: it is read from its first character, and only known prefixes are skipped.
+//! Values contain text from clients, which can look like fields or like whole lines. So the parser never searches
+//! within a line. It reads from the first character, and skips only known prefixes.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -16,18 +16,18 @@ pub(super) type LogTime = DateTime<Utc>;
 pub(super) struct ParsedLogLine {
     pub(super) time: LogTime,
     pub(super) message: String,
-    /// `None` if they can't be read.
+    /// `None` if the fields can't be parsed.
     pub(super) fields: Option<BTreeMap<String, String>>,
     pub(super) is_json: bool,
 }
 
-/// Why a line isn't used.
+/// The reason why a line can't be used.
 pub(super) enum LogLineError {
-    /// Another program wrote it.
+    /// Another program wrote the line.
     Foreign,
-    /// A part of it is missing.
+    /// A part of the line is missing.
     Damaged,
-    /// The journal wrote it in place of lines of fencegate.
+    /// The systemd journal wrote this line in place of lines of fencegate that it has dropped.
     Suppressed,
 }
 
@@ -50,7 +50,7 @@ impl ParsedLogLine {
     }
 }
 
-/// A time as the log has it, so that a person can search for it.
+/// Formats a time as the log does, so that a person can search for it there.
 pub(super) fn format_time(time: LogTime) -> String {
     time.to_rfc3339_opts(SecondsFormat::Micros, true)
 }
@@ -135,7 +135,7 @@ pub(super) fn unquote(text: &str) -> Option<(String, &str)> {
 /// The time and the host, as syslog and the `short` formats of journalctl write them.
 const JOURNAL: &str = r"(\w+ +\d+ [\d:.]+|\d[\dTZ:.+-]+|\w+ [\d-]+ [\d:]+ [\w+-]+|\[ *[\d.]+\]) ([\w.-]+ )?";
 
-/// What the journal, `docker compose logs` and the log files of Kubernetes put before a line.
+/// The prefixes that the journal, `docker compose logs` and the log files of Kubernetes put before a line.
 static PREFIX: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = format!(r"^({JOURNAL}fencegate\[\d+\]: |[\w.-]+ +\| |\d[\dTZ:.+-]+ stderr F )");
     Regex::new(&pattern).expect("the pattern is valid")

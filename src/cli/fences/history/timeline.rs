@@ -1,7 +1,7 @@
-//! The events of one resource in their order, and who had it at a given time.
+//! For `fencegate fences history`: sorts the events of one resource, and finds its holder at a given time.
 //!
-//! Each change of a mark names the mark before it. So a missing change is noticed at the next one, whatever
-//! has lost it.
+//! The log line of each change of a mark also names the previous mark. So if a change is missing from the logs, for
+//! whatever reason, the next change reveals the gap.
 
 use serde::Serialize;
 
@@ -14,7 +14,7 @@ pub(super) struct Timeline {
     end: LogTime,
 }
 
-/// Who had the resource at one time.
+/// The holder of the resource at one time, and how certain that is.
 #[derive(Serialize)]
 pub(super) struct HolderAtTime {
     pub(super) at: String,

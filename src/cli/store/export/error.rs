@@ -1,4 +1,4 @@
-//! What is wrong with a line of an export.
+//! The errors that `fencegate store import` can find in a line of an export file.
 
 use std::io;
 
@@ -47,7 +47,7 @@ pub(in crate::cli::store) enum ExportError {
     UnknownTokenFormat { format: String },
     #[error("{token:?} is not a token of the format {}", format.as_str())]
     WrongToken { token: String, format: TokenFormat },
-    /// The parser sees one line only, so it would always name the first one.
+    /// The message drops the parser's line number. The parser sees only one line, so that number is always 1.
     #[error("not a line of an export: {}", .0.to_string().replace("at line 1 column", "at column"))]
     Json(#[from] serde_json::Error),
 }

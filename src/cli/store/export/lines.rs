@@ -1,4 +1,5 @@
-//! The lines of an export in any encoding of Unicode, and their checksum. Empty lines are skipped.
+//! Reads the lines of an export file for `fencegate store import`, and computes their checksum. The file may be in
+//! any Unicode encoding. Empty lines are skipped.
 
 use std::io::{BufRead, Chain, Cursor, Read as _};
 
@@ -9,7 +10,7 @@ use super::error::ExportError;
 use crate::base::encoding::TextEncoding;
 
 pub(super) struct ExportLineReader<R> {
-    /// The first bytes, which told the encoding, and the rest.
+    /// The first bytes, from which the encoding was detected, and then the rest of the input.
     input: Chain<Cursor<Vec<u8>>, R>,
     encoding: TextEncoding,
     /// The number of the current line.
@@ -18,8 +19,8 @@ pub(super) struct ExportLineReader<R> {
     text: String,
     /// The checksum of the earlier lines, each with only a line feed at its end.
     clean_sum: Context,
-    /// The checksum of the earlier lines as they are, if that is another one. A program that writes exports
-    /// with CRLF itself has summed them so.
+    /// The checksum of the earlier lines exactly as they are, if that differs from `clean_sum`. Another program that
+    /// writes exports with CRLF computes its checksum in this way.
     written_sum: Option<Context>,
 }
 
@@ -112,5 +113,6 @@ impl<R: BufRead> ExportLineReader<R> {
     }
 }
 
-/// Only a memo with thousands of rules comes near it. Without this limit, a wrong file could fill the memory.
+/// Only a metadata entry with thousands of rules comes near this limit. Without it, a wrong file could fill the
+/// memory.
 const LINE_BYTES_MAX: u64 = 16 << 20;

@@ -1,4 +1,4 @@
-//! An export is read as it was written, and everything else is refused.
+//! Tests of the export format: an export is read back as it was written, and every damaged one is refused.
 
 use super::*;
 use crate::base::Token;

@@ -1,8 +1,9 @@
-//! One fence in the table, and its key.
+//! One entry of the in-memory table of fences, and the key that finds it. A gate may hold millions of entries, so
+//! each takes at most 48 bytes.
 //!
 //! The key is a 112-bit keyed hash of the resource's name. The name itself would take twice the memory. Two
 //! names with the same hash would share the higher mark. That refuses too many writes, never too few. The
-//! hash's key is secret and new in each process, so nobody can search for such a pair.
+//! hash function's secret is new in each process, so an attacker can't search for such a pair.
 
 use std::cell::UnsafeCell;
 use std::hash::{Hash, Hasher};
@@ -16,19 +17,19 @@ use crate::base::Token;
 use crate::base::atomic::{AtomicU16, AtomicU32, AtomicU64};
 use crate::decide::fence::FastPath;
 
-/// One fence: its door, and its active state `S` while there is one.
+/// One fence: its fast path, and its active state `S` while something is under way there.
 #[derive(Debug)]
 pub struct FenceEntry<S> {
-    /// Nearly every request needs only this.
+    /// The lock-free part of the fence. Nearly every request needs nothing else.
     pub door: FastPath,
-    // The key changes when a free entry is used again. A thread that sees a part of the new key also sees that
-    // the door of the old one has shut.
+    // The key changes when a free entry is reused. A thread that sees a part of the new key also sees that the fast
+    // path of the old resource has shut.
     key_high: AtomicU64,
     key_middle: AtomicU32,
     key_low: AtomicU16,
     /// See [`FenceEntry::is_only_read`]. No decision depends on it, so all accesses are relaxed.
     only_read: AtomicBool,
-    /// Protects `active`. A mutex around it would need 7 bytes of padding, which the key uses instead.
+    /// Protects `active`. A mutex that wraps it would need 7 bytes of padding, which the key uses instead.
     lock: Mutex<()>,
     active: UnsafeCell<Option<Box<S>>>,
 }
@@ -62,7 +63,8 @@ impl<S> FenceEntry<S> {
         )
     }
 
-    /// Whether a read that may come from any lock has brought the highest token, and no write has had it since.
+    /// Whether the highest token has only been used for reading: it came with a read that may belong to any lock, and
+    /// no write has presented it since.
     #[inline]
     pub(crate) fn is_only_read(&self) -> bool {
         self.only_read.load(Relaxed)
@@ -72,7 +74,7 @@ impl<S> FenceEntry<S> {
         self.only_read.store(only_read, Relaxed);
     }
 
-    /// Locks the rest of the state. It is `None` if it can be made again from the door.
+    /// Locks the active state. That is `None` if it can be rebuilt from the fast path.
     pub fn active(&self) -> MappedMutexGuard<'_, Option<Box<S>>> {
         // SAFETY: the guard holds the lock for as long as the reference lives, so there is no second one.
         MutexGuard::map(self.lock.lock(), |()| unsafe { &mut *self.active.get() })
@@ -90,7 +92,7 @@ impl<S> FenceEntry<S> {
         self.key_middle.store(key.1, Release);
         self.key_low.store(key.2, Release);
         self.set_only_read(false);
-        // After the key: a thread that sees the new generation also sees whose it is.
+        // This comes after the key, so a thread that sees the new generation also sees the new key.
         self.door.renew();
     }
 }
@@ -111,7 +113,7 @@ impl ResourceKey {
         self.1
     }
 
-    /// Chooses one of so many shards, by other bits.
+    /// Chooses one of `shards` shards. It uses other bits of the key than [`ResourceKey::bits`].
     pub(super) fn shard(self, shards: usize) -> usize {
         usize::from(self.2) % shards
     }

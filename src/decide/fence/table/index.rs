@@ -1,6 +1,8 @@
-//! A hash table with the numbers of entries. It uses linear probing. A reader takes no lock and writes
-//! nothing. A removal moves other numbers back into the gap, so no slot is lost, but a reader can miss a
-//! number that moves. `tests/loom/index.rs` checks the orderings.
+//! The hash index of the table of fences. It maps a hash to an entry's *number*, which is its position in its shard.
+//!
+//! Each fenced request does a lookup, so a reader takes no lock and writes nothing. The index uses linear probing.
+//! A removal shifts later numbers back into the gap and leaves no tombstone, but a reader can miss a number while
+//! it moves. `tests/loom/index.rs` checks the memory orderings.
 
 use std::sync::OnceLock;
 
@@ -13,15 +15,15 @@ use crate::base::atomic::{AtomicU32, Ordering, yield_now};
 pub struct EntryIndex {
     /// Each array is twice as large as the one before. The older ones stay, because a reader may still use them.
     arrays: [OnceLock<IndexSlots>; NUMBER_BITS as usize],
-    /// Which array has all numbers.
+    /// The position in `arrays` of the array that has all numbers.
     newest: AtomicU32,
-    /// Grows by one before and after each removal.
+    /// A sequence counter, as in a seqlock. It grows by one before and after each removal.
     moves: AtomicU32,
     /// How many numbers there are. A writer holds this lock.
     len: Mutex<usize>,
 }
 
-/// A slot is [`EMPTY`], or has a number and some bits of its hash. These bits save most looks at wrong entries.
+/// A slot is [`EMPTY`], or has a number and some bits of its hash. These bits save most reads of wrong entries.
 #[derive(Debug)]
 struct IndexSlots(Box<[AtomicU32]>);
 
@@ -32,7 +34,7 @@ const EMPTY: u32 = u32::MAX;
 const SLOTS_MIN: usize = 4;
 
 impl EntryIndex {
-    /// An empty index that takes so many numbers, and some more, before it grows.
+    /// An empty index that takes `numbers` numbers, and some more, before it grows.
     pub fn with_room_for(numbers: usize) -> EntryIndex {
         let mut arrays: [OnceLock<IndexSlots>; _] = Default::default();
         arrays[0] = IndexSlots::new(SLOTS_MIN.max(numbers + numbers / 2)).into();
@@ -65,12 +67,12 @@ impl EntryIndex {
         }
     }
 
-    /// Like [`EntryIndex::find`], but it misses no number that is in the index all the time.
+    /// Like [`EntryIndex::find`], but it never misses a number that stays in the index during the call.
     pub fn find_surely<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
         loop {
             let before = self.moves.load(Ordering::Acquire);
             let found = self.find(hash, &check);
-            // A reader that has seen a slot of a removal also sees that the removal has begun.
+            // A reader that has seen a slot change by a removal also sees that the removal has begun.
             if found.is_some() || before.is_multiple_of(2) && self.moves.load(Ordering::Acquire) == before {
                 return found;
             }
@@ -78,7 +80,7 @@ impl EntryIndex {
         }
     }
 
-    /// Removes a number that is in the index. `hash_of` must know all numbers.
+    /// Removes a number that is in the index. `hash_of` must give the hash for every number in the index.
     pub fn remove(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
         let mut len = self.len.lock();
         *len -= 1;
@@ -87,7 +89,7 @@ impl EntryIndex {
         self.moves.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Adds a number. `hash_of` must know this number and all earlier ones.
+    /// Adds a number. `hash_of` must give the hash for this number and all earlier ones.
     pub fn add(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
         assert!(
             number < NUMBER_MASK,
@@ -154,7 +156,7 @@ impl IndexSlots {
         }
         let mut at = self.next(gap);
         while slot(at) != EMPTY {
-            // A search for this number passes the gap, and would end there.
+            // Move this number into the gap if a search for it passes the gap, because the search would end there.
             if steps(self.first(hash_of(slot(at) & NUMBER_MASK)), at) >= steps(gap, at) {
                 self.0[gap].store(slot(at), Ordering::Release);
                 gap = at;

@@ -1,13 +1,14 @@
-//! The table of all fences: a concurrent map from a resource to its [`FenceEntry`].
+//! The in-memory table of all fences: a concurrent map from a resource to its [`FenceEntry`]. Each fenced request looks up
+//! its fences here.
 //!
-//! A request with an open token finds its fence in an index, without a lock and without a count of references
-//! ([`FenceTable::get_unpinned`]). Everything else *pins* the fence: a second map, which has locks, counts its users. A
-//! *bare* fence has no mark yet. It is only in that map, and stays only while it is in use, because writes
-//! without a token can name any number of resources. A fence keeps its address when it gets its mark.
+//! A request with the current token finds its fence in an index, without a lock and without reference counting
+//! ([`FenceTable::get_unpinned`]). All other users *pin* the fence: a second map, which has locks, counts them. An *unmarked*
+//! fence has no mark yet. It is only in that map, and stays only while it is in use, because writes without a token
+//! can name any number of resources. A fence keeps its address when it gets its mark.
 //!
-//! A fence with a mark stays until [`FenceTable::remove`]. Entries are never freed, but go to other resources. So
-//! a reference without a pin stays valid memory, and the door's generation shows whether it is still the same
-//! fence.
+//! A fence with a mark stays until [`FenceTable::remove`]. The memory of an entry is never freed, but is reused for another
+//! resource. So a reference without a pin stays valid, and the generation of the entry's fast path shows whether it
+//! is still the same fence.
 //!
 //! The layout is for millions of resources (`cargo bench --bench fence`). The entries lie side by side, and
 //! the index that finds them is small enough for the processor's cache.
@@ -35,10 +36,10 @@ use crate::base::Token;
 #[derive(Debug)]
 pub struct FenceTable<S> {
     shards: Box<[TableShard<S>; SHARDS]>,
-    /// The fences that are pinned or bare. A key enters and leaves the index only under this map's lock.
+    /// The fences that are pinned or unmarked. A key enters and leaves the index only under this map's lock.
     pins: DashMap<ResourceKey, PinCount, BuildHasherDefault<IdentityHasher>>,
     secret: (u64, u64),
-    /// Whether the gate has to join each resource.
+    /// Whether a new fence admits nothing until the gate has joined its resource, that is, recorded its use in the ledger.
     begins_unjoined: bool,
 }
 
@@ -58,17 +59,17 @@ struct PinCount {
 pub enum FenceUsage {
     /// The table has no such fence.
     Absent,
-    /// The fence is in use, or was used since the last look.
+    /// The fence is in use, or was used since the last call.
     Used,
-    /// Nothing has used the fence since the last look. This is its mark.
+    /// Nothing has used the fence since the last call. The token is its mark.
     Idle(Token),
 }
 
-/// A fence in use. The table keeps the fence for as long as this value lives, unless it is from
-/// [`FenceTable::get_unpinned`].
+/// A handle to a fence. It pins the fence, so that the table keeps it for as long as the handle lives. A handle
+/// from [`FenceTable::get_unpinned`] does not pin it.
 pub struct FenceHandle<'t, S> {
     entry: &'t FenceEntry<S>,
-    /// The table, if this value pins the fence.
+    /// The table, if this handle pins the fence.
     pinned_in: Option<&'t FenceTable<S>>,
 }
 
@@ -80,18 +81,18 @@ impl<S> FenceTable<S> {
     }
 
     /// The fence of `key` and its generation, if it has a mark. This counts as a use. It takes no lock, and can
-    /// miss the fence. The result is no pin: only what the door says for this generation is about `key`.
+    /// miss the fence. The entry is not pinned, so it belongs to `key` only while its generation stays the same.
     #[inline(always)]
     #[must_use]
     pub fn get_unpinned(&self, key: ResourceKey) -> Option<(FenceHandle<'_, S>, Generation)> {
         let entry = self.shard(key).find(key)?;
         let generation = entry.door.touch()?;
         let pinned_in = None;
-        // The entry may have gone to another resource before its generation was read.
+        // The entry may have been reused for another resource before its generation was read.
         (entry.key() == key).then_some((FenceHandle { entry, pinned_in }, generation))
     }
 
-    /// The fence of `key`, if there is one.
+    /// Pins the fence of `key`, if there is one.
     #[must_use]
     pub fn get(&self, key: ResourceKey) -> Option<FenceHandle<'_, S>> {
         let mut pins = match self.pins.entry(key) {
@@ -101,10 +102,10 @@ impl<S> FenceTable<S> {
         Some(self.add_user(key, &mut pins))
     }
 
-    /// The fence of `key`. If there is none, adds one without a mark.
+    /// Pins the fence of `key`. If there is none, adds one without a mark.
     #[must_use]
     pub fn get_or_insert(&self, key: ResourceKey) -> FenceHandle<'_, S> {
-        // Under the lock, because a second fence for the same key would let stale writes through.
+        // Search and insert under one lock, because a second fence for the same key would let stale writes through.
         let mut pins = self.pins.entry(key).or_insert_with(|| {
             self.indexed(key).unwrap_or_else(|| {
                 let number = self.shard(key).add_unmarked(key);
@@ -121,7 +122,8 @@ impl<S> FenceTable<S> {
         self.add_user(key, &mut pins)
     }
 
-    /// Whether the fence was used since the last call. `is_idle` judges its active state.
+    /// Marks the fence as idle, and returns whether it was used since the last call. `is_idle` says whether its active
+    /// state counts as idle.
     pub fn mark_idle(&self, key: ResourceKey, is_idle: impl FnOnce(&S) -> bool) -> FenceUsage {
         let locked = self.pins.entry(key);
         if let MapEntry::Occupied(pins) = &locked {
@@ -160,8 +162,8 @@ impl<S> FenceTable<S> {
         is_removed
     }
 
-    /// Makes the fence away if nothing has used it since the last call. True if it is away then, or absent. A fence
-    /// without a mark leaves the table, and with `evicts` every fence does.
+    /// Makes the fence unjoined if nothing has used it since the last call. Returns true if it is unjoined then, or
+    /// absent. An unjoined fence without a mark is removed from the table. With `evicts`, one with a mark is too.
     pub(crate) fn leave(&self, key: ResourceKey, evicts: bool, is_idle: impl FnOnce(&S) -> bool) -> bool {
         let (locked, shard) = (self.pins.entry(key), self.shard(key));
         let (number, is_pinned) = match &locked {
@@ -229,7 +231,7 @@ impl<S> FenceTable<S> {
         &self.shards[key.shard(SHARDS)]
     }
 
-    /// The caller must hold the lock of `key` in `pins`.
+    /// A new pin count for `key`, if it is in the index. The caller must hold the lock of `key` in `pins`.
     fn indexed(&self, key: ResourceKey) -> Option<PinCount> {
         Some(PinCount {
             number: self.shard(key).number_of(key)?,
@@ -246,7 +248,7 @@ impl<S> FenceTable<S> {
         }
     }
 
-    /// Puts the fence into the index if it has got a mark, and removes it if it is not needed any more.
+    /// Releases one pin. Puts the fence into the index if it has got a mark, and frees it if it is not needed any more.
     #[cold]
     fn remove_user(&self, entry: &FenceEntry<S>) {
         let key = entry.key();
@@ -265,14 +267,14 @@ impl<S> FenceTable<S> {
     }
 }
 
-/// The use may end right after this look, so the next look counts it too.
+/// Reports a fence that is in use, and records a use. The present use may end soon, and the next check must count it.
 fn still_used<S>(entry: &FenceEntry<S>) -> FenceUsage {
     entry.door.touch();
     FenceUsage::Used
 }
 
 impl<S> FenceHandle<'_, S> {
-    /// The same fence, without a pin if it needs none. The caller must know its generation from before.
+    /// Another handle to the fence, without a pin if it needs none. The caller must already know the fence's generation.
     #[inline]
     pub(crate) fn clone_unpinned(&self) -> Self {
         match self.door.touch() {
@@ -284,7 +286,8 @@ impl<S> FenceHandle<'_, S> {
         }
     }
 
-    /// Whether the fence has left the table. `tag` is that of its key. Exact only under the entry's lock.
+    /// Whether the fence has been removed from the table. `tag` is the [`ResourceKey::tag`] of its key. The result is exact only
+    /// under the entry's lock.
     pub(crate) fn has_left(&self, tag: u32) -> bool {
         self.pinned_in.is_none() && (self.door.is_unmarked() || self.key().tag() != tag)
     }
@@ -358,7 +361,7 @@ impl<S> FenceTableBuilder<S> {
         self.0
     }
 
-    /// The same for a gate that has to join each resource.
+    /// Like [`FenceTableBuilder::build`], but each fence starts as unjoined. It is for a gate that has to join each resource.
     pub(crate) fn build_unjoined(self) -> FenceTable<S> {
         let mut table = self.build();
         table.begins_unjoined = true;

@@ -1,4 +1,8 @@
-//! One part of the table: its entries, which never move, and the index of those that have a mark.
+//! One shard of the in-memory table of fences. It has the entries, a list of the free ones, and a hash index of
+//! those that have a mark.
+//!
+//! An entry is addressed by its *number*, which is its position in the shard. Entries never move and are only reused,
+//! so a reader needs no lock.
 
 use append_only_vec::AppendOnlyVec;
 use parking_lot::Mutex;
@@ -13,7 +17,7 @@ use crate::decide::fence::FastPath;
 pub struct TableShard<S> {
     entries: AppendOnlyVec<FenceEntry<S>>,
     index: EntryIndex,
-    /// The numbers of the entries that no resource has. Apart, so that its writers don't slow lookups down.
+    /// The numbers of the entries that no resource has. The padding keeps the list's writers from slowing lookups down.
     free: CachePadded<Mutex<Vec<u32>>>,
 }
 
@@ -28,8 +32,8 @@ impl<S> Default for TableShard<S> {
 }
 
 impl<S> TableShard<S> {
-    /// The entry of `key`, if it is in the index. While entries leave, it can miss one, and the result can
-    /// belong to another resource at any time.
+    /// The entry of `key`, if it is in the index. It can miss the entry while other entries are removed. The entry can
+    /// be reused for another resource at any time.
     #[inline]
     pub fn find(&self, key: ResourceKey) -> Option<&FenceEntry<S>> {
         self.index.find(key.bits(), |number| {
@@ -60,7 +64,7 @@ impl<S> TableShard<S> {
         self.entries.len() - free.len()
     }
 
-    /// Returns the number of an entry without a mark, which now has this key.
+    /// Allocates an entry without a mark for this key, and returns its number.
     pub fn add_unmarked(&self, key: ResourceKey) -> u32 {
         // The lock also covers the push, because two pushes at the same time would spin.
         let mut free = self.free.0.lock();
@@ -80,7 +84,7 @@ impl<S> TableShard<S> {
         self.free(number);
     }
 
-    /// Takes back an entry that has no user and is not in the index.
+    /// Puts an entry on the free list. It must have no user, and must not be in the index.
     pub fn free(&self, number: u32) {
         self.free.0.lock().push(number);
     }

@@ -1,4 +1,4 @@
-//! Tests of the table: each resource has exactly one fence, and only bare and idle fences leave.
+//! Tests of the table of fences: each resource has exactly one fence, and only unmarked or idle fences are removed.
 
 use std::sync::Barrier;
 
@@ -32,7 +32,7 @@ fn of_several_loaded_marks_the_highest_stays() {
     }
     let table = builder.build();
     assert_eq!(table.count(), 1_000);
-    // These take the entries that became free.
+    // These fences reuse the entries that became free.
     (1_000..5_000).for_each(|n| raise(&table.get_or_insert(table.key(&n.to_string()))));
     (0..1_000).for_each(|n| assert_eq!(mark_of(&table, &n.to_string()), Some(n + 2)));
     (1_000..5_000).for_each(|n| assert_eq!(mark_of(&table, &n.to_string()), Some(1)));

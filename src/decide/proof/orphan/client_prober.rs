@@ -1,7 +1,9 @@
-//! The clients that wait at a fence, and whose connections can look for old sessions.
+//! Tracks the clients that wait for a raise, and whose connections can probe for orphaned sessions. An *orphaned
+//! session* is an old connection to the store whose writes may still take effect. A *probe* asks the store whether it
+//! still exists.
 //!
-//! A gate may hear of a session only after its time is over, and after the new holder has logged in. The raise must
-//! not be faster than that holder's next look.
+//! A gate may learn of an orphan late: after the orphan's time is over, and after the new holder has logged in. The
+//! session may still be alive, so the raise must wait for the next probe on that holder's connection.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -10,11 +12,11 @@ use parking_lot::Mutex;
 
 use super::{OrphanedSession, StoreSession};
 
-/// One such client. It counts until it is dropped.
+/// A waiting client whose connection can probe. Raises wait for its probes until it is dropped.
 pub(crate) struct ClientProber {
-    /// Whether the client's connection looks for this session.
+    /// Whether the client's connection probes for this session.
     can_probe: Box<dyn Fn(&StoreSession) -> bool + Send + Sync>,
-    /// The numbers of the cases that it has looked at.
+    /// The numbers of the orphans that the client has probed for.
     probed: Mutex<HashSet<u64>>,
 }
 
@@ -33,12 +35,12 @@ impl ClientProber {
         (self.can_probe)(&orphan.session)
     }
 
-    /// Whether it has yet to look at this case.
+    /// Whether the client still has to probe for this orphan.
     pub(crate) fn has_yet_to_probe(&self, orphan: &OrphanedSession) -> bool {
         !self.probed.lock().contains(&orphan.number) && self.can_probe(orphan)
     }
 
-    /// Call this after the findings are reported. True if a case was new to it.
+    /// Records a probe for these orphans. Call this after the findings are reported. Returns true if an orphan was new.
     pub(crate) fn record_probed(&self, orphans: &[Arc<OrphanedSession>]) -> bool {
         let mut probed = self.probed.lock();
         let before = probed.len();
@@ -47,7 +49,7 @@ impl ClientProber {
     }
 }
 
-/// Those of one keeper.
+/// All [`ClientProber`]s of one keeper.
 #[derive(Debug, Default)]
 pub(crate) struct ClientProbers(Mutex<Vec<Weak<ClientProber>>>);
 

@@ -1,10 +1,12 @@
-//! Which of this gate's upstreams leads to a session's server.
+//! Finds out which of this gate's upstreams leads to the server of an *orphaned session*: an old connection to the
+//! store whose writes may still take effect. Only a *probe* of that server can show that the session is gone.
 //!
-//! The URL in the session's record is only the first guess: a server can have many addresses, and one address can lead to
-//! different servers on two hosts. So the other upstreams are asked too, and the server's own answer decides.
+//! The URL in the session's record is only the first guess. A server can have many addresses, and one address can lead
+//! to different servers on two hosts. So the gate probes its other upstreams too, and each server's response decides.
 //!
-//! A session's *homes* are the upstream with the recorded URL, and each one whose server has turned out to be the
-//! session's. Only at a home does a failed look say something about the session. A session is *stray* if the gate
+//! A session's *homes* are the upstream with the recorded URL, and each upstream whose server has turned out to be the
+//! session's. Only at a home does a failed probe say something about the session. A session is *stray* if the gate
+//! has none of its homes.
 //! has none of its homes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,11 +14,11 @@ use std::sync::Arc;
 
 use super::{NoProofReason, ProbeFinding};
 
-/// The upstreams of the gate's listeners that have proof, by their URLs.
+/// The URLs of the upstreams whose listeners use proof.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProofUpstreams {
     pub(crate) all: BTreeSet<String>,
-    /// Those where the gate can look without a client.
+    /// The *provers*: the upstreams at which the gate can probe by itself, without a client's login.
     pub(crate) provers: BTreeSet<String>,
 }
 
@@ -28,11 +30,11 @@ pub(super) struct ServerSearch {
 
 #[derive(PartialEq, Eq, Debug)]
 enum SearchResult {
-    /// `sees`: the last look there has told what has become of the session.
+    /// The upstream is a home. `sees` says that the last probe there has shown what has become of the session.
     Home { sees: bool },
-    /// It leads to another server.
+    /// The upstream leads to another server.
     Elsewhere,
-    /// The look has failed for this reason.
+    /// The probe has failed for this reason.
     Failed(Arc<str>),
 }
 
@@ -63,12 +65,12 @@ impl ServerSearch {
         self.results.get(upstream) == Some(&SearchResult::Elsewhere)
     }
 
-    /// Whether the session is stray, and a prover has not had its first look.
+    /// Whether the session is stray, and some prover has not probed for it yet.
     pub(super) fn is_pending(&self, upstreams: &ProofUpstreams) -> bool {
         self.is_stray(upstreams) && upstreams.provers.iter().any(|prover| self.is_unprobed(prover))
     }
 
-    /// Whether a prover sees the session. That one will also report when it has lost sight of it.
+    /// Whether a prover can see the session. That prover will also report when it no longer can.
     fn is_in_sight(&self, upstreams: &ProofUpstreams) -> bool {
         self.results.iter().any(|(upstream, result)| {
             *result == SearchResult::Home { sees: true } && upstreams.provers.contains(&**upstream)
@@ -82,7 +84,7 @@ impl ServerSearch {
         }
     }
 
-    /// Takes the result of a look. False if it says nothing about the session.
+    /// Records the result of a probe. Returns false if the result says nothing about the session.
     pub(super) fn record(
         &mut self,
         upstream: &str,
@@ -101,7 +103,7 @@ impl ServerSearch {
         sees || self.is_home(upstream) && !self.is_in_sight(upstreams)
     }
 
-    /// Why a stray session has not been found, for people.
+    /// Explains to operators why a stray session has not been found.
     pub(super) fn why_not_found(&self, upstreams: &ProofUpstreams) -> String {
         let failure = self.results.iter().find_map(|(upstream, result)| match result {
             SearchResult::Failed(why) => Some(format!("at {upstream}: {why}")),

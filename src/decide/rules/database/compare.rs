@@ -1,4 +1,5 @@
-//! Compares the rules of a database with each other, for the warnings of `check` and for reloads.
+//! Compares the rules of a database listener with each other. `fencegate check` uses this to warn about rules that
+//! can never match. A reload uses it to learn whether the new rules rename resources or refuse more sessions.
 
 use super::{DatabaseRule, DatabaseRules, LoginSource, ResourceNaming, patterns_in};
 use crate::decide::rules::fold::folded;
@@ -58,7 +59,7 @@ impl AnyRule for DatabaseRule {
             }
             false => (!later.fold_case || self.database == "*") && has_all(&self.database, &later.database),
         };
-        // A rule compares the user's name without what it strips.
+        // A rule matches the user's name after it has stripped the token, so both rules must strip the same part.
         let same_user = || self.user == "*" || self.stripped().eq(later.stripped());
         database && fits(&self.user, &later.user) && same_user()
     }
@@ -74,7 +75,7 @@ impl AnyRule for DatabaseRule {
         let mut constraints = RuleConstraints::default();
         let databases: Vec<_> = patterns_in(&self.database).map(PatternSketch::glob).collect();
         constraints.one_of(&IndexField::Whole, &databases);
-        // Otherwise the pattern is for what is left of the user's name without the token.
+        // If the rule strips a token, its pattern applies to the stripped name, which the index doesn't see.
         if !self.fences.iter().any(|fence| fence.strip) {
             constraints.one_of(&IndexField::User, &[PatternSketch::glob(&self.user)]);
         }

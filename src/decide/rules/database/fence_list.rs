@@ -1,7 +1,8 @@
-//! A transaction's resources and their tokens in one value, such as `order/7=34,order/9=35`.
+//! Reads a *fence list*: one SQL setting with which a transaction names several resources and their tokens, such as
+//! `order/7=34,order/9=35`. Only rules with `scope: transaction` accept it.
 //!
-//! The guard looks for `,NAME=` in the same value. So the gate reads it in exactly one way: it removes no spaces, and
-//! a name has no bare `,` or `=`.
+//! The guard inside the database searches the same value for `,NAME=`. Both must find the same entries, so the gate
+//! trims no spaces, and a name must percent-encode `,` and `=`.
 
 use percent_encoding::percent_decode;
 
@@ -12,7 +13,7 @@ use crate::decide::rules::verdict::{ExtractedClaim, ObjectionKind, RequestClaims
 use crate::decide::rules::{ClientIdentity, ClientLocks, RawToken};
 
 impl DatabaseRule {
-    /// Whether a setting or a variable of this name is the list.
+    /// Whether the setting or variable with this name holds the fence list.
     pub(crate) fn is_fence_list(&self, name: &[u8]) -> bool {
         let is_same = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
         NAMES.into_iter().any(is_same) && !self.settings().any(|(read, _)| is_same(read))
@@ -22,11 +23,11 @@ impl DatabaseRule {
     pub(super) fn fence_list<'a>(&self, login: &'a DatabaseLogin) -> Option<&'a [u8]> {
         let mut lists = login.settings.iter().filter(|(name, _)| self.is_fence_list(name));
         let (_, list) = lists.next()?;
-        // One under each name is malformed, like an empty one.
+        // If both names hold a list, the result is an empty list, which is refused as malformed.
         Some(if lists.next().is_none() { list } else { b"" })
     }
 
-    /// Claims each resource of the list, as the first fence would whose resource the client names.
+    /// Claims each resource of the list, on behalf of the first fence that lets the client name its resource.
     pub(super) fn claim_listed(&self, list: &[u8], from: &ClientIdentity<'_>, claims: &mut RequestClaims) {
         let mut fences = self.fences.iter().enumerate();
         let Some((index, fence)) = fences.find(|(_, fence)| fence.takes_any_name()) else {
@@ -60,7 +61,8 @@ impl DatabaseRule {
 }
 
 impl DatabaseFence {
-    /// A pattern or another source would limit the names, and the list must not get past that.
+    /// Whether the client may name any resource. A pattern or another source limits the names, and a fence list must
+    /// not bypass that limit.
     fn takes_any_name(&self) -> bool {
         matches!(&self.resource, ResourceNaming::Client(source) if source.is_whole_setting())
             && self.token.is_whole_setting()

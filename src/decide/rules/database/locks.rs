@@ -1,16 +1,17 @@
-//! The startup options and connection attributes in which a login names its locks and its holder.
+//! Reads the *labels* of a database login: the name of the token's lock, the tokens of several locks, and the name
+//! of the holder. PostgreSQL clients send them as startup options, and MySQL clients as connection attributes.
 
 use super::{DatabaseLogin, DatabaseRule, LoginField, LoginSource, ResourceNaming};
 use crate::decide::rules::{ClientLocks, LockMappings, RawFieldValue};
 
-/// What a login can say beside its token.
+/// A value that a login can carry in addition to its token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LoginLabel {
     /// The name of the token's lock.
     Lock,
     /// The tokens of several locks.
     Tokens,
-    /// Who the client says it is.
+    /// The name that the client gives itself as the lock's holder.
     Holder,
 }
 
@@ -26,7 +27,7 @@ impl LoginLabel {
         all.find(|label| word.eq_ignore_ascii_case(label.word().as_bytes()))
     }
 
-    /// The end of its names.
+    /// The last part of the label's name, after a prefix such as `fencegate.`.
     pub(crate) fn word(self) -> &'static str {
         match self {
             LoginLabel::Lock => "lock",

@@ -1,4 +1,5 @@
-//! Which logins can be holders of the same resource.
+//! Finds out whether the sessions of two database rules can hold the same resource. The test compares only the fixed
+//! start of the resources' names, so it errs on the side of "yes".
 
 use super::{DatabaseFence, DatabaseRule, ResourceNaming};
 use crate::decide::rules::fold::folded;
@@ -26,7 +27,7 @@ impl ResourceNaming {
         one == other || is_open && other.starts_with(&one) || is_other_open && one.starts_with(&other)
     }
 
-    /// How each name begins, without letter case, and whether more may follow.
+    /// The case-folded text with which all names begin, and whether more text may follow it.
     fn start(&self) -> (String, bool) {
         match self {
             ResourceNaming::Template(text) => {

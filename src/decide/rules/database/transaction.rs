@@ -1,4 +1,6 @@
-//! What differs if a token belongs to a transaction: the client adds tokens and resources to its login one by one.
+//! The parts of the database rules for `scope: transaction`. There a token counts for one transaction only, and the
+//! client sends tokens and resource names as separate statements. The gate adds each of them to a [`DatabaseLogin`], and the
+//! functions here say whether that login is complete.
 
 use super::{DatabaseFence, DatabaseLogin, DatabaseRule, DatabaseRules, LoginLabel, ResourceNaming};
 use crate::decide::rules::{MissingTokenPolicy, RawFieldValue, RawToken, TokenScope};
@@ -9,13 +11,13 @@ impl DatabaseRules {
         rule.map_or(TokenScope::Session, |rule| self.former.scope(rule))
     }
 
-    /// Only a transaction can present a list of fences.
+    /// The value that lists several resources with their tokens. Only a rule with `scope: transaction` reads it.
     pub(super) fn fence_list<'a>(&self, rule: &DatabaseRule, login: &'a DatabaseLogin) -> Option<&'a [u8]> {
         rule.fence_list(login)
             .filter(|_| self.former.scope(rule) == TokenScope::Transaction)
     }
 
-    /// Whether work may pass a fence for which the client has named neither a resource nor a token.
+    /// Whether a statement may skip a fence for which the client has sent neither a resource nor a token.
     pub(super) fn skips_unnamed(&self, rule: &DatabaseRule) -> bool {
         rule.missing != MissingTokenPolicy::Deny && self.former.scope(rule) == TokenScope::Transaction
     }

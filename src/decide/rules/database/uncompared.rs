@@ -1,4 +1,5 @@
-//! Sessions whose token no fence compares.
+//! Detects a database session that sends a token which no fence compares, for example because of a typing error in a
+//! rule. Its client believes that it is fenced, so the gate explains which rule was probably meant.
 
 use super::{DatabaseLogin, DatabaseRule, DatabaseRules, LoginField, LoginLabel};
 use crate::decide::rules::near_miss::{NearMiss, distance, nearest};

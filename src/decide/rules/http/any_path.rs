@@ -1,5 +1,6 @@
-//! Listeners on which a path decides nothing. If no rule has a path, all readings of a path lead to the same rule and the
-//! same resource. With `paths: lenient`, such a listener takes every path, and leaves it to the backend.
+//! Decides whether an ambiguous HTTP path must be refused. It usually must, because the backend could map it to another
+//! resource than the gate. But if no rule has a path, every interpretation leads to the same rule and resource. With
+//! `paths: lenient`, such a listener accepts every path and leaves it to the backend.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use super::path::{self, PathSegments, PathStrictness};
 use super::{HttpRule, HttpRules};
 
 impl HttpRules {
-    /// [`path::read`], but an ambiguous path is an error only if its reading could matter.
+    /// Like [`path::read`], but an ambiguous path is an error only if its interpretation could change the result.
     #[inline]
     pub(super) fn read_path(&self, path: &str, into: &mut PathSegments) -> Result<(), &'static str> {
         into.keeps_slashes = self.former.http.keeps_slashes;
@@ -23,7 +24,8 @@ impl HttpRules {
         read
     }
 
-    /// Earlier rules count too, because a request must get their names until a rename is finished.
+    /// Whether the listener is lenient and no rule depends on the path. Rules of earlier configurations count too,
+    /// because requests are fenced under their names until the rename is finished.
     #[cold]
     fn takes_any_path(&self) -> bool {
         let mut lists = once(self).chain(self.former.iter().map(Arc::as_ref));
@@ -33,7 +35,8 @@ impl HttpRules {
 }
 
 impl HttpRule {
-    /// A backend may read a host in `//a/b`. A gate that logs in for its clients refuses some paths, such as admin APIs.
+    /// Whether the path can't affect this rule. The host must not matter either, because a backend may read a host in
+    /// `//a/b`. A gate that logs in for its clients needs the path to refuse some requests, such as admin APIs.
     fn ignores_path(&self) -> bool {
         self.path.is_any()
             && self.conditions.hosts.is_empty()

@@ -1,4 +1,5 @@
-//! The conditions `json`, `xml` and `form` of a rule's `match`.
+//! The conditions `json`, `xml` and `form` in an HTTP rule's `match`. Each selects values in the request's body and
+//! compares them with a pattern. A rule can so tell the calls of an API that has only one URL apart.
 
 use super::condition::ValuePattern;
 use super::query::TextMatch;
@@ -14,11 +15,11 @@ pub(crate) struct BodyCondition {
     pub(crate) pattern: ValuePattern,
 }
 
-/// How many of the selected values fit.
+/// How many of the selected values match the pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum BodyMatch {
     All,
-    /// Some fit, or some store could take one for a fitting value.
+    /// Only some values match, or a value matches only as some stores read it.
     Partly,
     Nothing,
 }
@@ -55,17 +56,17 @@ impl BodyCondition {
             },
             BodyValue::Bool(value) => compare(if *value { "true" } else { "false" }),
             BodyValue::Null => compare("null"),
-            // JavaScript takes a list with one text for that text.
+            // JavaScript treats a list with one string as that string.
             BodyValue::Nested => TextMatch::Near,
         }
     }
 
-    /// Whether this holds for every request for which `later` holds.
+    /// Whether this condition holds for every request for which `later` holds.
     pub(super) fn covers(&self, later: &BodyCondition) -> bool {
         self.selector == later.selector && self.pattern.covers(&later.pattern)
     }
 
-    /// As messages name it: `json $.method with "order.*"`.
+    /// The condition as messages show it: `json $.method with "order.*"`.
     pub(super) fn description(&self) -> String {
         match self.pattern.matches_all() {
             true => source_name(&self.selector),

@@ -1,4 +1,5 @@
-//! The entries of a rule's `captures`: ids that stand in the body, the query or a header field.
+//! The entries of an HTTP rule's `captures`. Each reads ids from the body, the query or a header field of a request.
+//! The ids fill a placeholder in the resource's name, as `{id}` in `orders/{id}`.
 
 use std::borrow::Cow;
 
@@ -14,7 +15,7 @@ use crate::wire::body::{BodyFormat, BodySelector, BodyValue};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NamedCapture {
     pub(crate) name: Box<str>,
-    /// At least one. The values of all count.
+    /// Where the ids are read. There is at least one source, and the values of all sources count.
     pub(crate) sources: Box<[IdSource]>,
     pub(crate) id_type: Option<IdType>,
 }
@@ -23,13 +24,13 @@ pub struct NamedCapture {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum IdSource {
     Body(BodySelector),
-    /// The selector is that of a form's field.
+    /// A query field. Its selector has the syntax of a form's field.
     Query(BodySelector),
     Header(Box<str>),
 }
 
 impl NamedCapture {
-    /// The names of all ids that the request has, in the order of the sources.
+    /// All ids in the request, each in its canonical spelling, in the order of the sources.
     pub(super) fn ids<'a>(&self, view: &RequestView<'a>) -> Result<Vec<Cow<'a, str>>, InvalidValueError> {
         let mut ids = Vec::new();
         for source in &self.sources {
@@ -56,7 +57,7 @@ impl NamedCapture {
             .collect()
     }
 
-    /// The error says what is wrong with the value.
+    /// The canonical spelling of the id in this value. The error says what is wrong with the value.
     fn name_of<'a>(&self, value: BodyValue<'a>) -> Result<Cow<'a, str>, String> {
         let is_number = matches!(value, BodyValue::Number(_));
         let text = match value {
@@ -92,7 +93,7 @@ impl NamedCapture {
         }
     }
 
-    /// Why a write without any value is refused.
+    /// The error for a write that has no value for this capture.
     pub(super) fn missing_value_error(&self, view: &RequestView<'_>) -> InvalidValueError {
         let sources: Vec<_> = self.sources.iter().map(IdSource::description).collect();
         let (name, sources) = (&self.name, sources.join(" or "));
@@ -170,7 +171,7 @@ impl IdSource {
     }
 }
 
-/// As long as the name of a lock can be.
+/// The longest id. It equals the longest name of a lock.
 const ID_BYTES_MAX: usize = 1024;
 const ODD_TEXT: &str = "which stores could read in two ways: an id can't be empty, or have a control character, a backslash, \
     or an empty, . or .. part between slashes";

@@ -1,4 +1,5 @@
-//! What the parts of the HTTP rules tell the verdict: the claim of one fence, and objections.
+//! Builds the claims of an HTTP rule that has matched a request. A *claim* is a resource with the token that the
+//! request presents for it. A request whose resource or token can't be read gets an *objection*: a reason to refuse it.
 
 use super::ids::{CapturedIds, IdCombination};
 use super::path::PathSegments;
@@ -10,8 +11,8 @@ use crate::base::field::same_variable;
 use crate::decide::rules::verdict::{ExtractedClaim, ObjectionKind, RequestClaims, RuleObjection};
 
 impl HttpRule {
-    /// Claims the resources that a fence names for this path. `unnamed` replaces the text of the objection if
-    /// the path gives no name.
+    /// Claims the resources that the fence with this index names for this path. If the path gives no name, `unnamed`
+    /// replaces the text of the objection.
     #[inline]
     pub(super) fn claim(
         &self,
@@ -67,7 +68,7 @@ impl HttpRule {
         }
     }
 
-    /// Objects to a write that would pass without a token, although its client has meant to send one. The
+    /// Refuses a write that would pass without a token, although it has a header field that looks like a token. Its
     /// client expects to be fenced by that token.
     pub(super) fn refuse_unread_token(&self, request: &HttpRuleInput<'_>, claims: &mut RequestClaims) {
         if claims.all().any(|claim| claim.token.is_some()) || claims.objection().is_some() {

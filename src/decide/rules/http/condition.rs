@@ -1,7 +1,7 @@
-//! The conditions of a rule beside path and method: host, header fields and query fields.
+//! The conditions in an HTTP rule's `match` on the host, header fields and query fields of a request.
 //!
-//! A condition excludes a request only if it does not hold for any backend. If it could hold for some
-//! backends, the request is refused. Otherwise a client could bypass a rule by an odd spelling.
+//! Backends differ in how they read these. A request fails a condition only if it fails for every backend. If the
+//! result depends on the backend, the request is refused. Otherwise a client could bypass a rule with an odd spelling.
 
 use super::host::{self, HostPort};
 use super::query::{self, PlusMeaning, QueryField, TextMatch};
@@ -29,7 +29,7 @@ pub struct HostPattern {
     below: bool,
 }
 
-/// A value in which `*` stands for any text. An empty pattern takes every value.
+/// A value in which `*` stands for any text. An empty pattern matches every value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ValuePattern(Box<str>);
 
@@ -83,7 +83,7 @@ impl RequestConditions {
         fields.any(|(_, value)| !value.matches_all())
     }
 
-    /// Whether every request for one of the `later` hosts is for one of these. An empty list has all hosts.
+    /// Whether these hosts include all of the `later` hosts. An empty list stands for all hosts.
     pub(super) fn cover_hosts(&self, later: &[HostPattern]) -> bool {
         self.hosts.is_empty()
             || (!later.is_empty() && later.iter().all(|l| self.hosts.iter().any(|m| m.covers(l))))
@@ -193,7 +193,7 @@ impl HostPattern {
     /// Reads a pattern.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong, and how to write the pattern.
     pub fn parse(text: &str) -> Result<HostPattern, String> {
         let (name, below) = match text.strip_prefix("*.") {
             Some(name) => (name, true),
@@ -251,7 +251,7 @@ impl ValuePattern {
     /// Reads a pattern. Every text without control characters, and without spaces at its ends, is a pattern.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong with the pattern.
     pub fn parse(text: &str) -> Result<ValuePattern, String> {
         if text.chars().any(char::is_control) || text != text.trim() {
             return Err(format!(
@@ -273,7 +273,7 @@ impl ValuePattern {
 
     /// Whether every value that fits `later` also fits this pattern.
     pub(super) fn covers(&self, later: &ValuePattern) -> bool {
-        // Only a star of this pattern can take a star of the later one.
+        // A star in the later pattern can only be matched by a star in this one.
         self.matches_all() || (!later.matches_all() && fits(&self.0, &later.0))
     }
 
@@ -282,7 +282,7 @@ impl ValuePattern {
         unquoted(&self.0)
     }
 
-    /// In a header field, double quotes around a value change nothing. SOAP's clients differ on them.
+    /// Compares a header field's value, and ignores double quotes around it. Only some SOAP clients send them.
     fn compare_in_header(&self, value: &str, fold_case: bool) -> TextMatch {
         match (self.compare(value, fold_case), self.unquoted()) {
             (TextMatch::Same, _) => TextMatch::Same,

@@ -1,19 +1,20 @@
-//! The body of a request, as far as the rules can see it.
+//! The body of an HTTP request, as far as the gate has read it. The rules first see only the head. The gate reads the
+//! body only if a rule needs it, and then runs the rules again.
 
 use crate::wire::body::LazyBody;
 
 /// What the gate has of a request's body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RequestContent<'a> {
-    /// All of it. It may be empty.
+    /// The whole body. It may be empty.
     Whole(&'a LazyBody<'a>),
     /// The keys in a `DeleteObjects` of S3, which has a stricter reader.
     Keys(&'a [String]),
-    /// The gate has not read it. If a rule needs it, the request has to be judged again.
+    /// The gate has not read the body. If a rule needs it, the request has to be judged again.
     Unread,
-    /// The gate has stopped reading it at a limit.
+    /// The gate has stopped reading the body at a limit.
     OverLimit,
-    /// The request is a claim without a body. Fields of its query stand for the values in the body.
+    /// The request only claims a resource, and has no body. Its query fields stand in for the values of a body.
     InQuery,
 }
 

@@ -1,8 +1,9 @@
-//! The second path of a write, which is in a header field such as WebDAV's `Destination`, or in the query.
+//! Checks the *second path* of an HTTP write, such as the target of a copy or a move. It is in a header field such as
+//! WebDAV's `Destination`, or in the query.
 //!
-//! The tokens of a write are for the resources that its rule claims. So a write only goes through if its
-//! second path belongs to one of these resources, or to none that has a fence. Otherwise a client could write
-//! to a resource without its token.
+//! The tokens of a write count only for the resources that its rule claims. So the write passes only if its second
+//! path belongs to one of these resources, or has no fence. Otherwise a client could write to a resource without
+//! its token.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +19,8 @@ use crate::decide::rules::verdict::{ObjectionKind, RuleObjection};
 use crate::decide::rules::{RuleScratch, UnmatchedPolicy};
 
 impl HttpRules {
-    /// The fields beside `Destination` in which some rule reads a second path. The store reads them also in
-    /// writes that fall under another rule, or under none.
+    /// The fields other than `Destination` in which some rule reads a second path. They are checked in every write,
+    /// because the store obeys them whichever rule matches.
     #[inline]
     pub(super) fn path_fields(&self) -> &[Box<str>] {
         self.former.shortcuts.path_fields.get_or_init(|| {

@@ -1,4 +1,5 @@
-//! The keys of a rule that the released [`HttpRule`] has no field for: its own `safe_methods`, and what it reads in a body.
+//! The settings of an HTTP rule for which the public [`HttpRule`] has no field: the rule's own `safe_methods`, and what it
+//! reads in a request's body. Other crates build that struct with a literal, so a new field would break them.
 
 use super::body_condition::BodyCondition;
 use super::capture::NamedCapture;
@@ -7,10 +8,10 @@ use super::{HttpRule, HttpRules};
 use crate::decide::rules::HttpRuleOptions;
 use crate::wire::body::BodyFormat;
 
-/// They are kept in the rule's [`super::PathPattern`], because other crates build a rule field by field.
+/// The settings that [`HttpRule`] has no field for. They are stored in the rule's [`super::PathPattern`].
 #[derive(Clone, Debug)]
 pub(crate) struct ExtraRuleTerms {
-    /// They replace those of the listener.
+    /// The methods that only read under this rule. They replace the listener's list.
     safe_methods: Option<Box<[Box<str>]>>,
     conditions: Box<[BodyCondition]>,
     /// The formats in which the conditions and the captures read a body.
@@ -49,7 +50,7 @@ impl HttpRuleOptions {
 }
 
 impl HttpRule {
-    /// Whether the rule takes this request for a write.
+    /// Whether this request is a write under this rule.
     #[inline]
     pub(super) fn writes(&self, view: &RequestView<'_>) -> bool {
         match self.own_safe_methods() {
@@ -63,7 +64,7 @@ impl HttpRule {
         self.path.extra.as_ref()?.safe_methods.as_deref()
     }
 
-    /// Whether this method only reads under this rule. `at_listener` says the same for the listener.
+    /// Whether this method only reads under this rule. `at_listener` decides if the rule has no list of its own.
     pub(crate) fn is_safe(&self, method: &str, at_listener: impl Fn(&str) -> bool) -> bool {
         match self.own_safe_methods() {
             Some(safe) => safe.iter().any(|known| **known == *method),
@@ -87,7 +88,8 @@ impl HttpRule {
         self.body_formats().contains(&BodyFormat::Form)
     }
 
-    /// Such a POST needs no token, so the gate has to look for `_method` in its form.
+    /// Whether POST counts as a read. Such a request needs no token, so the gate has to check its form for a `_method`
+    /// field that would turn it into a write.
     pub(super) fn reads_by_post(&self) -> bool {
         self.is_safe("POST", |_| false)
     }
@@ -103,7 +105,7 @@ impl HttpRule {
 }
 
 impl HttpRules {
-    /// Whether a rule reads bodies, or an earlier rule that still gives names.
+    /// Whether some rule reads bodies. Rules of earlier configurations count while their names are still fenced.
     #[inline]
     pub(crate) fn reads_bodies(&self) -> bool {
         self.former.http.reads_bodies || self.former.iter().any(|earlier| earlier.former.http.reads_bodies)
@@ -116,7 +118,7 @@ impl HttpRules {
         !self.is_safe(method) || self.former.http.has_own_methods && self.rules.iter().any(is_write)
     }
 
-    /// False if a rule's own `safe_methods` could have made a read of what is a write now.
+    /// False if a rule's own `safe_methods` could make a request a write that was a read under `before`.
     pub(super) fn has_reads_of(&self, before: &HttpRules) -> bool {
         fn match_key(rule: &HttpRule) -> impl PartialEq {
             let head = (

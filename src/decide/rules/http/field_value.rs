@@ -1,5 +1,5 @@
-//! Reads the host, a header field or a query field as a part of a resource's name. A value that stores could read in two
-//! ways is refused.
+//! Reads the host, a header field or a query field of an HTTP request, to fill a placeholder in a resource's name.
+//! A value that stores could read in two ways is refused, because one resource must never get two names.
 
 use std::borrow::Cow;
 
@@ -25,8 +25,8 @@ pub(super) fn host<'a>(host: &'a str, fields: &[Header<'_>]) -> Result<HostPort<
     Ok(host)
 }
 
-/// The value of the only header field with this name. Fields count too if some backend could take their names
-/// for this one.
+/// The value of the header field with this name. It is an error if the field is repeated, also under a name that some
+/// backend treats as the same.
 pub(super) fn header_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a str, NamingError> {
     let alike = || fields.iter().filter(|field| same_variable(field.name, name));
     let field = alike()
@@ -42,8 +42,8 @@ pub(super) fn header_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a 
     Ok(value)
 }
 
-/// The value of the only query field with this name. Fields count too if some backend could take their names
-/// for this one.
+/// The value of the query field with this name. It is an error if the field is repeated, also under a name that some
+/// backend treats as the same.
 pub(super) fn query_value<'a>(
     query: &'a str,
     name: &str,

@@ -1,5 +1,7 @@
-//! Finds the rule of a request: the first one that takes it. A request that a rule can't read never goes on to a laxer
-//! rule, or to `unmatched`.
+//! Finds the first rule that matches an HTTP request.
+//!
+//! If a rule might match but can't read the request, the request is refused. It never falls through to a laxer rule
+//! or to the `unmatched` policy, because a client could then bypass the fence with an odd spelling.
 
 use std::ptr;
 
@@ -21,17 +23,17 @@ pub(crate) struct MatchedRule<'r> {
     pub(crate) write: bool,
 }
 
-/// The rules that would refuse a request, unless a later rule takes it.
+/// The rules that would refuse a request, unless a later rule matches it.
 #[derive(Default)]
 struct DeferredRefusals<'r> {
-    /// Each with the capture of its path whose value has another type.
+    /// The rules whose path has a typed capture, such as `{id:int}`, for which the request has a value of another type.
     other_types: Vec<(&'r HttpRule, &'r PathCapture)>,
     /// The first rule that only observes, and can't read the body. It must not hide a rule that enforces.
     observer: Option<(&'r HttpRule, InvalidValueError)>,
 }
 
 impl HttpRules {
-    /// The first rule that takes the request. Objects if stores could differ on that, or if the rule can't read it.
+    /// The first rule that matches the request. Fails if the match depends on the store, or the rule can't read it.
     pub(super) fn find<'r>(
         &'r self,
         view: &RequestView<'_>,
@@ -49,7 +51,7 @@ impl HttpRules {
         }
     }
 
-    /// Tries the rules one by one, from the first one whose head may fit.
+    /// Tries the rules one by one, from `first` on. The earlier rules are known not to match the request's head.
     #[inline(never)]
     fn find_from<'r>(
         &'r self,
@@ -58,7 +60,7 @@ impl HttpRules {
         segments: &PathSegments,
     ) -> Result<Option<&'r HttpRule>, Box<DetailedObjection>> {
         let mut deferred = DeferredRefusals::default();
-        // The index of a rule that another crate has built may be wrong.
+        // `HttpRule::index` is public, so it may be wrong in a rule that another crate has built.
         let is_first = |rule: &&HttpRule| ptr::eq(*rule, first);
         let start = self
             .rules
@@ -87,7 +89,7 @@ impl HttpRules {
 }
 
 impl<'r> DeferredRefusals<'r> {
-    /// `matching` is the first rule that takes the request.
+    /// Decides whether a deferred refusal applies. `matching` is the first rule that matches the request.
     fn resolve(
         self,
         matching: Option<&'r HttpRule>,
@@ -110,7 +112,7 @@ impl<'r> DeferredRefusals<'r> {
 }
 
 impl HttpRule {
-    /// The objection of this rule to a value or a body.
+    /// This rule's refusal of an id or a body that it can't read.
     #[cold]
     pub(super) fn unreadable(&self, InvalidValueError(words): InvalidValueError) -> Box<DetailedObjection> {
         let fault = ObjectionKind::Invalid(Reason::BadRequest, UNREADABLE);

@@ -1,4 +1,5 @@
-//! Compares one rule with one request: first the head, then the types in the path, then the body.
+//! Matches one HTTP rule against one request, in three steps: the head (path, method and conditions), then the types
+//! of the ids in the path, then the body. `find.rs` runs this for the rules in order.
 
 use super::HttpRule;
 use super::body_condition::{BodyCondition, BodyMatch};
@@ -9,27 +10,27 @@ use super::request::{HeadMatch, RequestView};
 use super::select::{InvalidValueError, check_readable};
 use crate::decide::rules::AnyRule;
 
-/// How a rule and a request fit together.
+/// The result of matching one rule against one request.
 #[derive(Clone, Debug)]
 pub(super) enum RuleMatch<'r> {
-    /// The head has decided.
+    /// The result depends only on the head, or all further checks have passed.
     Head(HeadMatch),
-    /// The rule would spare the request a fence, and the path has its fixed text in percent-encoding.
+    /// The rule would exempt the request from fencing, but the path percent-encodes a part of the rule's fixed text.
     OtherSpelling,
     /// This capture of the path has a value of another type.
     OtherType(&'r PathCapture),
     /// This condition doesn't hold.
     OtherBody(&'r BodyCondition),
-    /// The head fits, and the rule has to see the body.
+    /// The head matches, and the rule has to see the body.
     NeedsBody,
-    /// The head fits, and the rule refuses the body.
+    /// The head matches, and the rule refuses the body.
     BadBody(InvalidValueError),
 }
 
 impl RuleMatch<'_> {
     const MATCHES: RuleMatch<'static> = RuleMatch::Head(HeadMatch::Matches);
 
-    /// Whether later rules may take the request as if this rule weren't there.
+    /// Whether the rule surely doesn't apply, so that later rules may match the request.
     #[inline]
     pub(super) fn is_ruled_out(&self) -> bool {
         match self {
@@ -48,7 +49,7 @@ impl HttpRule {
         }
     }
 
-    /// False if [`HttpRule::match_head`] says all that there is to say.
+    /// Whether a match needs more checks than [`HttpRule::match_head`] makes.
     #[inline]
     pub(super) fn needs_more_checks(&self) -> bool {
         self.path.extra.is_some() || self.path.has_types() || self.fences.is_empty()
@@ -74,7 +75,7 @@ impl HttpRule {
         fit.unwrap_or_else(RuleMatch::BadBody)
     }
 
-    /// Whether the request would be a fenced write, but for this rule's `action` or `safe_methods`.
+    /// Whether this rule's `action` or `safe_methods` exempts a request from fencing.
     pub(super) fn exempts(&self, view: &RequestView<'_>) -> bool {
         self.passes() || view.is_listeners_write && !self.writes(view)
     }
@@ -99,7 +100,7 @@ impl HttpRule {
         })
     }
 
-    /// Compares the head alone.
+    /// Matches only the request's head: path, method, host, header fields and query.
     pub(super) fn match_head(&self, view: &RequestView<'_>, segments: &PathSegments) -> HeadMatch {
         let path = self.path.fit(segments, self.fold_case);
         if path == HeadMatch::OtherPath {

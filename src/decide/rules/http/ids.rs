@@ -1,4 +1,6 @@
-//! Combines the values of a template's named captures. Each combination names one resource.
+//! Combines the ids that a rule's named `captures` find in one HTTP request. A batch can have many values for each
+//! capture, and each combination names one resource. Values from the same elements of a JSON list pair by position.
+//! All other captures multiply.
 
 use std::borrow::Cow;
 
@@ -20,7 +22,7 @@ pub(super) struct CapturedIds<'a> {
 #[derive(Debug)]
 struct IdColumn<'a> {
     ids: Vec<Cow<'a, str>>,
-    /// After how many combinations the next id follows.
+    /// How many consecutive combinations use the same id.
     stride: usize,
 }
 
@@ -32,7 +34,7 @@ pub(super) struct IdCombination<'i> {
 }
 
 impl<'a> CapturedIds<'a> {
-    /// A write needs a value for each capture. A read that lacks one has no combination.
+    /// Reads the ids. A write needs a value for each capture. A read that lacks one gets no combination.
     pub(super) fn of(
         captures: &[NamedCapture],
         view: &RequestView<'a>,
@@ -43,7 +45,7 @@ impl<'a> CapturedIds<'a> {
         })
     }
 
-    /// The same without the values that are no ids. It fails only for too many combinations.
+    /// Like [`CapturedIds::of`], but skips invalid values. It fails only if there are too many combinations.
     pub(super) fn valid(
         captures: &[NamedCapture],
         view: &RequestView<'a>,

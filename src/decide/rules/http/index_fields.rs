@@ -1,5 +1,8 @@
-//! What HTTP rules demand, and what a request has, in the terms of the index. A rule that would refuse a request
-//! as unclear must be found too. So a value that backends could read in several ways is [`IndexValue::Unclear`].
+//! Connects HTTP rules to the rule index (`rules/index/`), which skips the rules that can't match a request. This file
+//! gives the index the constraints of a rule, and the field values of a request.
+//!
+//! The index must also find a rule that would refuse the request as ambiguous. So a value that backends could read in
+//! several ways is reported as [`IndexValue::Unclear`].
 
 use super::host::{self, HostPort};
 use super::path::PathSegments;
@@ -13,7 +16,7 @@ pub(super) fn of(rule: &HttpRule) -> RuleConstraints {
     let hosts: Vec<PatternSketch> = rule.conditions.hosts.iter().map(sketch_host).collect();
     constraints.one_of(&IndexField::Host, &hosts);
     let mut demand = |field: IndexField, value: &str| {
-        // An empty pattern takes every value.
+        // An empty pattern matches every value.
         if !value.is_empty() {
             constraints.one_of(&field, &[PatternSketch::glob(value)]);
         }
@@ -66,7 +69,7 @@ pub(super) fn field_value<'a>(
     }
 }
 
-/// Some backends cut off a `;` and what follows it.
+/// The value of a path segment. It is unclear if it has a `;`, because some backends cut off the text from there on.
 fn segment(text: &str) -> IndexValue<'_> {
     match text.contains(';') {
         true => IndexValue::Unclear,

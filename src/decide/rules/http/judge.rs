@@ -1,7 +1,8 @@
-//! Finds the rule of an HTTP request, and extracts its claims for the verdict.
+//! The entry point of the HTTP rules. It finds the rule of a request, and extracts the request's *claims*: the
+//! resources that it names, each with its token. The gate then compares these with the marks.
 //!
-//! [`HttpRules::extract`] runs for every request. Once its [`RuleScratch`] is warm it allocates only for ambiguous
-//! paths and for names beyond ASCII whose letter case is folded.
+//! [`HttpRules::extract`] runs for every request. Once the buffers in its [`RuleScratch`] have grown, it allocates only for
+//! ambiguous paths and for case folding of non-ASCII names.
 
 use httparse::Header;
 
@@ -22,14 +23,14 @@ use crate::decide::rules::{AnyRule, ClientLocks, RawToken, RuleScratch, Unmatche
 pub enum HttpVerdict<'r> {
     /// The request goes through without a comparison.
     Pass {
-        /// The rule that takes the request, if any: it compares nothing for this request.
+        /// The rule that matches the request, if any. It compares no token for this request.
         rule: Option<&'r HttpRule>,
-        /// Whether the request is a write. Only a rule with `action: pass` can take it then.
+        /// Whether the request is a write. The rule of such a write has `action: pass`.
         write: bool,
     },
     /// The request's tokens must be compared with the marks. The claims are in the scratch.
     Fenced {
-        /// The rule that takes the request.
+        /// The rule that matches the request.
         rule: &'r HttpRule,
         /// Whether the request is a write. Reads are never flights.
         write: bool,
@@ -45,9 +46,9 @@ pub struct HttpDenial<'r> {
     pub reason: Reason,
     /// The reason in words.
     pub detail: &'static str,
-    /// The rule that takes the request, if that is known.
+    /// The rule that matches the request, if that is known.
     pub rule: Option<&'r HttpRule>,
-    /// The index of the claim that is wrong, if it is about one.
+    /// The index of the offending claim, if the refusal is about a single claim.
     pub claim: Option<usize>,
     binds: bool,
 }
@@ -96,13 +97,13 @@ impl HttpRules {
         }
     }
 
-    /// For a request whose rule is not known.
+    /// Whether a request may be a write, if its rule is not known.
     #[cold]
     fn could_write(&self, request: &HttpRuleInput<'_>) -> bool {
         self.may_write(request.method) || SpecialFields::of(request.fields).method_override
     }
 
-    /// Notes the objection that has ended the extraction. Returns the rule that the verdict belongs to.
+    /// Records the objection that has ended the extraction, if any. Returns the rule that the verdict belongs to.
     #[inline]
     pub(super) fn conclude<'r>(
         &'r self,
@@ -119,8 +120,8 @@ impl HttpRules {
         }
     }
 
-    /// The error is an objection that refuses the request in every mode. After any other objection the
-    /// checks go on: a rule that only observes must not hide a `Destination` under a rule that enforces.
+    /// Fails only with an objection that refuses the request in every mode. After any other objection the checks go on,
+    /// because a rule that only observes must not hide a `Destination` that falls under an enforcing rule.
     fn try_extract(
         &self,
         request: &HttpRuleInput<'_>,
@@ -163,7 +164,7 @@ impl HttpRules {
                 let objection = scratch.claims.record_detail(*detailed);
                 let observer = objection.observer().ok_or(objection)?;
                 scratch.claims.object(objection);
-                // The rule may not be meant for this request, so it can't make it a read.
+                // It is uncertain whether this rule matches, so its `safe_methods` must not turn a write into a read.
                 let rule = &self.rules[observer];
                 (Some(rule), view.write || rule.writes(view))
             }
@@ -229,7 +230,7 @@ impl HttpRules {
         Ok(())
     }
 
-    /// Refuses fields by which the backend would get another request than the one that is judged.
+    /// Refuses header fields that would make the backend execute another request than the one that the rules have seen.
     #[inline]
     pub(super) fn check_fields(
         &self,
@@ -249,7 +250,7 @@ impl HttpRules {
         Ok(())
     }
 
-    /// How each rule and the head of a request fit together, in order; empty if the path is ambiguous. For explanations.
+    /// For explanations: the result of matching each rule against the request's head. Empty if the path is ambiguous.
     pub fn trace(
         &self,
         request: &HttpRuleInput<'_>,
@@ -323,8 +324,8 @@ impl HttpRules {
             || fences.any(|fence| fence.token.find_token(&view.request) != RawToken::Nothing)
     }
 
-    /// Whether `Connection` names a field that some rule matches by, or that the rule `found` reads. The
-    /// backend would not get that field.
+    /// Whether `Connection` names a field that some rule matches on, or that the rule `found` reads. Such a field is
+    /// hop-by-hop, so the backend would not get it.
     fn loses_a_field(&self, fields: &[Header<'_>], found: Option<&HttpRule>) -> bool {
         fields
             .iter()
@@ -346,8 +347,7 @@ impl HttpRules {
     }
 }
 
-/// For a request that no rule can take. Refuses it if a field asks the backend for another method, because a read could
-/// then write.
+/// Refuses a request without a rule if a field asks the backend for another method. A read could otherwise write.
 fn refuse_override(special: &SpecialFields<'_>, bound: bool) -> Result<(), RuleObjection> {
     match special.method_override {
         true => Err(deny(Reason::MethodOverride, OTHER_METHOD, None)),
@@ -355,7 +355,8 @@ fn refuse_override(special: &SpecialFields<'_>, bound: bool) -> Result<(), RuleO
     }
 }
 
-/// Refuses a request that asks the backend for another path, if it is `bound`: it writes, carries a token, or a rule takes it.
+/// Refuses a request that asks the backend for another path, if `bound` is true. That means that the request writes,
+/// carries a token, or matches a rule.
 fn refuse_other_path(
     special: &SpecialFields<'_>,
     rule: Option<&HttpRule>,

@@ -1,8 +1,8 @@
 //! A segment of a path pattern that has both fixed text and captures, such as `order_{id}_{part}`.
 //!
-//! A capture takes at least one character, and ends where the fixed text after it first appears. The last
-//! fixed text is compared with the end of the segment. So each segment has one reading, and the pattern takes
-//! every segment that could be cut in some way to fit it.
+//! A capture matches at least one character, and ends where the next fixed text first appears. The last fixed text
+//! must be at the end of the segment. So the captures of a segment are unambiguous, and the pattern still matches
+//! every segment that could be split in some way to match it.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -39,19 +39,19 @@ impl MixedSegment {
         &self.texts[self.names.len()]
     }
 
-    /// The pattern with a NUL for each capture. No fixed text has a NUL, so another pattern that takes this
-    /// sample takes every segment that this one takes.
+    /// The pattern with a NUL in place of each capture. No fixed text has a NUL. So if another pattern matches this
+    /// sample, it matches every segment that this pattern matches.
     pub(super) fn sample(&self) -> String {
         self.texts.join("\0")
     }
 
-    /// Whether the text fits as it is.
+    /// Whether the text matches, without special treatment of `;`.
     pub(super) fn matches(&self, text: &str, fold_case: bool) -> bool {
         self.matcher(text, fold_case).capture(0).is_some()
     }
 
-    /// Compares a segment. Some backends cut a segment at a `;`. It would then have other captures or belong
-    /// to another rule, so a segment with a `;` is uncertain if any of its readings fits.
+    /// Matches a segment. Some backends cut a segment at a `;`, which changes its captures or its rule. So the
+    /// result for a segment with a `;` is uncertain if it matches with or without the cut.
     pub(super) fn fit(&self, segment: &str, fold_case: bool) -> HeadMatch {
         let matcher = self.matcher(segment, fold_case);
         match matcher.last_capture_start(|_, _| {}) {
@@ -74,7 +74,7 @@ impl MixedSegment {
         }
     }
 
-    /// What the capture with this index takes of `text`. `None` if the text doesn't fit.
+    /// The part of `text` that the capture with this index matches. `None` if the text doesn't match the pattern.
     pub(super) fn capture<'t>(&self, index: usize, text: &'t str, fold_case: bool) -> Option<Cow<'t, str>> {
         let matcher = self.matcher(text, fold_case);
         let range = matcher.capture(index)?;
@@ -121,7 +121,7 @@ impl SegmentMatcher<'_, '_> {
         Some(earlier.unwrap_or(start..end))
     }
 
-    /// Finds all fixed texts but the last one, and tells `each` the places of the captures between them.
+    /// Finds all fixed texts but the last one, and calls `each` with the range of each capture between them.
     fn last_capture_start(&self, mut each: impl FnMut(usize, Range<usize>)) -> Option<usize> {
         let first = &self.texts[0];
         let mut start = self.has_at(0, first).then_some(first.len())?;
@@ -133,7 +133,7 @@ impl SegmentMatcher<'_, '_> {
         Some(start)
     }
 
-    /// Compares the last fixed text, which must not begin before `earliest`. Each `;` counts, because a
+    /// Matches the last fixed text, which must not begin before `earliest`. A cut is tried at every `;`, because a
     /// backend may keep one that was sent as `%3B` and cut at the next.
     fn fit_end(&self, earliest: usize) -> HeadMatch {
         let fits = |cut| self.end_before(cut).is_some_and(|at| at >= earliest);

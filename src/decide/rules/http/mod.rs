@@ -1,4 +1,5 @@
-//! Rules for HTTP. A rule takes requests by their path, their method and further conditions.
+//! The rules of an HTTP listener. A rule matches requests by path, method and further conditions, and says which
+//! resources they name and where their tokens are. This file has the types; `judge.rs` applies them to a request.
 //!
 //! A request is refused here if a backend could read it in another way than fencegate. Otherwise one resource
 //! could have two names, and so two fences. Two resources with the same name share a fence, which refuses too
@@ -67,26 +68,26 @@ use crate::base::TokenFormat;
 /// The rules of one HTTP listener.
 #[derive(Debug)]
 pub struct HttpRules {
-    /// The rules, in order. The first rule that matches a request takes it.
+    /// The rules, in order. The first rule that matches a request applies.
     pub rules: Box<[HttpRule]>,
     /// The methods that only read. Every other method is a write.
     pub safe_methods: Box<[Box<str>]>,
     /// Which paths are accepted.
     pub paths: PathStrictness,
-    /// What happens to requests that no rule takes.
+    /// What happens to requests that no rule matches.
     pub unmatched: UnmatchedPolicies,
-    /// The rules of earlier configurations that gave requests other names.
+    /// The rules of earlier configurations that named resources differently.
     pub former: FormerRules<HttpRules>,
 }
 
 /// One rule of an HTTP listener.
 #[derive(Debug)]
 pub struct HttpRule {
-    /// What the rules of all protocols have.
+    /// The settings that the rules of all protocols share.
     pub terms: RuleTerms,
-    /// The paths that the rule takes.
+    /// The paths that the rule matches.
     pub path: PathPattern,
-    /// The methods of the writes that the rule takes; `None` for all writes.
+    /// The methods of the writes that the rule matches; `None` for all writes.
     pub methods: Option<Box<[Box<str>]>>,
     /// Further conditions that a request must meet.
     pub conditions: RequestConditions,
@@ -132,13 +133,13 @@ impl HttpRules {
         is_of_locks.contains(&true) || self.samples().any(reads)
     }
 
-    /// Makes a long list of rules fast. The rules must not change after this.
+    /// Builds the index that makes a long list of rules fast. The rules must not change after this.
     pub(crate) fn with_shortcuts(self) -> HttpRules {
         self.former.shortcuts.make(&self.rules, HttpRule::fields_read);
         self
     }
 
-    /// Rules that together read all the fields that any rule reads.
+    /// A subset of the rules that reads every field that the whole list reads.
     fn samples(&self) -> impl Iterator<Item = &HttpRule> {
         self.former.shortcuts.samples(&self.rules)
     }
@@ -224,7 +225,7 @@ impl AnyRule for HttpRule {
 }
 
 impl HttpRule {
-    /// How the rule names the resources of a path.
+    /// A value that is equal for two rules if they build resource names in the same way.
     fn names(&self) -> impl PartialEq {
         let fences = self.fences.iter();
         let names = fences.map(|fence| {
@@ -234,14 +235,14 @@ impl HttpRule {
         (self.fold_case, names.collect::<Vec<_>>())
     }
 
-    /// Whether the rule takes all reads. If it would compare none, a later rule can take them: so if it denies or
-    /// passes, or if all of its fences are for second paths, which reads don't have.
+    /// Whether the rule matches reads. A rule that would compare no token of a read leaves reads to later rules.
+    /// That is so if it denies or passes, or if all of its fences are for second paths (see `destination.rs`).
     fn matches_reads(&self) -> bool {
         self.fences.iter().any(|fence| fence.path_from.is_none())
     }
 
-    /// Whether this rule is for a folder above the paths of `inner`, and treats it as `inner` treats these. Then the two
-    /// share no path. With `s3`, a request for the folder can fall to either, but that changes nothing.
+    /// Whether this rule is for a folder above the paths of `inner`, and has the same settings. The two rules then
+    /// share no path. With `s3`, either rule can match a request for the folder, but the result is the same.
     fn is_folder_of(&self, inner: &HttpRule) -> bool {
         fn treatment(rule: &HttpRule) -> impl PartialEq {
             (rule.names(), rule.action, rule.mode, rule.missing, &rule.allow)

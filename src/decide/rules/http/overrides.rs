@@ -1,5 +1,6 @@
-//! Requests that ask the store for another method, in a header field or in `_method`. Nobody knows whether the store
-//! obeys. So such a request is refused, or with `method_override: allow` judged under each of its methods.
+//! Handles method overrides: HTTP requests that ask the store to use another method, in a header field or in the form
+//! field `_method`. The gate can't know whether the store obeys, so a read could become a write. Such a request is
+//! refused, or with `method_override: allow` it is judged under each of its methods.
 
 use std::sync::LazyLock;
 
@@ -52,8 +53,9 @@ impl HttpRules {
         Ok(taken)
     }
 
-    /// Objects to them unless the listener allows them. They are judged anyway, because the objection may come from a rule
-    /// that only observes. `None` if the gate can't tell which they are.
+    /// The override methods of the request; `None` if the gate can't read them. Unless the listener allows
+    /// overrides, this records an objection. The methods are returned anyway, because the objecting rule may only
+    /// observe.
     fn other_methods(
         &self,
         found: Option<&HttpRule>,
@@ -76,7 +78,8 @@ impl HttpRules {
         Some(methods)
     }
 
-    /// A rule that fits the head, and reads forms or takes a form's POST for a read. For a POST its methods don't count, because `_method` may name one.
+    /// A rule that matches the head and needs the form checked: it reads forms, or treats a form's POST as a read.
+    /// For a POST the rule's methods are ignored, because `_method` may name one of them.
     fn rule_with_form(
         &self,
         found: Option<&HttpRule>,
@@ -104,7 +107,7 @@ impl HttpRules {
     }
 }
 
-/// The other methods that the request names, in capitals. The body counts only for a `form_rule`.
+/// The override methods that the request names, in upper case. The body is read only if there is a `form_rule`.
 fn read_methods(
     view: &RequestView<'_>,
     form_rule: Option<&HttpRule>,
@@ -160,7 +163,7 @@ static FIELD: LazyLock<BodySelector> =
     LazyLock::new(|| BodySelector::parse(BodyFormat::Form, "_method").expect("it is the name of a field"));
 
 const METHODS_MAX: usize = 4;
-/// They would open a tunnel, or show the gate's own credentials.
+/// These methods would open a tunnel, or echo the gate's own credentials.
 const NEVER_FORWARDED: [&str; 3] = ["CONNECT", "TRACE", "TRACK"];
 const IN_HEADER: &str = "a header field asks the store for another method; with method_override: allow at the listener, \
     the request is fenced under both methods";

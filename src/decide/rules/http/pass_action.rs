@@ -1,5 +1,5 @@
-//! Rules with `action: pass`. No other fence stands behind such a rule, so it takes a request only if no store could
-//! read that as another one.
+//! HTTP rules with `action: pass`, which forward requests without a fence. A wrong match would let a write bypass its
+//! fence. So such a rule refuses a path that some store could read as another one.
 
 use super::claims::deny;
 use super::path::PathSegments;
@@ -10,7 +10,7 @@ use crate::decide::rules::verdict::RequestClaims;
 use crate::decide::rules::{AnyRule, ReadPolicy};
 
 impl HttpRule {
-    /// This rule passes, and takes the request.
+    /// Applies this rule, which has `action: pass` and has matched the request.
     pub(super) fn apply_pass(&self, view: &RequestView<'_>, path: &PathSegments, claims: &mut RequestClaims) {
         claims.record_passing_match(self, view.write, &view.request.from);
         if !self.path.is_any() && (path.tail.is_some() || path.text.contains(';')) {
@@ -18,12 +18,13 @@ impl HttpRule {
         }
     }
 
-    /// Whether this rule passes, and lists a method that usually reads.
+    /// Whether this rule has `action: pass`, and lists a method that usually reads.
     pub(super) fn passes_reads(&self) -> bool {
         self.passes() && self.listed().any(|method| SAFE_METHODS.contains(&method))
     }
 
-    /// A method of which this rule, which passes, takes all requests that `later` would fence or deny.
+    /// A method for which this rule, which has `action: pass`, matches all requests that the `later` rule would fence
+    /// or deny.
     pub(crate) fn hidden_method(&self, later: &HttpRule, is_safe: impl Fn(&str) -> bool) -> Option<String> {
         let is_taken = |method: &&str| match later.is_safe(method, &is_safe) {
             true => later.matches_reads() && later.reads == ReadPolicy::Raise,

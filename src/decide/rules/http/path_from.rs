@@ -1,4 +1,5 @@
-//! Where a request has a second path, and how one in a query is read.
+//! A fence's `path_from` key. It names the header field or query field that holds a request's *second path*, such as
+//! the target of a move. This file parses the key, and reads a second path from a query.
 
 use super::PathStrictness;
 use super::path::{self, PathSegments};
@@ -9,7 +10,7 @@ use crate::base::percent;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PathFrom<'a> {
     Header(&'a str),
-    /// The store leaves `prefix` out of the path in this field.
+    /// The query field `name`. The store leaves `prefix` out of the path in that field.
     Query {
         prefix: &'a str,
         name: &'a str,
@@ -34,7 +35,7 @@ impl<'a> PathFrom<'a> {
     }
 }
 
-/// Reads the path in a query field, behind the prefix. False if the query doesn't have the field.
+/// Reads the path in a query field, and puts `prefix` in front of it. False if the query doesn't have the field.
 pub(super) fn read_query(
     query: &str,
     (prefix, name): (&str, &str),
@@ -56,7 +57,7 @@ pub(super) fn read_query(
         .map(percent::encoded)
         .collect();
     path::read(&segments.join("/"), paths, into).map_err(|_| NOT_A_PATH)?;
-    // Backends differ on whether a + is a space, so no rule may look at its segment.
+    // Backends differ on whether a + is a space. So its segment moves to the tail, which no rule compares.
     if let Some((before, _)) = value.split_once('+') {
         let before = query::decode(before, PlusMeaning::Space).ok_or(NOT_A_PATH)?;
         let firm = prefix.matches('/').count() + before.matches('/').count() - 1;

@@ -1,6 +1,9 @@
-//! Path patterns such as `/{bucket}/{*key}`. A pattern matches whole paths: `{name}` takes one segment, and
-//! `{*rest}` at the end takes one or more. Both can have fixed text beside them, as in `{name}.csv`: see
-//! `mixed.rs`. `{name:int}` has a type: see `typed_path.rs`. `url/path.rs` decodes the paths and refuses ambiguous ones.
+//! The path patterns of HTTP rules, such as `/{bucket}/{*key}`. A pattern matches whole paths: `{name}` captures one
+//! segment, and `{*rest}` at the end captures one or more. Both can have fixed text beside them, as in `{name}.csv`
+//! (see `mixed.rs`). `{name:int}` has a type (see `typed_path.rs`).
+//!
+//! `url/path.rs` decodes a request's path first. It splits the path into *firm* segments, which all backends read
+//! alike, and a *tail*, of which only the possible numbers of segments are known.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -24,7 +27,7 @@ pub struct PathPattern {
     takes_rest: bool,
     /// The captures that have a type.
     pub(super) typed: Box<[PathCapture]>,
-    /// More keys of the pattern's rule.
+    /// Settings of the pattern's rule. They are stored here because the public rule type can't get another field.
     pub(super) extra: Option<Arc<ExtraRuleTerms>>,
 }
 
@@ -35,7 +38,7 @@ impl PathPattern {
     /// Reads a pattern.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong, and how to write the pattern.
     pub fn parse(text: &str) -> Result<PathPattern, String> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(format!(
@@ -130,7 +133,7 @@ impl PathPattern {
             .map(|name| &**name)
     }
 
-    /// Where a capture stands.
+    /// The capture with this name, and its position in the pattern.
     pub(super) fn find_capture(&self, name: &str) -> Option<PathCapture> {
         let typed = self.typed.iter().find(|capture| *capture.name == *name);
         self.segments.iter().enumerate().find_map(|(index, segment)| {
@@ -145,12 +148,12 @@ impl PathPattern {
         })
     }
 
-    /// The segment of the pattern that takes this segment of a path, and no other.
+    /// The pattern's segment at this index, unless it has `{*rest}`.
     pub(super) fn single_segment(&self, index: usize) -> Option<&PatternSegment> {
         self.segments.get(index).filter(|_| !self.is_rest(index))
     }
 
-    /// Whether a path that fits has no needless percent-encoding in the pattern's fixed text. Some routers compare
+    /// Whether a matching path spells the pattern's fixed text without needless percent-encoding. Some routers compare
     /// that text before they decode the path.
     pub(super) fn is_spelled_plainly(&self, path: &PathSegments, fold_case: bool) -> bool {
         if path.escaped.is_empty() {
@@ -175,7 +178,7 @@ impl PathPattern {
         format!("/{}", texts.collect::<Vec<_>>().join("/"))
     }
 
-    /// Whether the pattern takes paths of any depth.
+    /// Whether the pattern matches paths of any depth.
     pub(crate) fn is_open(&self) -> bool {
         self.takes_rest
     }
@@ -207,7 +210,7 @@ impl PathPattern {
         self.covers_with(other, false)
     }
 
-    /// [`PathPattern::covers`], where this pattern may ignore letter case.
+    /// Like [`PathPattern::covers`]. With `fold_case`, this pattern ignores letter case.
     pub(super) fn covers_with(&self, other: &PathPattern, fold_case: bool) -> bool {
         let (mine, theirs) = (self.segments.len(), other.segments.len());
         let long_enough = if self.takes_rest {
@@ -335,22 +338,22 @@ impl PathPattern {
 #[derive(Clone, Debug)]
 pub(super) struct PathCapture {
     pub(super) name: Box<str>,
-    /// The index of the segment where it starts.
+    /// The index of the segment where the capture starts.
     pub(super) segment: usize,
-    /// Whether it takes all following segments too.
+    /// Whether the capture includes all following segments too.
     pub(super) rest: bool,
-    /// If it takes only a part of these: their pattern, and its index there.
+    /// If the capture shares its segment with fixed text: the segment's pattern, and the capture's index in it.
     pub(super) inside: Option<(MixedSegment, usize)>,
     pub(super) id_type: Option<IdType>,
 }
 
 impl PathCapture {
-    /// Whether it takes its segments whole.
+    /// Whether the capture matches whole segments, with no fixed text beside it.
     pub(super) fn is_whole(&self) -> bool {
         self.inside.is_none()
     }
 
-    /// What it takes of the text of its segments. `None` if they don't fit the pattern.
+    /// The captured part of `text`, which holds the capture's segments. `None` if they don't match the pattern.
     pub(super) fn cut<'t>(&self, text: &'t str, fold_case: bool) -> Option<Cow<'t, str>> {
         match &self.inside {
             Some((mixed, index)) => mixed.capture(*index, text, fold_case),
@@ -400,7 +403,7 @@ fn is_valid(text: &str) -> bool {
     PathPattern::read(text).is_ok()
 }
 
-/// Adds the pattern that was probably meant to the problem of one that is refused.
+/// Adds a hint to the error of an invalid pattern: the pattern that its author probably meant.
 fn with_suggestion(text: &str, problem: String) -> String {
     // The problem is not shown for a URL, because it could repeat a password.
     if let Some((_, place)) = text.split_once("://").filter(|_| !text.starts_with('/')) {

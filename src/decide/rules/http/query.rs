@@ -1,4 +1,5 @@
-//! Fields of a query, and the ways in which backends read them.
+//! Looks up fields in the query of a URL. Backends differ on separators, on `+`, and on the spelling of names. So a
+//! lookup also reports when some backend could find another value than the gate, and the caller refuses the request.
 
 use std::borrow::Cow;
 
@@ -37,8 +38,8 @@ pub(super) enum PlusMeaning {
     Refused,
 }
 
-/// Looks for a field that the backend reads too. If some backends could take another field for it, the result
-/// is unclear.
+/// Looks for a field that the backend reads too. The result is unclear if some backend could mistake another field for
+/// this one.
 pub(super) fn find<'q>(query: &'q str, name: &str) -> QueryField<'q> {
     search(query, |key| match key {
         Some(key) if key == name => TextMatch::Same,
@@ -63,8 +64,8 @@ pub(super) fn all_own<'q>(query: &'q str, name: &str) -> impl Iterator<Item = Co
     })
 }
 
-/// Looks for the field whose decoded name is `like` the wanted one. The name is `None` if it can't be
-/// decoded.
+/// Looks for a field. `like` compares a field's decoded name with the wanted one, and gets `None` for a name that can't
+/// be decoded.
 fn search<'q>(query: &'q str, like: impl Fn(Option<&str>) -> TextMatch) -> QueryField<'q> {
     let mut found = QueryField::Absent;
     for pair in query.split('&') {

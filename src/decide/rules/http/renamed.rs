@@ -1,6 +1,8 @@
-//! Finds the names that an HTTP request had under earlier rules. `former.rs` says why.
+//! Finds the resource names that an HTTP request had under the rules of earlier configurations. After a reload that
+//! renames a resource, the new name has no mark yet. So the token is also compared with the marks of the old names
+//! (see `rules/former.rs`).
 //!
-//! The earlier rules only give names. The present rules decide everything else: which clients may write, which
+//! The earlier rules only supply names. The current rules decide everything else: which clients may write, which
 //! methods are writes, and which paths are accepted.
 
 use std::collections::HashMap;
@@ -55,7 +57,7 @@ impl HttpRules {
         Ok(())
     }
 
-    /// Claims for the marks that the ids in the scratch have got before they had a type.
+    /// Claims for the marks that were stored under other spellings of the same ids, before these ids had a type.
     fn other_spellings(&self, scratch: &RuleScratch) -> Vec<FormerClaim> {
         let spellings = self.former.spellings.read();
         let mut claims = Vec::new();
@@ -98,7 +100,7 @@ impl HttpRules {
                     .ok()
                     .map(|()| (request.host, false)),
             };
-            // The earlier rules have refused such a request.
+            // The earlier rules would have refused this request, so it had no name.
             let Some((host, is_bucket)) = located else {
                 continue;
             };
@@ -135,7 +137,7 @@ impl HttpRules {
         let found = match found.map_err(|detailed| (detailed.objection.kind, detailed.objection.rule)) {
             Ok(found) => found,
             Err((ObjectionKind::NeedsBody, _)) => return Err(FormerNamesError::NeedsBody),
-            // That rule has refused such a request. The ids that it can read still have their marks under its names.
+            // That rule would have refused the request. But the ids that it can read still have marks under its names.
             Err((ObjectionKind::Invalid(..), Some(index)))
                 if !matches!(view.content, RequestContent::OverLimit) =>
             {
@@ -179,8 +181,8 @@ impl HttpRules {
 }
 
 impl HttpRule {
-    /// Gives the earlier names the tokens that were chosen from a list for the path in the scratch. In a batch, each id
-    /// keeps its token. If the ids don't correspond, the lowest token counts for all.
+    /// Copies the tokens that were chosen from the client's list of tokens to the earlier names. In a batch, each
+    /// id keeps its token. If old and new ids don't correspond, the lowest token counts for all.
     fn lend_tokens(&self, view: &RequestView<'_>, scratch: &RuleScratch, earlier: &mut [FormerClaim]) {
         let tokens = self.tokens_by_name(view, scratch).unwrap_or_default();
         let lowest = tokens.iter().copied().min().flatten();
@@ -192,7 +194,7 @@ impl HttpRule {
         }
     }
 
-    /// The token for each name of the first fence. Other objects of the request can have others.
+    /// The token for each name of the first fence. Other objects in the same request can have other tokens.
     fn tokens_by_name(&self, view: &RequestView<'_>, scratch: &RuleScratch) -> Option<Vec<Option<Token>>> {
         let template = &self.fences.first()?.resource;
         let ids = CapturedIds::of(template.captures(), view).ok()?;
@@ -207,9 +209,9 @@ impl HttpRule {
     }
 }
 
-/// Why nobody can tell the earlier names of a request.
+/// Why the earlier names of a request can't be determined.
 enum FormerNamesError {
-    /// It could have had more than one.
+    /// The earlier rules could read the request in more than one way.
     Ambiguous,
     NeedsBody,
 }

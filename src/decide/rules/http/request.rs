@@ -1,4 +1,5 @@
-//! What rules read of a request, and whether a rule takes it.
+//! The input and the output of matching an HTTP rule: the parts of a request that rules read, and the result of
+//! comparing one rule with the request's head.
 
 use httparse::Header;
 
@@ -20,14 +21,14 @@ pub struct HttpRuleInput<'a> {
     pub from: ClientIdentity<'a>,
 }
 
-/// A request, and the path for which it is compared with the rules: its own, or its second path (see
-/// `destination.rs`).
+/// A request as the rules currently examine it. A write can be examined twice: for its own path, and for a second path
+/// such as WebDAV's `Destination` (see `destination.rs`).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestView<'a> {
     pub(super) request: HttpRuleInput<'a>,
-    /// Whether it is a write under the listener's `safe_methods`.
+    /// Whether the request is a write under the listener's `safe_methods`.
     pub(super) is_listeners_write: bool,
-    /// The same under those of its rule, once that is found.
+    /// Whether it is a write under its rule's `safe_methods`. Until the rule is found, the listener's list counts.
     pub(super) write: bool,
     pub(super) content: RequestContent<'a>,
     /// The query that follows this path.
@@ -35,10 +36,10 @@ pub(super) struct RequestView<'a> {
     pub(super) locks: ClientLocks<'a>,
 }
 
-/// How a rule and a request fit together.
+/// The result of matching one rule against the head of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HeadMatch {
-    /// The rule takes the request.
+    /// The rule matches the request.
     Matches,
     /// The rule is for other paths.
     OtherPath,
@@ -61,7 +62,7 @@ pub enum HeadMatch {
 }
 
 impl HeadMatch {
-    /// Whether no backend could take the request for one of the rule's, so that later rules may take it.
+    /// Whether the rule fails to match however a backend reads the request. Only then may later rules be tried.
     #[must_use]
     pub fn is_ruled_out(self) -> bool {
         match self {

@@ -1,4 +1,5 @@
-//! One segment of a path pattern: how it is written, and whether it can take the same text as another one.
+//! Parses one segment of an HTTP rule's path pattern: fixed text, a capture such as `{id}`, or a mix of both. It also
+//! tests whether two segments can match the same text, which comparisons between rules need.
 
 use std::borrow::Cow;
 use std::slice;
@@ -11,7 +12,7 @@ use crate::decide::rules::template_syntax::{adjacent_captures_error, quoted};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum PatternSegment {
     Literal(Box<str>),
-    /// Any segment. The name is for templates.
+    /// A capture that matches any segment. Resource templates refer to it by this name.
     Capture(Box<str>),
     /// Fixed text and captures.
     Mixed(Box<MixedSegment>),

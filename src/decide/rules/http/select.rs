@@ -1,4 +1,5 @@
-//! Runs a selector on a request's body and query, and words what is wrong with them.
+//! Runs a selector, such as the JSON path `$.id`, on the body and the query of an HTTP request. `wire/body/` does the
+//! parsing. This file chooses where to look, and turns parse errors into messages for the client.
 
 use super::content::RequestContent;
 use super::query;
@@ -36,8 +37,8 @@ pub(super) fn check_readable(body: &LazyBody<'_>, formats: &[BodyFormat]) -> Res
 }
 
 impl<'a> RequestView<'a> {
-    /// The values that a selector finds. A form includes the query. `stand_in` is the query field that has the values
-    /// in a claim.
+    /// The values that a selector finds. A form's selector also searches the query. A request that only claims a
+    /// resource has no body, and then the query field `stand_in` supplies the values.
     pub(super) fn select(
         &self,
         selector: &BodySelector,

@@ -1,4 +1,5 @@
-//! Which requests of an HTTP rule the rules before it take.
+//! Finds HTTP rules that never get some of their requests, because earlier rules match these first. Checks of the
+//! configuration use this for their warnings. No request runs this code.
 
 use std::slice;
 
@@ -10,7 +11,7 @@ use crate::base::field::same_variable;
 use crate::decide::rules::ShadowingRules;
 
 impl HttpRule {
-    /// Whether this rule takes or refuses every request of `later` for these hosts, whatever its method is.
+    /// Whether this rule matches or refuses every request of `later` for these hosts, if methods are ignored.
     pub(super) fn covers_target(&self, later: &HttpRule, hosts: &[HostPattern]) -> bool {
         let in_body = self.body_conditions();
         let depends_on_case =
@@ -26,7 +27,7 @@ impl HttpRule {
             && in_body.iter().all(is_demanded)
     }
 
-    /// A method that `later` makes a write by its own `safe_methods`, and that this rule takes before it, as a read.
+    /// A method that `later` makes a write by its own `safe_methods`, but that this earlier rule matches as a read.
     pub(crate) fn hidden_write<'m>(&self, later: &HttpRule, safe_methods: &[&'m str]) -> Option<&'m str> {
         let is_hidden = |method: &&str| {
             self.is_safe(method, |_| true)
@@ -37,7 +38,7 @@ impl HttpRule {
         (self.matches_reads() && self.covers_target(later, &later.conditions.hosts)).then_some(method)
     }
 
-    /// The earlier rules that take all writes of this one together, each some methods or hosts.
+    /// The earlier rules that together match all writes of this rule, each for some of its methods or hosts.
     pub(crate) fn shadow<'r>(
         &self,
         earlier: impl Iterator<Item = &'r HttpRule> + Clone,
@@ -64,14 +65,14 @@ impl HttpRule {
         (!writes.is_empty()).then_some(shadow)
     }
 
-    /// `None` stands for every method.
+    /// Whether the rule matches writes with this method. `None` asks about all methods.
     pub(super) fn matches_write(&self, method: Option<&str>) -> bool {
         let methods = self.methods.as_deref();
         methods.is_none_or(|methods| methods.iter().any(|known| Some(&**known) == method))
     }
 
-    /// Two fields that the rule asks for, and that some backends take for one field. A request with both is
-    /// refused, so the rule takes none.
+    /// Two fields that the rule requires, and that some backends treat as one field. A request with both is refused, so
+    /// the rule can never match.
     pub(crate) fn clashing_fields(&self) -> Option<(&str, &str)> {
         let headers = self.conditions.headers.iter().map(|(name, _)| &**name);
         let query = self.conditions.query.iter().map(|(name, _)| &**name);

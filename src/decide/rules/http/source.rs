@@ -1,5 +1,5 @@
-//! Finds the text of a token in a request: in a header field, a query field or a cookie, or in a part of such
-//! a value. If a request could have two tokens, it has none that counts, and is refused.
+//! Finds the text of the token in an HTTP request: in a header field, a query field or a cookie, or in a part of such
+//! a value. A request in which two different places could hold the token is refused.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Header fields that need a closer look before a request is judged.
+//! Scans an HTTP request once for the header fields that affect every rule: overrides of the method or the path,
+//! `Connection`, `Destination`, and the fields in which a client names its locks.
 
 use httparse::Header;
 
@@ -8,7 +9,7 @@ use crate::decide::rules::RawFieldValue;
 pub(super) const LOCK: &str = "fencing-lock";
 pub(super) const TOKENS: &str = "fencing-tokens";
 
-/// Which of these fields a request has.
+/// The special header fields that a request has.
 #[derive(Default)]
 pub(super) struct SpecialFields<'a> {
     /// A field that asks the backend for another method.

@@ -1,11 +1,12 @@
-//! Templates for the names of resources, such as `bucket/{bucket}`.
+//! The templates from which HTTP rules build the names of resources, such as `bucket/{bucket}`.
 //!
-//! A template has fixed texts, and between them parts of the request: captures of the path, the rule's named
-//! captures, `{host}`, `{header.NAME}` and `{query.NAME}`. A capture of one segment never has a slash, so a slash between two
-//! such captures keeps names apart. Other parts can have any text. Then two resources can get the same name
-//! and share a fence, which refuses too many writes, never too few. But one resource must never get two
-//! names. Therefore requests are refused here if backends could read them in different ways. Only a `+` in the query
-//! is too common for that: such a request gets the name of each reading.
+//! The placeholders are the captures of the path, the rule's named captures, `{host}`, `{header.NAME}` and
+//! `{query.NAME}`. A capture of one segment never has a slash, so a slash between two such captures keeps names apart.
+//! Other placeholders can hold any text, so two resources can get the same name. They then share a fence, which
+//! refuses too many writes, never too few.
+//!
+//! But one resource must never get two names. So a request is refused if backends could read it in different ways.
+//! Only a `+` in the query is too common for that: such a request claims the names of both readings.
 
 use std::borrow::Cow;
 
@@ -25,7 +26,7 @@ use crate::decide::rules::template_syntax::{TemplatePiece, list_captures, split}
 pub struct ResourceTemplate {
     text: Box<str>,
     parts: Box<[TemplatePart]>,
-    /// Those of the rule's named captures that it uses.
+    /// The named captures of the rule that the template uses.
     captures: Box<[NamedCapture]>,
 }
 
@@ -44,12 +45,12 @@ impl ResourceTemplate {
     /// Reads a template for the captures of `pattern`.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong, and how to write the template.
     pub fn parse(text: &str, pattern: &PathPattern) -> Result<ResourceTemplate, String> {
         ResourceTemplate::parse_with(text, pattern, &[])
     }
 
-    /// The same for a rule with named captures.
+    /// Like [`ResourceTemplate::parse`], for a rule with named captures.
     pub(crate) fn parse_with(
         text: &str,
         pattern: &PathPattern,
@@ -135,7 +136,7 @@ impl ResourceTemplate {
         own.chain(self.captures.iter().flat_map(NamedCapture::headers))
     }
 
-    /// Whether so many segments of a path give the whole name.
+    /// Whether the name depends on no more of the path than its first `segments` segments.
     pub(super) fn needs_only(&self, segments: usize) -> bool {
         let reads_further = |part: &TemplatePart| matches!(part, TemplatePart::Capture(capture) if capture.rest || capture.segment >= segments);
         !self.parts.iter().any(reads_further)
@@ -155,7 +156,7 @@ impl ResourceTemplate {
         }
     }
 
-    /// All names that the request has. Each allocates, so this is not for a request's usual way.
+    /// All resource names of the request. This allocates each name, so the hot path uses [`ResourceTemplate::fill`].
     pub(super) fn names(
         &self,
         ids: &CapturedIds<'_>,
@@ -260,8 +261,8 @@ pub fn is_field_name(name: &str) -> bool {
             .all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }
 
-/// What a capture takes of a segment that it shares with fixed text. Like a whole segment, it can't be `.` or
-/// `..`: backends and lock services make paths of such parts.
+/// The text of a capture that shares its segment with fixed text. Like a whole segment, it must not be `.` or `..`,
+/// because backends and lock services build paths from such parts.
 fn part_of<'s>(
     capture: &PathCapture,
     segments: &'s PathSegments,
@@ -293,7 +294,7 @@ pub(super) fn segments_of<'s>(
         None => Ok(text),
         Some(_) if segments.is_key && capture.rest => Ok(text),
         Some(_) if text.contains(';') => Err(ambiguous("a segment that names the resource has a ;")),
-        // Only a key of S3 can have one. A store on Windows could take it for the segment's end.
+        // Only an S3 key can have a backslash here. A store on Windows could treat it as the segment's end.
         Some(_) => Err(ambiguous("a segment that names the resource has a backslash")),
     }
 }

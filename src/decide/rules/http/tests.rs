@@ -1,4 +1,4 @@
-//! Whole requests are judged by rules: which requests are fenced, and under which names; which pass; which
+//! Tests the HTTP rules with whole requests: which requests are fenced and under which names, which pass, and which
 //! are refused.
 
 mod any_path;
@@ -90,7 +90,7 @@ pub(in crate::decide::rules) fn set(mut rules: Vec<HttpRule>) -> HttpRules {
     }
 }
 
-/// Resources `bucket/…` below `/b/`, and `orders/…` below `/orders/`. No rule takes other paths.
+/// Resources `bucket/…` below `/b/`, and `orders/…` below `/orders/`. No rule matches other paths.
 fn example() -> HttpRules {
     set(vec![
         rule("/b/{bucket}/{*key}", "bucket/{bucket}"),
@@ -164,7 +164,7 @@ fn targets_of_writes_are_named_or_refused() {
         ("/b/x/k;v=1", "bucket/x=7"),
         ("/b/x/k%3Bv=1/l", "bucket/x=7"),
         ("/b/%78/k", "bucket/x=7"),
-        // No rule takes these paths.
+        // No rule matches these paths.
         ("/", "unmatched-write"),
         ("/orders", "unmatched-write"),
         ("/orders/", "unmatched-write"),

@@ -1,4 +1,5 @@
-//! Follows a request through the rules for `explain`: why each rule takes it or not, and where its ids stand.
+//! Traces an HTTP request through the rules, for the command `explain`. It says in words why each rule matches or not,
+//! and where the ids in the resource's name come from.
 
 use super::content::RequestContent;
 use super::fit::RuleMatch;
@@ -14,12 +15,12 @@ pub(crate) struct TraceStep<'r> {
     pub(crate) explanation: String,
     /// The rule is for other paths.
     is_other_path: bool,
-    /// Later rules are not asked.
+    /// The search ends at this rule.
     pub(crate) is_last: bool,
 }
 
 impl HttpRules {
-    /// The rules up to the one that takes or refuses the request. Empty if the path is ambiguous.
+    /// The rules up to the one that matches or refuses the request. Empty if the path is ambiguous.
     pub(crate) fn steps(
         &self,
         request: &HttpRuleInput<'_>,
@@ -45,7 +46,7 @@ impl HttpRules {
         steps
     }
 
-    /// The first rule for the request's path, and why it doesn't take the request.
+    /// The first rule for the request's path, and why it doesn't match the request.
     pub(crate) fn nearest(&self, request: &HttpRuleInput<'_>, content: RequestContent<'_>) -> Option<String> {
         let step = self
             .steps(request, content)
@@ -118,7 +119,7 @@ impl HttpRule {
         }
     }
 
-    /// What the released [`why`] can't know: the conditions on the body that hold, or the field that is unclear.
+    /// Details that the public [`explain_match`] can't know: the body conditions that hold, or the name of an ambiguous field.
     fn head_remark(&self, head_match: HeadMatch, view: &RequestView<'_>) -> String {
         if head_match == HeadMatch::Matches {
             let conditions = self.body_conditions().iter();

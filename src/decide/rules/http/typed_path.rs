@@ -1,4 +1,5 @@
-//! The captures of a path pattern that have a type, as in `/orders/{id:int}`.
+//! Checks the typed captures of a path pattern, as in `/orders/{id:int}`. A type gives all spellings of an id the same
+//! name, so `/orders/007` and `/orders/7` share a fence. A value of another type doesn't match the rule.
 
 use std::borrow::Cow;
 
@@ -18,7 +19,7 @@ impl PathPattern {
     pub(super) fn type_mismatch(&self, path: &PathSegments, fold_case: bool) -> Option<&PathCapture> {
         self.typed.iter().find(|capture| {
             let segment = path.at(capture.segment);
-            // With a `;`, the path is ambiguous, and gets that refusal when its resource is named.
+            // A path with a `;` is ambiguous. It is refused for that reason later, when its resource is named.
             let stem = segment.split(';').next().unwrap_or(segment);
             capture.id_in(stem, fold_case).is_none()
         })
@@ -40,8 +41,8 @@ impl PathPattern {
         ))
     }
 
-    /// Whether this pattern is meant for a value that another pattern's typed capture has refused. It must have fixed text
-    /// or a type in that place.
+    /// Whether this pattern is meant for a value that the typed capture of another pattern has refused. That is so
+    /// if it has fixed text or a type in the same segment.
     pub(super) fn expects_other_than(&self, refused: &PathCapture) -> bool {
         let has_type = self.typed.iter().any(|own| own.segment == refused.segment);
         match self.single_segment(refused.segment) {
@@ -78,7 +79,7 @@ impl PathPattern {
 }
 
 impl PathCapture {
-    /// The name of the id in a segment. `None` if the capture has no type, or the value has another one.
+    /// The canonical spelling of the id in a segment. `None` if the capture has no type, or the value has another one.
     pub(super) fn id_in<'s>(&self, segment: &'s str, fold_case: bool) -> Option<Cow<'s, str>> {
         let id_type = self.id_type?;
         match self.cut(segment, fold_case)? {
@@ -87,7 +88,7 @@ impl PathCapture {
         }
     }
 
-    /// Whether both take the same values in the same place.
+    /// Whether both captures match the same values at the same position.
     fn is_like(&self, other: &PathCapture) -> bool {
         let place = |capture: &PathCapture| {
             let index = capture.inside.as_ref().map(|(_, index)| *index);
@@ -96,7 +97,7 @@ impl PathCapture {
         place(self) == place(other)
     }
 
-    /// The sample of its segment.
+    /// The pattern of the capture's segment, with a NUL in place of each capture.
     fn sample(&self) -> String {
         self.inside
             .as_ref()

@@ -1,4 +1,5 @@
-//! Writes over HTTP whose token no fence compares.
+//! Detects an HTTP write that sends a token which no fence compares, for example because of a typing error in a rule.
+//! Its client believes that it is fenced, so the gate explains which rule was probably meant.
 
 use super::path::PathSegments;
 use super::request::{HeadMatch, HttpRuleInput, RequestView, split_target};
@@ -42,7 +43,7 @@ impl HttpRules {
             ..RuleScratch::default()
         };
         extract(&mut scratch);
-        // Never the query: it can hold a signature.
+        // The query is left out, because it can hold a signature.
         let subject = format!("{} {}", request.method, split_target(request.target).0);
         match (scratch.near_miss, scratch.claims.rule()) {
             (Some(miss), _) => *miss,
@@ -51,7 +52,7 @@ impl HttpRules {
         }
     }
 
-    /// Finds the nearest rule for a path that none takes.
+    /// Finds the most similar rule for a path that no rule matches.
     #[cold]
     pub(super) fn near_miss_of_path(&self, view: &RequestView<'_>, path: &PathSegments) -> NearMiss {
         let subject = format!("{} {}", view.request.method, path.text);

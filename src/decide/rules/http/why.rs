@@ -1,4 +1,5 @@
-//! Explains in words why a rule takes a request or not, and what the request has as its token.
+//! Builds explanations for people: why an HTTP rule matches a request or not, and which token the request carries.
+//! No decision depends on these texts.
 
 use super::path::{self, PathSegments};
 use super::request::split_target;
@@ -11,8 +12,7 @@ use crate::decide::rules::{
 #[doc(hidden)]
 pub use crate::released::names::decide::rules::why::*;
 
-/// The first rule for the request's path, and why it doesn't take the request. `None` if no rule is for this
-/// path.
+/// The first rule for the request's path, and why it doesn't match the request. `None` if no rule is for this path.
 pub fn explain_nearest_rule(
     rules: &HttpRules,
     request: &HttpRuleInput<'_>,
@@ -29,7 +29,7 @@ pub fn explain_nearest_rule(
     ))
 }
 
-/// Why the rule takes the request, or why not. `head_match` is the result of comparing both.
+/// Says why the rule matches the request, or why not. `head_match` is the result of the match.
 pub fn explain_match(rule: &HttpRule, head_match: HeadMatch, request: &HttpRuleInput<'_>) -> String {
     let (path, method) = (rule.path.as_str(), request.method);
     let methods = rule.methods.as_deref().unwrap_or_default().join(", ");
@@ -76,7 +76,7 @@ pub fn explain_match(rule: &HttpRule, head_match: HeadMatch, request: &HttpRuleI
     }
 }
 
-/// What each capture takes. Empty if all take whole segments, because that is plain to see.
+/// Lists the text of each capture. Empty if all captures are whole segments, because their texts are then obvious.
 fn captures(rule: &HttpRule, request: &HttpRuleInput<'_>) -> String {
     let (pattern, mut segments) = (&rule.path, PathSegments::default());
     let (target, _) = split_target(request.target);
@@ -120,7 +120,7 @@ fn field((name, value): &(Box<str>, ValuePattern)) -> String {
     }
 }
 
-/// What a request has as the token of this fence.
+/// Describes what the request carries as the token of this fence.
 pub fn describe_token(request: &HttpRuleInput<'_>, fence: &HttpFence) -> String {
     let format = fence.format.as_str();
     let text = match fence.token.find_token(request) {

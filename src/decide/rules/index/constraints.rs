@@ -1,5 +1,8 @@
-//! What a rule demands of the fields of a request, in the one form that the index knows: how a field's value
-//! begins, and how it ends. A rule may demand more than this, but never less.
+//! Describes rules and requests in the simplified form that the rule index sorts by.
+//!
+//! A *constraint* says how the value of one field must begin or end, for example "the first path segment begins with
+//! `orders`". The constraints of a rule are necessary but not sufficient: every request that the rule matches meets
+//! them, but the rule may require more.
 
 use std::borrow::Cow;
 
@@ -10,27 +13,27 @@ use crate::decide::rules::fold::folded;
 /// A part of a request, or of a resource's name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum IndexField {
-    /// What stands between two separators, from 0: a segment of a path, for example.
+    /// The text between two separators, counted from 0: a segment of a path, for example.
     Part(usize),
     /// A whole key, resource or database.
     Whole,
     Host,
     User,
-    /// The name is in lower case.
+    /// A header field, by its name in lower case.
     Header(Box<str>),
     Query(Box<str>),
 }
 
-/// What a request has in a field.
+/// A request's value for one field.
 pub(crate) enum IndexValue<'a> {
     Value(Cow<'a, [u8]>),
-    /// No rule that demands something of the field can take the request.
+    /// The request lacks the field, so no rule with a constraint on it can match.
     Absent,
-    /// Any rule could take or refuse the request.
+    /// Backends could read the value in different ways, so any rule could match or refuse the request.
     Unclear,
 }
 
-/// What a request must have, so that a rule can take it. The default demands nothing.
+/// The constraints that a request must meet for a rule to match it. The default has none.
 #[derive(Clone, Debug, Default)]
 pub struct RuleConstraints(Vec<(FieldAnchor, Vec<IndexKey>)>);
 
@@ -41,11 +44,11 @@ pub(super) struct FieldAnchor {
     is_end: bool,
 }
 
-/// The bytes at an edge, from the outside inwards and in lower case. [`END_OF_VALUE`] follows a whole value. So
-/// a value meets a demand only if its key begins with the demand's key.
+/// The bytes at the start or the end of a value, from the outside inwards and in lower case. [`END_OF_VALUE`] follows a
+/// whole value. A value meets a constraint only if its key begins with the constraint's key.
 pub(super) type IndexKey = Box<[u8]>;
 
-/// A pattern as bytes, with marks that UTF-8 doesn't use for the parts that a client fills in.
+/// A pattern as bytes. Bytes that never occur in UTF-8 stand for its wildcards.
 #[derive(Default)]
 pub(crate) struct PatternSketch(Vec<u8>);
 
@@ -54,24 +57,24 @@ const GAP: u8 = 0xfd;
 /// Any bytes.
 const ANY: u8 = 0xfe;
 const END_OF_VALUE: u8 = 0xff;
-/// Of a longer text, the index looks only at so much.
+/// The index looks at no more than this many bytes of a text.
 const KEY_BYTES_MAX: usize = 127;
 
 impl PatternSketch {
-    /// A pattern in which `*` takes any text, in any letter case.
+    /// A pattern in which `*` stands for any text, in any letter case.
     pub(crate) fn glob(pattern: &str) -> PatternSketch {
         let mut pieces = pattern.split('*');
         let first = PatternSketch::default().folded(pieces.next().unwrap_or_default());
         pieces.fold(first, |sketch, piece| sketch.any().folded(piece))
     }
 
-    /// Adds a text, for values that are seen as they are.
+    /// Appends fixed text, for values that are compared as they are.
     pub(crate) fn text(mut self, text: &str) -> PatternSketch {
         self.0.extend(text.bytes());
         self
     }
 
-    /// Adds a text, for values that are seen through [`IndexValue::folded`].
+    /// Appends fixed text, for values that are compared through [`IndexValue::folded`].
     pub(crate) fn folded(self, text: &str) -> PatternSketch {
         self.text(&fold(text.into()))
     }
@@ -104,7 +107,7 @@ impl<'a> IndexValue<'a> {
     }
 }
 
-/// A key puts ASCII into lower case by itself.
+/// Folds the case of a non-ASCII text. ASCII needs no copy here, because a key is always put into lower case.
 fn fold(text: Cow<'_, str>) -> Cow<'_, str> {
     match text.is_ascii() {
         true => text,
@@ -113,13 +116,13 @@ fn fold(text: Cow<'_, str>) -> Cow<'_, str> {
 }
 
 impl RuleConstraints {
-    /// Demands that a field fits one of these patterns. No pattern means no demand.
+    /// Adds the constraint that a field matches one of these patterns. An empty list adds no constraint.
     pub(crate) fn one_of(&mut self, field: &IndexField, sketches: &[PatternSketch]) {
         let patterns: Vec<&[u8]> = sketches.iter().map(|sketch| &sketch.0[..]).collect();
         self.add(field, &patterns);
     }
 
-    /// The demands of a pattern for a text that has parts between separators.
+    /// The constraints of a pattern for a text that consists of parts between separators, such as a path.
     pub(crate) fn in_parts(sketch: &PatternSketch, separator: u8) -> RuleConstraints {
         let mut constraints = RuleConstraints::default();
         // After bytes that may have separators, it is unknown which part a text belongs to.
@@ -156,7 +159,7 @@ impl RuleConstraints {
             .find_map(|(own, keys)| (own == anchor).then_some(keys))
     }
 
-    /// False only if no request meets both.
+    /// False only if no request can meet both sets of constraints.
     pub(crate) fn may_overlap(&self, other: &RuleConstraints) -> bool {
         let meet = |a: &IndexKey, b: &IndexKey| a.starts_with(b) || b.starts_with(a);
         self.iter().all(|(anchor, mine)| {
@@ -185,7 +188,7 @@ impl FieldAnchor {
         key
     }
 
-    /// The key of a pattern.
+    /// The key that a pattern requires: its fixed bytes up to the first wildcard.
     fn required_key(&self, pattern: &[u8]) -> IndexKey {
         let key = self.of(pattern);
         let fixed = key.split(|byte| matches!(*byte, GAP | ANY)).next();

@@ -1,9 +1,9 @@
-//! Finds among thousands of rules the few that could take a request, or that could share requests with another
-//! rule. The index only leaves rules out: the caller still tries each rule that it names.
+//! An index that finds among thousands of rules the few that could match a request, or that could overlap with another
+//! rule. The index only filters: the caller still tries each rule that it returns.
 //!
-//! It is a tree. A node sorts its rules by what they demand at one edge of one field, for example by the start
-//! of the first segment. A request goes only into the branches whose keys it has. Rules without a demand at
-//! that edge are sorted by another edge, or stay in the node.
+//! The index is a tree. A node sorts its rules by the text that they require at one *anchor*, which is the start or the
+//! end of one field, for example the start of the first path segment. A lookup enters only the branches whose text the
+//! request has there. Rules without a constraint at that anchor are sorted by another anchor, or stay in the node.
 
 mod constraints;
 #[cfg(test)]
@@ -16,7 +16,7 @@ pub use self::constraints::RuleConstraints;
 use self::constraints::{FieldAnchor, IndexKey};
 pub(crate) use self::constraints::{IndexField, IndexValue, PatternSketch};
 
-/// A node of the tree. It knows rules by their places in a list.
+/// A node of the tree. It refers to rules by their positions in the caller's list.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleIndex {
     /// The rules that are in no branch, in order.
@@ -39,7 +39,7 @@ struct IndexBranch {
     node: RuleIndex,
 }
 
-/// To try so many rules is no slower than a fork.
+/// Up to this many rules, a linear search is no slower than a fork.
 pub(crate) const FEW: usize = 8;
 /// These bound the time to build the tree, and the forks that a request can meet.
 const DEPTH_MAX: usize = 6;
@@ -48,12 +48,12 @@ const FORKS_MAX: usize = 16;
 type NodeVisitor<'e> = &'e mut dyn FnMut(&RuleIndex);
 
 impl RuleIndex {
-    /// The index of the rules with these demands.
+    /// Builds the index from the constraints of each rule.
     pub(crate) fn new(constraints: &[RuleConstraints]) -> RuleIndex {
         RuleIndex::node(constraints, (0..constraints.len()).collect(), &[])
     }
 
-    /// The first rule that `takes` a request. `value_of` says what the request has in a field.
+    /// The position of the first rule for which `takes` is true. `value_of` gives the request's value for a field.
     pub(crate) fn first<'a>(
         &self,
         value_of: impl Fn(&IndexField) -> IndexValue<'a>,
@@ -67,7 +67,8 @@ impl RuleIndex {
         self.lowest(&pick, takes)
     }
 
-    /// The first rule that `covers` one with these demands. Such a rule demands no more than it.
+    /// The position of the first rule for which `covers` is true. Only rules whose constraints are no stricter than
+    /// `of` are tried.
     pub(crate) fn first_cover(
         &self,
         of: &RuleConstraints,
@@ -81,7 +82,7 @@ impl RuleIndex {
         self.lowest(&pick, covers)
     }
 
-    /// The first rule that `meets` one with these demands.
+    /// The position of the first rule for which `meets` is true. Only rules that may overlap with `of` are tried.
     pub(crate) fn first_overlapping(
         &self,
         of: &RuleConstraints,
@@ -118,7 +119,7 @@ impl RuleIndex {
         found(&self.rules);
     }
 
-    /// `above` are the edges by which these rules were sorted into this node.
+    /// Builds a node. `above` are the anchors by which these rules were already sorted.
     fn node(constraints: &[RuleConstraints], mut rules: Vec<usize>, above: &[&FieldAnchor]) -> RuleIndex {
         let mut forks = Vec::new();
         while rules.len() > FEW
@@ -143,7 +144,7 @@ impl RuleIndex {
     }
 }
 
-/// The edge at which these rules demand the most different keys, if any tells them apart.
+/// The anchor at which these rules require the most different keys. `None` if no anchor tells them apart.
 fn best_anchor<'d>(
     constraints: &'d [RuleConstraints],
     rules: &[usize],
@@ -173,7 +174,7 @@ impl IndexFork {
         IndexFork { anchor, branches }
     }
 
-    /// Enters the branches whose keys `key` begins with.
+    /// Visits the branches whose keys are prefixes of `key`.
     fn starts_of(&self, key: &[u8], enter: NodeVisitor<'_>) {
         let lower = &self.branches[..self.branches.partition_point(|branch| *branch.key <= *key)];
         let near = chain(lower).map(|at| &lower[at]);
@@ -181,7 +182,7 @@ impl IndexFork {
             .for_each(|branch| enter(&branch.node));
     }
 
-    /// Enters the branches whose keys begin with `key` and are longer.
+    /// Visits the branches whose keys begin with `key` and are longer.
     fn extensions_of(&self, key: &[u8], enter: NodeVisitor<'_>) {
         let higher = &self.branches[self.branches.partition_point(|branch| *branch.key <= *key)..];
         let longer = higher.iter().take_while(|branch| branch.key.starts_with(key));
@@ -189,8 +190,8 @@ impl IndexFork {
     }
 }
 
-/// The last branch, and those whose keys its key begins with. If a key is sorted right behind these branches, all
-/// keys that it begins with are in this chain.
+/// The last branch, and the branches whose keys are prefixes of its key. If a key sorts directly after these
+/// branches, all of its prefixes are in this chain.
 fn chain(branches: &[IndexBranch]) -> impl Iterator<Item = usize> {
     std::iter::successors(branches.len().checked_sub(1), |at| branches[*at].shorter)
 }

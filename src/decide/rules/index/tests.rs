@@ -1,4 +1,4 @@
-//! Random lists of rules give the same answers with the index as without it, and the index leaves most rules out.
+//! Random lists of rules give the same results with the index as without it, and the index skips most rules.
 
 use super::{IndexField, IndexValue, RuleIndex};
 use crate::base::TokenFormat;

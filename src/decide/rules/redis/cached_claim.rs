@@ -1,17 +1,19 @@
-//! Most keys of a connection fall under one rule, and their claims differ only in the resource's name. So the verdict
-//! on one command can stand for the next ones, and only their rules and names have to be found.
+//! A fast path for Redis commands with one key. Most keys of a connection match the same rule, so their claims differ
+//! only in the resource's name. The claim of one command is therefore cached. For the next commands, only the rule and
+//! the name have to be found.
 
 use super::{CommandKey, RedisRuleInput, RedisRules, RedisScratch};
 use crate::decide::rules::ClientLocks;
 use crate::decide::rules::verdict::{MergedClaim, RequestClaims, Verdict};
 
-/// The only claim of a command with one key, to which no rule has objected. It holds for as long as the rules, the
-/// client and its tokens are the same.
+/// The only claim of a command with one key, to which no rule has objected. It stays valid while the rules, the client
+/// and its tokens are unchanged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CachedClaim(MergedClaim<'static>);
 
 impl RedisRules {
-    /// `claims` are those of a command with one key. `None` if another name could change more than the name.
+    /// The claim to cache, from the `claims` of a command with one key. `None` if another key could change more of the
+    /// claim than the resource's name.
     pub(crate) fn cacheable_claim(
         &self,
         input: &RedisRuleInput<'_>,
@@ -28,7 +30,7 @@ impl RedisRules {
         holds.then_some(CachedClaim(claim.named("")))
     }
 
-    /// The only claim of a command with this one key, if the precedent holds for it.
+    /// The only claim of a command with this one key, if the cached claim applies to it.
     #[inline(always)] // so that the claim stays in registers
     pub(crate) fn reuse_claim<'n>(
         &self,

@@ -1,6 +1,8 @@
-//! The tokens that a Redis connection presents: by its name, by its user's name, or by the command `FENCE`.
-//! The latest counts. The name of a token's lock and a list of tokens come in the same text as the token, and go
-//! with it.
+//! Tracks the tokens of one Redis connection. A Redis command has no header for a token, so the connection presents
+//! it beforehand, through a *carrier*: its client name, its user name, or the command `FENCE`. The latest token counts.
+//!
+//! The same text can also have *labels*: the name of the token's lock, a list of tokens for several locks, and the
+//! holder's name. They are replaced together with the token.
 
 use std::sync::{Arc, LazyLock};
 
@@ -19,21 +21,21 @@ pub enum RedisTokenCarrier {
     Fence,
 }
 
-/// The tokens of a connection. There is one for each slot of the rules, because each fence can read the same
-/// text in its own way.
+/// The tokens of a connection. Fences can differ in pattern and format, and so read different tokens in the same text.
+/// So there is one *slot* for each way to read it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConnectionTokens {
     slots: Vec<TokenSlot>,
     /// The latest text of each carrier, in the order in which they came. New rules may find other tokens in
     /// them.
     texts: Vec<CarrierText>,
-    /// The connection has tried to present another token in this way, and has failed.
+    /// The carrier through which the connection has tried to present another token, if that attempt was refused.
     failed: Option<RedisTokenCarrier>,
-    /// If these are the tokens of one transaction: those of the connection, which count again after it.
+    /// If these tokens belong to one transaction: the connection's own tokens, which count again after it.
     of_connection: Option<Box<ConnectionTokens>>,
 }
 
-/// What a carrier has brought.
+/// A text that has arrived through a carrier.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct CarrierText {
     carrier: RedisTokenCarrier,
@@ -47,7 +49,7 @@ struct TokenSlot {
     presented: PresentedToken,
     /// The labels that came with the token. A list can also come without one.
     labels: Option<Arc<TokenLabels>>,
-    /// `None` if the slot is empty.
+    /// The carrier that has filled the slot; `None` if the slot is empty.
     from: Option<RedisTokenCarrier>,
 }
 
@@ -118,7 +120,7 @@ impl ConnectionTokens {
         self.with_labels(slot).0
     }
 
-    /// [`ConnectionTokens::presents`], and what came with it.
+    /// Like [`ConnectionTokens::presents`], with the labels that came with the token.
     #[inline]
     pub(super) fn with_labels(&self, slot: usize) -> (PresentedToken, &TokenLabels) {
         match (self.failed, self.slots.get(slot)) {
@@ -143,7 +145,7 @@ impl ConnectionTokens {
             || self.labels().any(|labels| labels.tokens.is_some())
     }
 
-    /// Whether both present the same tokens, in whichever way.
+    /// Whether both present the same tokens, through whichever carrier.
     pub(crate) fn has_tokens_of(&self, other: &ConnectionTokens) -> bool {
         (0..self.slots.len().max(other.slots.len())).all(|slot| {
             let [own, others] = [self, other].map(|identity| {
@@ -232,8 +234,8 @@ impl ConnectionTokens {
         !self.has_other_token(change) && (!new.names_a_lock() || self.labels().any(is_known))
     }
 
-    /// The labels of a text. One that only repeats the present token keeps that token's labels: a job under
-    /// `hold` may send its number too.
+    /// The labels that apply after this change. A text that only repeats the current token keeps that token's labels,
+    /// because a job under `hold` may also send the lock's token itself.
     fn labels_after(&self, change: &TokenChange) -> Option<Arc<TokenLabels>> {
         if change.text.labels.is_some() || self.has_other_token(change) {
             return change.text.labels.clone();
@@ -251,7 +253,7 @@ impl ConnectionTokens {
         change.found.iter().enumerate().any(is_new)
     }
 
-    /// A text was refused. If it has another token or lock than the present one, see [`ConnectionTokens::fail`].
+    /// Records that a text was refused. If it has another token or lock than the current one, see [`ConnectionTokens::fail`].
     pub(crate) fn refuse(&mut self, change: &TokenChange) {
         // The text was meant for the connection, and a transaction is aborted by the refusal.
         self.end_transaction();
@@ -260,8 +262,9 @@ impl ConnectionTokens {
         }
     }
 
-    /// A token was refused, and the client may not notice: libraries ignore errors for names. Its commands are
-    /// refused until it presents another token. Otherwise they would pass under the older token, or unfenced.
+    /// Records that a token was refused. The client may not notice, because libraries ignore errors when they set a
+    /// name. So its commands are refused until it presents another token. Otherwise they would pass under the older
+    /// token, or without a fence.
     pub(crate) fn fail(&mut self, carrier: RedisTokenCarrier) {
         self.clear();
         self.failed = Some(carrier);
@@ -387,14 +390,15 @@ static IN_NAME: LazyLock<TokenPattern> = LazyLock::new(|| {
     TokenPattern::parse(r"(?-u)(?:^|[^0-9A-Za-z])fencing-token=([^ ,;/|&]*)").expect("the pattern is valid")
 });
 
-/// The lock, the list and the holder in a client's name. A lock's name has slashes, and the others have commas too.
+/// The patterns for the lock, the list of tokens and the holder in a client's name. A lock's name may contain slashes,
+/// and the other two may also contain commas.
 static LABELS: LazyLock<[TokenPattern; 3]> = LazyLock::new(|| {
     ["lock=([^ ,;|&]*)", "tokens=([^ ;|&]*)", "holder=([^ ;|&]*)"].map(|end| {
         TokenPattern::parse(&format!("(?-u)(?:^|[^0-9A-Za-z])fencing-{end}")).expect("the pattern is valid")
     })
 });
 
-/// No more of a holder is ever shown, even if each byte is encoded.
+/// A holder's name is cut here. No message shows more of it, even if each byte is percent-encoded.
 const HOLDER_BYTES_MAX: usize = 1024;
 
 static NEARLY_IN_NAME: LazyLock<TokenPattern> = LazyLock::new(|| {

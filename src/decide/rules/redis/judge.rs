@@ -1,4 +1,6 @@
-//! Finds the rules for the keys of a Redis command, and extracts its claims for the verdict.
+//! The entry point of the Redis rules. It finds the rule for each key of a command, and extracts the command's
+//! *claims*: the resources that its keys belong to, each with the connection's token. The gate then compares these with
+//! the marks.
 
 use super::identity::{ConnectionTokens, PresentedToken};
 use super::keys::KeyCaptures;
@@ -55,7 +57,7 @@ impl RedisRules {
         scratch.publish()
     }
 
-    /// Puts the claims of a command with these keys into the notes.
+    /// Puts the claims of a command with these keys into the scratch.
     #[inline]
     pub(crate) fn extract<'k>(
         &self,
@@ -76,8 +78,8 @@ impl RedisRules {
         }
     }
 
-    /// Follows [`RedisRules::extract`] for a command whose keys the server doesn't tell. A write is refused if they could
-    /// have led it to a rule that protects them, unless a rule for unknown keys has taken it.
+    /// Runs after [`RedisRules::extract`] if the server doesn't report the command's keys. Refuses a write if an
+    /// enforcing rule could have matched those keys, unless a rule with `undeclared_keys` has matched the command.
     #[cold]
     pub(crate) fn refuse_unknown_keys(&self, input: &RedisRuleInput<'_>, scratch: &mut RedisScratch) {
         let matching = self.rule_without_keys(input, &mut scratch.captured);
@@ -120,7 +122,7 @@ impl RedisRules {
         cause.or_else(|| keys.next()).map(|key| key.name)
     }
 
-    /// The first key that the command writes and that no rule takes.
+    /// The first key that the command writes and that no rule matches.
     pub(crate) fn unmatched_key<'k>(
         &self,
         input: &RedisRuleInput<'_>,
@@ -132,7 +134,7 @@ impl RedisRules {
         unmatched.map(|key| key.name)
     }
 
-    /// The first rule that takes a key. Reads go past rules that deny, because these compare nothing.
+    /// The first rule that matches a key. Reads skip rules that deny, because these compare no token.
     #[inline(always)] // each key of a pipeline comes here
     pub(super) fn rule_of_key(
         &self,
@@ -163,7 +165,7 @@ impl RedisRules {
         scratch.claims.record_unmatched(self.unmatched, key.write, detail);
     }
 
-    /// The first rule that takes a write without keys: by the command's name, or because its keys are unknown.
+    /// The first rule that matches a write without keys: by the command's name, or because its keys are unknown.
     pub(super) fn rule_without_keys(
         &self,
         input: &RedisRuleInput<'_>,
@@ -176,7 +178,7 @@ impl RedisRules {
         })
     }
 
-    /// Whether one rule takes this command, whatever its keys are.
+    /// Whether the same rule matches this command, whatever its keys are.
     pub(crate) fn ignores_keys_of(&self, command: &str) -> bool {
         let first = self.rules.iter().find(|rule| rule.matches_command(command));
         self.former.is_empty()
@@ -228,7 +230,7 @@ impl RedisRule {
         self.keys.is_none() && !self.undeclared_keys
     }
 
-    /// A rule for `config` also takes `config set`.
+    /// Whether the rule applies to this command. A rule for `config` also matches `config set`.
     #[inline]
     pub(super) fn matches_command(&self, name: &str) -> bool {
         let Some(commands) = &self.commands else {
@@ -240,7 +242,7 @@ impl RedisRule {
             .any(|command| **command == *name || **command == *first)
     }
 
-    /// Claims the resources that the rule names for a key. The notes must have the key's captures.
+    /// Claims the resources that the rule names for a key. The scratch must have the key's captures.
     #[inline]
     fn claim(
         &self,

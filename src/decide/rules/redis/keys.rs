@@ -1,8 +1,8 @@
-//! Patterns of Redis keys, such as `orders:{id}*`.
+//! The patterns by which Redis rules match keys, such as `orders:{id}*`. Their captures fill the resource's name.
 //!
-//! A capture takes at least one byte. Before a colon, a `*` or the end of the pattern, it runs to the next colon.
-//! Before any other fixed text, it ends where that text first appears; a text that ends the pattern is compared
-//! with the end of the key. So each key has one reading.
+//! A capture matches at least one byte. Before a colon, a `*` or the end of the pattern, it runs to the next colon.
+//! Before any other fixed text, it ends where that text first appears. A text that ends the pattern must be at the end
+//! of the key. So the captures of a key are unambiguous.
 
 mod template;
 
@@ -42,7 +42,7 @@ impl KeyPattern {
     /// Reads a pattern.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong, and how to write the pattern.
     pub fn parse(text: &str) -> Result<KeyPattern, String> {
         KeyPattern::read(text).map_err(|problem| {
             let foreign = || ForeignPattern::read(text, PatternKind::Key)?.suggestion(is_valid);
@@ -68,8 +68,8 @@ impl KeyPattern {
         ))
     }
 
-    /// A warning if a capture that names no resource looks like a hash tag: it is a number, or all that the
-    /// pattern asks of a key.
+    /// A warning if an unused capture was probably meant as a hash tag of Redis Cluster. That is assumed if its
+    /// name looks like a number, or if the pattern requires nothing else of a key.
     pub(crate) fn warning_about_hash_tag(&self, is_used: impl Fn(&str) -> bool) -> Option<String> {
         let is_all = |name: &str| {
             self.text
@@ -96,8 +96,8 @@ impl KeyPattern {
         self.captures.iter().map(|name| &**name)
     }
 
-    /// What each capture takes of a key, in words. `None` if the pattern doesn't take the key, or if all captures
-    /// run to a colon, because that is plain to see.
+    /// Lists the text of each capture in a key. `None` if the key doesn't match, or if all captures run to a colon,
+    /// because their texts are then obvious.
     pub(crate) fn show_captures(&self, key: &[u8]) -> Option<String> {
         let mut captured = KeyCaptures::new();
         (self.parts.contains(&KeyPatternPart::CaptureToText) && self.capture(key, &mut captured)).then(|| {
@@ -179,7 +179,7 @@ impl KeyPattern {
         &self.text
     }
 
-    /// Whether the pattern takes this key. If so, `captured` has the places of the captures.
+    /// Whether the pattern matches this key. If so, `captured` has the ranges of the captures.
     #[inline(always)] // each key of a pipeline comes here
     pub(super) fn capture(&self, key: &[u8], captured: &mut KeyCaptures) -> bool {
         captured.clear();
@@ -217,7 +217,7 @@ impl KeyPattern {
         Some(start + 1 + found)
     }
 
-    /// Whether this pattern takes every key that `later` takes. False if that is not plain to see.
+    /// Whether this pattern matches every key that `later` matches. False if that is hard to decide.
     #[must_use]
     pub fn covers(&self, later: &KeyPattern) -> bool {
         let is_alike = match self.is_open {
@@ -227,8 +227,8 @@ impl KeyPattern {
         is_alike || self.may_overlap(later) && self.matches_sample(later)
     }
 
-    /// Gives this pattern a key of `later` in which bytes that no fixed text has stand for the parts that vary.
-    /// Then checks that the result is the same for whatever these parts are.
+    /// Matches a sample key of `later`, in which special bytes stand for the captures. Then checks that the result
+    /// would be the same for any text in those captures.
     fn matches_sample(&self, later: &KeyPattern) -> bool {
         let (mut sample, mut captured) = (Vec::new(), KeyCaptures::new());
         for part in &later.parts {
@@ -250,8 +250,8 @@ impl KeyPattern {
         captures.zip(captured).all(|((index, part), range)| {
             let taken = &sample[range];
             if *part == KeyPatternPart::CaptureToText {
-                // The text can also appear inside a part that varies. A later capture of this kind then takes
-                // more, but one that runs to a colon could fail.
+                // The fixed text could also appear inside a capture of `later`. A following capture of this kind
+                // would then match more, but a capture that runs to a colon could fail.
                 is_exact &= !taken.contains(&NO_COLON) && !taken.contains(&ANY_BYTES);
                 return true;
             }

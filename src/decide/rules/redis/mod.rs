@@ -1,5 +1,5 @@
-//! Rules for Redis. A rule takes commands by the keys that they touch, or by their names. Pure, like all of
-//! `rules/`.
+//! The rules of a Redis listener. A rule matches commands by the keys that they touch, or by their names, and maps each
+//! key to a resource. This file has the types; `judge.rs` applies them to a command. The code does no I/O.
 
 mod cached_claim;
 mod identity;
@@ -42,16 +42,17 @@ pub use crate::released::names::decide::rules::redis::*;
 /// The rules of one Redis listener.
 #[derive(Debug)]
 pub struct RedisRules {
-    /// The rules, in order. The first rule that matches a key takes it.
+    /// The rules, in order. The first rule that matches a key applies to it.
     pub rules: Box<[RedisRule]>,
-    /// What happens to keys and commands that no rule takes.
+    /// What happens to keys and commands that no rule matches.
     pub unmatched: UnmatchedPolicies,
-    /// The rules of earlier configurations that gave keys other names.
+    /// The rules of earlier configurations that named resources differently.
     pub former: FormerRules<RedisRules>,
 }
 
 impl RedisRules {
-    /// Gives the fences their slots, and makes a long list of rules fast. The rules must not change after this.
+    /// Assigns each fence its [`RedisFence::slot`], and builds the index that makes a long list of rules fast. The
+    /// rules must not change after this.
     pub(crate) fn with_shortcuts(mut self) -> RedisRules {
         let mut slots = HashMap::new();
         for fence in self.rules.iter_mut().flat_map(|rule| &mut rule.fences) {
@@ -67,7 +68,7 @@ impl RedisRules {
         self
     }
 
-    /// All rules that can take a write without keys, and rules that together have all slots and scopes.
+    /// A subset of the rules. It has all that can match a write without keys, and one for each slot and scope.
     fn samples(&self) -> impl Iterator<Item = &RedisRule> {
         self.former.shortcuts.samples(&self.rules)
     }
@@ -112,13 +113,13 @@ impl RuleList for RedisRules {
 /// One rule of a Redis listener.
 #[derive(Debug)]
 pub struct RedisRule {
-    /// What the rules of all protocols have.
+    /// The settings that the rules of all protocols share.
     pub terms: RuleTerms,
-    /// The keys that the rule takes; `None` if it doesn't look at keys.
+    /// The keys that the rule matches; `None` if it doesn't look at keys.
     pub keys: Option<KeyPattern>,
-    /// The commands that the rule takes, in lower case, as `flushall` or `config set`; `None` for all.
+    /// The commands that the rule matches, in lower case, as `flushall` or `config set`; `None` for all.
     pub commands: Option<Box<[Box<str>]>>,
-    /// Whether the rule takes writes whose keys are unknown.
+    /// Whether the rule matches writes whose keys are unknown.
     pub undeclared_keys: bool,
     /// The fences: at least one, unless the rule denies or passes.
     pub fences: Box<[RedisFence]>,
@@ -157,7 +158,7 @@ impl AnyRule for RedisRule {
 
     fn covers(&self, later: &RedisRule) -> bool {
         let commands = include(self.commands.as_deref(), later.commands.as_deref());
-        // Reads go past a rule that denies.
+        // Reads skip a rule that denies, so such a rule can't cover one that fences.
         let reads = self.action == RuleAction::Fence || later.action == RuleAction::Deny;
         commands && reads && self.covers_keys(later)
     }

@@ -1,4 +1,6 @@
-//! Finds the names that the keys of a command had under earlier rules. `rules/former.rs` says why.
+//! Finds the resource names that the keys of a Redis command had under the rules of earlier configurations. After a
+//! reload that renames a resource, the new name has no mark yet. So the token is also compared with the marks of the
+//! old names (see `rules/former.rs`).
 
 use super::judge::NO_KEY;
 use super::keys::KeyCaptures;
@@ -10,7 +12,7 @@ use crate::decide::rules::client_locks::TokenChoice;
 use crate::decide::rules::verdict::{ExtractedClaim, Verdict};
 
 impl RedisRules {
-    /// Adds the earlier names of all keys. The notes have the claims that the present rules have made.
+    /// Adds the earlier names of all keys. The scratch has the claims that the current rules have made.
     pub(super) fn add_former_names<'k>(
         &self,
         input: &RedisRuleInput<'_>,
@@ -89,7 +91,7 @@ impl RedisRules {
         }
     }
 
-    /// The rule that takes this key, or a write without keys, if that rule enforces.
+    /// The rule that matches this key, or a write without keys, if that rule enforces.
     fn enforcer(
         &self,
         input: &RedisRuleInput<'_>,
@@ -105,8 +107,8 @@ impl RedisRules {
 }
 
 impl RedisRule {
-    /// The fence that has replaced fence number `index` of the rule `old`, with its own index. It reads the
-    /// same token, or else a token that no earlier fence read. Any other token comes from another lock.
+    /// The fence that has replaced the fence `index` of the rule `old`, with its own index. It must read the same
+    /// token, or else a token that no earlier fence read. Any other token comes from another lock.
     fn successor(&self, old: &RedisRule, index: usize) -> Option<(usize, &RedisFence)> {
         let replaced = &old.fences[index];
         let reads_same = |fence: &RedisFence| fence.pattern == replaced.pattern;

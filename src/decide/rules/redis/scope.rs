@@ -1,4 +1,5 @@
-//! For how long a token counts that a Redis client presents, and where it may stand.
+//! Decides how long a token counts that a Redis client presents with the command `FENCE`: for the connection, or for
+//! one `MULTI` transaction.
 //!
 //! If a listener has a rule with `scope: transaction`, a `FENCE` in a transaction belongs to that transaction: it
 //! counts for all rules there, and the connection has its earlier token again afterwards. A connection's own token
@@ -11,21 +12,21 @@ use crate::base::Reason;
 use crate::decide::rules::verdict::{ObjectionKind, RuleObjection};
 use crate::decide::rules::{MissingTokenPolicy, TokenScope};
 
-/// Where a `FENCE` stands.
+/// The position of a `FENCE` command relative to a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FencePosition {
     /// In no transaction.
     Outside,
     /// In a transaction, before its first command.
     First,
-    /// In a transaction, behind a command.
+    /// In a transaction, after another command.
     Later,
 }
 
-/// Why a token can't count in its place.
+/// Why a `FENCE` command is refused at its position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum MisplacedTokenError {
-    /// All rules want the token of a transaction.
+    /// No transaction is open, and all rules have `scope: transaction`.
     NoTransaction,
     TooLate,
     /// The transaction has another token.
@@ -37,7 +38,7 @@ pub(crate) const NEEDS_FENCE: &str =
     "the rule has scope: transaction, so only FENCE as the first command after MULTI gives a token";
 
 impl MisplacedTokenError {
-    /// The reason that the client gets, and the cure.
+    /// The reason that the client gets, and a text with a hint.
     pub(crate) fn reason_and_hint(self) -> (Reason, &'static str) {
         match self {
             MisplacedTokenError::NoTransaction => (
@@ -87,8 +88,8 @@ impl RedisRules {
         self.fencing().any(|rule| self.former.scope(rule) == scope)
     }
 
-    /// Whether a client may present a token outside a transaction. A rule that only observes must not break
-    /// clients that still do.
+    /// Whether a client may present a token outside a transaction. A rule with `scope: transaction` that only
+    /// observes must not break the clients that still do so.
     pub(crate) fn takes_tokens_of_connections(&self) -> bool {
         let takes = |rule: &RedisRule| self.former.scope(rule) == TokenScope::Session || !rule.enforces();
         self.fencing().any(takes) || self.fencing().next().is_none()
@@ -116,7 +117,7 @@ impl RedisRules {
             && !names(self).is_subset(&names(before))
     }
 
-    /// Whether this rule ignores all that the identity presents.
+    /// Whether the rule ignores these tokens, because it needs a transaction's tokens and they are the connection's.
     #[inline]
     pub(super) fn ignores(&self, rule: &RedisRule, identity: &ConnectionTokens) -> bool {
         self.former.scope(rule) == TokenScope::Transaction && !identity.is_of_transaction()

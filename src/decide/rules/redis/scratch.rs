@@ -1,4 +1,5 @@
-//! The buffers in which a Redis command is judged, and the verdict in the form that other crates read.
+//! The reusable buffers in which the Redis rules collect the claims of a command, so that a command needs no
+//! allocation. This file also converts the internal verdict into the public types that other crates read.
 
 use smallvec::SmallVec;
 
@@ -11,15 +12,15 @@ use crate::decide::rules::verdict::{self, MergedClaim, RequestClaims};
 pub struct RedisScratch {
     pub(crate) claims: RequestClaims,
     pub(super) captured: KeyCaptures,
-    /// The resource of a command that follows a precedent.
+    /// The resource's name for a command that reuses the claim of an earlier command (see `cached_claim.rs`).
     pub(super) name: String,
     /// The indexes of the claims that [`RedisScratch::claims`] shows.
     shown: Vec<usize>,
     /// What rules that only observe would have refused: the rule's index, and the reason.
     pub observed: SmallVec<[(usize, Reason); 1]>,
-    /// The index of the first rule that took one of the keys.
+    /// The index of the first rule that has matched one of the keys.
     pub rule: Option<usize>,
-    /// Whether the command writes a key that no rule takes, and may do so.
+    /// Whether the command writes a key that no rule matches, and `unmatched` allows that.
     pub unmatched_write: bool,
 }
 
@@ -43,7 +44,7 @@ pub struct RedisClaim<'n> {
 pub enum RedisVerdict {
     /// The command goes through without a comparison.
     Pass,
-    /// The command's tokens must be compared with the marks. The claims are in the notes.
+    /// The command's tokens must be compared with the marks. [`RedisScratch::claims`] gives the claims.
     Fenced,
     /// The command must not reach the server.
     Refused(RedisDenial),
@@ -58,7 +59,7 @@ pub struct RedisDenial {
     pub detail: &'static str,
     /// The index of the rule that refuses the command, if there is one.
     pub rule: Option<usize>,
-    /// The index of the claim that is wrong, if it is about one.
+    /// The index of the offending claim, if the refusal is about a single claim.
     pub claim: Option<usize>,
 }
 

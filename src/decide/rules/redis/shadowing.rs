@@ -1,12 +1,12 @@
-//! What reaches a Redis rule, for `check` and `explain`: the commands that earlier rules leave it, and the parts
-//! of a key.
+//! Analyses Redis rules for the commands `check` and `explain`. It finds rules that never get some of their commands,
+//! because earlier rules match these first. It also shows how a rule's pattern splits a key.
 
 use super::keys::KeyCaptures;
 use super::{CommandKey, RedisRule, RedisRuleInput, RedisRules};
 use crate::decide::rules::{RuleAction, ShadowingRules};
 
 impl RedisRules {
-    /// What the captures of its rule take of a key, in words, if that is not plain to see.
+    /// Lists what the captures of the matching rule find in a key. `None` if that is obvious.
     pub(crate) fn show_captures(&self, input: &RedisRuleInput<'_>, key: CommandKey<'_>) -> Option<String> {
         let pattern = self
             .rule_of_key(input, key, &mut KeyCaptures::new())?
@@ -22,7 +22,7 @@ impl RedisRules {
 }
 
 impl RedisRule {
-    /// Whether this rule takes every key of `later`, for the commands that both take.
+    /// Whether this rule matches every key of `later`, for the commands that both match.
     pub(super) fn covers_keys(&self, later: &RedisRule) -> bool {
         match (&self.keys, &later.keys) {
             (None, None) => {
@@ -35,7 +35,7 @@ impl RedisRule {
         }
     }
 
-    /// The earlier rules that take all writes of this one together, each some commands.
+    /// The earlier rules that together match all writes of this rule, each for some of its commands.
     pub(crate) fn shadow<'r>(
         &self,
         earlier: impl Iterator<Item = &'r RedisRule> + Clone,
@@ -52,8 +52,8 @@ impl RedisRule {
         Some(shadow)
     }
 
-    /// A command of which this rule, which passes, takes all that `later` would fence or deny. A rule that lists no
-    /// commands is meant for those with keys.
+    /// A command for which this rule, which has `action: pass`, matches all calls that `later` would fence or deny. If
+    /// `later` lists no commands, only commands with keys count.
     pub(crate) fn hidden_command(
         &self,
         later: &RedisRule,
@@ -69,7 +69,7 @@ impl RedisRule {
         self.covers_keys(later).then(|| command.to_ascii_uppercase())
     }
 
-    /// `None` stands for every command. A rule for `config` also takes `config set`.
+    /// Whether the rule applies to this command. `None` asks about all commands. `config` includes `config set`.
     fn lists(&self, command: Option<&str>) -> bool {
         let container = command.and_then(|command| command.split(' ').next());
         let is_it = |known: &str| Some(known) == command || Some(known) == container;

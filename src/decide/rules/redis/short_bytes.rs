@@ -1,5 +1,5 @@
-//! Looks at the bytes of a key eight at a time. The libraries' functions are made for long texts, and take a short one
-//! byte by byte (`cargo bench --bench peers -- redis-p16`).
+//! Fast searches in short Redis keys, which test eight bytes at once in a `u64`. The library functions are made for
+//! long texts, and process a short one byte by byte (`cargo bench --bench peers -- redis-p16`).
 
 const ONES: u64 = u64::from_ne_bytes([1; 8]);
 const HIGH_BITS: u64 = ONES << 7;
@@ -35,7 +35,7 @@ pub(super) fn is_ascii(bytes: &[u8]) -> bool {
     )
 }
 
-/// The first and the last eight bytes, if there are no others.
+/// The first and the last eight bytes of a text of 8 to 16 bytes. The two may overlap.
 #[inline]
 fn both_ends(bytes: &[u8]) -> Option<(u64, u64)> {
     let (front, back) = (*bytes.first_chunk()?, *bytes.last_chunk()?);

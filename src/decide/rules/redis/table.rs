@@ -1,6 +1,6 @@
-//! What a Redis server says about its commands, in its reply to `COMMAND`: which commands write, and which of
-//! their words are keys. If the server doesn't say it, the answer here is that the keys are unknown. It is
-//! never a guess. Where the server's description can be read in two ways, the keys of both readings count.
+//! The command table of a Redis server, from its reply to `COMMAND`: which commands write, and which of their words
+//! (arguments) are keys. The rules match these keys. If the server doesn't describe them, they are reported as unknown
+//! and never guessed. If its description can be read in two ways, the keys of both readings count.
 
 mod options;
 
@@ -35,7 +35,7 @@ pub struct CommandSpec {
     pub range: (i64, i64, i64),
     /// The subcommands.
     pub below: CommandsByName,
-    /// What is known of every call, if the command has exactly one key and never waits.
+    /// The key's position and use in every call, if the command has exactly one key and never blocks.
     pub usual: Option<SingleKeyCommand>,
 }
 
@@ -84,7 +84,7 @@ pub enum BeginSearch {
     /// After this keyword. The search for it starts at the given index. If that is negative, it counts from
     /// the end, and the search goes backwards.
     Keyword(Box<[u8]>, i64),
-    /// The server can't say it.
+    /// The server can't describe where the search begins.
     Unknown,
 }
 
@@ -110,7 +110,7 @@ pub enum FindKeys {
         /// The step from key to key.
         step: i64,
     },
-    /// The server can't say it.
+    /// The server can't describe which words are keys.
     Unknown,
 }
 
@@ -135,7 +135,7 @@ pub enum KeyLookup {
     Keys(KeyPositions),
     /// The keys are unknown.
     Unclear,
-    /// The keys are known when more of the command has come.
+    /// More of the command has to arrive before its keys are known.
     Later,
 }
 
@@ -268,7 +268,7 @@ impl CommandSpec {
         })
     }
 
-    /// Which words are keys, in a command of `count` words. `words` are those that have come.
+    /// Which words are keys, in a command of `count` words. `words` are those that have arrived.
     #[must_use]
     pub fn touched(&self, words: &[&[u8]], count: usize) -> KeyLookup {
         if let Some(options) = self.options() {
@@ -409,7 +409,7 @@ impl KeySpec {
         add_positions((first, i64::MAX, 1), self.access, (words.len(), count), keys)
     }
 
-    /// The same, if the search begins at the word `first`.
+    /// Adds the keys to `keys`, for a search that begins at the word `first`.
     fn find_from(
         &self,
         first: i64,
@@ -461,8 +461,7 @@ fn find_evicted(words: &[&[u8]], count: usize) -> Result<(), KeyLookup> {
     }
 }
 
-/// Adds every `step`th word from `first` to `last`, up to the end of the command. It has `count` words, and
-/// `received` of them have come.
+/// Adds every `step`th word from `first` to `last` as a key. The command has `count` words, and `received` have arrived.
 fn add_positions(
     (first, last, step): (i64, i64, i64),
     access: KeyAccess,

@@ -1,4 +1,5 @@
-//! Commands whose token no fence compares.
+//! Explains a Redis write whose connection has a token which no fence compares, for example because of a typing error
+//! in a rule. Its client believes that it is fenced, so the gate names the rule that was probably meant.
 
 use super::keys::KeyCaptures;
 use super::{CommandKey, RedisRule, RedisRuleInput, RedisRules};

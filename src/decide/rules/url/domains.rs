@@ -1,11 +1,12 @@
-//! The host names of an S3 store, and which bucket a host names.
+//! Finds the bucket in the host name of an S3 request. A client can name the bucket in the host (`lake.s3.example.com`)
+//! or in the path, and both must lead to the same fence. A host that stores could read in different ways is refused.
 
 use std::net::Ipv4Addr;
 
 use super::host::HostPort;
 
-/// The names below which a store takes buckets in the host name. They are in small letters, and the longest
-/// comes first.
+/// The values of `s3.domains`: the domains whose subdomains name buckets. They are in lower case, and the longest comes
+/// first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct S3Domains(Box<[Box<str>]>);
 
@@ -25,7 +26,7 @@ impl S3Domains {
         S3Domains(names.into())
     }
 
-    /// Reads one name of the configuration. A port doesn't count.
+    /// Reads one domain of the configuration. A port is ignored.
     pub(crate) fn parse_one(text: &str) -> Result<Box<str>, String> {
         let read = |text| HostPort::read(text).map(|host| host.name().to_ascii_lowercase());
         let place = text.split_once("://").map_or(text, |(_, rest)| rest);
@@ -79,7 +80,7 @@ impl S3Domains {
             host: text,
         });
         let name = &text[..text.bytes().position(|byte| byte == b':').unwrap_or(text.len())];
-        // No domain ends in a number, so only digits and dots are an address in some spelling.
+        // No domain ends in a number, so a name of only digits and dots is some spelling of an IPv4 address.
         if name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') || text.starts_with('[') {
             return in_path;
         }
@@ -121,8 +122,8 @@ fn same_host(name: &str, domain: &str) -> bool {
         .eq_ignore_ascii_case(domain)
 }
 
-/// Compares byte by byte. With a capital letter in the domain or a final dot, MinIO looks for the bucket in
-/// the path, and other stores in the host.
+/// The part of `name` before the domain. The comparison is exact: with a capital letter in the domain or a final dot,
+/// MinIO looks for the bucket in the path, and other stores in the host.
 #[inline]
 fn bucket_below<'h>(name: &'h str, domain: &str) -> Option<&'h str> {
     name.strip_suffix(domain)?.strip_suffix('.')

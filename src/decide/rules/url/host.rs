@@ -1,5 +1,5 @@
-//! Hosts, compared as backends do it: letter case and the final dot don't matter, and the port may be left
-//! out.
+//! Parses the host of an HTTP request, and compares hosts as backends do: letter case and a final dot don't matter, and
+//! a default port may be left out. So all spellings of a host match the same rule and give the same resource name.
 
 use std::borrow::Cow;
 use std::net::Ipv6Addr;
@@ -22,7 +22,7 @@ enum HostName<'a> {
     V6(Ipv6Addr),
 }
 
-/// Header fields that some backends prefer to `HostPort`.
+/// Header fields that some backends prefer to `Host`.
 const STANDS_FOR_HOST: [&str; 3] = ["x-forwarded-host", "x-original-host", "x-host"];
 
 impl<'a> HostPort<'a> {
@@ -98,7 +98,7 @@ pub(crate) fn is_default(port: u16) -> bool {
     matches!(port, 80 | 443)
 }
 
-/// The hosts in fields that some backends prefer to `HostPort`. `None` is a field that can't be read as a host.
+/// The hosts in fields that some backends prefer to `Host`. `None` is a field that can't be read as a host.
 pub(crate) fn others<'a>(fields: &'a [Header<'a>]) -> impl Iterator<Item = Option<HostPort<'a>>> {
     fields
         .iter()

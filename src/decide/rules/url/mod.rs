@@ -1,4 +1,5 @@
-//! Reads the host and the path of an HTTP request as backends do. It knows no rules.
+//! Parses the host and the path of an HTTP request as backends do, and refuses forms on which backends disagree. The
+//! HTTP rules match the result. This folder knows no rules.
 
 pub(super) mod domains;
 pub(super) mod host;

@@ -1,4 +1,5 @@
-//! Reads the path of a request, and refuses every path that a backend could read in another way.
+//! Decodes the path of an HTTP request, and refuses every path that a backend could read in another way. Otherwise a
+//! stale holder could reach a fenced resource under a spelling that the rules map to another one.
 //!
 //! [`read`] decodes a path into segments, or says why the path is ambiguous. [`readings`] lists what a
 //! backend could make of an ambiguous path, so that the caller can find out whether a rule could match it.
@@ -32,7 +33,8 @@ use smallvec::SmallVec;
 pub enum PathStrictness {
     /// Only paths that every backend reads in the same way.
     Strict,
-    /// Also paths with empty segments or encoded slashes, if no rule looks at these. All paths, if no rule has one.
+    /// Also paths with empty segments or encoded slashes, if no rule looks at these. If no rule has a path, every path
+    /// is accepted.
     Lenient,
 }
 
@@ -51,7 +53,7 @@ pub(crate) struct PathSegments {
     pub(crate) escaped: Vec<usize>,
     /// `%2F` is a character of its segment.
     pub(crate) keeps_slashes: bool,
-    /// It is a bucket and a key of S3.
+    /// The path is the bucket and the key of an S3 request.
     pub(crate) is_key: bool,
     pub(crate) backslashes: BackslashMode,
 }
@@ -91,7 +93,7 @@ impl PathSegments {
         &self.text[self.firm[index].start..self.firm[self.firm.len() - 1].end]
     }
 
-    /// Takes a path of which nothing is known, not even the number of its segments.
+    /// Stores a path without parsing it. Nothing is then known about it, not even the number of its segments.
     pub(crate) fn leave_unread(&mut self, path: &str) {
         path.clone_into(&mut self.text);
         self.firm.clear();

@@ -1,4 +1,6 @@
-//! What follows from the claims of a request.
+//! The queries on [`RequestClaims`], after a protocol has recorded all claims and objections of a request. The main one is
+//! [`RequestClaims::verdict`]: pass, refuse, or compare the tokens with the marks. A *claim* is a resource with its token, and
+//! an *objection* is a reason to refuse the request.
 
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use crate::base::Token;
 use crate::decide::rules::RuleMode;
 
 impl RequestClaims {
-    /// The verdict on all that was told so far.
+    /// The verdict on everything that was recorded so far.
     #[inline]
     pub(crate) fn verdict(&self) -> Verdict {
         if (self.refusal.is_some() || self.has_conflict)
@@ -66,7 +68,7 @@ impl RequestClaims {
         })
     }
 
-    /// Whether rules that enforce take all that the request writes, and no rule observes it.
+    /// Whether enforcing rules match everything that the request writes, and no rule observes it.
     #[inline]
     pub(crate) fn is_only_enforced(&self) -> bool {
         self.meets_enforcing_rule && !self.writes_unmatched && !self.is_observed()
@@ -78,7 +80,7 @@ impl RequestClaims {
         !self.observers.is_empty()
     }
 
-    /// Whether a rule that enforces takes the request, or the request is refused without a rule.
+    /// Whether an enforcing rule matches the request, or the request is refused without a rule.
     pub(crate) fn is_enforced(&self) -> bool {
         self.meets_enforcing_rule || self.refusal.is_some()
     }
@@ -100,20 +102,20 @@ impl RequestClaims {
         self.writes_unmatched || self.writes_exempt || self.all().any(is_loose) || self.objection().is_some()
     }
 
-    /// Whether the request may change something that no rule takes.
+    /// Whether the request may change something that no rule matches.
     pub(crate) fn writes_unmatched(&self) -> bool {
         self.writes_unmatched
     }
 
-    /// Whether a token that the client has sent would not stop the write, or some part of it. Rules that only
-    /// observe don't count.
+    /// Whether the write, or a part of it, would pass even if its token were stale. Rules that only observe don't
+    /// count.
     #[inline]
     pub(crate) fn is_uncompared(&self) -> bool {
         self.writes_unmatched
             || self.lacks_token && self.all().all(|claim| !claim.write || claim.token.is_none())
     }
 
-    /// The index of the first of the listener's rules that takes a part of the request.
+    /// The index of the first of the listener's rules that matches a part of the request.
     pub(crate) fn rule(&self) -> Option<usize> {
         self.rule
     }
@@ -142,13 +144,13 @@ impl RequestClaims {
         self.all().filter(|claim| claim.mode == RuleMode::Enforce)
     }
 
-    /// The highest token that came for the claim with this index, whose own token is the lowest.
+    /// The highest token that came for the claim with this index. The claim itself has the lowest one.
     pub(crate) fn highest(&self, index: usize) -> Option<Token> {
         self.resources.get(index).map(|(_, terms)| terms.highest)
     }
 
-    /// The gravest of `recorded` and of the conflicts between claims, for the rules that enforce or for one
-    /// `observer`. Conflicts are found only now, because a later claim can change which rule they belong to.
+    /// The most severe of `recorded` and the conflicts between claims, for the enforcing rules or for one `observer`.
+    /// Conflicts are collected only now, because a later claim can change which rule they belong to.
     fn with_conflicts(
         &self,
         recorded: Option<RuleObjection>,

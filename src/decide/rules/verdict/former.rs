@@ -1,4 +1,6 @@
-//! Claims the names that earlier rules gave to a request which one rule takes. `rules/former.rs` says why.
+//! Adds claims for the names that a request's resources had under the rules of earlier configurations. After a reload
+//! that renames a resource, the new name has no mark yet. So the token is also compared with the marks of the old names
+//! (see `rules/former.rs`).
 
 use std::collections::HashSet;
 
@@ -27,7 +29,7 @@ impl RequestClaims {
         earlier: &[FormerClaim],
     ) {
         let mut unclaimed: HashSet<&str> = earlier.iter().map(|old| &*old.resource).collect();
-        // Only a new name can replace one. The token of a fence that has stayed comes from another lock.
+        // Only a new name can be the successor of an old one. An unchanged fence has the token of another lock.
         let mut successors: Vec<_> = self
             .all()
             .filter(|new| !unclaimed.contains(new.resource))

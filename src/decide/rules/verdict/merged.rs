@@ -1,5 +1,6 @@
-//! Makes one claim of all claims on a resource. The merge is commutative and associative, so its result
-//! doesn't depend on the order of the claims.
+//! Merges all claims of one request on the same resource. A *claim* is a resource with its token, and a request can
+//! make several on one resource, for example through two keys. The strictest settings win. The merge is commutative and
+//! associative, so a client can't change the result by the order of its keys.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,7 +13,7 @@ use super::objection::ObjectionKind;
 use crate::base::{Token, TokenFormat};
 use crate::decide::rules::{MissingTokenPolicy, RuleMode};
 
-/// All claims of a request on one resource, as one.
+/// The result of merging all claims of a request on one resource.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct MergedClaim<'c> {
     /// The resource's name.
@@ -36,7 +37,7 @@ pub(crate) struct MergedClaim<'c> {
 }
 
 impl MergedClaim<'_> {
-    /// The same terms for another resource.
+    /// The same claim for another resource.
     #[inline]
     pub(crate) fn named<'n>(&self, resource: &'n str) -> MergedClaim<'n> {
         MergedClaim { resource, ..*self }
@@ -106,7 +107,7 @@ impl ClaimTerms {
 
     /// How the merged claims contradict each other, if they do.
     pub(super) fn conflict(&self) -> Option<ObjectionKind> {
-        // The token that came fences the resource, and then the other claim needs a token too.
+        // The token of one claim fences the resource, so `PassUntilFenced` no longer lets the other claim pass.
         if self.token.is_some() && self.missing == MissingTokenPolicy::PassUntilFenced {
             return Some(ObjectionKind::Missing);
         }
@@ -135,7 +136,7 @@ impl ClaimTerms {
         }
     }
 
-    /// The claim with the lowest value gives the merged claim its token and its rule.
+    /// A sort key. The claim with the lowest key gives the merged claim its token and its rule.
     fn precedence(&self) -> impl Ord {
         let class = match self.token {
             Some(_) => u8::from(self.is_former),
@@ -153,7 +154,7 @@ impl ClaimTerms {
 }
 
 impl MissingTokenPolicy {
-    /// The one of both that lets fewer writes through.
+    /// The policy that lets fewer writes through.
     pub(crate) fn stricter(self, other: MissingTokenPolicy) -> MissingTokenPolicy {
         if self.laxity() <= other.laxity() {
             self

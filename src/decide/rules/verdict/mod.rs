@@ -1,11 +1,12 @@
-//! Decides about a request of any protocol, before any mark is looked at.
+//! Decides about a request of any protocol, before any mark is read: pass, refuse, or compare with the marks.
 //!
-//! A protocol only matches its rules and extracts claims. It tells [`RequestClaims`] which rules take the request,
-//! which resources they name, and which tokens and locks came. This module applies `locks`, `action`, `reads`,
-//! `missing`, `allow`, `mode` and `unmatched`, merges the claims on one resource, and gives one [`Verdict`].
+//! A protocol matches its own rules, and records the result in [`RequestClaims`]: the matching rules, the *claims* (each a
+//! resource with its token) and the *objections* (reasons to refuse). This module applies the settings `locks`,
+//! `action`, `reads`, `missing`, `allow`, `mode` and `unmatched`, merges the claims on each resource, and gives one
+//! [`Verdict`].
 //!
-//! The strictest term wins, and the order of the claims never changes the verdict. Rules that only observe
-//! are judged in the same way, but apart from the rules that enforce.
+//! The strictest setting wins, and the order of the claims never changes the verdict. Rules that only observe are
+//! judged in the same way, but separately from the rules that enforce.
 
 mod decision;
 mod former;
@@ -34,13 +35,13 @@ use crate::base::TokenFormat;
 /// What the rules say about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
-    /// It goes through without a comparison.
+    /// The request passes without a comparison.
     Pass,
-    /// It goes through. Only rules that observe have something to say: see [`RequestClaims::observers`].
+    /// The request passes. Only rules that observe have claims or objections: see [`RequestClaims::observers`].
     Observe,
-    /// It goes through if the marks admit [`RequestClaims::enforced`]. Rules that observe may have a say too.
+    /// The request passes if the marks admit [`RequestClaims::enforced`]. Rules that observe may have claims too.
     Compare,
-    /// It must not reach the store, whatever the marks are.
+    /// The request must not reach the store, whatever the marks are.
     Refuse(RuleObjection),
 }
 
@@ -52,7 +53,7 @@ pub(crate) struct ExtractedClaim<'a> {
     pub(crate) fence: usize,
     pub(crate) format: TokenFormat,
     pub(crate) max_step: Option<u64>,
-    /// The token in the fence's usual place.
+    /// The request's ordinary token, from where the fence looks for it. A list in `locks` can supply another one.
     pub(crate) token: ParsedToken,
     pub(crate) locks: &'a ClientLocks<'a>,
     /// Whether the request may change the resource.
@@ -61,13 +62,14 @@ pub(crate) struct ExtractedClaim<'a> {
 }
 
 impl ExtractedClaim<'_> {
-    /// Whether it is a read without a token. That claims nothing, and so needs no name.
+    /// Whether the request is a read without a token. Such a read claims nothing, so its resource needs no name.
     #[inline]
     pub(super) fn is_plain_read(&self) -> bool {
         !self.write && self.token == Ok(None) && !self.locks.has_list()
     }
 
-    /// Whether `required` decides about it. A request that is refused for its token gets that reason.
+    /// Whether a lock's `required: true` applies to this claim. It doesn't if the request is refused for a missing or
+    /// malformed token anyway, because the client should get that reason.
     fn needs_lock_name(&self) -> bool {
         self.token
             .is_ok_and(|token| token.is_some() || self.rule.missing != MissingTokenPolicy::Deny)
@@ -87,11 +89,11 @@ pub(crate) struct ObservingRule {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct RequestClaims {
     resources: ClaimedResources,
-    /// The gravest objection that refuses the request.
+    /// The most severe objection that refuses the request.
     refusal: Option<RuleObjection>,
     /// In the order of their rules.
     observers: Vec<ObservingRule>,
-    /// The first of the listener's rules that takes a part of the request.
+    /// The first of the listener's rules that matches a part of the request.
     rule: Option<usize>,
     /// The shortest `drain_timeout` of the rules that enforce and have a claim.
     drain_timeout: Option<Duration>,
@@ -125,8 +127,8 @@ impl RequestClaims {
         ) = (false, false, false);
     }
 
-    /// A rule takes the request, or one of its keys. Returns whether the rule wants its fences claimed.
-    /// `denied` is the protocol's text for `action: deny`.
+    /// Records that a rule matches the request, or one of its keys. Returns whether the caller has to add claims
+    /// for the rule's fences. `denied` is the protocol's text for `action: deny`.
     #[inline]
     pub(super) fn record_match(
         &mut self,
@@ -145,7 +147,8 @@ impl RequestClaims {
         write || rule.reads == ReadPolicy::Raise
     }
 
-    /// A rule with `action: pass` takes the request, or one of its keys. It reads no token, so `allow` is about all requests.
+    /// Records that a rule with `action: pass` matches the request, or one of its keys. Such a rule reads no token,
+    /// so its `allow` applies to all requests.
     pub(super) fn record_passing_match(&mut self, rule: &RuleTerms, write: bool, from: &ClientIdentity<'_>) {
         self.rule = Some(self.rule.map_or(rule.index, |first| first.min(rule.index)));
         self.meets_passing_rule = true;
@@ -155,7 +158,8 @@ impl RequestClaims {
         }
     }
 
-    /// With the gate's credentials the store refuses nobody, so `allow` holds without a token too.
+    /// Applies `allow` even without a token, if the gate logs in with its own credentials. The store would otherwise
+    /// accept every client.
     #[inline]
     pub(super) fn refuse_excluded(&mut self, rule: &RuleTerms, from: &ClientIdentity<'_>) {
         if rule.lends_credentials && !rule.allows(from) {
@@ -163,7 +167,7 @@ impl RequestClaims {
         }
     }
 
-    /// No rule takes the request, or one of its keys. `detail` says that in the protocol's words.
+    /// Records that no rule matches the request, or one of its keys. `detail` says that in the protocol's words.
     pub(super) fn record_unmatched(
         &mut self,
         unmatched: UnmatchedPolicies,
@@ -179,7 +183,7 @@ impl RequestClaims {
         }
     }
 
-    /// Rules take the keys after all, in another reading.
+    /// Clears the record of an unmatched write, because rules match its keys in another reading.
     pub(super) fn forget_unmatched(&mut self) {
         self.writes_unmatched = false;
     }
@@ -195,9 +199,9 @@ impl RequestClaims {
         self.add(claim, false, name);
     }
 
-    /// Claims a name that the resource had under earlier rules. Its token gives way to one that the present
-    /// rules have read for the same name. After a read of another lock's resource, nobody knows whether the
-    /// token of a read is meant for this name.
+    /// Claims a name that the resource had under earlier rules. If the current rules have read a token for the same
+    /// name, that token wins. A read is skipped if it also touches the resource of another lock, because its token
+    /// may not be meant for this name.
     pub(super) fn claim_former(&mut self, claim: &ExtractedClaim<'_>, name: &str) {
         if claim.write || claim.rule.reads == ReadPolicy::Raise && !self.has_foreign_read {
             self.add(claim, true, |names| {
@@ -207,12 +211,12 @@ impl RequestClaims {
         }
     }
 
-    /// Whether earlier names have to be claimed for a request that this rule takes.
+    /// Whether earlier names have to be claimed for a request that this rule matches.
     pub(super) fn wants_former_names(&self, rule: &RuleTerms) -> bool {
         rule.enforces() && self.refusal.is_none() && self.drain_timeout.is_some()
     }
 
-    /// Notes an objection. Of several, the gravest one counts.
+    /// Records an objection. Of several, the most severe one counts.
     #[cold]
     pub(crate) fn object(&mut self, objection: RuleObjection) {
         let before = match objection.observer() {
@@ -238,12 +242,13 @@ impl RequestClaims {
     /// Forgets the rules that only observe, and their claims.
     pub(crate) fn forget_observers(&mut self) {
         let all = std::mem::take(self);
-        // They had room before.
+        // These claims were within the limit before, so they still are.
         let _never_too_many = self.absorb(&all);
         (self.rule, self.meets_enforcing_rule) = (all.rule, all.meets_enforcing_rule);
     }
 
-    /// Makes a read count as one without tokens. A refusal stays, because one about a token may hide another.
+    /// Treats a read as if it had no tokens. An existing refusal stays, because a refusal about a token may hide
+    /// another reason.
     pub(crate) fn forget_tokens(&mut self) {
         if self.refusal.is_none() {
             self.resources.clear();
@@ -307,10 +312,10 @@ impl RequestClaims {
         }
     }
 
-    /// Objects to a write of the resource whose name begins at `start`.
+    /// Refuses a write whose tokens all come from other locks. The resource's name begins at `start`.
     #[cold]
     fn add_foreign_write(&mut self, claim: &ExtractedClaim<'_>, start: usize) {
-        // As for a malformed token, `missing` has no say.
+        // The token counts as malformed, so that the rule's `missing` can't let the write pass.
         let token = Err("");
         let Some(index) =
             self.merge_claim(start, &ClaimTerms::of(&ExtractedClaim { token, ..*claim }, false))
@@ -395,7 +400,7 @@ impl RuleTerms {
     }
 }
 
-/// Of equally grave objections, the first one counts.
+/// The most severe objection. Of equally severe ones, the first counts.
 fn most_severe(
     resources: &ClaimedResources,
     objections: impl Iterator<Item = RuleObjection>,

@@ -1,4 +1,6 @@
-//! Why rules refuse a request, and which of several reasons the client gets.
+//! An *objection* is a reason for which the rules refuse a request, whatever the marks are. This file lists the
+//! kinds of objections, says which of them apply even under a rule that only observes, and ranks them. The client
+//! gets the most severe one.
 
 use crate::base::Reason;
 use crate::decide::rules::{RuleMode, RuleTerms};
@@ -9,7 +11,7 @@ pub(crate) struct RuleObjection {
     pub(crate) kind: ObjectionKind,
     /// The index of the rule that objects, if there is one.
     pub(crate) rule: Option<usize>,
-    /// The index of the claim that is wrong, if it is about one.
+    /// The index of the offending claim, if the objection is about a single claim.
     pub(crate) claim: Option<usize>,
     fence: usize,
     mode: RuleMode,
@@ -25,17 +27,18 @@ pub(crate) struct DetailedObjection {
 /// What is wrong with a request. The texts are for people: no decision reads them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ObjectionKind {
-    /// The gate logs in for its clients or the rule passes, and the rule's `allow` doesn't include this one.
+    /// The rule's `allow` excludes this client, and the gate logs in for its clients or the rule has `action: pass`.
     Excluded,
     /// The store could read the request in a way that fits another rule.
     Uncertain(Reason, &'static str),
     /// The rule is certain, but can't read the request or name its resource.
     Unreadable(Reason, &'static str),
-    /// The same for a type, a capture or a body. Whatever the reason is, a rule that only observes lets the request pass.
+    /// The rule can't read a typed id, a capture or a body. Unlike with `Unreadable`, a rule that only observes
+    /// lets the request pass for every [`Reason`].
     Invalid(Reason, &'static str),
-    /// A rule has to see the body. The caller reads it, and asks again.
+    /// A rule has to see the body. The caller reads it, and runs the rules again.
     NeedsBody,
-    /// No rule takes the request, and `unmatched` denies it.
+    /// No rule matches the request, and `unmatched` denies it.
     Unmatched { write: bool, detail: &'static str },
     /// The rule has `action: deny`.
     Denied(&'static str),
@@ -65,7 +68,7 @@ impl RuleObjection {
         }
     }
 
-    /// Gives it a text in place of the fault's own.
+    /// Attaches a specific text, which replaces the default text of the objection's kind.
     pub(crate) fn with_detail(self, words: String) -> Box<DetailedObjection> {
         Box::new(DetailedObjection {
             objection: self,
@@ -154,12 +157,12 @@ impl RuleObjection {
         }
     }
 
-    /// The lower the rank, the graver the objection. The rank depends only on the rules, so a client can't
-    /// choose its answer by the order of its keys.
+    /// The lower the rank, the more severe the objection. The rank depends only on the rules, so a client can't
+    /// choose its response by the order of its keys.
     pub(super) fn rank(&self) -> impl Ord + use<> {
         let class = match self.kind {
             ObjectionKind::Excluded => 0,
-            // With the body, another rule may take the request.
+            // With the body, another rule may match the request.
             ObjectionKind::NeedsBody => return (0, Some(usize::MAX), 0, false),
             // A protocol finds these in the order of its own checks, and the first one counts.
             ObjectionKind::Uncertain(..) | ObjectionKind::Unreadable(..) | ObjectionKind::Invalid(..) => {
@@ -168,7 +171,7 @@ impl RuleObjection {
             ObjectionKind::Unmatched { write: true, .. } => 2,
             ObjectionKind::Unmatched { write: false, .. } => 3,
             ObjectionKind::Denied(_) => 4,
-            // Before all faults of single claims, because the claims beyond the limit are not looked at.
+            // This ranks before all objections to single claims, because the claims beyond the limit are not checked.
             ObjectionKind::TooMany => 5,
             ObjectionKind::Malformed(_) | ObjectionKind::Missing | ObjectionKind::WrongLock => 6,
             ObjectionKind::TwoTokens => 7,

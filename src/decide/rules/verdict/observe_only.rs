@@ -1,5 +1,5 @@
-//! The verdict at a listener that only observes. Its request goes through, and one [`ObservingRule`] says what the same listener
-//! would do if it enforced.
+//! Adjusts the verdict at a listener with `mode: observe`. Refusals are waived, so the request passes. One [`ObservingRule`]
+//! records what the same listener would do if it enforced, for logs and metrics.
 
 use super::{ObjectionKind, ObservingRule, RequestClaims, RuleObjection, most_severe};
 use crate::base::Reason;
@@ -13,7 +13,7 @@ impl RequestClaims {
         }
     }
 
-    /// The same for a request that an enforcing listener refuses for this reason, before it asks any rule.
+    /// Like [`RequestClaims::waive`], for a request that an enforcing listener would refuse before it applies any rule.
     #[cold]
     pub(crate) fn waive_violation(&mut self, reason: Reason, detail: &'static str) {
         self.waive_with(Some(RuleObjection::new(
@@ -29,7 +29,8 @@ impl RequestClaims {
         if self.refusal.is_some_and(binds) {
             return;
         }
-        // They come first, because an objection that refuses in every mode usually ends the extraction.
+        // The rules' objections come first, because an objection that refuses in every mode usually ends the
+        // extraction.
         let of_rules = self.observers().filter_map(|observer| observer.objection);
         let objection = violation.or_else(|| most_severe(&self.resources, of_rules.chain(self.refusal)));
         let is_unmatched =

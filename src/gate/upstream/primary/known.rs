@@ -1,7 +1,9 @@
-//! What the gates know about the primaries of one store, and its entries in the memo `primaries`. Pure.
+//! The gates' shared knowledge of which servers of a store were primaries, so that no gate goes back to an old one
+//! after a failover. It is stored beside the marks, in the metadata list `primaries`. This module does no I/O.
 //!
-//! An entry belongs to each listener that names one of its hosts, so it outlasts the exchange of a host. A listener with
-//! only the same name may reach the same servers at other addresses. It takes the timelines, which name their cluster.
+//! An entry applies to each listener that names one of its hosts, so it stays valid when a host is replaced. A
+//! listener that only has the same name may reach the same servers at other addresses. Such a listener takes only
+//! the PostgreSQL timelines from the entry, because a timeline identifies its cluster.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +11,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::ListenerConfig;
 
-/// What is known about one store.
+/// The known primaries of one store.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct KnownPrimaries {
-    /// The highest timeline of each cluster of PostgreSQL.
+    /// The highest timeline (count of promotions) of each PostgreSQL cluster.
     pub(crate) timelines: BTreeMap<String, u64>,
-    /// The database that a gate has chosen last, unless it was seen read-only since.
+    /// The server that a gate has chosen last, unless it was seen read-only since.
     pub(crate) primary: Option<PrimaryRecord>,
     /// Earlier primaries that no gate has seen read-only since.
     pub(crate) replaced: Vec<PrimaryRecord>,
-    /// The epoch in which the Sentinels have named their primary.
+    /// The epoch in which the Redis Sentinels have named their primary.
     pub(crate) epoch: u64,
-    /// Grows when an operator drops all this. Each gate then drops what it has learned by itself too.
+    /// Grows when an operator makes the gates forget the primaries. Each gate then also drops its own history.
     pub(crate) overruled: u64,
 }
 
@@ -32,7 +34,7 @@ pub(crate) struct PrimaryRecord {
     pub(crate) timeline: Option<u64>,
 }
 
-/// Which store an entry is about.
+/// Identifies the store that an entry is about.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct StoreIdentity {
     listener: String,
@@ -48,12 +50,12 @@ pub(super) struct PrimariesEntry {
     subject: StoreIdentity,
     #[serde(flatten)]
     known: KnownPrimaries,
-    /// Whether it can keep a gate from a server.
+    /// Whether the entry can keep a gate from using a server.
     in_effect: bool,
 }
 
 impl StoreIdentity {
-    /// `None` for a listener with a single server.
+    /// The identity of a listener's store. `None` for a listener with a single server.
     pub(super) fn of(listener: &ListenerConfig) -> Option<StoreIdentity> {
         let several = listener.upstream.url.server_list()?;
         Some(StoreIdentity {
@@ -68,7 +70,7 @@ impl StoreIdentity {
         })
     }
 
-    /// All that the entries say about this store.
+    /// Merges all that the entries say about this store.
     pub(super) fn known(&self, entries: &[PrimariesEntry]) -> KnownPrimaries {
         let mut all = KnownPrimaries::default();
         for PrimariesEntry { subject, known, .. } in entries
@@ -132,7 +134,7 @@ impl KnownPrimaries {
 }
 
 impl PrimaryRecord {
-    /// A server can get another address, and some have a new identity after each start.
+    /// Either field is enough, because a server can get another address, and some get a new identity at each start.
     pub(crate) fn is_same_server(&self, other: &PrimaryRecord) -> bool {
         self.url == other.url || self.identity == other.identity
     }

@@ -1,6 +1,8 @@
-//! Exchanges what a search knows about primaries with the memo, and so with other gates and later runs.
+//! Synchronizes a listener's knowledge of primaries ([`KnownPrimaries`]) with the metadata list `primaries`, which is stored
+//! beside the marks. Other gates and later runs learn from that list which servers are old primaries.
 //!
-//! A search waits only for the first reading. After that it follows a failover also while the memo can't be saved.
+//! The search for the primary waits only for the first read of the list. After that, it follows a failover even
+//! while the list can't be saved.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +13,7 @@ use tokio::sync::Notify;
 use super::known::{KnownPrimaries, PrimariesEntry, StoreIdentity};
 use crate::marks::ledger::{MetadataError, MetadataList, MetadataStore};
 
-/// One listener's copy of the memo.
+/// One listener's copy of the stored knowledge, and its unsaved changes.
 #[derive(Debug)]
 pub(super) struct SharedPrimaries {
     metadata_lists: Arc<MetadataStore>,
@@ -22,9 +24,9 @@ pub(super) struct SharedPrimaries {
 
 #[derive(Debug, Default)]
 struct SharedPrimariesState {
-    /// What the memo says, and since when this gate knows that.
+    /// The stored knowledge, and the moment at which this gate first read that version.
     stored: Option<(KnownPrimaries, Instant)>,
-    /// What the search has made of it, if that is more. It is dropped if another gate changes the memo first.
+    /// The search's changed version, until it is saved. It is dropped if another gate changes the list first.
     unsaved: Option<KnownPrimaries>,
     error: Option<String>,
 }
@@ -41,8 +43,8 @@ impl SharedPrimaries {
         Arc::new(shared)
     }
 
-    /// Lets `decide` use and change what is known. It also gets the moment since which the memo has not changed.
-    /// `None` before the first reading.
+    /// Lets `decide` read and change the knowledge. The second argument is the moment since which the stored version has
+    /// not changed. Returns `None` before the first read.
     pub(super) fn with<T>(&self, decide: impl FnOnce(&mut KnownPrimaries, Instant) -> T) -> Option<T> {
         let state = &mut *self.state.lock();
         let (stored, since) = state.stored.as_ref()?;
@@ -56,12 +58,12 @@ impl SharedPrimaries {
         Some(decision)
     }
 
-    /// Why the memo has not been read yet, or lacks what this gate knows.
+    /// Why the list has not been read yet, or why this gate's changes are not saved.
     pub(super) fn error(&self) -> Option<String> {
         self.state.lock().error.clone()
     }
 
-    /// Drops what is known, for all gates. It blocks the thread.
+    /// Drops the stored knowledge, for all gates. It blocks the thread.
     pub(super) fn forget(&self) -> Result<(), MetadataError> {
         self.metadata_lists
             .change(MetadataList::Primaries, |entries| self.store.forget(entries))?;
@@ -69,7 +71,7 @@ impl SharedPrimaries {
         Ok(())
     }
 
-    /// Saves this gate's news at once, and reads those of the others, for ever.
+    /// Saves this gate's changes at once, and periodically reads those of the other gates. It never returns.
     pub(super) async fn keep_syncing(self: Arc<Self>) {
         loop {
             let shared = Arc::clone(&self);

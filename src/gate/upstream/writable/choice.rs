@@ -1,7 +1,10 @@
-//! Which of a database's hosts is the primary. Pure.
+//! Chooses the primary among a database's hosts, from the results of polling them. This module does no I/O.
 //!
-//! It is the only one that takes writes. Two things show that a host which takes writes is an old primary:
-//! another has a higher timeline, or a gate has gone from it to another and none has seen it read-only since.
+//! The primary is the only host that takes writes. But an old primary can come back after a failover and take
+//! writes too, and the gate must not use it. A writable host counts as an old primary in two cases:
+//!
+//! - Another host has a higher PostgreSQL timeline.
+//! - A gate has switched from it to another host, and no gate has seen it read-only since.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -11,12 +14,12 @@ use crate::gate::upstream::polling::{PollError, PollResult};
 use crate::gate::upstream::primary::{KnownPrimaries, PrimaryRecord, UpstreamStatus};
 use crate::observe::UpstreamState;
 
-/// What a server says about itself.
+/// A server's response to a poll.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ServerRole {
-    /// The same for two addresses of one server.
+    /// Identifies the server. Two addresses of one server give the same value.
     pub(crate) identity: String,
-    /// How it is known that the server takes no writes.
+    /// For a server that takes no writes: the sign that shows this.
     pub(crate) replica: Option<&'static str>,
     pub(crate) timeline: Option<PostgresTimeline>,
     /// For a node of a Redis Cluster: whether the cluster serves its keys.
@@ -26,27 +29,27 @@ pub(crate) struct ServerRole {
 /// PostgreSQL's count of promotions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct PostgresTimeline {
-    /// The same for all copies of one cluster. Only their numbers can be compared.
+    /// Identifies the cluster, and is the same for all its copies. Only timelines of one cluster can be compared.
     pub(crate) system: String,
     pub(crate) number: u64,
 }
 
-/// A host, and its latest answer.
+/// A host, and its latest response.
 pub(super) struct PolledHost {
     url: UpstreamUrl,
     polled: Option<PollResult<ServerRole>>,
-    /// Since when all its answers have said that it takes writes.
+    /// Since when all responses of the host have said that it takes writes.
     writable_since: Option<Instant>,
 }
 
-/// What earlier answers have shown.
+/// The conclusions from earlier responses.
 #[derive(Default)]
 pub(super) struct HostHistory {
     /// The highest timeline of each cluster.
     timelines: HashMap<String, u64>,
-    /// The hosts that took writes when they last answered, by their places in the URL.
+    /// The hosts that took writes when they last answered, by their indexes in the URL.
     writers: HashMap<usize, WritableHost>,
-    /// The places of the hosts that [`KnownPrimaries::replaced`] has.
+    /// The indexes of the hosts that are listed in [`KnownPrimaries::replaced`].
     replaced: Vec<usize>,
 }
 
@@ -58,9 +61,9 @@ struct WritableHost {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WriterPast {
     Clean,
-    /// It has taken writes at the same time as another. Its silence doesn't show that this has ended.
+    /// The host has taken writes at the same time as another. If it stops answering, it may still do so.
     Concurrent,
-    /// The gate has gone to another primary.
+    /// The gate has switched from this host to another primary.
     Replaced,
 }
 
@@ -99,8 +102,8 @@ impl PolledHost {
 }
 
 impl HostHistory {
-    /// [`HostHistory::choose`] with what all gates know, to which it adds. An answer from before `since` may be older than
-    /// what another gate has seen, so it only adds a timeline.
+    /// [`HostHistory::choose`] with the shared knowledge of all gates, which it also updates. A poll from before `since` may
+    /// be older than what another gate has seen, so only its timeline is added to `known`.
     pub(super) fn choose_with(
         &mut self,
         hosts: &[PolledHost],
@@ -109,7 +112,8 @@ impl HostHistory {
         since: Instant,
     ) -> Option<UpstreamStatus> {
         self.merge_known(hosts, known, since);
-        // The other gate may only be cut off from this one's primary. If both hosts take writes here, neither is used.
+        // Another gate may have chosen its primary only because it can't reach this gate's. If both hosts take writes as
+        // seen from here, neither is used.
         let responses = |last: &PrimaryRecord| {
             hosts
                 .iter()
@@ -131,7 +135,7 @@ impl HostHistory {
                 .primary
                 .as_ref()
                 .is_some_and(|last| last.is_same_server(&server) && last.timeline == server.timeline);
-            // The last primary must not count as replaced because of an answer from before its promotion.
+            // The last primary must not count as replaced because of a response from before its promotion.
             let is_outdated = |host: &PolledHost| {
                 matches!(host.response(), Some(Ok(_) | Err(PollError::Down))) && !host.was_polled_after(since)
             };
@@ -171,7 +175,8 @@ impl HostHistory {
         self.timelines.extend(known.timelines.clone());
     }
 
-    /// `present` is the server in use. `None` means that answers are still missing, and nothing changes.
+    /// Decides which host to use. `present` is the server in use. `None` means that responses are still missing, and
+    /// nothing changes.
     fn choose(&mut self, hosts: &[PolledHost], present: Option<&UpstreamUrl>) -> Option<UpstreamStatus> {
         hosts
             .iter()
@@ -249,7 +254,7 @@ impl HostHistory {
         }
     }
 
-    /// Why a host that took writes is an old primary, and the cure.
+    /// If the host with this index is an old primary: the reason and a hint.
     fn why_old(&self, at: usize) -> Option<String> {
         let WritableHost { role, past } = self.writers.get(&at)?;
         let timeline = role.timeline.as_ref();
@@ -266,7 +271,7 @@ impl HostHistory {
         }
     }
 
-    /// A primary that is only slow must not lose its sessions.
+    /// Whether a host that gives no response may still be the primary. A slow primary must not lose its sessions.
     fn may_still_write(&self, at: usize, host: &PolledHost) -> bool {
         matches!(
             host.response(),
@@ -276,7 +281,7 @@ impl HostHistory {
         ) && self.why_old(at).is_none()
     }
 
-    /// Why this host keeps the gate from going to another.
+    /// Why this host prevents a switch to another host, if it does.
     fn failover_blocker(&self, at: usize, host: &PolledHost) -> Option<String> {
         let was_concurrent = self
             .writers
@@ -295,7 +300,8 @@ impl HostHistory {
         }
     }
 
-    /// Two hosts take writes. After a quick switch-over, the answer of one may only be out of date.
+    /// Decides the status when two hosts take writes. After a quick switch-over, the response of one host may only be
+    /// out of date, so the conflict counts only after both were polled again.
     fn resolve_two_writers(
         &mut self,
         hosts: &[PolledHost],
@@ -331,7 +337,7 @@ impl HostHistory {
         UpstreamStatus::no_primary([first].into_iter().chain(replicas).chain(self.errors(hosts)))
     }
 
-    /// A sentence for each host that gives no answer, and for each old primary.
+    /// A sentence for each host that gives no response, and for each old primary.
     fn errors(&self, hosts: &[PolledHost]) -> Vec<String> {
         let lock_error = |(at, host): (usize, &PolledHost)| match host.response()? {
             Ok(_) => Some(format!(
@@ -357,13 +363,13 @@ mod tests {
         UpstreamUrl,
     };
 
-    /// Each word is an answer of host `a`, `b` or `c`: `w` writable, `r` replica, `s` silent, `d` down or `x` refuses.
-    /// A digit is its timeline, and `=` means that it is the same server as `a`. Gives the host in use after each.
+    /// Each word is a response of host `a`, `b` or `c`: `w` writable, `r` replica, `s` silent, `d` down or `x` refuses.
+    /// A digit is its timeline, and `=` means the same server as `a`. Returns the host in use after each response.
     fn used(responses: &str) -> String {
         used_with(&mut KnownPrimaries::default(), Duration::ZERO, responses)
     }
 
-    /// The same for a gate that has read `known` so long after its start. Its answers come every two seconds.
+    /// Like `used`, for a gate that reads `known` at `read_after` since its start. Responses come every two seconds.
     fn used_with(known: &mut KnownPrimaries, read_after: Duration, responses: &str) -> String {
         let since = Instant::now() + read_after;
         let url = |name| UpstreamUrl::of_address(&format!("{name}:1")).unwrap();

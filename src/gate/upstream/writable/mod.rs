@@ -1,5 +1,7 @@
-//! The searches that ask the servers themselves whether they take writes: among the hosts of a database, and at
-//! a single server. `choice.rs` decides.
+//! Finds a listener's primary by polling its servers directly: each server says whether it takes writes.
+//!
+//! If the URL names several hosts, `choice.rs` picks the primary, and the listener's connections follow it. If the
+//! URL names a single server, its role is only reported to the operator.
 
 mod choice;
 
@@ -18,7 +20,7 @@ use super::primary::{PrimarySearch, SearchHandle, UpstreamStatus};
 use crate::config::{UpstreamConfig, UpstreamUrl};
 use crate::observe::UpstreamState;
 
-/// The search for a listener's URL. `make_server` makes the present login at one server.
+/// Creates the search for a listener's URL. `make_server` builds the server to poll, with the gate's current login.
 pub(crate) fn search_writable<M: PolledServer<Answer = ServerRole>>(
     search_handle: SearchHandle,
     make_server: impl Fn(UpstreamConfig) -> M + Clone + Send + Sync + 'static,
@@ -65,7 +67,7 @@ async fn follow_primary<M: PolledServer<Answer = ServerRole>>(
     }
 }
 
-/// Only reports. The clients of a single server keep it, whatever it is.
+/// Polls a single server, and only reports its role. Clients stay connected to it, whatever that role is.
 async fn watch_single_server<M: PolledServer<Answer = ServerRole>>(
     search_handle: SearchHandle,
     make_server: impl Fn() -> M + Send + Sync + 'static,
@@ -93,14 +95,15 @@ async fn watch_single_server<M: PolledServer<Answer = ServerRole>>(
                 )
             }
             Err(down @ PollError::Down) => (UpstreamState::NoPrimary, Some(down.of(&upstream.url))),
-            // The gate needs no right to ask such a server. A wrong login is found by `Protocol::try_login`.
+            // The gate needs no right to poll a single server. `Protocol::try_login` finds a wrong login.
             Err(_) => (UpstreamState::Unknown, None),
         };
         search_handle.report(UpstreamStatus::of(state, Some(&upstream.url), error));
     }
 }
 
-/// A member that gives its connection up when its name has moved, because new clients go to the new address.
+/// Wraps a polled server, and drops its connection when the host name resolves to other addresses. New clients go to
+/// the new address, so the poll must go there too.
 struct ResolvingServer<M> {
     server: M,
     url: UpstreamUrl,
@@ -108,9 +111,9 @@ struct ResolvingServer<M> {
 
 struct ResolvedConnection<L> {
     connection: L,
-    /// Those of the name just before the connection was opened.
+    /// The addresses of the host name just before the connection was opened.
     addresses: Vec<IpAddr>,
-    /// Its first answer always counts. Some names have another address at each lookup.
+    /// The first poll on a connection skips the comparison, because some names give another address at each lookup.
     is_new: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Plays jobs without sockets: tables of cases, and random jobs against a model of the store.
+//! Tests of the verdict on a job's writes, without sockets. They feed events to the judge, from tables of examples and
+//! from random jobs that are checked against a model of the store.
 
 mod random;
 mod series;
@@ -111,7 +112,7 @@ impl Job {
         })));
     }
 
-    /// The gate names the first letter of a key as its resource, if it `responses`.
+    /// Ends the job. If `responses` is true, the gate answers each query with the key's first letter as its resource.
     fn end(&mut self, responses: bool) -> JobReview {
         let now = self.wait(1);
         let mut review = self.judge.review(self.has_led, now);

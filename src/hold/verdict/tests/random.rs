@@ -1,4 +1,5 @@
-//! Random jobs with each kind of event. `world.rs` plays them, and `model.rs` knows what the store has got.
+//! Property tests of the verdict, with random jobs that cause each kind of event. `world.rs` simulates the jobs, and
+//! `model.rs` knows which writes have really reached the store.
 
 mod model;
 mod world;

@@ -1,4 +1,4 @@
-//! A series gives the same verdict as its single requests.
+//! Tests that a pipeline gives the same verdict whether it is reported as one unparsed series, or as single requests.
 
 use super::*;
 
@@ -28,7 +28,7 @@ impl SeriesParser for Bytes {
 struct Pipelines {
     job: Job,
     has_series: bool,
-    /// Each with the number of its unanswered requests.
+    /// The connections, each with the number of its unanswered requests.
     connections: [(JobConnectionId, usize); 2],
     dice: u64,
 }

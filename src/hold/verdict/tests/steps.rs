@@ -1,8 +1,8 @@
-//! Plays a job whose steps are given as words.
+//! A small language for the table tests of the verdict. Each word of a job's description becomes events for the judge.
 
 use super::*;
 
-/// `mute`, `direct` and `reloaded` are about the time after the job.
+/// Runs the steps, and returns the verdict. The steps `mute`, `direct` and `reloaded` apply after the job has ended.
 pub(super) fn play(is_strict: bool, steps: &str) -> JobVerdict {
     let mut review = run(is_strict, steps).end(!steps.ends_with("mute"));
     if steps.ends_with("direct") {
@@ -23,7 +23,7 @@ pub(super) fn run(is_strict: bool, steps: &str) -> Job {
     job
 }
 
-/// Any other word is the reason of a refusal.
+/// Runs one step. An unknown word is taken as the reason of a refusal.
 pub(super) fn step(job: &mut Job, words: &str) {
     let (verb, name) = words.split_once(' ').unwrap_or((words, ""));
     if let Some(event) = event(verb, name) {

@@ -1,4 +1,4 @@
-//! Each row has the steps of a job, and its verdict. [`step`] says what the words mean.
+//! Table tests of the verdict. Each row has a job's steps and the expected verdict. [`step`] defines the words.
 
 use super::steps::{play, run, step};
 use super::*;

@@ -1,7 +1,9 @@
-//! Whether a request is a write. The method suggests it, but the gate's rules decide.
+//! Decides whether an HTTP request of the job is a write. `hold` needs that, because only failed writes count against
+//! the job.
 //!
-//! The gate's answer corrects the method. A request may get no answer, so under `--strict` the gate also says before the job
-//! where a method that usually reads may write.
+//! The method suggests the answer, but the gate's rules decide, so its response can correct the assumption. A request
+//! may get no response. So under `--strict`, the gate also lists before the job the *writing reads*: the paths on which
+//! a method that usually reads may write.
 
 use parking_lot::Mutex;
 
@@ -14,22 +16,22 @@ use crate::hold::via::LocalPort;
 use crate::report::WritingRead;
 use crate::wire::report::RequestAccess;
 
-/// What the gates have said so far, each entry with the index of its way.
+/// The writing reads that the gates have reported so far, each with the index of its route (a `--via` or `--catch`).
 #[derive(Default)]
 pub(in crate::hold) struct KnownWritingReads(Mutex<Vec<(usize, WritingRead)>>);
 
-/// What `hold` has assumed of one request.
+/// Whether `hold` has assumed that a request is a write, before the gate's response.
 pub(super) struct AccessAssumption {
     by_method: RequestAccess,
     pub(super) is_write: bool,
-    /// For a request that is taken for a read: its effect and its place if it is a write after all.
+    /// Set for an assumed read: its effect, and its method and path, in case it is a write after all.
     otherwise: Option<(RequestEffect, WritingRead)>,
 }
 
 impl KnownWritingReads {
     pub(in crate::hold) fn add(&self, route: usize, read: WritingRead) {
         let mut known = self.0.lock();
-        // After that many, the method counts for all paths. No further entry can follow then.
+        // At the limit, the method counts as a write on all paths. So it needs no further entries.
         let path_start = if known.len() < KNOWN_MAX {
             read.path_start
         } else {
@@ -66,8 +68,8 @@ impl AccessAssumption {
         }
     }
 
-    /// The correction for the judge, if the gate's answer contradicts the assumption. A second try is then taken for a
-    /// write from its start.
+    /// The event that corrects the assumption, if the gate's response contradicts it. A read that has turned out
+    /// to write is remembered, so that a second try counts as a write from its start.
     pub(super) fn correct(
         self,
         reported: Option<RequestAccess>,
@@ -84,7 +86,7 @@ impl AccessAssumption {
     }
 }
 
-/// The gate refuses such a request, or judges it under that method too.
+/// Whether the request has a method override. The gate refuses such a request, or checks it under that method too.
 fn names_other_method(head: &RawHttpHead) -> bool {
     let query = head.target().split_once('?').map_or("", |(_, query)| query);
     head.fields()

@@ -1,4 +1,6 @@
-//! What a request of HTTP means for `--strict`.
+//! Classifies an HTTP request of the job for `hold --strict` and `--exact`: whether it reads or writes, and a
+//! fingerprint by which a repetition of a failed write is recognised. Values that differ between two tries, such
+//! as signatures and dates, are left out of the fingerprint.
 
 use std::net::IpAddr;
 
@@ -35,7 +37,7 @@ pub(super) fn effect(head: &RawHttpHead, target: &JobRequestTarget, is_write: bo
     if !is_write || matches!(method, "QUERY" | "TRACE" | "UNLOCK") {
         return RequestEffect::Read;
     }
-    // The path of a PUT says what it changes. Other methods may have that in their body.
+    // The path of a PUT identifies what it changes. Other methods may say that in their body, so its digest counts.
     let digests = DIGESTS.map(|name| head.field(name).filter(|_| method != "PUT"));
     let fingerprint = WriteFingerprint::of((method, target, head.field("destination"), digests));
     match method == "MKCOL" || method == "PUT" && is_folder(head, target) {
@@ -44,7 +46,8 @@ pub(super) fn effect(head: &RawHttpHead, target: &JobRequestTarget, is_write: bo
     }
 }
 
-/// What the same write has in its head too, for `--exact`. `None` if the request is no write.
+/// The fingerprint of a write's head, for `--exact`. An exact repetition has the same. `None` if the request is no
+/// write.
 pub(super) fn head_of_write(head: &RawHttpHead, is_write: bool) -> Option<WriteFingerprint> {
     let target = target(head);
     effect(head, &target, is_write).fingerprint()?;
@@ -53,7 +56,8 @@ pub(super) fn head_of_write(head: &RawHttpHead, is_write: bool) -> Option<WriteF
         .map(|(name, value)| (name.to_ascii_lowercase(), value));
     let mut fields: Vec<_> = fields.filter(|(name, _)| !may_differ(name)).collect();
     fields.sort();
-    // A client may begin its upload again, with another id. But the end of an upload doesn't delete its object.
+    // A restarted multipart upload has another id, so the id is left out. But aborting an upload must differ from
+    // a delete.
     let is_of_upload = head.target().contains("uploadId=");
     Some(WriteFingerprint::of((
         head.method(),
@@ -63,7 +67,8 @@ pub(super) fn head_of_write(head: &RawHttpHead, is_write: bool) -> Option<WriteF
     )))
 }
 
-/// Whether a field says how, when or by whom a request is sent. Any other field may be data, and so is all metadata.
+/// Whether a field only says how, when or by whom a request is sent. All other fields count as data, as does all
+/// metadata.
 fn may_differ(name: &str) -> bool {
     let is_per_attempt = |word| PER_ATTEMPT_WORDS.split(' ').any(|known| known == word);
     !name.contains("-meta-") && name.split('-').any(is_per_attempt)

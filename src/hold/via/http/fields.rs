@@ -1,7 +1,8 @@
-//! The fields that present the token, its lock and its holder. They replace what the job has sent.
+//! Sets the header fields with the token, its lock and its holder on each HTTP request that `hold` forwards to a gate.
+//! They replace any such fields that the job has sent.
 //!
-//! There is one exception. A request may carry another token in another field, for example from a `hold` with
-//! another `--header`. What it says about that token's lock stays, and this `hold` adds its locks to the list.
+//! There is one exception. A request may carry another token in another field, for example from a nested `hold` with
+//! another `--header`. Then the fields about that token's lock stay, and this `hold` adds its own locks to the list.
 
 use super::head::RawHttpHead;
 use super::signed::covers;
@@ -9,7 +10,7 @@ use crate::hold::DEFAULT_HEADER;
 use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, PresentedTokens, is_holder};
 use crate::hold::via::LocalPort;
 
-/// For a command that has no token yet.
+/// Removes the job's own token, and sets only the holder. This is for a command under `--follow` that doesn't lead yet.
 pub(super) fn withhold(head: &mut RawHttpHead, port: &LocalPort) {
     if head.field(&port.header).is_some() {
         for field in [&port.header, NAME_FIELD, LIST_FIELD] {
@@ -46,7 +47,8 @@ pub(super) fn present(head: &mut RawHttpHead, own: &PresentedTokens, port: &Loca
     }
 }
 
-/// The name and the list for a request that came with this `name` and this `list` for another token.
+/// Merges our locks with the `name` and `list` that a request has for another token. Returns the new values of
+/// both fields.
 fn merge_locks(
     name: Option<&str>,
     list: Option<&str>,
@@ -56,7 +58,8 @@ fn merge_locks(
     let added = entry.as_deref().or(own.list());
     let is_unnamed = added.is_none() || name.is_none() && list.is_none();
     if is_unnamed && list.is_none() && own.list().is_none() {
-        // Beside a name, the token without one would count for no resource that `locks` covers.
+        // Send no name at all. If only one token had a name, the other would count for no resource that the gate's
+        // `locks` covers.
         return (None, None);
     }
     let mut entries: Vec<&str> = list

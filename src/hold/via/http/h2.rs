@@ -1,4 +1,5 @@
-//! Clients that speak HTTP/2 from their first byte on. Each request goes to the same local port again, in HTTP/1.1.
+//! Serves clients that speak cleartext HTTP/2 from their first byte on, at a local port of `hold`. Each request is
+//! converted to HTTP/1.1 and sent to the same local port again. So the code that adds the token needs only HTTP/1.1.
 
 use std::error::Error;
 use std::net::Ipv4Addr;
@@ -18,7 +19,7 @@ pub(super) async fn serve(client: RelaySocket, port: u16) {
     client.stream.forgive();
     let service = service_fn(move |request| forward(request, port));
     let mut builder = Builder::new(TokioExecutor::new());
-    // The library would refuse a larger head by itself, and the judge would not learn of it.
+    // Raise hyper's limit. It would refuse a larger head by itself, and that failure would not count against the job.
     builder.max_header_list_size(HEAD_BYTES_MAX);
     let _client_has_left = builder
         .serve_connection(TokioIo::new(client.into_duplex()), service)
@@ -48,10 +49,10 @@ async fn forward(
     let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
     socket.set_nodelay(true)?;
     let (mut sender, connection) = handshake(TokioIo::new(socket)).await?;
-    // The task ends with the answer's body, or when the port is closed.
+    // The task ends with the response's body, or when the port is closed.
     tokio::spawn(connection);
     Ok(sender.send_request(Request::from_parts(head, body)).await?)
 }
 
-/// Far more than a gate takes.
+/// The limit for a request's head. It is far more than a gate accepts.
 const HEAD_BYTES_MAX: u32 = 64 << 20;

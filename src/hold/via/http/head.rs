@@ -1,5 +1,7 @@
-//! The head of a request or of an answer, as lines. A line that is not changed is forwarded as it came, also a
-//! malformed one, so that the gate judges what the client has sent.
+//! The head of an HTTP request or response, kept as raw lines so that `hold` can edit single fields while it relays.
+//!
+//! A line that is not edited is forwarded byte for byte, even a malformed one. So the gate checks what the client has
+//! really sent.
 
 use super::names::UrlTranslator;
 
@@ -40,7 +42,8 @@ impl RawHttpHead {
         self.lines.iter().filter_map(|line| split(line))
     }
 
-    /// Gives a new value to each field for which `change` has one. It gets the name in small letters.
+    /// Replaces the value of each field for which `change` returns one. `change` gets the name in lower case, and
+    /// the value.
     pub(super) fn change(&mut self, mut change: impl FnMut(&str, &str) -> Option<String>) {
         for line in &mut self.lines {
             if let Some((name, value)) = split(line)
@@ -80,7 +83,8 @@ impl RawHttpHead {
         }
     }
 
-    /// The method and the path, and whether the request is a write or claims to be one.
+    /// A description with the method and the path, and whether the method writes. A claim counts with the method
+    /// that it names.
     pub(super) fn describe(&self) -> (String, bool) {
         let claimed = self.field("fencegate-claim").filter(|_| self.method() == "HEAD");
         let (method, path) = (claimed.unwrap_or(self.method()), self.path());
@@ -88,11 +92,11 @@ impl RawHttpHead {
         (format!("{before}{method} {path}"), !READS.contains(&method))
     }
 
-    /// Puts one field, or none, in place of all fields of that name.
+    /// Removes all fields of this name, and adds one with `value` if that is given.
     pub(super) fn set(&mut self, name: &str, value: Option<&str>) {
         self.remove(name);
         let Some(new) = value else { return };
-        // A field that Connection names would end at the next hop.
+        // Remove the name from `Connection`, because the next hop would drop a field that is listed there.
         let is_it = |option: &str| option.trim().eq_ignore_ascii_case(name);
         self.change(|field, value| {
             let others: Vec<_> = value.split(',').filter(|option| !is_it(option)).collect();
@@ -109,7 +113,7 @@ impl RawHttpHead {
             let start = String::from_utf8_lossy(&self.start).replacen(self.target(), &target, 1);
             self.start = start.into_bytes();
         }
-        // A rule can take the second place from any field.
+        // A rule of the gate can read the destination of a MOVE or COPY from any field, so all fields are translated.
         let has_two_places = matches!(self.method(), "MOVE" | "COPY");
         self.change(|name, value| match name {
             "host" => Some(names.gate_host().to_owned()),
@@ -119,7 +123,7 @@ impl RawHttpHead {
             _ => None,
         });
         if self.method() == "PROPFIND" {
-            // The URLs in a compressed answer could not be changed.
+            // The URLs in a compressed response could not be rewritten.
             self.remove("accept-encoding");
         }
     }
@@ -131,7 +135,7 @@ impl RawHttpHead {
     }
 }
 
-/// Changes the URLs that stand in `<` and `>`. `None` if none has changed.
+/// Applies `change` to the URLs between `<` and `>`. `None` if none has changed.
 pub(super) fn in_brackets(value: &str, change: impl Fn(&str) -> Option<String>) -> Option<String> {
     let pieces = value
         .split('<')

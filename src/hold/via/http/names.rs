@@ -1,4 +1,7 @@
-//! Translates URLs between the local port and the gate.
+//! Translates URLs between a local port of `hold` and the gate behind it.
+//!
+//! The job knows the store as `http://127.0.0.1:PORT`, but the store sees the gate's name in `Host` and writes it into
+//! its own URLs. So requests get the gate's name, and responses get the local port.
 
 use std::net::SocketAddr;
 
@@ -11,7 +14,7 @@ pub(super) struct UrlTranslator {
     scheme: String,
     /// The gate's `HOST` or `HOST:PORT`.
     host: String,
-    /// A store may also name the gate by its address.
+    /// The gate's IP address and port. A store may also name the gate by these.
     address: Option<SocketAddr>,
 }
 
@@ -44,8 +47,8 @@ impl UrlTranslator {
 
     /// The text with the local port in place of the gate, if it begins with a URL of the gate.
     ///
-    /// The scheme only gives the usual port: a store behind a gate with TLS may write either one. So may a store
-    /// that has seen the local port in a signed request.
+    /// A URL with the gate's host can match under either scheme, because a store behind a gate with TLS may write
+    /// both. A store that has seen the local port in a signed request may also write that port with `https`.
     pub(super) fn to_local(&self, text: &str) -> Option<String> {
         let (scheme, host, rest) = split(text)?;
         let scheme = scheme.unwrap_or(&self.scheme);
@@ -57,7 +60,7 @@ impl UrlTranslator {
         is_gate.then(|| format!("http://127.0.0.1:{}{rest}", self.local_port))
     }
 
-    /// The URL with `http`, if it names this host and has `https` only because the way to the gate has TLS.
+    /// The URL with `http`, if it names this host and has `https` only because the connection to the gate has TLS.
     pub(super) fn without_tls(&self, url: &str, host: &str) -> Option<String> {
         let (scheme, named, rest) = split(url)?;
         let is_of_gate =
@@ -80,7 +83,7 @@ fn split(text: &str) -> Option<(Option<&'static str>, &str, &str)> {
     Some((scheme, host, rest))
 }
 
-/// `NAME:PORT` in small letters.
+/// The host as `NAME:PORT` in lower case. The scheme gives the default port.
 fn address(host: &str, scheme: &str) -> Option<String> {
     let usual = if scheme == "https" { 443 } else { 80 };
     Some(UrlHost::read(host)?.address(usual).to_ascii_lowercase())

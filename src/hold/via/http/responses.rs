@@ -1,5 +1,7 @@
-//! Forwards the gate's answers. URLs of the gate become those of the local port: a client that followed them
-//! would write without a token.
+//! Forwards a gate's HTTP responses to the job, and reports the outcome of each request for the job's exit code.
+//!
+//! URLs that name the gate are rewritten to the local port of `hold`, in header fields and in WebDAV bodies. A client
+//! that followed the original URLs would bypass `hold`, and write without a token.
 
 use super::head::{RawHttpHead, in_brackets};
 use super::names::UrlTranslator;
@@ -54,7 +56,7 @@ pub(super) async fn forward(
     responses.pass_all().await
 }
 
-/// Reports the answer, and returns the note of its request.
+/// Reports the outcome of the oldest request from its response, and returns that request's metadata.
 fn take_request(
     head: &RawHttpHead,
     status: u16,
@@ -98,7 +100,7 @@ fn report_fencing(head: &RawHttpHead, status: u16, session: &RelaySession<'_, Ht
     let fencing = head
         .field(FENCING_FIELD)
         .and_then(|word| FencingStatus::named(word.as_bytes()));
-    // A proxy before the gate may give these answers itself.
+    // A proxy in front of the gate may send these responses itself, so they don't prove that there is no gate.
     let may_be_of_proxy = || matches!(status, 401 | 407 | 500..) || status >= 400 && !port.is_gate_unknown();
     if head
         .field("fencegate-reason")
@@ -114,7 +116,7 @@ fn report_fencing(head: &RawHttpHead, status: u16, session: &RelaySession<'_, Ht
     }
 }
 
-/// Only an answer of the gate's rules can say whether the request is a write.
+/// Corrects `hold`'s assumption whether the request is a write. Only a response that has passed the gate's rules can.
 fn report_access(head: &RawHttpHead, session: &RelaySession<'_, HttpRequestMeta>) {
     let reported = head.field(ACCESS_FIELD).and_then(RequestAccess::named);
     if (reported.is_some() || head.field(FENCING_FIELD).is_some())
@@ -125,7 +127,8 @@ fn report_access(head: &RawHttpHead, session: &RelaySession<'_, HttpRequestMeta>
     }
 }
 
-/// The gate removes its own fields from the store's answers.
+/// Classifies a response. Its `fencegate-` fields can be trusted, because the gate removes them from the store's
+/// responses.
 fn outcome(head: &RawHttpHead, status: u16, port: &LocalPort) -> RequestOutcome {
     if let Some(reason) = head.field("fencegate-reason") {
         let own = port.term.presented();
@@ -159,7 +162,7 @@ fn of_proxy(status: u16) -> RequestFailure {
     )
 }
 
-/// The refusal in an answer's fields. Most details are only in the body, so `hold` adds what it knows.
+/// The refusal in a response's fields. Most details are only in the body, so `hold` adds what it knows.
 fn refusal(reason: &str, head: &RawHttpHead, own: Option<&PresentedTokens>) -> GateRefusal {
     let detail = head.field("fencegate-detail");
     let reported = GateRefusal::new(reason, detail.unwrap_or_default());
@@ -204,7 +207,8 @@ fn translate_to_local_port(
     });
 }
 
-/// For a client that keeps the store's name. With `https`, its next request would not come to the local port.
+/// Turns redirects to `https` into `http`, for a client that uses the store's name. Otherwise it would bypass the
+/// local port.
 fn hide_tls(head: &mut RawHttpHead, names: &UrlTranslator, host: &str) {
     head.change(|name, value| match name {
         "location" | "content-location" => names.without_tls(value, host),
@@ -212,7 +216,8 @@ fn hide_tls(head: &mut RawHttpHead, names: &UrlTranslator, host: &str) {
     });
 }
 
-/// A cookie without the attributes that would keep it from the local port.
+/// Removes `Domain` and `Secure` from a cookie, so that the client sends it to the local port. `None` if it has
+/// neither.
 fn for_local_port(cookie: &str) -> Option<String> {
     let (pair, attributes) = cookie.split_once(';')?;
     let is_kept = |attribute: &&str| {
@@ -226,7 +231,7 @@ fn for_local_port(cookie: &str) -> Option<String> {
     Some(kept.join(";")).filter(|changed| changed != cookie)
 }
 
-/// Forwards an answer of WebDAV, and changes the URLs in its body. False if the body is not whole.
+/// Forwards a WebDAV response, and rewrites the URLs in its body. Returns false if the body is incomplete.
 async fn pass_with_hrefs(
     responses: &mut RelayDirection,
     mut head: RawHttpHead,
@@ -272,7 +277,7 @@ async fn stream_with_hrefs(
             }
             Err(_) => is_cut = true,
         }
-        // The last element may lack the end of its URL.
+        // Keep the last XML element back, because its URL may be incomplete.
         let waits = !is_cut && !body.is_done() && text.len() < BUF_BYTES;
         let ready = if waits {
             memchr::memrchr(b'<', &text).unwrap_or(0)
@@ -292,7 +297,7 @@ async fn stream_with_hrefs(
     }
 }
 
-/// Changes the text of each element `href`.
+/// Rewrites the URL in each XML element `href` to the local port.
 fn with_local_hrefs(xml: &[u8], names: &UrlTranslator) -> Vec<u8> {
     let changed = |element: &[u8]| {
         let (tag, text) = str::from_utf8(element).ok()?.split_once('>')?;
@@ -305,5 +310,5 @@ fn with_local_hrefs(xml: &[u8], names: &UrlTranslator) -> Vec<u8> {
     elements.collect::<Vec<_>>().join(&b'<')
 }
 
-/// A body with a length has to come whole before its new length is known.
+/// The largest body with a `Content-Length` that is rewritten. It must be buffered whole, to compute its new length.
 const LISTING_BYTES_MAX: u64 = 64 << 20;

@@ -1,5 +1,7 @@
-//! Requests whose signature covers `Host`, as those of S3. If the client has signed for the local port, `Host` has
-//! to stay. Whatever routes by that name then fails, and the job's user has to be told why.
+//! Handles the job's HTTP requests whose signature covers `Host`, as those of S3 do.
+//!
+//! `hold` normally replaces its local port in `Host` with the gate's name. If the client has signed for the local port,
+//! `Host` has to stay. A proxy, rule or store that routes by name then fails, and this file explains that to the user.
 
 use std::collections::HashSet;
 use std::env;
@@ -19,11 +21,11 @@ use crate::hold::via::LocalPort;
 use crate::net::send_request;
 use crate::wire::report::QUESTION_FIELD;
 
-/// What is known about the signatures at one local port.
+/// The state for signed requests at one local port.
 pub(in crate::hold::via) struct SignedRequests {
-    /// In seconds since 1970. Nothing older was signed for this port.
+    /// When the port was opened, in seconds since 1970. No older signature can be for this port.
     opened_at: i64,
-    /// The signatures of URLs that named the gate before `hold` has changed them.
+    /// The signatures of presigned URLs that named the gate before `hold` rewrote them to the local port.
     for_gate: Mutex<HashSet<String>>,
     routes_by_name: OnceCell<bool>,
 }
@@ -31,7 +33,7 @@ pub(in crate::hold::via) struct SignedRequests {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SignatureLocation {
     InField,
-    /// A presigned URL. Somebody else may have made it, for another name.
+    /// A presigned URL. Another program may have made it, for another host name.
     InQuery,
 }
 
@@ -60,7 +62,8 @@ impl SignedRequests {
         (!is_for_gate).then_some(SignatureLocation::InQuery)
     }
 
-    /// The client gets this URL with the local port in place of its host.
+    /// Records a URL that the client gets with the local port in place of its host. Its signature is still for the
+    /// gate's name.
     pub(super) fn record_translated(&self, url: &str, names: &UrlTranslator) {
         if let Some(signature) = parameter(url, "signature").filter(|_| names.to_gate(url).is_none()) {
             let mut for_gate = self.for_gate.lock();
@@ -71,7 +74,7 @@ impl SignedRequests {
         }
     }
 
-    /// The answer to a signed request that would not reach the gate.
+    /// An error response for a signed request, if a proxy that routes by name would keep it from the gate.
     pub(super) async fn refusal(&self, head: &RawHttpHead, port: &LocalPort) -> Option<Vec<u8>> {
         let routes_by_name = self
             .routes_by_name
@@ -89,7 +92,7 @@ impl SignedRequests {
 }
 
 impl SignatureLocation {
-    /// Explains an answer that the name of the local port may have caused.
+    /// Explains a response that the name of the local port may have caused.
     pub(super) fn explain(self, response: &RawHttpHead, status: u16, port: &LocalPort) {
         let reason = response.field("fencegate-reason");
         // A store of S3 explains its errors in XML.
@@ -125,7 +128,8 @@ pub(super) fn covers(head: &RawHttpHead, field: &str) -> bool {
         .any(|name| name.trim().eq_ignore_ascii_case(field))
 }
 
-/// Whether `hold` has got this signature in an argument or in a variable. A date has only whole seconds.
+/// Whether this signature is in an argument or variable of `hold`, and so older than the port. Its date has only
+/// whole seconds.
 fn is_inherited(signature: &str) -> bool {
     let mut texts = env::args_os().chain(env::vars_os().map(|(_, value)| value));
     texts.any(|text| text.to_string_lossy().contains(signature))
@@ -139,11 +143,12 @@ async fn routes_by_name(path: &str, port: &LocalPort) -> bool {
         return false;
     }
     let by_name = status_for(&port.gate.hosts[0].display_name, path, port).await;
-    // A gate that was down for a moment fails only the first question.
+    // Try the local name again, because the first query may have failed only while the gate was down for a moment.
     by_name == Some(FROM_GATE) && status_for(&local, path, port).await != by_name
 }
 
-/// Sends a question, which needs no login. The gate answers it itself, and it changes nothing.
+/// Sends a query with this `Host`, and returns the status. It needs no login and changes nothing; the gate answers
+/// it itself.
 async fn status_for(host: &str, path: &str, port: &LocalPort) -> Option<u16> {
     let request = Request::head(path)
         .header("Host", host)
@@ -167,7 +172,7 @@ fn parameter<'u>(url: &'u str, name: &str) -> Option<&'u str> {
 
 const WORKAROUNDS: &str = ". Give --via an address that takes every name. Or keep the gate's name in the client, and use the \
     local port as its HTTP proxy: --via http_proxy=URL";
-/// The gate's answer to a question.
+/// The status that stands for any response of the gate to a query.
 const FROM_GATE: u16 = 204;
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
 const KEPT_MAX: usize = 100_000;

@@ -1,4 +1,5 @@
-//! Forwards the body of a request. Under `--strict`, it tells the judge the data of a write.
+//! Forwards an HTTP request of the job with its body. Under `--strict`, it also reports the body of a write piece by
+//! piece. That data is hashed, so that a repetition of a failed write can be recognised.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::wire::http1::{BodyFraming, BodyPiece, BodyReader};
 pub(super) struct UploadTracker<'s> {
     session: &'s RelaySession<'s, HttpRequestMeta>,
     body: BodyReader,
-    /// How much of the data is still to come, if the head tells.
+    /// The number of data bytes that are still to come, if the head gives a length.
     left: Option<u64>,
     chunks: Option<AwsChunkScanner>,
 }
@@ -22,14 +23,15 @@ pub(super) struct UploadTracker<'s> {
 /// Finds the data in a body of S3 with `aws-chunked`. The lines between its chunks have other signatures in each try.
 #[derive(Default)]
 struct AwsChunkScanner {
-    /// What is left of the chunk's data.
+    /// The number of data bytes that are left in the current chunk.
     left: u64,
-    /// The number at the start of the present line.
+    /// The hexadecimal chunk size at the start of the current line.
     size: u64,
     is_behind_size: bool,
 }
 
-/// Sends a request. `write` is what `effect::head_of_write` has said of it. False if the body is malformed or cut.
+/// Sends a request with its body. `write` is the result of `effect::head_of_write`; without it no data is reported.
+/// Returns false if the body is malformed or incomplete.
 pub(super) async fn send(
     (head, framing): (&RawHttpHead, BodyFraming),
     write: Option<WriteFingerprint>,
@@ -43,7 +45,8 @@ pub(super) async fn send(
     let mut upload = UploadTracker::begin((head, framing), write, session);
     let sent = upload.send(head, requests).await;
     if let Err(BrokenSide::Receiver) = sent {
-        // Many clients send all before they read the refusal. Its repetition can then be compared to the last byte.
+        // Read the rest anyway. Many clients send all before they read the refusal, and a repetition can then be
+        // compared in full.
         let _is_cut = timeout(REST_MAX, upload.skip_rest(requests)).await;
     }
     sent
@@ -121,7 +124,8 @@ impl<'s> UploadTracker<'s> {
         }
     }
 
-    /// A store may answer as soon as it has all data, although a trailer follows.
+    /// Reports data, and the write's end as soon as its length is reached. A store may answer then, although a
+    /// trailer follows.
     fn report(&mut self, data: &[u8]) {
         self.session.report_part(WritePart::Data(data));
         self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
@@ -132,7 +136,8 @@ impl<'s> UploadTracker<'s> {
 }
 
 impl AwsChunkScanner {
-    /// Takes bytes up to the end of the next data. The empty line behind a chunk and the trailers have the size 0.
+    /// Consumes `payload` up to the end of its next data, and returns that data. Empty lines and trailers count as
+    /// size 0.
     fn take_data<'p>(&mut self, payload: &mut &'p [u8]) -> &'p [u8] {
         while self.left == 0
             && let Some(&byte) = payload.split_off_first()
@@ -149,5 +154,5 @@ impl AwsChunkScanner {
     }
 }
 
-/// How long `hold` reads a body on that the gate no longer takes.
+/// How long `hold` keeps reading a body after the gate has stopped accepting it.
 const REST_MAX: Duration = Duration::from_secs(1);

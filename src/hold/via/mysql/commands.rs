@@ -1,4 +1,6 @@
-//! Reports the commands of a session after its login.
+//! Reads the MySQL commands that the job sends after its login, and reports each as a request for the verdict on the
+//! job's writes. It tracks prepared statements. Under `--strict` it also reports the text, values and files of each
+//! write, so that a repetition can be recognised.
 
 use super::LOGIN;
 use crate::hold::verdict::{ConnectionEvent, JobRequest, RequestEffect, StreamHasher};
@@ -12,7 +14,7 @@ use crate::wire::mysql::{
 };
 use crate::wire::sql::ReservedNames;
 
-/// Knows the form of a session's commands, which depends on its login.
+/// Parses a session's commands. Their format depends on the capabilities in the login.
 #[derive(Default)]
 pub(super) struct MysqlCommandTracker {
     queries: MysqlStatements,
@@ -21,24 +23,24 @@ pub(super) struct MysqlCommandTracker {
     rest: MysqlPayloadRest,
 }
 
-/// What the bytes behind the start of the latest command are.
+/// The meaning of the bytes that follow the already reported start of the latest command.
 #[derive(Default)]
 enum MysqlPayloadRest {
     Statement,
-    /// The text of the statement that it prepares.
+    /// More text of the statement that is being prepared.
     Text,
     /// A value for the prepared statement with this number.
     LongData(Vec<u8>),
-    /// The command is whole. If it is a write, further packets have a file for `LOAD DATA LOCAL`.
+    /// The command is complete. If it is a write, further packets have a file for `LOAD DATA LOCAL`.
     #[default]
     File,
 }
 
-/// What the reader of an answer has to know about its command.
+/// The facts about a command that are needed when its response comes.
 pub(super) struct MysqlCommandMeta {
     pub(super) kind: MysqlCommandKind,
     pub(super) awaited: ResponseShape,
-    /// The answer gives this statement a number.
+    /// The statement that the command prepares. The response gives it a number.
     pub(super) prepares: Option<StatementInfo>,
 }
 
@@ -68,7 +70,7 @@ impl MysqlCommandTracker {
         }
     }
 
-    /// Takes the payload of a command, or its start.
+    /// Reports a command. `command` is its payload, or only the start of that if `is_whole` is false.
     pub(super) fn report(
         &mut self,
         command: &[u8],
@@ -125,7 +127,7 @@ impl MysqlCommandTracker {
         self.parts.begin(write, session);
     }
 
-    /// Takes a piece of a payload that is not the start of a command.
+    /// Reports a piece of a payload that is not the start of a command.
     pub(super) fn report_rest(
         &mut self,
         piece: &[u8],
@@ -149,7 +151,7 @@ impl MysqlCommandTracker {
         }
     }
 
-    /// A payload of this length has ended.
+    /// Records that a payload of this length has ended. A payload of the maximum length continues in the next packet.
     pub(super) fn end_packet(&mut self, len: usize, session: &RelaySession<'_, MysqlCommandMeta>) {
         if len == PAYLOAD_MAX {
             return;
@@ -218,7 +220,7 @@ fn prepare(
     }
 }
 
-/// The number of the prepared statement that a command names, and all behind it.
+/// Splits a command into the number of its prepared statement, and the bytes after that.
 fn split_number(command: &[u8]) -> (&[u8], &[u8]) {
     command[1..]
         .split_at_checked(LAST_PREPARED.len())

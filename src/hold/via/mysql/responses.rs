@@ -1,4 +1,5 @@
-//! Reports how each command of a session has ended.
+//! Follows the MySQL responses that a gate sends to the job, and reports how each command has ended: committed,
+//! inside a transaction, failed or refused. `hold` decides the job's exit code from these reports.
 
 use parking_lot::Mutex;
 
@@ -14,7 +15,7 @@ use crate::wire::mysql::{ERR, HEADER, MysqlConversation, OK};
 /// Follows the gate's packets.
 pub(super) struct MysqlResponseTracker {
     conversation: MysqlConversation,
-    /// The answer to the oldest command has begun.
+    /// The response to the oldest command has begun.
     has_begun: bool,
     /// A packet has broken the protocol, so no later command counts as answered.
     is_desynchronized: bool,
@@ -29,8 +30,9 @@ impl MysqlResponseTracker {
         }
     }
 
-    /// Takes the start of a packet. True if it ends a second login. Also true if it looks like an error of the gate: if
-    /// it is none, give it to [`MysqlResponseTracker::follow`].
+    /// Processes the start of a packet. Returns true if the caller has to inspect the packet: it is the OK of a
+    /// `COM_CHANGE_USER`, or looks like a refusal of the gate. If it is no refusal after all, pass it to
+    /// [`MysqlResponseTracker::follow`].
     pub(super) fn is_for_hold(
         &mut self,
         start: &[u8],
@@ -45,7 +47,7 @@ impl MysqlResponseTracker {
         is_login && start.get(HEADER) == Some(&OK)
     }
 
-    /// Takes the start of a packet that is no refusal.
+    /// Processes the start of a packet that is not a refusal of the gate.
     pub(super) fn follow(
         &mut self,
         start: &[u8],
@@ -103,7 +105,8 @@ impl MysqlResponseTracker {
     }
 }
 
-/// The check of a password has packets of its own. A login rolls the open transaction back, also if it fails.
+/// Skips the packets of the authentication, up to its OK or error. A login rolls the open transaction back, even
+/// if it fails.
 fn follow_login(start: &[u8], session: &RelaySession<'_, MysqlCommandMeta>) {
     if matches!(start.get(HEADER), Some(&(OK | ERR))) {
         session.report(ConnectionEvent::RolledBack);
@@ -111,7 +114,7 @@ fn follow_login(start: &[u8], session: &RelaySession<'_, MysqlCommandMeta>) {
     }
 }
 
-/// The gate ends the session.
+/// Reports a refusal of the gate, which ends the session. If no command is waiting, it counts for an unnamed write.
 pub(super) fn report_refusal(refusal: GateRefusal, session: &RelaySession<'_, MysqlCommandMeta>) {
     if session.is_idle() {
         session.begin_request(

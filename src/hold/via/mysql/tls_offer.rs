@@ -1,7 +1,8 @@
-//! Decides whether a client of MySQL is offered TLS at the local port.
+//! Decides whether a local port of `hold` offers TLS to a MySQL client. The port has only a self-signed certificate.
 //!
-//! MariaDB's newer programs insist on TLS, but take any certificate at 127.0.0.1. Other clients get no offer. Many of
-//! them go on without TLS if there is none, but would refuse our certificate, because their settings name an authority.
+//! MariaDB's newer programs insist on TLS, but accept any certificate at 127.0.0.1, so they get the offer. Other
+//! clients don't. Many of them work without TLS if none is offered, but would refuse our certificate, because
+//! their settings name a certificate authority.
 
 use crate::endpoint::variable;
 use crate::hold::via::driver::TlsOnlyDriver;
@@ -13,9 +14,10 @@ use crate::wire::mysql::LoginPacket;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TlsOffer {
     Made,
-    /// A caught client would believe that its TLS reaches the store.
+    /// Under `--catch`, the client would believe that its TLS reaches the store.
     NotWhenCaught,
-    /// The client would check a remote server's certificate. Here nobody would.
+    /// The connection to the gate leaves this host without a checked certificate. The client itself would have
+    /// checked one.
     NotOnUnsafePath,
     NotForThisDriver,
     /// The client would refuse our certificate. If its check is turned off, it works without TLS.
@@ -46,7 +48,7 @@ impl TlsOffer {
         }
     }
 
-    /// For a client that has not logged in.
+    /// The hint for a client that has left without logging in.
     pub(super) fn advice(self) -> &'static str {
         match self {
             TlsOffer::Made | TlsOffer::NotWithOwnAuthority => {
@@ -65,13 +67,14 @@ impl TlsOffer {
     }
 }
 
-/// Under any other name than 127.0.0.1, MariaDB's programs want the server's OK to vouch for the certificate.
+/// Whether the client checks the certificate after its login. MariaDB's programs do that for any host but 127.0.0.1.
 pub(super) fn checks_after_login(login: &LoginPacket) -> bool {
     let mut attributes = login.attributes.iter();
     !attributes.any(|(name, value)| name == b"_server_host" && value == b"127.0.0.1")
 }
 
-/// Looks at the client's arguments, and at `~/.my.cnf` unless they leave that file out.
+/// Whether the client has `--ssl-ca`, in its arguments or in `~/.my.cnf`. That file counts unless the arguments
+/// exclude it.
 fn names_authority(client: &RelaySocket, port: &LocalPort) -> bool {
     let peer = client.stream.peer_address();
     let line = peer.and_then(|peer| peer::command_line(peer, port.id.number));

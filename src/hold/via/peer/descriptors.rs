@@ -1,4 +1,5 @@
-//! Finds the process that has a socket open, by the file descriptors in `/proc`.
+//! Finds the process that has a socket open, by searching `/proc/PID/fd` for the socket's inode. `hold` uses this to
+//! identify the client of a local port.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,4 +1,8 @@
-//! Reports a client's messages as requests. A request is a query, or the messages up to a Sync.
+//! Groups the job's PostgreSQL messages into requests, and reports them for the verdict on the job's writes. A
+//! request is a simple query, or all messages of the extended protocol up to a Sync.
+//!
+//! Under `--strict`, the text, values and COPY data of each write are reported too, so that a repetition can be
+//! recognised.
 
 use super::OwnQueryResult;
 use crate::hold::verdict::{ConnectionEvent, JobRequest, RequestEffect, WriteFingerprint};
@@ -13,14 +17,14 @@ use crate::wire::postgres::{BoundValues, FrontendMessage};
 pub(super) struct PostgresRequestTracker {
     /// The last request has no Sync yet.
     is_open: bool,
-    /// So far, that request only begins a transaction.
+    /// So far, the last request only begins a transaction.
     is_begin: bool,
     prepared: PreparedStatementMap,
     parts: SqlWriteReporter,
     rest: PostgresMessageRest,
 }
 
-/// What the bytes behind the start of the present message are.
+/// The meaning of the bytes that follow the already reported start of the current message.
 #[derive(Default)]
 enum PostgresMessageRest {
     #[default]
@@ -33,7 +37,7 @@ enum PostgresMessageRest {
 }
 
 impl PostgresRequestTracker {
-    /// Takes the start of a message. [`PostgresRequestTracker::report_rest`] must follow, also if that start is all.
+    /// Reports the start of a message. [`PostgresRequestTracker::report_rest`] must follow, even if the start is the whole message.
     pub(super) fn report(&mut self, start: &[u8], session: &RelaySession<'_, OwnQueryResult>) {
         let is_strict = session.port.is_strict;
         match FrontendMessage::read(start) {
@@ -73,7 +77,7 @@ impl PostgresRequestTracker {
         }
     }
 
-    /// Takes a further piece of the message.
+    /// Reports a further piece of the current message.
     pub(super) fn report_rest(
         &mut self,
         piece: &[u8],
@@ -101,7 +105,7 @@ impl PostgresRequestTracker {
         }
     }
 
-    /// For a message that needs no Sync.
+    /// Reports a message that is a whole request, and needs no Sync.
     fn run(
         &mut self,
         request: JobRequest,
@@ -126,7 +130,8 @@ impl PostgresRequestTracker {
         }
     }
 
-    /// Drivers send the start of a transaction together with its first statement, which is the better name.
+    /// Adds a message to the open request, or begins a new one. Drivers send `BEGIN` together with the first
+    /// statement, and that statement then gives the request its description.
     fn add(&mut self, part: JobRequest, session: &RelaySession<'_, OwnQueryResult>) {
         let names_it = !self.is_open || self.is_begin;
         self.is_begin = names_it && part.what == "BEGIN";
@@ -142,7 +147,8 @@ impl PostgresRequestTracker {
     }
 }
 
-/// Only the values count, because a driver asks for other formats of the result on a new connection.
+/// The start of the bound values, for the fingerprint. The result formats are left out, because a new connection
+/// changes them.
 fn start_of(values: &[Option<&[u8]>]) -> Vec<u8> {
     let with_length = values.iter().flat_map(|value| {
         let len = value.map_or(u32::MAX, |value| value.len() as u32);

@@ -1,18 +1,22 @@
-//! A job with libpq's `sslnegotiation=direct`. libpq refuses that setting beside the `sslmode=disable` of a local URL.
+//! Supports a job that is configured with libpq's `sslnegotiation=direct`.
+//!
+//! The URL that `hold` gives the job for its local port has `sslmode=disable`, and libpq refuses that combination. So
+//! the setting is removed from the environment, or overridden in the URL.
 
 use crate::endpoint::variable;
 use crate::locks::is_direct_postgres_service;
 
-/// The job doesn't inherit it, and still gets TLS at its other servers. An option in the URL could overrule it, but
-/// libpq before version 17 would refuse that option.
+/// The variable that the job must not inherit. The job still gets TLS at its other servers. An option in the URL could
+/// override the variable instead, but libpq before version 17 would refuse that option.
 pub(in crate::hold::via) const VARIABLE: &str = "PGSSLNEGOTIATION";
 
-/// Whether the job's clients insist on TLS, although they now ask for it.
+/// Whether the variable was `direct` for `hold`. The job's clients then insist on TLS, although they negotiate it
+/// normally.
 pub(super) fn is_in_environment() -> bool {
     variable(VARIABLE).is_some_and(|value| value == "direct")
 }
 
-/// Overrules a service file that has the setting. Each client that reads this file knows the option.
+/// Overrides the setting in the URL if a service file has it. Each client that can read that file knows the option.
 pub(in crate::hold::via) fn overrule_service(local_url: String) -> String {
     let query = local_url.split_once('?').unwrap_or_default().1;
     let turns_tls_off = query.split('&').any(|option| option == "sslmode=disable");

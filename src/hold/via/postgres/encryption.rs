@@ -1,9 +1,13 @@
-//! Answers a client's requests for encryption. Only a program with Go's lib/pq gets TLS: by default that driver insists
-//! on it, and checks no certificate. A client that begins with TLS unasked (`sslnegotiation=direct`) gets it too, because
-//! it can't go on without.
+//! Answers a PostgreSQL client's requests for encryption at a local port of `hold`, and keeps SCRAM's channel binding
+//! from breaking the login.
 //!
-//! With TLS, other clients would tell the server that they could bind their login to it, and a server that has TLS itself
-//! takes that for an attack. Nor can the job's URL turn TLS off: scripts append their own query. And `PGSSLMODE` would
+//! Most clients get no TLS. With TLS they would tell the server that they support channel binding, and a server
+//! that has TLS itself takes that for a downgrade attack. Two kinds of clients do get TLS:
+//!
+//! - A program with Go's lib/pq. By default that driver insists on TLS, and checks no certificate.
+//! - A client with `sslnegotiation=direct`, which can't go on without TLS.
+//!
+//! `hold` can't simply turn TLS off for lib/pq. Scripts append their own query to the job's URL, and `PGSSLMODE` would
 //! turn it off for the job's other servers too.
 
 use std::io;
@@ -23,11 +27,11 @@ use crate::wire::postgres::{FirstPacket, HEADER, header, message};
 /// A client that is about to send its first packet.
 pub(super) struct NegotiatedClient<'p> {
     pub(super) client: RelaySocket,
-    /// Only if it has got TLS.
+    /// Set only if the client has got TLS.
     pub(super) tls: Option<TlsAttempt<'p>>,
 }
 
-/// `None` if the client has left.
+/// Answers the client's requests for TLS and GSS encryption. `None` if the client has left.
 pub(super) async fn negotiate(mut client: RelaySocket, port: &LocalPort) -> Option<NegotiatedClient<'_>> {
     if client.stream.begins_with_tls().await {
         return accept_direct(client, port).await;
@@ -39,7 +43,7 @@ pub(super) async fn negotiate(mut client: RelaySocket, port: &LocalPort) -> Opti
             continue;
         }
         let tls = TlsAttempt::begin(&client, port).await;
-        // A caught client believes that its TLS reaches the store.
+        // Under `--catch`, the client believes that its TLS reaches the store.
         let gets_tls = direct::is_in_environment() && may_terminate_tls(port)
             || !port.is_caught() && TlsOnlyDriver::LibPq.is_in(tls.process()).await;
         let failure = if gets_tls {
@@ -79,12 +83,13 @@ async fn accept_direct(mut client: RelaySocket, port: &LocalPort) -> Option<Nego
     None
 }
 
-/// A caught client doesn't know of the local port. So its bytes must not leave this host without TLS.
+/// Whether `hold` may terminate the client's TLS. A client under `--catch` doesn't know of the local port, so its bytes
+/// must not leave this host unencrypted.
 fn may_terminate_tls(port: &LocalPort) -> bool {
     !port.is_caught() || port.gate.hosts.iter().all(is_private)
 }
 
-/// Whether the way to this gate has TLS, or stays on this host.
+/// Whether the connection to this gate has TLS, or stays on this host.
 fn is_private(place: &EndpointHost) -> bool {
     let (host, _) = place.host_and_port();
     let is_loopback = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -99,7 +104,7 @@ async fn end_tls_attempt(client: RelaySocket, tls: TlsAttempt<'_>, port: &LocalP
     tls.end(failure, &session).await;
 }
 
-/// Any other packet stays in the inbox.
+/// Consumes the client's next packet if it is a request for encryption. Any other packet stays in the buffer.
 async fn take_request(client: &mut RelaySocket) -> Option<FirstPacket> {
     // The length is compared first, because a shorter packet would never give 8 bytes.
     if client.peek(4).await.ok()? != 8_u32.to_be_bytes() {
@@ -109,8 +114,8 @@ async fn take_request(client: &mut RelaySocket) -> Option<FirstPacket> {
     client.take(8).await.ok().map(|_| request)
 }
 
-/// Forwards the gate's messages up to its first request for a password. A client without TLS would give up if
-/// that request offered channel binding. Returns whether it is a request for SASL.
+/// Forwards the gate's messages up to its first authentication request, and removes the channel binding mechanisms from
+/// that. A client without TLS would give up if they were offered. Returns whether the request is for SASL.
 pub(super) async fn hide_channel_binding(
     client: &mut RelaySocket,
     gate: &mut RelaySocket,
@@ -133,12 +138,13 @@ pub(super) async fn hide_channel_binding(
     Ok(false)
 }
 
-/// A program with lib/pq may connect with another driver, which then says that it could bind its login to the TLS.
-/// Forwards such a first message of SASL, and returns the error that it gets. All other messages stay in their inboxes.
+/// Detects a client that has got TLS by mistake: its program contains lib/pq, but connects with another driver.
+/// Its first SASL message then says that it supports channel binding. This forwards that message, and returns the
+/// error that comes back. All other messages stay in their buffers.
 pub(super) async fn refusal_of_binding(client: &mut RelaySocket, gate: &mut RelaySocket) -> Option<Vec<u8>> {
     let first = peek_message(client, b'p').await.ok()??;
     let (_mechanism, rest) = first[HEADER..].split_at(memchr::memchr(0, &first[HEADER..])?);
-    // The flag comes after the zero and a length.
+    // The channel binding flag follows the mechanism's NUL and a length of four bytes.
     if rest.get(5) != Some(&b'y') {
         return None;
     }
@@ -149,7 +155,7 @@ pub(super) async fn refusal_of_binding(client: &mut RelaySocket, gate: &mut Rela
     gate.take(len).await.ok()
 }
 
-/// `None` if the next message is of another kind.
+/// Peeks at the next whole message. `None` if it has another type than `kind`.
 async fn peek_message(socket: &mut RelaySocket, kind: u8) -> io::Result<Option<&[u8]>> {
     match header(socket.peek(HEADER).await?) {
         Ok(Some((found, len))) if found == kind => socket.peek(len).await.map(Some),

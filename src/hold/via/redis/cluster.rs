@@ -1,5 +1,7 @@
-//! Replaces the addresses of the gate's listeners in replies by local ports, so that a client of a cluster presents
-//! the token at every node.
+//! Rewrites the node addresses in Redis Cluster replies that `hold` relays to the job.
+//!
+//! These replies name the gate's listeners. A client that connected there directly would have no token. So each address
+//! is replaced with a local port of `hold` that leads to that listener.
 
 use std::io;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use crate::wire::resp::addresses::{
 };
 use crate::wire::resp::{ReplyParser, RespError, write_error};
 
-/// Follows all replies of one connection.
+/// Rewrites the addresses in the replies of one connection. It must see all replies.
 #[derive(Default)]
 pub(super) struct ClusterAddressRewriter {
     parser: ReplyParser,
@@ -22,7 +24,8 @@ pub(super) struct ClusterAddressRewriter {
 }
 
 impl ClusterAddressRewriter {
-    /// Takes a reply or a part of one, and appends it to `out`. Without `out`, the client doesn't want it.
+    /// Processes a reply or a part of one, and appends it to `out`. `out` is `None` if the client has turned
+    /// replies off.
     pub(super) fn pass(
         &mut self,
         bytes: &[u8],
@@ -69,8 +72,8 @@ fn translate(listing: AddressListing, value: &[u8], port: &LocalPort, out: &mut 
     }
 }
 
-/// Makes sure that an address from a reply is a gate's. A gate before version 0.4 gives those of the servers, and a
-/// server would ignore the token.
+/// Checks that an address from a reply leads to a gate. A gate before version 0.4 passes on the addresses of the real
+/// servers, and a server would ignore the token.
 pub(super) async fn check_gate(gate: &mut opening::RelaySocket) -> io::Result<()> {
     gate.send(GATE_PROBE).await?;
     let reading = async {

@@ -1,4 +1,7 @@
-//! Follows the client's commands: what each one is, and which replies it gets.
+//! Tracks the Redis commands that the job sends on one connection through `hold`.
+//!
+//! It classifies each command for the verdict on the job's writes, and follows the connection's state: `MULTI`,
+//! `SELECT` and `CLIENT REPLY`. It also builds the `FENCE` commands that give the gate the token.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -22,19 +25,19 @@ pub(super) struct RedisCommandTracker {
     is_in_transaction: bool,
     /// The first write of the transaction.
     queued_write: Option<String>,
-    /// Its key. The `EXEC` waits for that resource.
+    /// The key of that first write. The `EXEC` may have to wait for its resource.
     queued_target: Option<JobRequestTarget>,
     /// The number in the last `SELECT`.
     database: u64,
 }
 
-/// What is known of a command's reply.
+/// The facts about a command that are needed when its reply comes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct RedisCommandMeta {
     pub(super) kind: RedisCommandKind,
     /// The client wants no reply.
     pub(super) is_muted: bool,
-    /// The token has gone before the command.
+    /// The token was sent before this command.
     pub(super) has_token: bool,
 }
 
@@ -42,11 +45,11 @@ pub(super) struct RedisCommandMeta {
 pub(super) enum RedisCommandKind {
     #[default]
     Plain,
-    /// It is malformed, or passes a limit that the gate has too. No store gets it.
+    /// The command is malformed, or exceeds a limit that the gate has too. So it never reaches the store.
     Unreadable,
-    /// Its code can return any error.
+    /// A script or function, whose code can return any error.
     Script,
-    /// Its reply lists servers.
+    /// A command whose reply lists servers.
     Listing(AddressListing),
     Multi,
     Exec,
@@ -54,15 +57,16 @@ pub(super) enum RedisCommandKind {
     Discard,
     Reset,
     Monitor,
-    /// No replies follow, but the server's data.
+    /// `SYNC` or `PSYNC`. The replication stream follows, and no more replies.
     Sync,
-    /// It gets an error, or so many confirmations that begin with its name. That is the one with this index in
-    /// [`SUBSCRIPTIONS`], because a long pipeline has many notes.
+    /// A command that subscribes or unsubscribes. It gets an error, or one confirmation for each channel. The
+    /// fields are the index of its name in [`SUBSCRIPTIONS`], which saves memory in a long pipeline, and the
+    /// number of confirmations.
     Subscription(u8, u32),
 }
 
 impl RedisCommandTracker {
-    /// For a connection that has begun with the [`token_commands`] of this token.
+    /// The state of a connection that has already sent the [`token_commands`] of this token.
     pub(super) fn after(presented: Option<&PresentedTokens>) -> RedisCommandTracker {
         RedisCommandTracker {
             fence: presented.map(token_commands).unwrap_or_default(),
@@ -76,7 +80,8 @@ impl RedisCommandTracker {
         out.extend_from_slice(self.fence.as_bytes());
     }
 
-    /// Whether the token has yet to go before this command. A subscriber can send none, and its commands need none.
+    /// Whether the token must be sent before this command. A subscriber can't send `FENCE`, and its commands need
+    /// no token.
     pub(super) fn lacks_token(&self, words: &[&[u8]]) -> bool {
         let needs_none = |name: String| {
             matches!(&*name, "PING" | "QUIT" | "RESET")
@@ -89,14 +94,15 @@ impl RedisCommandTracker {
         self.is_in_transaction
     }
 
-    /// The selected database, if the next commands get the usual replies and have the token before them.
+    /// The selected database, if the next commands can be reported in bulk as a series. For that, the token must
+    /// be sent, replies must be on, and no transaction may be open.
     pub(super) fn database_of_series(&self) -> Option<u64> {
         let is_usual =
             !(self.fence.is_empty() || self.replies_off || self.skips_next || self.is_in_transaction);
         is_usual.then_some(self.database)
     }
 
-    /// The note for all commands with the name of this one, if they only read or write.
+    /// The metadata for all commands with this one's name, if they only read or write and so can be part of a series.
     pub(super) fn meta_in_series(command: &JobRedisCommand<'_>) -> Option<RedisCommandMeta> {
         let name = upper(&command.words, 0);
         let (request, meta) = RedisCommandTracker::default().request(&name, command);
@@ -115,7 +121,7 @@ impl RedisCommandTracker {
             .0
     }
 
-    /// Reports a command, or the start of one, and appends what the gate gets for it.
+    /// Reports a command, or the start of one, and appends the bytes for the gate to `out`.
     pub(super) fn forward(
         &mut self,
         command: &JobRedisCommand<'_>,
@@ -132,7 +138,7 @@ impl RedisCommandTracker {
         }
     }
 
-    /// Returns the request if a reply will come.
+    /// Appends the bytes for the gate to `out`, and emulates `CLIENT REPLY`. Returns the request if a reply will come.
     fn translate(
         &mut self,
         command: &JobRedisCommand<'_>,
@@ -144,7 +150,7 @@ impl RedisCommandTracker {
         let second = upper(words, 1);
         if (&*name, &*second, words.len(), *is_whole) == ("CLIENT", "REPLY", 3, true) {
             match &*upper(words, 2) {
-                // In a transaction, each form gets the same error.
+                // In a transaction each form gets the same error, so the harmless one is forwarded.
                 _ if self.is_in_transaction => bytes = b"CLIENT REPLY ON\r\n",
                 "ON" => (self.replies_off, self.skips_next) = (false, false),
                 how @ ("OFF" | "SKIP") => {
@@ -210,7 +216,8 @@ impl RedisCommandTracker {
     }
 }
 
-/// The commands that present the token. If the gate refuses it without a reply, it refuses all later writes.
+/// The commands that give the gate the token. They get no reply; if the gate refuses the token, it refuses all
+/// later writes.
 pub(super) fn token_commands(presented: &PresentedTokens) -> String {
     let token = presented.token();
     // Gates before version 0.7 take `FENCE REPORT` for a wrong token, so the right one must follow.
@@ -245,10 +252,10 @@ fn kind(name: &str, words: usize) -> RedisCommandKind {
     }
 }
 
-/// The command's name with its first key, and whether it may be a write. No value is shown.
+/// Describes a command by its name and first key, and says whether it may be a write. The description has no value.
 pub(super) fn describe(words: &[&[u8]]) -> (String, bool) {
     let mut name = upper(words, 0);
-    // A write that was reset counts as repeated by one with the same name.
+    // A write that was reset is matched with its repetition by this description, and a client may switch to `EVAL`.
     if name == "EVALSHA" {
         name = "EVAL".into();
     }

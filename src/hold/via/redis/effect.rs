@@ -1,4 +1,5 @@
-//! What a command of Redis means for `--strict`.
+//! Classifies a Redis command of the job for `hold --strict`: whether it reads, writes or only sets the connection up.
+//! A write also gets a fingerprint, by which a repetition of a failed write is recognised.
 
 use sha1::{Digest, Sha1};
 
@@ -41,7 +42,7 @@ pub(super) fn effect(
         {
             (RequestEffect::Write(fingerprint()), None)
         }
-        // Libraries try these by themselves, and they change no data.
+        // These count as reads. Libraries send them by themselves, and they change no data.
         "CONFIG" | "CLUSTER" | "SENTINEL" | "SCRIPT" | "FUNCTION" | "ACL" | "MODULE" | "SLOWLOG"
         | "LATENCY" | "LASTSAVE" => (RequestEffect::Read, None),
         "SORT" | "GEORADIUS" | "GEORADIUSBYMEMBER" if !has("STORE") && !has("STOREDIST") => {
@@ -56,7 +57,7 @@ pub(super) fn effect(
     }
 }
 
-/// Tells the parts of a write, as far as it has come. `database` is the number that the connection has selected.
+/// Passes the parts of a write to `on_part`, as far as it has arrived. `database` is the connection's selected database.
 pub(super) fn parts(command: &JobRedisCommand<'_>, database: u64, mut on_part: impl FnMut(WritePart<'_>)) {
     let name = upper(&command.words, 0);
     let script = hash_of_script(&name, command);
@@ -77,7 +78,8 @@ fn fingerprint(name: &str, command: &JobRedisCommand<'_>) -> WriteFingerprint {
     }
 }
 
-/// A client repeats an `EVALSHA` as `EVAL` if the server may have lost the script, and the other way round.
+/// The SHA-1 of a command's script. It is the same for `EVAL` and `EVALSHA`, because a client may repeat either as the
+/// other, for example if the server has lost the script.
 fn hash_of_script(name: &str, command: &JobRedisCommand<'_>) -> Option<Vec<u8>> {
     let second = command.words.get(1)?;
     match name {

@@ -1,5 +1,7 @@
-//! Finds the command of each reply, and the gate's refusals. A refusal is always a whole reply, never a part of
-//! one.
+//! Reads the Redis replies that a gate sends to the job through `hold`, and matches each with its command.
+//!
+//! It reports the outcome of each command for the job's exit code, and removes the replies that the client doesn't
+//! expect. A refusal of the gate is always a whole reply, and never nested in another.
 
 use super::cluster::ClusterAddressRewriter;
 use super::commands::{RedisCommandKind, RedisCommandMeta, SUBSCRIPTIONS};
@@ -14,20 +16,21 @@ use crate::wire::resp::{ReplyParser, ReplySummary, RespError, short_reply};
 #[derive(Default)]
 pub(super) struct RedisReplyTracker {
     replies: ReplyParser,
-    /// The first bytes of the present reply. They wait here until it is known what the reply is.
+    /// The first bytes of the current reply. They are buffered until the reply is classified.
     start: Vec<u8>,
-    /// Set when that is known.
+    /// Whether the current reply is forwarded. It is set when the reply is classified.
     disposition: Option<ReplyDisposition>,
     /// The kind of the present reply's command, once its disposition is known.
     kind: Option<RedisCommandKind>,
     addresses: ClusterAddressRewriter,
-    /// The subscriptions in RESP2, where a message looks like a reply: channels and patterns, and shard channels.
+    /// The numbers of subscriptions: to channels and patterns, and to shard channels. In RESP2, a message looks
+    /// like a reply.
     subscribed: [i64; 2],
     is_monitor: bool,
     /// The refusal of a read that has made the open transaction fail.
     aborted_by: Option<GateRefusal>,
     is_desynchronized: bool,
-    /// It is known whether a gate is at the other end.
+    /// Whether it is known yet if a gate is at the other end.
     is_known: bool,
 }
 
@@ -35,7 +38,7 @@ pub(super) struct RedisReplyTracker {
 enum ReplyDisposition {
     Passes,
     Muted,
-    /// It passes, and ends with the number of subscriptions of this kind.
+    /// The reply confirms a subscription, and is forwarded. It ends with the new value for this index of `subscribed`.
     Confirms(usize),
 }
 
@@ -88,7 +91,7 @@ impl RedisReplyTracker {
         Ok(at)
     }
 
-    /// Reports the whole replies at the start of `bytes` that are simple and no errors. Returns their length.
+    /// The fast path: reports the complete, simple, successful replies at the start of `bytes`. Returns their length.
     fn take_successes(&self, bytes: &[u8], session: &RelaySession<'_, RedisCommandMeta>) -> usize {
         let is_between = self.replies.is_between() && self.start.is_empty();
         if !is_between || !self.is_known || self.is_monitor || self.subscribed != [0, 0] {
@@ -106,16 +109,16 @@ impl RedisReplyTracker {
         bytes.len() - rest.len()
     }
 
-    /// Whether the rest of the connection is not made of replies.
+    /// Whether the rest of the connection can't be parsed as replies.
     pub(super) fn is_desynchronized(&self) -> bool {
         self.is_desynchronized
     }
 
-    /// Decides about a reply whose start has come.
+    /// Reports the reply whose start is buffered, and decides whether the client gets it.
     fn classify(&mut self, session: &RelaySession<'_, RedisCommandMeta>) -> ReplyDisposition {
         self.kind = None;
         if let Some(word) = self.start.strip_prefix(FENCING_PUSH.as_bytes()) {
-            // It comes before the reply to the write that it is about.
+            // This push says whether a write is fenced. It comes before the reply to that write.
             let what = session.oldest_request_name();
             let fencing = FencingStatus::named(word.trim_ascii_end());
             session.port.report_fencing(what.unwrap_or_default(), fencing);
@@ -158,7 +161,7 @@ impl RedisReplyTracker {
         }
     }
 
-    /// The gate refuses all commands that wait, and closes the connection. The job sees only that end.
+    /// Handles the push for an outage. The gate refuses all waiting commands and closes. The job sees only the close.
     fn report_outage(&mut self, session: &RelaySession<'_, RedisCommandMeta>) -> ReplyDisposition {
         self.start.drain(..OUTAGE_PUSH.len());
         if let Some(why) = self.refusal(None) {
@@ -172,16 +175,16 @@ impl RedisReplyTracker {
         }
     }
 
-    /// Reports a reply that has no reason of the gate.
+    /// Reports a reply that is not a refusal of the gate.
     fn report_reply(&self, is_fine: bool, session: &RelaySession<'_, RedisCommandMeta>) {
         let Some(kind) = self.kind else { return };
         let begins = |code: &str| self.start.starts_with(code.as_bytes());
         let (outcome, end_of_transaction) = match kind {
-            // The gate answers for its `clients` exactly as a server does.
+            // A gate that checks logins itself sends exactly the same errors as a server.
             _ if begins("-NOAUTH ") || begins("-WRONGPASS ") => {
                 (RequestOutcome::Intercepted(RequestFailure::login()), None)
             }
-            // Gates before version 0.10 refuse it in the words of Redis.
+            // Gates before version 0.10 refuse such a command with the error text of Redis.
             RedisCommandKind::Unreadable => {
                 let why = String::from_utf8_lossy(self.start.trim_ascii_end());
                 (
@@ -211,7 +214,7 @@ impl RedisReplyTracker {
         }
     }
 
-    /// `Some` for a message, a confirmation or another push.
+    /// Handles a pub/sub message, a confirmation, a line of `MONITOR` or another push. `None` for an ordinary reply.
     fn classify_push(
         &self,
         frame: &ReplySummary,
@@ -229,7 +232,7 @@ impl RedisReplyTracker {
         }
         let is_subscribed = frame.kind() == b'*' && (is_awaited || self.subscribed != [0, 0]);
         if is_subscribed && let Some(at) = SUBSCRIPTIONS.iter().position(|name| name.as_bytes() == word) {
-            // The last two are for shard channels.
+            // The last two entries of `SUBSCRIPTIONS` are for shard channels.
             return Some(ReplyDisposition::Confirms(at / 4));
         }
         let is_message = is_subscribed && matches!(word, b"message" | b"pmessage" | b"smessage");
@@ -244,7 +247,7 @@ impl RedisReplyTracker {
         }
         let why = String::from_utf8_lossy(self.start.strip_prefix(b"-FENCED ")?.trim_ascii_end());
         let why = GateRefusal::read(&why);
-        // A script may check tokens by itself, but it knows nothing of rules.
+        // A script may check tokens itself and imitate a refusal. But only the gate names a rule in it.
         let is_own = kind == Some(RedisCommandKind::Script) && why.is_for_token() && !why.names_a_rule();
         (!is_own).then_some(why)
     }

@@ -1,5 +1,6 @@
-//! Finds the commands of a pipeline that the judge can take as a [`RequestSeries`]: those that change nothing about the
-//! connection. `hold` then only has to find their ends.
+//! The fast path for long Redis pipelines through `hold`. It finds runs of commands that only read or write, and change
+//! nothing about the connection. Such a run is reported as one [`RequestSeries`] of raw bytes. `hold` only has to find the end
+//! of each command, and parses the commands later if a failure makes that necessary.
 
 use super::commands::{RedisCommandMeta, RedisCommandTracker};
 use super::effect::parts;
@@ -8,17 +9,17 @@ use crate::hold::verdict::{JobRequest, RequestSeries, SeriesParser, WritePart};
 use crate::hold::via::session::RelaySession;
 use crate::wire::resp::{CommandParser, CommandStatus, write_command};
 
-/// Remembers the names of the last commands, because a pipeline has only a few.
+/// Finds series. It caches the names of the last commands, because a pipeline has only a few different ones.
 #[derive(Default)]
 pub(super) struct SeriesFinder {
-    /// Each with its note, if it fits into a series.
+    /// The cached command names. Each has its metadata if it can be part of a series.
     names: Vec<(Vec<u8>, Option<RedisCommandMeta>)>,
-    /// Its own, because it may stop in the middle of a command.
+    /// A parser apart from that of the connection, because the search may stop in the middle of a command.
     requests: CommandParser,
     metas: Vec<RedisCommandMeta>,
 }
 
-/// Reads a command as its connection would have.
+/// Parses a command of a series later, with the database that its connection had selected.
 struct RedisSeriesParser {
     database: u64,
 }
@@ -56,7 +57,7 @@ impl SeriesFinder {
         at
     }
 
-    /// The length and the note of the next command, if it fits.
+    /// The length and the metadata of the next command, if it can be part of a series.
     #[inline]
     fn next(&mut self, bytes: &[u8]) -> Option<(usize, RedisCommandMeta)> {
         let bytes = &bytes[..bytes.len().min(COMMAND_MAX)];
@@ -104,7 +105,7 @@ impl SeriesParser for RedisSeriesParser {
     }
 }
 
-/// The judge keeps the bytes of a series until it is answered. A longer command takes less memory once it is read.
+/// The longest command in a series. Its bytes are kept until it is answered, and a longer one is smaller when parsed.
 const COMMAND_MAX: usize = 2048;
 const SERIES_MAX: usize = 64 * 1024;
 const NAMES_MAX: usize = 16;

@@ -1,4 +1,5 @@
-//! Reads single words of a command.
+//! A Redis command of the job, split into its words (the name and the arguments). The functions here find its first
+//! key and the data to hash, which `hold` needs to describe a write and to recognise its repetition.
 
 use std::borrow::Cow;
 
@@ -11,12 +12,12 @@ pub(super) struct JobRedisCommand<'c> {
     pub(super) is_whole: bool,
     /// In a call of a script, all that follows the script or its hash.
     pub(super) arguments: &'c [u8],
-    /// All that follows its name. `None` if the command was typed as a line.
+    /// All bytes after the command's name. `None` for an inline command, which is typed as a plain line.
     behind_name: Option<&'c [u8]>,
 }
 
 impl<'c> JobRedisCommand<'c> {
-    /// `requests` has just found it in the first `len` bytes of `received`.
+    /// The command that the parser `requests` has just found in the first `len` bytes of `received`.
     pub(super) fn found(requests: &'c CommandParser, received: &'c [u8], len: usize) -> JobRedisCommand<'c> {
         JobRedisCommand {
             words: requests.words(received).collect(),
@@ -27,7 +28,7 @@ impl<'c> JobRedisCommand<'c> {
         }
     }
 
-    /// What follows the name, or else the script, as an array has it.
+    /// The arguments after the name, or after the script if `has_script`. They are encoded as in a RESP array.
     pub(super) fn data(&self, has_script: bool) -> Cow<'c, [u8]> {
         if let Some(behind_name) = self.behind_name {
             return if has_script { self.arguments } else { behind_name }.into();

@@ -1,21 +1,23 @@
-//! What the writes of a Lease mean for the process that is followed. Pure.
+//! Decides from the writes of a Kubernetes Lease whether the job of `hold --follow` waits, leads, or has ended its
+//! term. A term is one unbroken period as the Lease's holder. Only the job's first term gets a token: the
+//! `resourceVersion` of its first write. This file does no I/O.
 
 use crate::locks::kubernetes::record::LeaseRecord;
 use crate::locks::kubernetes::term::rule::{ElectorStyle, has_ended};
 use crate::locks::{Candidacy, IdentityPattern, LockToken};
 
-/// The history of a Lease since the process has started.
+/// Tracks the holders of a Lease since the followed process has started.
 pub(super) struct TermTracker {
     identity: IdentityPattern,
-    /// The identity of an earlier process that matches the pattern too. It may still run.
+    /// The identity of an earlier process that also matches `--identity`. That process may still be running.
     predecessor: Option<String>,
     has_met_predecessor: bool,
-    /// All writes up to this version of the cluster are seen.
+    /// All writes up to this version of the cluster have been applied.
     version: u64,
-    /// The Lease at that version.
+    /// The Lease at `version`. `None` if it didn't exist.
     last: Option<LeaseRecord>,
     style: ElectorStyle,
-    /// The version of the first record of the process's term.
+    /// The process's token, which is the version of the first write of its term.
     token: Option<u64>,
     end_reason: Option<String>,
 }
@@ -34,7 +36,7 @@ impl TermTracker {
         }
     }
 
-    /// Notes the state before the process starts.
+    /// Records the state of the Lease before the process starts.
     pub(super) fn begin(&mut self, version: u64, state: Option<LeaseRecord>) {
         let holder = state.as_ref().and_then(LeaseRecord::holder);
         self.predecessor = holder
@@ -52,23 +54,23 @@ impl TermTracker {
         self.version
     }
 
-    /// Whether this is the last state that was seen.
+    /// Whether `state` is the last state that was applied.
     pub(super) fn is_at(&self, state: Option<&LeaseRecord>) -> bool {
         let key = |record: &LeaseRecord| (record.version, record.uid.clone());
         self.last.as_ref().map(key) == state.map(key)
     }
 
-    /// Nothing was written up to this version.
+    /// Records that the Lease had no further write up to this version.
     pub(super) fn advance_to(&mut self, version: u64) {
         self.version = self.version.max(version);
     }
 
-    /// The next write has left this state.
+    /// Applies the next write. `state` is the Lease after it, or `None` after a deletion.
     pub(super) fn apply_write(&mut self, version: u64, state: Option<LeaseRecord>) {
         let holder = state.as_ref().and_then(LeaseRecord::holder);
         let both = self.last.as_ref().zip(state.as_ref());
         if self.token.is_none() {
-            // A new label leaves the identity of the process's predecessor in the Lease.
+            // An edit, such as a new label, begins no term, even if the Lease still has a predecessor's matching identity.
             let is_edit = both.is_some_and(|(last, new)| last.is_unrenewed(new));
             if !is_edit && holder.is_some_and(|holder| self.identity.matches(holder)) {
                 match holder == self.predecessor.as_deref() {
@@ -91,7 +93,7 @@ impl TermTracker {
         (self.version, self.last) = (version, state);
     }
 
-    /// The Lease has this state now, and the writes in between are not known.
+    /// Jumps to a later state when the writes in between are unknown. Ends the candidacy if the gap leaves a doubt.
     pub(super) fn skip_to(&mut self, version: u64, state: Option<LeaseRecord>) {
         let both = self.last.as_ref().zip(state.as_ref());
         let is_one_term = both.is_some_and(|(last, new)| self.style.proves_one_term(last, new));
@@ -137,7 +139,7 @@ mod tests {
 
     use super::{Candidacy, IdentityPattern, LeaseRecord, LockToken, TermTracker};
 
-    /// Electors take, renew, give up and delete a Lease, and some of their writes are not seen. `B` is followed.
+    /// Electors acquire, renew, release and delete a Lease, and some of their writes are missed. `B` is followed.
     #[test]
     fn the_only_number_is_from_the_first_term_and_ends_with_it() {
         let mut random = 31_u64;
@@ -154,7 +156,7 @@ mod tests {
             let record = |version: u64, uid: Option<u64>, holder: &str, acquired: u64| {
                 let metadata =
                     json!({ "name": "l", "uid": uid?.to_string(), "resourceVersion": version.to_string() });
-                // The electors count nothing, their takes, or their renewals.
+                // In `leaseTransitions`, the electors count nothing, their acquisitions, or their renewals.
                 let count = [0, acquired, version - acquired][round / 6 % 3];
                 let spec = json!({ "holderIdentity": holder, "acquireTime": acquired.to_string(), "renewTime": format!("after {version}"), "leaseTransitions": count });
                 LeaseRecord::read(json!({ "metadata": metadata, "spec": spec }))

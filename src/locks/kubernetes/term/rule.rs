@@ -1,8 +1,9 @@
-//! Where a term of a Lease ends, for `hold --follow`, `watch` and `confirm` alike. Pure.
+//! Decides whether two states of a Kubernetes Lease belong to the same term, which is one holder's unbroken period.
+//! `hold --follow`, `watch` and `confirm` all use this rule. This file does no I/O.
 //!
-//! Kubernetes doesn't say what a renewal may change, and electors differ. So a write goes on with the term unless
-//! [`has_ended`] says otherwise. If writes between two records are unknown, there may be no proof either way. Then
-//! `hold` ends its command and the gate raises nothing, so the gate never refuses a number that `hold` keeps.
+//! Kubernetes doesn't say what a renewal may change, and the election libraries (electors) differ. So a write continues
+//! the term unless [`has_ended`] says otherwise. If writes between two records are unknown, there may be no proof either
+//! way. `hold` then ends its job and the gate raises no mark, so the gate never refuses a token that `hold` still uses.
 
 use chrono::{DateTime, TimeDelta};
 
@@ -11,26 +12,26 @@ use crate::locks::kubernetes::record::LeaseRecord;
 /// Whether the term of `earlier` is over at `later`, whatever was written between both.
 pub(in crate::locks::kubernetes) fn has_ended(earlier: &LeaseRecord, later: &LeaseRecord) -> bool {
     let acquired = &earlier.spec.acquire_time;
-    // A new time means nothing if the holder writes one at each renewal.
+    // A new `acquireTime` proves nothing if the holder writes one at each renewal.
     let is_rewritten = is_near(acquired, &earlier.spec.renew_time)
         || earlier.has_only_acquire_time() && later.has_only_acquire_time();
     let outlasts_renewals = !acquired.is_empty() && !is_rewritten;
     !has_same_holder(earlier, later) || outlasts_renewals && !is_near(acquired, &later.spec.acquire_time)
 }
 
-/// What the present holder's elector was seen to do. It decides what two records prove about the writes between them.
+/// How the present holder's elector writes the Lease. This decides what two records prove about the writes between.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::locks::kubernetes) enum ElectorStyle {
-    /// A take changes `acquireTime` or `leaseTransitions`.
+    /// An acquisition changes `acquireTime` or `leaseTransitions`.
     Usual,
     /// A renewal has raised `leaseTransitions`, as in fabric8 5.12.
     CountsRenewals,
-    /// The take has left `acquireTime` as it was. A second take may leave no trace at all.
+    /// The acquisition has left `acquireTime` as it was. A second acquisition may leave no trace at all.
     InheritsTime,
 }
 
 impl ElectorStyle {
-    /// The habit of a new holder. `former` is a record from before its term.
+    /// The style of a new holder. `former` is a record from before its term.
     pub(in crate::locks::kubernetes) fn of_acquisition(
         former: &LeaseRecord,
         record: &LeaseRecord,
@@ -41,7 +42,7 @@ impl ElectorStyle {
         }
     }
 
-    /// Learns from two records that have no write between them.
+    /// The updated style after two consecutive records, which have no write between them.
     pub(in crate::locks::kubernetes) fn after(self, last: &LeaseRecord, next: &LeaseRecord) -> ElectorStyle {
         match self {
             _ if has_ended(last, next) => ElectorStyle::of_acquisition(last, next),
@@ -67,7 +68,7 @@ impl ElectorStyle {
     }
 }
 
-/// The growth of `leaseTransitions`. `None` unless both records have one holder and one `acquireTime`.
+/// The growth of `leaseTransitions`. `None` unless both records have the same holder and the same `acquireTime`.
 fn count_since(earlier: &LeaseRecord, later: &LeaseRecord) -> Option<i64> {
     let old = &earlier.spec;
     let new = &later.spec;
@@ -79,7 +80,8 @@ fn has_same_holder(one: &LeaseRecord, other: &LeaseRecord) -> bool {
     one.uid == other.uid && one.holder() == other.holder()
 }
 
-/// Electors read their clock twice for one write, and round a time that they have read from the Lease.
+/// Whether two times are at most a second apart. Electors read their clock twice for one write, and round a time that
+/// they have read from the Lease.
 fn is_near(one: &str, other: &str) -> bool {
     match [one, other].map(DateTime::parse_from_rfc3339) {
         [Ok(one), Ok(other)] => (one - other).abs() <= TimeDelta::seconds(1),

@@ -1,8 +1,9 @@
-//! Takes a named lock, and waits for it in statements of one second. Backup tools give up beside a long query.
+//! Waits for a named lock (`GET_LOCK`) in MySQL, in fair order. Each statement waits for only one second, because
+//! backup tools give up while a long query runs.
 //!
-//! The server forgets a waiter at the end of each statement, so waiters keep their order with *places*: named locks
-//! with the numbers from 1 on. A waiter takes the place behind the last one, and moves up place by place. Only the
-//! first waits for the lock itself. Places decide only the order: a lock that stays free goes to any waiter.
+//! The server forgets a waiter at the end of each statement. So waiters keep their order with *slots*: further named
+//! locks, numbered from 1. A new waiter acquires the slot behind the last one, and moves up slot by slot. Only the first
+//! waits for the lock itself. Slots decide only the order: a lock that stays free goes to any waiter.
 
 use mysql_async::Error;
 use mysql_async::prelude::FromRow;
@@ -14,25 +15,25 @@ use crate::locks::sql::{self, NO_POOLER, TRY_MAX};
 use crate::locks::wait_reason::{AcquireProgress, WaitReason};
 use crate::locks::{LockError, POLL_INTERVAL};
 
-/// What the server shows at the end of a statement.
+/// The result of one statement that requests a lock or a slot, and reads the lock's owner.
 struct LockProbe {
-    /// The statement has got the lock or the place that it has asked for.
+    /// The statement has got the lock or the slot that it requested.
     is_granted: bool,
-    /// The connection that has the lock.
+    /// The id of the connection that holds the lock.
     owner: Option<u64>,
 }
 
 #[derive(Default)]
 struct MysqlWaiter {
     slot: Option<u32>,
-    /// How often in a row the lock was free while the queue stood still.
+    /// How many probes in a row have found the lock free while the queue didn't move.
     free_probes: u32,
-    /// The last two owners that were not counting. At the first look, an owner may not have begun to count.
+    /// The last two owners that were not writing their token. At the first probe, an owner may not have begun that yet.
     holders: [Option<u64>; 2],
 }
 
 impl MysqlLockSession {
-    /// False if the lock is busy and `wait` is false.
+    /// Gets the named lock. Returns false if the lock is busy and `wait` is false.
     pub(super) async fn get_lock(
         &mut self,
         wait: bool,
@@ -66,7 +67,7 @@ impl MysqlLockSession {
         Ok(true)
     }
 
-    /// Whether a free lock is left to an earlier waiter. That ends soon, because the earlier one may be paused.
+    /// Whether to leave a free lock to an earlier waiter. This holds for only a few probes, as that waiter may be paused.
     async fn is_behind_others(&mut self, waiter: &MysqlWaiter) -> Result<bool, LockError> {
         Ok(match waiter.slot {
             _ if waiter.free_probes >= FREE_PROBES_MAX => false,
@@ -84,7 +85,7 @@ impl MysqlLockSession {
         self.probe(NOTHING).await
     }
 
-    /// Waits a second for the next place, or for the lock. Only the lock counts as granted.
+    /// Waits a second for the next slot, or from slot 1 for the lock. The result counts only the lock as granted.
     async fn move_up(&mut self, waiter: &mut MysqlWaiter) -> Result<LockProbe, LockError> {
         let next = match waiter.slot {
             Some(1) => return self.probe("GET_LOCK({name}, 1)").await,
@@ -99,7 +100,7 @@ impl MysqlLockSession {
         Ok(probe)
     }
 
-    /// 0 if nobody waits. It searches in the direction in which waiters move, so that it misses none.
+    /// The highest occupied slot, or 0. The search goes in the direction in which waiters move, so that it misses none.
     async fn last_slot(&mut self) -> Result<u32, LockError> {
         let branch = |slot| format!("WHEN IS_USED_LOCK({}) THEN {slot} ", name_of(slot));
         let branches: String = (1..SLOTS).rev().map(branch).collect();
@@ -117,10 +118,10 @@ impl MysqlLockSession {
         Ok(())
     }
 
-    /// Whether that connection still writes its number, or the record of its run. A commit that waits for a replica
+    /// Whether that connection is still writing its token, or the record of its run. A commit that waits for a replica
     /// keeps the lock even after its client has gone.
     ///
-    /// Without the right PROCESS, an account sees only its own connections.
+    /// Without the privilege PROCESS, an account sees only its own connections.
     async fn is_counting(&mut self, connection: u64) -> Result<bool, LockError> {
         let statement = format!("{COUNTING} AND id = {connection}");
         match self.runner.query(statement).await {
@@ -148,19 +149,19 @@ impl MysqlLockSession {
     }
 }
 
-/// The name of a lock has at most 64 characters.
+/// The SQL for the name of a slot. It uses a hash of the lock's name, because a name has at most 64 characters.
 fn name_of(slot: u32) -> String {
     format!("CONCAT('fencegate:{slot}:', LEFT(SHA2({{key}}, 256), 40))")
 }
 
-/// Further waiters contend for the last place, in no order.
+/// The number of slots. Further waiters contend for the last slot, in no order.
 const SLOTS: u32 = 32;
 const FREE_PROBES_MAX: u32 = 2;
 /// The first value is 1 if the request was granted, 0 if not, and 2 if this connection had the lock before.
 const PROBE: &str =
     "SELECT IF(IS_USED_LOCK({name}) <=> CONNECTION_ID(), 2, {request}), IS_USED_LOCK({name}), {is_writable}";
 const NOTHING: &str = "0";
-/// It needs the table and the row, and changes nothing.
+/// Tests whether the token can be written. It needs access to the table and the row, and changes nothing.
 pub(super) const TEST_WRITE: &str = "UPDATE fencegate_locks SET epoch = epoch WHERE name = {key}";
 const COUNTING: &str = "SELECT 1 FROM information_schema.processlist WHERE (info LIKE 'INSERT INTO fencegate_locks %' \
     OR info LIKE 'UPDATE fencegate_runs %')";

@@ -1,4 +1,4 @@
-//! What can be wrong with a URL of MySQL or MariaDB.
+//! The errors in the URL of a lock in MySQL or MariaDB, and in the TLS files that it names.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use crate::endpoint::lock_url::LockUrlError;
 use crate::endpoint::options::OptionError;
 use crate::locks::sql::options::{InvalidPortError, UnknownOptionError};
 
-/// No variant shows a password.
+/// Why a URL of MySQL or MariaDB is invalid. No variant shows a password.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MysqlUrlError {
     #[error(transparent)]

@@ -1,5 +1,8 @@
-//! What a URL of MySQL or MariaDB means: that of a driver such as Connector/J, PyMySQL, mysql2 or Prisma.
-//! `~/.my.cnf` and the variables of the `mysql` program complete it.
+//! Turns a lock's MySQL or MariaDB URL into connection settings. It accepts the URLs of drivers such as Connector/J,
+//! PyMySQL, mysql2 and Prisma. `~/.my.cnf` and the variables of the `mysql` program supply missing values.
+//!
+//! A *legacy* URL is one that every version of fencegate accepts. It must keep its server and its certificate checks,
+//! so that two versions never use different locks.
 
 mod error;
 
@@ -15,7 +18,7 @@ use crate::locks::password::{self, OsAccount};
 use crate::locks::sql::LOGIN_MAX;
 use crate::locks::sql::options::{self, KnownOptions, VariableLookup, ignored_setting_warning};
 
-/// It has no `Debug`, because that would show the password.
+/// The settings for connecting to the lock's servers. The type has no `Debug`, because that would show the password.
 pub(super) struct MysqlUrlSettings {
     pub(super) addresses: Vec<MysqlAddress>,
     pub(super) user: Option<String>,
@@ -24,7 +27,7 @@ pub(super) struct MysqlUrlSettings {
     pub(super) tls: DatabaseTls,
     pub(super) login_max: Duration,
     pub(super) is_legacy_url: bool,
-    /// A warning that the lock may be elsewhere than the user thinks.
+    /// A warning that the lock may be on another server than the user thinks.
     pub(super) warning: Option<String>,
 }
 
@@ -34,7 +37,7 @@ pub(super) enum MysqlAddress {
     Socket(String),
 }
 
-/// Where the settings come from.
+/// The inputs from which the settings are built.
 struct MysqlSettingSources<'a> {
     url: &'a LockUrl,
     options: UrlOptions,
@@ -85,7 +88,7 @@ impl MysqlSettingSources<'_> {
         password::in_my_cnf(&self.my_cnf, key)
     }
 
-    /// As for the `mysql` program, the file goes before the variable.
+    /// A value from `~/.my.cnf`, or else from the variable. The `mysql` program has the same order.
     fn in_my_cnf_or_variable(&self, key: &str, variable: &str) -> Option<String> {
         self.in_my_cnf(key).or_else(|| (self.variables)(variable))
     }
@@ -136,7 +139,7 @@ impl MysqlSettingSources<'_> {
     fn warning(&self) -> Option<String> {
         let lacks_port = self.url.written_hosts.iter().any(|host| host.port.is_none())
             && self.options.get("port").or(self.options.get(SOCKET)).is_none();
-        // The `mysql` program takes this name for its socket, but drivers with URLs don't.
+        // The `mysql` program uses its socket for `localhost`, but drivers with URLs use TCP.
         let is_local = self.url.written_hosts.iter().any(|host| host.name == "localhost");
         let port = self.in_my_cnf_or_variable("port", "MYSQL_TCP_PORT");
         if lacks_port
@@ -162,7 +165,7 @@ impl MysqlSettingSources<'_> {
         Ok(self.options.limit("connecttimeout", unit)?.unwrap_or(LOGIN_MAX))
     }
 
-    /// An option for TLS, from the URL or from the file.
+    /// A TLS option from the URL, or else from `~/.my.cnf`. A legacy URL ignores the file.
     fn for_tls(&self, names: &str, key: &str) -> Option<String> {
         let filed = || self.in_my_cnf(key).filter(|_| !self.is_legacy_url);
         self.options.get(names).map(str::to_owned).or_else(filed)
@@ -174,7 +177,7 @@ impl MysqlSettingSources<'_> {
         let (authorities, pair) = match (file("sslcert", "ssl-cert"), file("sslkey", "ssl-key")) {
             (Some(certificate), Some(key)) => (authorities, Some((certificate, key))),
             (None, None) => (authorities, None),
-            // Prisma's name for the authority.
+            // Prisma names the CA's file `sslcert`.
             (certificate @ Some(_), None) if authorities.is_none() => (certificate, None),
             _ => return Err(MysqlUrlError::HalfPair),
         };
@@ -212,7 +215,7 @@ impl MysqlSettingSources<'_> {
             None if is("usessl", false)? || is("ssldisabled", true)? => {
                 return Ok(Some(DatabaseTlsMode::Disable));
             }
-            // MariaDB's driver checks all by default, and MySQL's nothing.
+            // MariaDB's driver verifies the certificate and the name by default. MySQL's driver verifies nothing.
             None if is("usessl", true)? && self.url.scheme == "jdbc:mariadb" => {
                 Some(DatabaseTlsMode::VerifyFull)
             }
@@ -238,7 +241,7 @@ impl MysqlSettingSources<'_> {
 }
 
 fn mode_of(word: &str) -> Result<DatabaseTlsMode, MysqlUrlError> {
-    // mysql2 takes JSON.
+    // The driver mysql2 takes a JSON object here.
     let as_flag = match &*word.replace([' ', '"'], "") {
         "{rejectUnauthorized:false}" => return Ok(DatabaseTlsMode::Require),
         "{rejectUnauthorized:true}" | "{}" => Some(true),
@@ -252,14 +255,14 @@ fn mode_of(word: &str) -> Result<DatabaseTlsMode, MysqlUrlError> {
         }
     });
     let mode = mode.or_else(|| DatabaseTlsMode::read(word));
-    // The JSON may have a key in it.
+    // The JSON is not shown, because it may contain a private key.
     let shown = if word.starts_with('{') { "{…}" } else { word };
     mode.ok_or_else(|| MysqlUrlError::UnknownMode {
         shown: shown.to_owned(),
     })
 }
 
-/// The options that every version knows.
+/// The options that a legacy URL may have. Every version knows them.
 pub(super) const LEGACY_OPTIONS: [&str; 2] = ["ssl-mode", "ssl-ca"];
 const SOCKET: &str = "socket unixsocket socketpath localsocket";
 const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
@@ -270,8 +273,8 @@ const KNOWN: KnownOptions = KnownOptions {
         connecttimeout ssl tls sslmode sslca sslrootcert serversslcert sslcert sslkey sslaccept usessl requiressl \
         ssldisabled sslverifycert sslverifyidentity sslcheckhostname sslverifyservercert verifyservercertificate \
         trustservercertificate",
-    // Pools, caches and the formats of values; time limits, for which the ttl stands; what each session sets for
-    // itself. The lock's name is always sent in UTF-8, so that a character set can't make it another lock.
+    // These are ignored: options for pools, caches and value formats; timeouts, which the ttl replaces; and settings that
+    // each session makes itself. The lock's name is always sent in UTF-8, so a character set can't make it another lock.
     ignored: "pool* maxpool* minpool* connectionlimit maxconnectionlifetime maxidleconnectionlifetime \
         waitforconnections queuelimit cache* prepstmt* statementcache* useserverprepstmts uselocalsessionstate \
         rewritebatchedstatements elidesetautocommits maintaintimestats usecursorfetch defaultfetchsize \

@@ -1,4 +1,4 @@
-//! Tests of which server and checks a URL stands for.
+//! Tests which server and which TLS checks result from a MySQL URL and the environment variables.
 
 use super::{MysqlAddress, MysqlUrlError, MysqlUrlSettings, SERVICE};
 use crate::endpoint::lock_url::LockUrl;

@@ -1,12 +1,12 @@
-//! Takes an advisory lock, and waits for it between statements.
+//! Waits for an advisory lock in PostgreSQL, in fair order, by polling.
 //!
 //! A statement that waits in `pg_advisory_lock` keeps a snapshot. The holder's `CREATE INDEX CONCURRENTLY` would
-//! wait for that snapshot for ever, and `VACUUM` could remove no rows. So a waiter asks again and again.
+//! wait for that snapshot for ever, and `VACUUM` could remove no rows. So a waiter polls with short statements.
 //!
 //! Waiters keep their order with *tickets*. A ticket is an advisory lock with two keys: a hash of the lock's key,
-//! and a random number. A waiter asks for the lock only when the tickets that it found at its arrival are gone.
+//! and a random number. A waiter tries the lock only when the tickets that it found at its arrival are gone.
 //! Tickets decide only the order. The lock alone excludes other holders. A lock that stays free goes to any
-//! waiter, because the one ahead may be paused.
+//! waiter, because the waiter ahead may be paused.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::locks::hedging::within;
 use crate::locks::sql::{NO_POOLER, TRY_MAX};
 use crate::locks::wait_reason::{AcquireProgress, WaitReason};
 
-/// False if the lock is busy and `wait` is false.
+/// Acquires the advisory lock `key`. Returns false if the lock is busy and `wait` is false.
 pub(super) async fn acquire(
     client: &Client,
     key: i64,
@@ -62,12 +62,12 @@ pub(super) async fn is_held(client: &Client, key: i64) -> Result<bool, LockError
 struct PostgresWaiter<'a> {
     client: &'a Client,
     key: i64,
-    /// The server's process that has the ticket.
+    /// The id of the server process that holds the ticket.
     pid: i32,
     ticket: (i32, i32),
-    /// The second keys of the earlier tickets.
+    /// The second keys of the earlier waiters' tickets.
     ahead: Vec<i32>,
-    /// How often in a row the lock was free while the queue stood still.
+    /// How many probes in a row have found the lock free while the queue didn't move.
     free_probes: u32,
 }
 
@@ -92,7 +92,7 @@ impl PostgresWaiter<'_> {
         Ok(())
     }
 
-    /// Finds out whether a holder is in the way, or only other waiters.
+    /// Records whether a holder or only other waiters are in the way. Skips those waiters if the lock stays free.
     async fn probe(&mut self, progress: &AcquireProgress) -> Result<(), LockError> {
         if is_held(self.client, self.key).await? {
             progress.record(WaitReason::Holder);
@@ -107,7 +107,7 @@ impl PostgresWaiter<'_> {
         Ok(())
     }
 
-    /// Whether the session has the lock now.
+    /// Tries the lock if no earlier ticket is left. Returns whether the session holds the lock now.
     async fn try_lock(&mut self) -> Result<bool, LockError> {
         let values: [TypedParameter<'_>; 4] = [
             (&self.key, Type::INT8),
@@ -127,12 +127,12 @@ impl PostgresWaiter<'_> {
         Ok(response.get("is_taken"))
     }
 
-    /// A lock that other programs share, or hand from one to the next, may never be free. Only then does the
-    /// waiter join the server's own queue. It leaves before a holder that waits for its snapshot would see a
-    /// deadlock. If it has got the lock, the next question takes it a second time.
+    /// Waits briefly in the server's own queue, but only if other programs share the lock or wait there. Such a lock may
+    /// never be free at a poll. The waiter leaves before a holder that waits for its snapshot would detect a deadlock.
+    /// If the waiter gets the lock here, the next poll acquires it a second time.
     async fn join_server_queue(&self) {
         let PostgresWaiter { key, pid, .. } = self;
-        // The block catches the timeout, which would fill the server's log.
+        // The block catches the timeout, whose errors would fill the server's log.
         let block = format!(
             "DO $$ BEGIN
                 IF pg_backend_pid() = {pid} AND EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory'
@@ -146,7 +146,7 @@ impl PostgresWaiter<'_> {
                 END IF;
             EXCEPTION WHEN lock_not_available THEN END $$"
         );
-        // The role may lack the right to PL/pgSQL. The next question notices a broken connection.
+        // Errors are ignored: the role may not be allowed PL/pgSQL, and the next poll notices a broken connection.
         let _best_effort = self.client.batch_execute(&block).await;
     }
 }
@@ -159,8 +159,8 @@ const IS_HELD: &str = "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'adv
     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
     AND objsubid = 1 AND (classid::bigint << 32 | objid::bigint) = $1)";
 
-/// Takes the lock `$1` if nobody waits for it, or else the ticket `$2`. A client without a ticket takes any
-/// free lock. One statement, so that no pooler can split it.
+/// Acquires the lock `$1` if no ticket exists, or else the ticket `$2`. A client that doesn't wait has no ticket, and
+/// acquires any free lock. This is one statement, so that no pooler can split it.
 const ARRIVE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE locktype = 'advisory'
         AND database = (SELECT oid FROM pg_database WHERE datname = current_database())),
     before AS MATERIALIZED (SELECT queue, EXISTS (SELECT FROM locks WHERE pid = pg_backend_pid()) AS held,
@@ -170,8 +170,9 @@ const ARRIVE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE l
     SELECT queue, ahead, pg_backend_pid() AS pid, CASE WHEN held THEN 'shared'
         WHEN CASE WHEN ahead = '{}' OR $2 IS NULL THEN pg_try_advisory_lock($1) END THEN 'taken'
         WHEN pg_try_advisory_lock(queue, $2) THEN 'queued' ELSE 'busy' END AS outcome FROM before";
-/// It doesn't read `pg_locks`, which stops all locking in the server for a moment. Another session gives no row:
-/// it could be the holder's, which would get the lock again.
+/// Lists the earlier tickets that remain, and tries the lock if there is none. It avoids `pg_locks`, which stops all
+/// locking in the server for a moment. In another session it returns no row, because that session could be the
+/// holder's and would get the lock again.
 const TRY_LOCK: &str = "WITH before AS MATERIALIZED (SELECT ARRAY (SELECT ticket FROM unnest($3) AS ticket
         WHERE NOT pg_try_advisory_xact_lock_shared($2, ticket)) AS ahead WHERE pg_backend_pid() = $4)
     SELECT ahead, CASE WHEN ahead = '{}' THEN pg_try_advisory_lock($1) ELSE false END AS is_taken FROM before";

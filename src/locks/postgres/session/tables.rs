@@ -1,5 +1,7 @@
-//! Finds and makes the table `fencegate_locks`, and runs the shared statements in its schema. Nothing here changes a
-//! setting of the session, which a pooler would pass on to other clients.
+//! Finds or creates the table `fencegate_locks` in PostgreSQL, which has the last token of each lock. Also runs the
+//! statements that PostgreSQL and MySQL share (`src/locks/sql/statements.rs`) in that table's schema.
+//!
+//! No setting of the session is changed here, because a pooler would pass it on to other clients.
 
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Error, SimpleQueryMessage};
@@ -12,7 +14,7 @@ use crate::locks::sql::statements::{StatementAccess, StatementError, StatementOu
 use crate::locks::sql::{SqlLockSession as _, grant_hint};
 
 impl PostgresLockSession {
-    /// The schema comes last, because its name may have any text.
+    /// Fills in the placeholders of a statement. The schema comes last, because its name could look like a placeholder.
     pub(super) fn fill_placeholders(&self, statement: &str, lock: &str) -> String {
         let key = match lock.parse::<i64>() {
             Ok(key) => format!("'{key}'::bigint"),
@@ -35,7 +37,7 @@ impl PostgresLockSession {
             .replace("{schema}", &prefix.unwrap_or_default())
     }
 
-    /// One message is one transaction. So a client that is paused keeps no row locked.
+    /// Sends the statement as one message, which is one transaction. So a paused client keeps no row locked.
     pub(super) async fn transact(
         &self,
         statement: &str,
@@ -65,8 +67,8 @@ impl PostgresLockSession {
         Ok(response)
     }
 
-    /// The table belongs in the role's own search path, where holders with any URL find it. The application's
-    /// schema is only for a role that may not make it there.
+    /// Finds or creates the table. It belongs in the role's own search path, where holders with any URL find it. The
+    /// application's schema is used only if the role may not create the table there.
     pub(super) async fn provide_table(&mut self) -> Result<(), LockError> {
         if self.host.schema.is_some() && self.find_table().await? {
             return Ok(());
@@ -88,7 +90,8 @@ impl PostgresLockSession {
         )))
     }
 
-    /// Leases in two schemas would not exclude each other. So this also counts tables that the user can't read.
+    /// Selects the only `fencegate_locks`, and fails if there are several: leases in two schemas would not exclude each
+    /// other. Tables that the user can't read count too.
     pub(super) async fn choose_only_table(&mut self) -> Result<(), LockError> {
         let mut schemas = self.all_schemas().await?;
         if schemas.is_empty() {
@@ -113,7 +116,7 @@ impl PostgresLockSession {
         Ok(self.schema.is_some())
     }
 
-    /// The tables of the shared statements are beside `fencegate_locks`.
+    /// Runs a shared statement in the schema of `fencegate_locks`, where the other tables are too.
     pub(super) async fn run_beside_table(
         &mut self,
         statement: &str,
@@ -135,7 +138,7 @@ impl PostgresLockSession {
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
-    /// It is no error if the user may not do that.
+    /// Tries to create the table. A missing privilege is no error here.
     async fn make_table(&self, prefix: &str) -> Result<(), Error> {
         let statement = CREATE_LOCKS.replace("{locks}", &format!("{prefix}fencegate_locks"));
         match self.transact(&statement, StatementAccess::Write).await {
@@ -158,7 +161,7 @@ impl From<Error> for StatementError {
     }
 }
 
-/// In hex digits, a text needs no escapes.
+/// A text as an SQL expression. It is written in hex digits, so it needs no escaping.
 pub(super) fn literal(text: &str) -> String {
     format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex(text.as_bytes()))
 }
@@ -184,12 +187,12 @@ const OCCUPANT: &str =
     "(SELECT min(pid) FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1
     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
     AND (classid::bigint << 32 | objid::bigint) = {key})";
-/// These replace the settings of the server, the database and the role.
+/// The settings of each writing transaction. They override those of the server, the database and the role.
 const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL lock_timeout = '1s'; \
     SET LOCAL statement_timeout = 0";
 
 const CREATE_LOCKS: &str = "CREATE TABLE IF NOT EXISTS {locks} (lock bigint PRIMARY KEY, epoch bigint NOT NULL, pid integer NOT NULL)";
-/// Another holder has made the table at the same moment, or the user may not make it there.
+/// The errors that say that another holder has just created the table, or that the user may not create it there.
 const NOT_MADE: [SqlState; 5] = [
     SqlState::UNIQUE_VIOLATION,
     SqlState::DUPLICATE_TABLE,

@@ -1,4 +1,4 @@
-//! What can be wrong with a URL of PostgreSQL.
+//! The errors in the URL of a lock in PostgreSQL, and in the service file and the variables that complete it.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use crate::endpoint::options::OptionError;
 use crate::locks::sql::options::{InvalidPortError, UnknownOptionError};
 use crate::net::as_libpq::TlsOptionError;
 
-/// No variant shows a password.
+/// Why a URL of PostgreSQL is invalid. No variant shows a password.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PostgresUrlError {
     #[error(transparent)]

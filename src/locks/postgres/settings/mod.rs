@@ -1,5 +1,8 @@
-//! What a URL of PostgreSQL means: that of libpq, or of a driver such as pgjdbc, psycopg, pgx or Prisma. A
-//! service file and libpq's variables complete it.
+//! Turns a lock's PostgreSQL URL into connection settings. It accepts the URLs of libpq and of drivers such as pgjdbc,
+//! psycopg, pgx and Prisma. A service file and libpq's environment variables supply missing values.
+//!
+//! Two versions of `hold` must never use different locks for one URL. So variables can't change the address of a *fixed*
+//! URL, which has both a host and the lock's name. A *legacy* URL, which every version accepts, also keeps its TLS checks.
 
 mod error;
 mod option_names;
@@ -21,27 +24,27 @@ use crate::locks::password::{self, OsAccount};
 use crate::locks::sql::LOGIN_MAX;
 use crate::locks::sql::options::{self, VariableLookup, ignored_setting_warning};
 
-/// It has no `Debug`, because that would show the passwords.
+/// The settings for connecting to the lock's servers. The type has no `Debug`, because that would show the passwords.
 pub(super) struct PostgresUrlSettings {
     pub(super) servers: Vec<PostgresAddress>,
     pub(super) user: String,
     pub(super) database: String,
     pub(super) application: String,
-    /// The user's options for the server, without a search path.
+    /// The user's startup options for the server, without a search path.
     pub(super) options: String,
     /// The application's schema.
     pub(super) schema: Option<String>,
     pub(super) tls: DatabaseTls,
-    /// TLS begins without a question.
+    /// `sslnegotiation=direct`: the handshake begins without an `SSLRequest`.
     pub(super) is_direct: bool,
     pub(super) binding: ChannelBinding,
     pub(super) login_max: Duration,
     pub(super) is_legacy_url: bool,
 }
 
-/// One host.
+/// The address of one server, and the password for it.
 pub(super) struct PostgresAddress {
-    /// What a certificate and `.pgpass` call it.
+    /// The host's name, as a certificate and `.pgpass` have it.
     pub(super) name: String,
     /// `HOST:PORT`, or the path of a socket.
     pub(super) address: String,
@@ -49,7 +52,7 @@ pub(super) struct PostgresAddress {
     pub(super) password: Option<String>,
 }
 
-/// Where the settings come from.
+/// The inputs from which the settings are built.
 struct PostgresSettingSources<'a> {
     url: &'a LockUrl,
     options: UrlOptions,
@@ -96,7 +99,7 @@ impl PostgresUrlSettings {
 }
 
 impl<'a> PostgresSettingSources<'a> {
-    /// As in libpq, an option goes before the rest of the URL, then comes the service file, then a variable.
+    /// Collects the options in libpq's order of precedence: the query, the rest of the URL, the service file, the variables.
     fn gather(
         url: &'a LockUrl,
         variables: VariableLookup<'a>,
@@ -106,7 +109,7 @@ impl<'a> PostgresSettingSources<'a> {
         let mut options = KNOWN
             .read(&url.options)
             .map_err(PostgresUrlError::UnknownOption)?;
-        // pg8000 names the socket itself.
+        // The driver pg8000 names the socket's file, and not its folder.
         if let Some(socket) = options.get("unixsock").map(str::to_owned) {
             let (folder, port) = socket
                 .rsplit_once("/.s.PGSQL.")
@@ -154,7 +157,7 @@ impl<'a> PostgresSettingSources<'a> {
         let own = || Some(OsAccount::own()?.name);
         let user = match self.options.get("user") {
             Some(user) => Some(user.to_owned()),
-            // Without a database in the URL, the user's name says where the lock is.
+            // The user's name is also the default database, so it can decide where the lock is.
             None if self.is_fixed => said.or_else(own),
             None => own().or(said),
         };
@@ -258,7 +261,7 @@ impl<'a> PostgresSettingSources<'a> {
 }
 
 impl PostgresAddress {
-    /// Host, address and port may be empty.
+    /// Builds the address from libpq's `host`, `hostaddr` and `port`. Each of them may be empty.
     fn new(
         host: &str,
         address: &str,
@@ -358,8 +361,8 @@ fn in_service_file(service: &str, variables: VariableLookup<'_>) -> Result<UrlOp
     })
 }
 
-/// Takes the search path out of the options for the server. It would move the table of the numbers, and
-/// holders with other options would count in another table.
+/// Splits the search path off the startup options. It would change which `fencegate_locks` is used, so holders with
+/// other options would get their tokens from another table.
 fn without_search_path(options: &str) -> (String, Option<String>) {
     let options = options
         .replace("-c+", "-c ")
@@ -392,7 +395,7 @@ fn first_schema(search_path: &str) -> Option<String> {
     Some(quoted.map_or_else(|| first.to_ascii_lowercase(), str::to_owned))
 }
 
-/// The options that every version knows.
+/// The options that a legacy URL may have. Every version knows them.
 pub(super) const LEGACY_OPTIONS: [&str; 2] = ["sslmode", "sslrootcert"];
 const SOCKET_FOLDERS: [&str; 3] = ["/var/run/postgresql", "/run/postgresql", "/tmp"];
 

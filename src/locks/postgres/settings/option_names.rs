@@ -1,9 +1,13 @@
-//! The options of PostgreSQL's drivers by their plain names, and libpq's variables.
+//! Tables of the options that a lock's PostgreSQL URL may have, and of libpq's variables that supply their defaults.
+//! The names are normalized: lower case, without `-` and `_`.
+//!
+//! Some variables don't apply to a *legacy* URL, which every version of fencegate accepts. Others don't apply to a
+//! *fixed* URL, which has both a host and the lock's name.
 
 use super::error::UnsupportedOptionError;
 use crate::locks::sql::options::KnownOptions;
 
-/// Options, and the variables that complete them.
+/// Options, each with the variable that supplies its default for every URL.
 pub(super) const ALWAYS: [(&str, &str); 7] = [
     ("user", "PGUSER"),
     ("password", "PGPASSWORD"),
@@ -33,7 +37,7 @@ pub(super) const UNLESS_FIXED: [(&str, &str); 4] = [
     ("dbname", "PGDATABASE"),
 ];
 
-/// Options, the values that they may have, and the error for other values.
+/// Restricted options: the name, the allowed values, and the error for any other value.
 pub(super) const ALLOWED_VALUES: [(&str, &str, UnsupportedOptionError); 12] = [
     (
         "targetsessionattrs",
@@ -83,8 +87,8 @@ pub(super) const KNOWN: KnownOptions = KnownOptions {
         connecttimeout logintimeout schema currentschema searchpath ssl sslmode sslrootcert sslcert sslkey \
         sslaccept sslfactory sslnegotiation sslminprotocolversion sslcrl sslcrldir channelbinding gssencmode \
         requireauth requirepeer targetsessionattrs targetservertype pgbouncer unixsock",
-    // Pools, caches and the formats of values; time limits and keepalives, for which the ttl stands; the order
-    // of the hosts, since all are asked.
+    // These are ignored: options for pools, caches and value formats; timeouts and keepalives, which the ttl replaces;
+    // and the order of the hosts, since all hosts are tried at once.
     ignored: "pool* maxpool* minpool* connectionlimit maxconnectionlifetime maxidleconnectionlifetime \
         prepare* statementcache* descriptioncache* defaultqueryexecmode preferquerymode prefersimpleprotocol \
         binary* stringtype rewritebatchedinserts defaultrowfetchsize autosave cleanupsavepoints \

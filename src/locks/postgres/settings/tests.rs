@@ -1,4 +1,4 @@
-//! Tests of which server, database and checks a URL stands for.
+//! Tests which server, database and TLS checks result from a PostgreSQL URL and the environment variables.
 
 use super::{PostgresUrlError, PostgresUrlSettings, SERVICE, without_search_path};
 use crate::endpoint::lock_url::LockUrl;

@@ -1,4 +1,6 @@
-//! The options for TLS in a URL of PostgreSQL.
+//! Derives the TLS settings of a lock in PostgreSQL: the mode, the CA, the client's certificate, and channel binding.
+//! They come from the URL's options, libpq's variables, and the files in `~/.postgresql`. A *legacy* URL is one that
+//! every version of fencegate accepts, and it keeps the checks that it has always had.
 
 use std::path::PathBuf;
 
@@ -62,7 +64,8 @@ impl PostgresSettingSources<'_> {
         mode.map(Some).ok_or(unknown)
     }
 
-    /// The client's certificate and key. Files that the URL doesn't name may be meant for other programs.
+    /// The client's certificate and key. Unusable files that the URL doesn't name cause only a warning, because they may
+    /// be meant for other programs.
     fn pair(&self, warnings: &mut Vec<String>) -> Result<Option<(PathBuf, PathBuf)>, PostgresUrlError> {
         let file = |option, usual| {
             self.options
@@ -106,7 +109,7 @@ impl PostgresSettingSources<'_> {
 
     pub(super) fn binding(&self) -> Result<ChannelBinding, PostgresUrlError> {
         match self.options.get("channelbinding") {
-            // Binding fails behind a proxy that ends TLS, and these URLs work there.
+            // Channel binding fails behind a proxy that terminates TLS, and legacy URLs must keep working there.
             None if self.is_legacy_url => Ok(ChannelBinding::Disable),
             Some("disable") => Ok(ChannelBinding::Disable),
             None | Some("prefer") => Ok(ChannelBinding::Prefer),

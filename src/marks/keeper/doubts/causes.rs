@@ -1,4 +1,7 @@
-//! Why writes are in doubt although no answer is lost. It is only for people: no decision depends on it.
+//! Remembers why a write is *in doubt* (may still take effect) although its response was not lost. The store may go on
+//! working after it has answered, or after it has closed a TCP session.
+//!
+//! New holders wait for such a write, and these causes explain the wait to operators. No decision depends on them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,18 +13,18 @@ use super::RaiseBlocker;
 use crate::decide::fence::ResourceKey;
 use crate::observe::paced;
 
-/// The latest cause of each resource, and the end of its doubt.
+/// For each resource, the cause of its latest such doubt, and when that doubt ends.
 #[derive(Debug, Default)]
 pub(crate) struct DoubtCauses(Mutex<HashMap<ResourceKey, (DoubtCause, Instant)>>);
 
 #[derive(Clone, Debug)]
 enum DoubtCause {
-    /// The write has its answer, and this says why its work may go on.
+    /// The write has got its response. The text says why its work may go on.
     Running(Arc<str>),
     Closed(ClosedSession),
 }
 
-/// Why a session of plain TCP is in doubt although the store has closed it in order.
+/// Why a session of plain TCP is in doubt although the store has closed it in an orderly way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum ClosedSession {
     #[error(
@@ -45,7 +48,7 @@ impl DoubtCauses {
         })
     }
 
-    /// Tells operators why a write on these resources is in doubt for `settle_after`.
+    /// Records and logs why an answered write on these resources is in doubt for `settle_after`.
     pub(crate) fn report_running(
         &self,
         listener: &str,
@@ -62,7 +65,7 @@ impl DoubtCauses {
         self.record(resources, settle_after, &DoubtCause::Running(Arc::clone(why)));
     }
 
-    /// The same for a closed session, without a line in the log.
+    /// Records why a closed session on these resources is in doubt for `settle_after`. It writes no line to the log.
     pub(crate) fn report_closed(
         &self,
         resources: impl Iterator<Item = ResourceKey>,

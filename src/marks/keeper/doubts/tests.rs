@@ -1,4 +1,4 @@
-//! What a change waits for after a lost answer or a crash, and what ends that wait.
+//! Tests of what a change of a mark waits for after a lost response or a crash, and of what ends that wait.
 
 use std::cell::RefCell;
 
@@ -23,7 +23,7 @@ fn key(number: u64) -> ResourceKey {
     ResourceKey::from(Hash128 { h1: number, h2: 0 })
 }
 
-/// Loses a session with one write to this fence.
+/// Adds a lost session that has one write in doubt at this fence.
 fn lose(doubts: &DoubtTracker, key: ResourceKey, until: Instant) -> Arc<OrphanedSession> {
     let session = StoreSession {
         upstream: "db".into(),

@@ -1,4 +1,7 @@
-//! Wakes a flight's task when a newer holder comes.
+//! Wakes the task of a *flight* (an admitted request) when a higher token shuts one of its fences.
+//!
+//! A flight that is still sending then learns at once that it is *cut*: it may not send its last byte. A flight that
+//! has *committed*, and so may have sent that byte, learns that a raise is waiting for it.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -19,13 +22,13 @@ pub struct FlightWatch<'k> {
 }
 
 impl<'k> FlightWatch<'k> {
-    /// The same registration, which doesn't count as a flight.
+    /// Turns this into the registration of a session, which doesn't count as a flight.
     pub(in crate::marks::keeper) fn uncounted(mut self) -> FlightWatch<'k> {
         self.kind = WaiterKind::Session;
         self
     }
 
-    /// The same registration for a flight that has committed early, and that the end of a stop can still cut.
+    /// Turns this into the registration of a flight that has committed early, and that the end of a stop can still cut.
     pub(crate) fn of_exposed(mut self) -> FlightWatch<'k> {
         self.kind = WaiterKind::Exposed;
         self
@@ -50,8 +53,8 @@ impl<'k> FlightWatch<'k> {
     pub fn poll_shut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         for (fence_ref, waiter) in &mut self.registrations {
             let fence = &fence_ref.fence;
-            // Under the lock under which a raise shuts the door and takes the wakers, so that no raise is
-            // missed.
+            // Check while holding the fence's lock. A raise shuts the fence and takes the wakers under the same lock,
+            // so it can't happen between the check and the registration.
             let mut slot = fence.active();
             let is_late = matches!(self.kind, WaiterKind::Uncommitted | WaiterKind::Exposed)
                 && self.keeper.is_some_and(|keeper| keeper.work.is_sealed());

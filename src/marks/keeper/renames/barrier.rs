@@ -1,4 +1,9 @@
-//! One fence with unsettled writes, and the name that their resource has after a reload.
+//! One *rename barrier*. A reload of the configuration can rename a resource while writes under its old name are still
+//! unsettled. The barrier connects the old name's fence to the new name, so that a higher token under the new name
+//! waits for these writes.
+//!
+//! A thread polls the barrier with [`RenameBarrier::poll`] until the writes have settled. If a new holder has to wait for long,
+//! the barrier interrupts the old requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +21,7 @@ use crate::marks::keeper::{Fence, Keeper};
 #[derive(Clone)]
 pub(super) enum NewName {
     Exactly(Arc<str>),
-    /// Any of these. The old name is left out, because its own fence waits for the writes.
+    /// Any name of this pattern, except the old name. The old name's own fence waits for the writes already.
     Among(NamePattern, Option<Arc<str>>),
 }
 
@@ -24,12 +29,13 @@ pub(super) struct RenameBarrier<'k> {
     keeper: &'k Arc<Keeper>,
     old: Fence<'k>,
     new_name: NewName,
-    /// While it is pinned, the gate stays a user of the resource, so raises at other gates wait too.
+    /// The new name's fence. While it is pinned, the gate stays joined to it, so raises at other gates wait too.
     new: Option<Fence<'k>>,
     format: TokenFormat,
     /// The lowest token with which a write can still land under the old name.
     token: Option<Token>,
-    /// A request that a raise has just woken is registered nowhere, so it takes two looks to see that none is left.
+    /// Whether the last poll has seen requests. A request that a raise has just woken is registered nowhere, so it takes
+    /// two polls to be sure that none is left.
     had_requests: bool,
     interrupt_at: Option<Instant>,
 }
@@ -74,7 +80,7 @@ impl<'k> RenameBarrier<'k> {
         }
     }
 
-    /// False if the writes have settled. `blocked` are the resources whose raises wait for some link.
+    /// Checks the old fence, and returns false if its writes have settled. `blocked` are the resources whose raises wait.
     pub(super) fn poll(&mut self, has_old_work: bool, blocked: &BTreeSet<Arc<str>>) -> bool {
         let slot = self.old.active();
         let (fast_path, active) = (&self.old.door, slot.as_deref());
@@ -93,7 +99,7 @@ impl<'k> RenameBarrier<'k> {
         std::mem::replace(&mut self.had_requests, has_requests) || has_requests || has_doubts
     }
 
-    /// The requests that have to wait: those of this name, above this token.
+    /// The name that the barrier blocks, and the highest token that need not wait there.
     pub(super) fn blocked_name(&self) -> (NewName, Option<Token>) {
         (self.new_name.clone(), self.token)
     }
@@ -120,7 +126,7 @@ impl<'k> RenameBarrier<'k> {
         }
     }
 
-    /// Cuts the requests as a raise would. A client that tries again is compared under the new name.
+    /// Cuts the old requests as a raise would, once the delay is over. A client that retries is compared under the new name.
     fn interrupt_if_due(&mut self) {
         let now = Instant::now();
         if now < *self.interrupt_at.get_or_insert(now + INTERRUPT_AFTER) {

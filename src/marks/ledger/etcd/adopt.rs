@@ -1,4 +1,7 @@
-//! What operators do with a prefix: look at it without owning it, and adopt it after its history was lost.
+//! What the `fencegate store` commands do with a key prefix in etcd, without becoming its owner: read it, or adopt it.
+//!
+//! Gates refuse a prefix that was restored from an older copy, because marks may be missing. By *adopting* the
+//! prefix, an operator accepts the marks as they are.
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use tokio::runtime::Runtime;
@@ -14,7 +17,7 @@ use crate::base::clock::wall_ms;
 use crate::decide::owner::settled_in;
 use crate::marks::ledger::{AuditEntry, Floors, MetadataEntries, NamedMarks, RunMarker};
 
-/// A prefix at one revision, read without owning it.
+/// Reads a prefix at one fixed revision, without owning it.
 pub struct PrefixReader {
     runtime: Runtime,
     cluster: EtcdCluster,
@@ -25,13 +28,13 @@ pub struct PrefixReader {
 /// What a prefix holds, except the marks and the audit trail.
 #[derive(Clone, Debug)]
 pub struct PrefixSummary {
-    /// The owner's name for people.
+    /// The owner's display name.
     pub owner: Option<String>,
-    /// How the last run has ended; not clean while one runs. `None` if the prefix was never used.
+    /// How the last run has ended. It is not clean while a gate runs, and `None` if the prefix was never used.
     pub found: Option<RunMarker>,
     /// The id of the cluster that answered.
     pub cluster: String,
-    /// The id of the cluster that the prefix was made or adopted in.
+    /// The id of the cluster in which the prefix was created or adopted.
     pub made_in: Option<String>,
     /// etcd's revision.
     pub revision: i64,
@@ -42,14 +45,14 @@ pub struct PrefixSummary {
 pub struct AdoptionResult {
     /// The cluster that the prefix belongs to from now on.
     pub cluster: String,
-    /// The cluster that it belonged to before, if any.
+    /// The cluster that the prefix belonged to before, if any.
     pub from: Option<String>,
     /// etcd's revision after the adoption.
     pub revision: i64,
 }
 
 impl PrefixReader {
-    /// Reads what the prefix holds now. All later reads are of the same revision.
+    /// Reads the present state of the prefix. All later reads use the same revision.
     ///
     /// # Errors
     /// [`EtcdOpenError`] if etcd doesn't answer, or holds a value that can't be read.
@@ -77,7 +80,7 @@ impl PrefixReader {
         self.are_all_active
     }
 
-    /// What [`PrefixReader::open`] has read.
+    /// The state of the prefix that [`PrefixReader::open`] has read.
     #[must_use]
     pub fn view(&self) -> &PrefixSummary {
         &self.view
@@ -96,7 +99,7 @@ impl PrefixReader {
             .map_err(EtcdOpenError::from)
     }
 
-    /// The memos.
+    /// The entries of the metadata lists.
     pub(crate) fn metadata_entries(&self) -> Result<MetadataEntries, EtcdOpenError> {
         self.runtime
             .block_on(metadata::all(&self.cluster, self.view.revision))
@@ -130,9 +133,9 @@ impl From<EtcdReadError> for EtcdOpenError {
     }
 }
 
-/// Adopts the prefix: an operator says that its marks count, although they may be older than what was
-/// acknowledged. From now on the prefix belongs to the cluster that answers, and instances that wait for the
-/// adoption go on. The next owner waits as after an unclean stop.
+/// Adopts the prefix: an operator accepts its marks, although they may be older than the acknowledged ones.
+/// From now on the prefix belongs to the cluster that answers, and gates that wait for the adoption go on.
+/// The next owner waits as after an unclean stop.
 ///
 /// # Errors
 /// [`EtcdOpenError`]: the prefix has an owner, it was never used, or etcd doesn't answer.
@@ -157,11 +160,12 @@ pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<Ado
         let now = wall_ms();
         let before = prefix_state.identity.as_ref().map(|identity| identity.value.clone());
         let from = before.as_ref().map(|identity| identity.cluster.clone());
-        // Running gates know an adoption by its `earlier`, so a prefix without an identity gets one first.
+        // Running gates recognize an adoption by its `earlier` list, so a prefix without an identity gets one first.
         let before = before.unwrap_or_else(|| IdentityValue::new(prefix_state.origin.cluster, now));
         let adopted = before.adopted(prefix_state.origin.cluster, now);
         let unclean = settled_in(found.unwrap_or_default().settle_after.max(settle_after));
-        // The copy doesn't show what the last owner of the lost history has said, so its lease counts.
+        // The copy doesn't show whether the last owner of the lost history has stopped. So the next owner must
+        // wait for a whole lease.
         let owner_ttl = marker.value.owner_ttl().unwrap_or_default();
         let owner_ttl = owner_ttl.max(cluster.settings.owner_ttl);
         let unclean = MarkerValue::new(unclean, owner_ttl, &adopted.adoption, now);
@@ -172,8 +176,8 @@ pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<Ado
             TxnOp::put(record.clone(), values::write_adoption(reason, by, now), None),
         ];
         if prefix_state.are_all_active() {
-            // The uses of the copy say nothing about the lost history. The next gate takes the prefix for one whose
-            // single owner has crashed.
+            // The usage records of the copy say nothing about the lost history. The next gate treats the prefix
+            // as if a single owner had crashed.
             writes.extend(all::delete_group_keys(keys));
         }
         let transaction = Txn::new()
@@ -186,8 +190,8 @@ pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<Ado
             .and_then(writes)
             .or_else([TxnOp::get(keys.identity(), None)]);
         let response = cluster.transact(&transaction).await?;
-        // A transaction without an answer was sent again. If the first one has taken effect, the identity is
-        // this adoption's own.
+        // A transaction without a response is sent again, and then refused if the first attempt took effect.
+        // In that case etcd already has the identity of this adoption.
         let identity = keys_read(&response).next().flatten();
         let identity = identity.and_then(|kv| values::read_identity(kv.value()).ok());
         if !response.succeeded() && identity.as_ref() != Some(&adopted) {
@@ -202,7 +206,8 @@ pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<Ado
     })
 }
 
-/// What is below the prefix, and how its latest runs have ended. Gates that are all active count as its owner.
+/// Reads the state of the prefix, and how its latest runs have ended. With `store.active: all`, the running gates
+/// together count as the owner.
 async fn read_in_either_mode(
     cluster: &EtcdCluster,
 ) -> Result<(PrefixState, Option<RunMarker>), EtcdOpenError> {

@@ -1,9 +1,8 @@
-//! The members of etcd, each with a client of its own. A request goes to one member after the other, until
-//! one answers in time.
+//! The ledger's client for an etcd cluster. A request goes to one member after the other, until one answers in time.
+//! The `etcd-client` crate could balance the requests itself, but then a member that hangs would keep its share.
 //!
-//! The etcd client could balance the requests itself, but then a member that hangs would keep its share of
-//! them. Answers from another history are dropped here. As any request may reach several members, a write
-//! must compare something that its own success changes.
+//! Responses from another *history* are dropped here: from another cluster, or from a restored copy that may lack
+//! marks. One request may reach several members, so each write must compare something that its own success changes.
 
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
@@ -25,23 +24,23 @@ use super::values::PrefixKeys;
 use crate::base::backoff::Backoff;
 use crate::locks::random_id;
 
-/// All members, and the keys that this instance uses there.
+/// The members of the etcd cluster, and the keys that this gate uses there.
 pub(super) struct EtcdCluster {
     pub(super) settings: EtcdLedgerSettings,
     pub(super) keys: PrefixKeys,
     members: Vec<EtcdMember>,
-    /// The member that is asked first.
+    /// The index of the member that is tried first.
     preferred: watch::Sender<usize>,
     pub(super) history: Mutex<KnownHistory>,
-    /// The key of this process's stamps.
+    /// This process's key `stamp:ID`.
     stamp_key: Vec<u8>,
-    /// Why the last request had no answer, if it had none.
+    /// Why the last request got no response. `None` if it got one.
     last_error: Mutex<Option<String>>,
-    /// How many bytes the keys of the last page of marks had in common. The next page begins with such a range.
+    /// The length of the common key prefix in the last page of marks. The next page starts with a range of that width.
     pub(super) shared_len: AtomicUsize,
 }
 
-/// The parts of a transaction for [`EtcdCluster::write`], which adds one operation to each part's end.
+/// The three parts of a transaction, kept apart so that [`EtcdCluster::write`] can append its stamp to each.
 #[derive(Clone, Default)]
 pub(super) struct TxnParts {
     pub(super) when: Vec<Compare>,
@@ -49,7 +48,7 @@ pub(super) struct TxnParts {
     pub(super) otherwise: Vec<TxnOp>,
 }
 
-/// An answer with a header, which says where it comes from.
+/// A response of etcd. Its header has the cluster's id and revision.
 pub(super) trait EtcdResponse {
     fn header(&self) -> Option<&ResponseHeader>;
 
@@ -88,12 +87,12 @@ impl EtcdResponse for LeaseGrantResponse {
     }
 }
 
-/// What each read of a transaction has found, in their order: a key, or `None` if that key doesn't exist.
+/// The result of each read in a transaction, in order: the key, or `None` if it doesn't exist.
 pub(super) fn keys_read(response: &TxnResponse) -> impl Iterator<Item = Option<KeyValue>> + use<> {
     ranges_read(response).map(|keys| keys.into_iter().next())
 }
 
-/// The same for reads of ranges.
+/// The keys that each range read in a transaction has found, in the order of the reads.
 pub(super) fn ranges_read(response: &TxnResponse) -> impl Iterator<Item = Vec<KeyValue>> + use<> {
     let responses = response.op_responses().into_iter();
     responses.filter_map(|response| match response {
@@ -125,12 +124,13 @@ impl EtcdCluster {
         self.last_error.lock().clone()
     }
 
-    /// The member that is asked first.
+    /// The index of the member that is tried first.
     pub(super) fn preferred(&self) -> usize {
         *self.preferred.borrow()
     }
 
-    /// Replaces the preferred member, if that is still `from`. So a late answer undoes no change. True if it has changed.
+    /// Makes `to` the preferred member, but only if that is still `from`, so that a late response undoes no change.
+    /// Returns true if the preferred member has changed.
     pub(super) fn prefer(&self, from: usize, to: usize) -> bool {
         self.preferred.send_if_modified(|preferred| {
             let changes = *preferred == from && from != to;
@@ -144,11 +144,11 @@ impl EtcdCluster {
     /// Waits until `at` is not the preferred member.
     pub(super) async fn preferred_changed_from(&self, at: usize) {
         let mut preferred = self.preferred.subscribe();
-        // It can't fail, because `self` has the sender.
+        // The wait can't fail, because `self` holds the sender.
         let _changed = preferred.wait_for(|preferred| *preferred != at).await.is_ok();
     }
 
-    /// The members in the order in which they are asked.
+    /// The indexes of the members, in the order in which they are tried.
     pub(super) fn members_in_order(&self) -> impl Iterator<Item = usize> + use<> {
         let (first, count) = (self.preferred(), self.members.len());
         (0..count).map(move |n| (first + n) % count)
@@ -170,8 +170,9 @@ impl EtcdCluster {
             .await
     }
 
-    /// Sends a transaction whose loss must be noticed. It demands the newest known [stamp](super::stamps), and makes the
-    /// next one. If that stamp was deleted as surplus, the transaction is refused once, although `when` holds.
+    /// Sends a transaction whose loss in a restore must be noticed. It checks that etcd has the newest known
+    /// [stamp](super::stamps), and writes the next one. If the known stamp was deleted as surplus, the transaction is
+    /// refused once, although `when` holds.
     pub(super) async fn write(&self, mut parts: TxnParts) -> Result<TxnResponse, EtcdError> {
         let key = self.stamp_key.clone();
         parts.then.push(TxnOp::put(key.clone(), "", None));
@@ -183,7 +184,7 @@ impl EtcdCluster {
         Ok(response)
     }
 
-    /// The same, but it makes no stamp. This is for a transaction that only reads or compares marks.
+    /// Sends a transaction that checks the newest known stamp, but writes none. It is for reads and comparisons of marks.
     pub(super) async fn transact_checking_stamp(
         &self,
         mut parts: TxnParts,
@@ -211,17 +212,18 @@ impl EtcdCluster {
             .await
     }
 
-    /// Learns etcd's present revision, so that no later answer counts that is older than this call.
+    /// Learns etcd's current revision, so that no later response is accepted that is older than this call.
     ///
-    /// A member that was paused can answer a linearizable read from its old state (etcd-io/etcd#20418). A deletion
-    /// needs a majority's log. That of a key that never exists makes no revision, and works in a full database.
+    /// A member that was paused can answer a linearizable read from its old state (etcd-io/etcd#20418). So this sends
+    /// a deletion, which must go through the Raft log of a majority. Its key never exists, so it creates no revision,
+    /// and works in a full database.
     pub(super) async fn catch_up(&self) -> Result<(), EtcdError> {
         self.request(async |client| self.delete_nothing(client).await)
             .await
             .map(drop)
     }
 
-    /// The same at one member.
+    /// Does [`EtcdCluster::catch_up`] at one member.
     pub(super) async fn catch_up_at(&self, at: usize, deadline: Duration) -> Result<(), EtcdError> {
         let request = self.request_at(at, deadline, async |client| self.delete_nothing(client).await);
         Box::pin(request).await.map(drop)
@@ -231,20 +233,20 @@ impl EtcdCluster {
         client.delete(self.keys.at("nothing:"), None).await
     }
 
-    /// Asks one member after the other, and skips answers of another history.
+    /// Sends a request to one member after the other, and skips responses from another history.
     pub(super) async fn request<T, F>(&self, request: F) -> Result<T, EtcdError>
     where
         T: EtcdResponse,
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        // The future is large, and each caller's future would be too.
+        // The future is boxed because it is large. Otherwise each caller's future would be large too.
         Box::pin(self.request_within(DEADLINE, request)).await
     }
 
-    /// The same, with this time for each member.
+    /// Like [`EtcdCluster::request`], but waits up to `deadline` for each member.
     ///
-    /// While they vote, all members refuse at once, so they are asked again. Once a request has failed, later ones don't
-    /// wait for a leader.
+    /// During a leader election all members refuse at once, so they are tried again. But once a request has failed for
+    /// good, later requests don't wait for a leader.
     pub(super) async fn request_within<T, F>(&self, deadline: Duration, request: F) -> Result<T, EtcdError>
     where
         T: EtcdResponse,
@@ -271,7 +273,7 @@ impl EtcdCluster {
                     return Err(found);
                 }
                 has_seen_election |= matches!(found, EtcdError::NoLeader(_));
-                // If one member is unreachable, it may have done the write, so that no other failure may hide this one.
+                // A member that didn't answer may have done the write, so no later error may replace its error.
                 failure = failure.filter(EtcdError::is_unanswered).or(Some(found));
             }
             if !has_seen_election || self.last_error().is_some() || began.elapsed() >= ELECTION_MAX {
@@ -284,7 +286,7 @@ impl EtcdCluster {
         Err(failure)
     }
 
-    /// Asks one member, and takes its answer only if it is of the known history.
+    /// Sends a request to one member, and accepts the response only if it is from the known history.
     pub(super) async fn request_at<T, F>(
         &self,
         at: usize,
@@ -304,8 +306,8 @@ impl EtcdCluster {
         Ok(response)
     }
 
-    /// Sends one request to one member. If the login has expired, it logs in again and repeats the request,
-    /// all within the deadline. The answer may be of any history.
+    /// Sends one request to one member, and doesn't check the history of the response. If the login has expired, it
+    /// logs in again and repeats the request, all within the deadline.
     pub(super) async fn request_unchecked<T, F>(
         &self,
         at: usize,
@@ -318,7 +320,7 @@ impl EtcdCluster {
         self.members[at].request(&self.settings, deadline, request).await
     }
 
-    /// Notes that a member has another history, and gives the failure that says so.
+    /// Records that a member has another history, logs that once, and returns the matching error.
     pub(super) fn report_foreign(&self, at: usize, why: &str) -> EtcdError {
         let member = &self.members[at];
         if !std::mem::replace(&mut *member.foreign.lock(), true) {
@@ -338,7 +340,7 @@ impl EtcdCluster {
 
     pub(super) fn record_unreachable(&self, failure: &EtcdError) {
         let mut last_error = self.last_error.lock();
-        // The log says it once, and not for each attempt.
+        // Log once per outage, and not for each attempt.
         if last_error.is_none() {
             tracing::warn!(%failure, "no member of etcd gives an answer that can be used");
         }
@@ -346,6 +348,6 @@ impl EtcdCluster {
     }
 }
 
-/// With etcd's default timeouts, that is enough for a second round after a split vote.
+/// How long a request waits for a leader. With etcd's default timeouts, it covers a second round after a split vote.
 const ELECTION_MAX: Duration = Duration::from_secs(4);
 const ELECTION_PAUSE: Duration = Duration::from_millis(200);

@@ -1,5 +1,6 @@
-//! What an error of etcd means for the request. The ledger tells etcd's errors apart only here: by
-//! gRPC's code, and by etcd's own words if one code has several meanings.
+//! Classifies the errors of etcd requests: whether a write may have taken effect, and whether another member could
+//! help. Only this file interprets etcd's errors. It goes by the gRPC status code, and also by etcd's message if a
+//! code has several meanings.
 
 use etcd_client::Error;
 
@@ -9,35 +10,36 @@ use crate::clients::etcd::{
 };
 use crate::marks::ledger::LedgerError;
 
-/// Why a request has no result. Unless it [is unanswered](EtcdError::is_unanswered) or [`EtcdError::ForeignHistory`], nothing was written.
+/// Why a request to etcd has failed. Nothing was written, unless the request
+/// [is unanswered](EtcdError::is_unanswered) or the error is [`EtcdError::ForeignHistory`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum EtcdError {
-    /// There was no answer, or an unclear one: a write may have taken effect, or may still do so.
+    /// There was no response, or an unclear one: a write may have taken effect, or may still do so.
     #[error("etcd gives no answer: {0}")]
     Unreachable(String),
-    /// The same, but the member has said that it knows no leader. An election may end that soon.
+    /// Like [`EtcdError::Unreachable`], but the member has said that it knows no leader. An election may soon end that.
     #[error("etcd gives no answer: {0}")]
     NoLeader(String),
-    /// The member that answered has another history than the known one. A write there counts for nothing.
+    /// The member belongs to another cluster, or to a restored copy. A write there doesn't count.
     #[error("etcd has another history: {0}")]
     ForeignHistory(String),
     /// The database is over its quota. Only an operator can help.
     #[error("etcd's database is over its quota; compact and defragment it, then disarm the alarm NOSPACE")]
     NoSpace,
-    /// The server has too much to do. Try again later.
+    /// The server is overloaded. Try again later.
     #[error("etcd is overloaded with too many requests")]
     Busy,
-    /// The transaction has more operations than the server takes.
+    /// The transaction has more operations than the server accepts.
     #[error(
         "etcd takes too few operations in one transaction; --max-txn-ops must be 5 at least, and 128 with store.active: all"
     )]
     TooManyOperations,
-    /// The request has more bytes than the server takes.
+    /// The request has more bytes than the server accepts.
     #[error(
         "the request has more bytes than etcd takes (--max-request-bytes); the resource's name is too long"
     )]
     RequestTooLarge,
-    /// The answer has more bytes than this client takes. Ask for less.
+    /// The response has more bytes than this client accepts. Request fewer keys.
     #[error("the value of one key in etcd has more bytes than this gate takes")]
     ResponseTooLarge,
     /// etcd doesn't keep the requested revision any more.
@@ -46,16 +48,17 @@ pub(super) enum EtcdError {
     /// There is no such lease.
     #[error("etcd does not know the lease any more")]
     LeaseGone,
-    /// The server refuses this user. An operator has to look.
+    /// The server refuses this user. An operator has to correct the login or its permissions.
     #[error("etcd refuses this user: {0}")]
     Denied(String),
-    /// The login has expired, or the users were changed since. Log in and ask again.
+    /// The login has expired, or etcd's users have changed since. Log in again, and repeat the request.
     #[error("etcd does not know this login any more")]
     LoginExpired,
 }
 
 impl EtcdError {
-    /// Reads an error of the client. If it is not known to be harmless, it becomes [`EtcdError::Unreachable`].
+    /// Classifies an error of the etcd client. An unknown error becomes [`EtcdError::Unreachable`], because the request
+    /// may have taken effect.
     pub(super) fn of(error: &Error) -> EtcdError {
         match error {
             Error::GRpcStatus(status) => match of_status(code_of(status), status.message()) {
@@ -69,12 +72,12 @@ impl EtcdError {
         }
     }
 
-    /// Whether etcd has not said what became of the request.
+    /// Whether the outcome of the request is unknown.
     pub(super) fn is_unanswered(&self) -> bool {
         matches!(self, EtcdError::Unreachable(_) | EtcdError::NoLeader(_))
     }
 
-    /// Whether all members would answer the same, so that there is no use in asking another one.
+    /// Whether all members would return the same error, so that it is useless to try another one.
     pub(super) fn is_cluster_wide(&self) -> bool {
         match self {
             EtcdError::NoSpace
@@ -92,7 +95,7 @@ impl EtcdError {
         }
     }
 
-    /// The error for the users of the ledger.
+    /// Converts this to the error that the ledger's callers get.
     pub(super) fn to_ledger_error(&self) -> LedgerError {
         match self {
             EtcdError::NoSpace => LedgerError::Full(self.to_string()),
@@ -116,7 +119,7 @@ fn of_status(code: i32, text: &str) -> EtcdError {
         }
         RESOURCE_EXHAUSTED if says("database space exceeded") => EtcdError::NoSpace,
         RESOURCE_EXHAUSTED if says("too many requests") => EtcdError::Busy,
-        // The server's limit on a whole message, which it checks before it reads the request.
+        // This is the server's limit on a whole gRPC message, which it checks before it reads the request.
         RESOURCE_EXHAUSTED if says("received message larger than") => EtcdError::RequestTooLarge,
         OUT_OF_RANGE if says("compacted") => EtcdError::Compacted,
         OUT_OF_RANGE if says("decoded message length too large") => EtcdError::ResponseTooLarge,

@@ -1,8 +1,9 @@
-//! The key with all floors, and the transaction that writes it and deletes marks.
+//! The etcd key that holds all floors, and the transaction that writes it and deletes idle marks. A *floor* is the
+//! lowest token that is accepted for resources whose marks were deleted (forgotten).
 //!
-//! Every transaction for marks compares this key's revision. A deleted mark has the revision of one that never
-//! existed. So without that comparison, a first raise that was given up could land after its resource was
-//! forgotten, and leave a mark below the forgotten one.
+//! Every transaction that writes marks compares this key's revision. In etcd, a deleted mark looks like one that
+//! never existed. So without that comparison, a resource's first raise could time out, take effect after the
+//! resource was forgotten, and leave a mark below the forgotten one.
 
 use std::sync::Arc;
 
@@ -16,19 +17,19 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Revision;
 use crate::marks::ledger::Floors;
 
-/// The floors as etcd holds them, as far as this process knows.
+/// The floors in etcd, as this process has last read or written them.
 #[derive(Debug, Default)]
 pub(super) struct StoredFloors {
     pub(super) floors: Floors,
-    /// Zero if there is no such key.
+    /// The revision of the key `floors`. Zero if there is no such key.
     pub(super) revision: Revision,
-    /// The prefix's identity, which gets another format together with the first floor.
+    /// The prefix's identity. The transaction that writes the first floor also raises the identity's format.
     identity: Option<IdentityValue>,
 }
 
-/// What one transaction does.
+/// The contents of one transaction that changes the floors.
 pub(super) struct FloorsUpdate<'s> {
-    /// All floors afterwards.
+    /// All floors after the transaction.
     pub(super) floors: &'s Floors,
     /// The marks to delete, each with the revision that it must have.
     pub(super) marks: &'s [(Arc<str>, Revision)],
@@ -37,7 +38,7 @@ pub(super) struct FloorsUpdate<'s> {
 }
 
 impl StoredFloors {
-    /// Reads them at this revision. Zero is the latest one.
+    /// Reads the floors at this revision. Zero means the latest revision.
     pub(super) async fn read(cluster: &EtcdCluster, revision: i64) -> Result<StoredFloors, EtcdReadError> {
         let keys = &cluster.keys;
         let get = |key| TxnOp::get(key, Some(GetOptions::new().with_revision(revision)));
@@ -60,7 +61,7 @@ impl StoredFloors {
         Ok(held)
     }
 
-    /// Takes the key as a refused transaction has read it.
+    /// Updates the floors from their key, as a refused transaction has read it.
     pub(super) fn refresh(
         &mut self,
         keys: &PrefixKeys,
@@ -89,14 +90,15 @@ impl StoredFloors {
         }
     }
 
-    /// Whether this mark may be gone.
+    /// Whether a floor is at least as high as this token, so that its mark may have been deleted.
     pub(super) fn covers(&self, name: &str, token: Token, format: TokenFormat) -> bool {
         self.floors
             .floor_for(name, format)
             .is_some_and(|floor| floor.mark.token >= token)
     }
 
-    /// The comparisons that each transaction of the owner begins with, and the reads for its refusal.
+    /// The comparisons that each transaction of the owner starts with: the owner's key and the floors are unchanged.
+    /// Also returns the reads of both keys, for the case that the transaction is refused.
     pub(super) fn guards(&self, keys: &PrefixKeys, term: Revision) -> (Vec<Compare>, Vec<TxnOp>) {
         let when = vec![
             Compare::create_revision(keys.owner(), CompareOp::Equal, term.0),
@@ -108,7 +110,7 @@ impl StoredFloors {
         )
     }
 
-    /// What replaces the held floors with these.
+    /// The writes that replace the stored floors with `floors`.
     pub(super) fn writes(&self, keys: &PrefixKeys, floors: &Floors) -> Vec<TxnOp> {
         let mut writes = vec![TxnOp::put(keys.floors(), values::write_floors(floors), None)];
         if let Some(identity) = self.identity.clone().filter(|_| self.revision == Revision(0)) {
@@ -119,7 +121,7 @@ impl StoredFloors {
         writes
     }
 
-    /// The transaction for a step. If it is refused, it reads the keys that it has compared.
+    /// Builds the transaction for `update`. If it is refused, it reads the keys that it has compared.
     pub(super) fn transaction(
         &self,
         keys: &PrefixKeys,

@@ -1,5 +1,5 @@
-//! What sessions and a stop need to know about etcd and the other gates. It outlasts the tenures, and no fenced
-//! write is admitted because of it.
+//! A shared view of whether etcd answers and whether other gates serve. Client sessions and the graceful shutdown
+//! consult it. It outlasts this gate's terms as an owner. It is only a hint: no fenced write is admitted because of it.
 
 use std::sync::Arc;
 
@@ -8,28 +8,28 @@ use parking_lot::Mutex;
 use super::all::{GateStatus, GateStatusKind, GroupState};
 use super::probe::WriteProbe;
 
-/// The default is for a gate whose marks are not in etcd.
+/// A handle to the health of etcd and of the other gates. The default is for a gate whose marks are not in etcd.
 #[derive(Clone, Default)]
 pub(crate) struct EtcdHealth {
     pub(super) probe: Arc<WriteProbe>,
-    /// Only if all instances are active.
+    /// Set only with `store.active: all`.
     pub(super) group_state: Option<Arc<GroupState>>,
-    /// Why other instances keep this one from serving.
+    /// Why other gates keep this one from serving.
     pub(super) standby_reason: Arc<Mutex<Option<String>>>,
 }
 
 impl EtcdHealth {
-    /// Whether etcd has given no answer for longer than an election takes.
+    /// Whether etcd has given no response for longer than an election takes.
     pub(crate) fn is_silent(&self) -> bool {
         self.probe.is_silent()
     }
 
-    /// Whether all gates are active, and no other gate's rules or mode are known to keep this one out.
+    /// Whether `store.active` is `all`, and no other gate's rules or mode are known to keep this gate out.
     pub(crate) fn belongs_to_group(&self) -> bool {
         self.group_state.is_some() && self.standby_reason.lock().is_none()
     }
 
-    /// Whether another active gate takes new clients, as this one has last heard.
+    /// Whether another active gate accepts new clients, as far as this gate knows.
     pub(crate) fn does_another_gate_serve(&self) -> bool {
         let serves =
             |gate: &GateStatus| !gate.is_this && !gate.is_stopping && gate.state == GateStatusKind::Active;
@@ -37,7 +37,8 @@ impl EtcdHealth {
         group_state.is_some_and(|group_state| group_state.gates.lock().iter().any(serves))
     }
 
-    /// Tells the other active gates that they can't leave their new clients to this one. It doesn't wait for etcd.
+    /// Tells the other active gates that this one is stopping, so that they don't rely on it to accept their new
+    /// clients. The call doesn't wait for etcd.
     pub(crate) fn announce_stop(&self) {
         if let Some(group_state) = &self.group_state {
             group_state.announce_stop();

@@ -1,17 +1,17 @@
-//! The one history of etcd that this instance trusts: the cluster, its revisions, which only grow, and the
-//! adoptions of the prefix. Nothing here talks to etcd.
+//! Decides whether a response of etcd continues the *history* that this gate knows: the same cluster, a revision that
+//! only grows, and the same identity of the key prefix. This file does no I/O.
 //!
 //! An etcd that was restored from an older copy lacks marks, and so does another cluster at the same address.
-//! No program can tell which marks are missing. So this instance ignores such an etcd until an operator has
-//! adopted it.
+//! No program can tell which marks are missing. So this gate ignores such an etcd until an operator has *adopted* it
+//! with `fencegate store adopt`.
 //!
 //! A restore that keeps the cluster id shows only in a lower revision, or in the [stamps](super::stamps). So only a
-//! running instance notices it.
+//! gate that was already running notices it.
 
 use super::stamps::Stamp;
 use super::values::{IdentityValue, format_cluster_id};
 
-/// The cluster that has answered, and its revision.
+/// The id of the cluster that has sent a response, and its revision at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ResponseOrigin {
     pub(super) cluster: u64,
@@ -25,22 +25,22 @@ impl ResponseOrigin {
     }
 }
 
-/// What is known of the history.
+/// What this gate has seen of etcd so far.
 #[derive(Clone, Default, Debug)]
 pub(super) struct KnownHistory {
     latest: Option<ResponseOrigin>,
     identity: Option<IdentityValue>,
-    /// The newest known stamp. It is never newer than `latest`, so an answer that is allowed must have it.
+    /// The newest known stamp. It is never newer than `latest`, so etcd must have it in any response that is allowed.
     stamp: Option<Stamp>,
-    /// The known cluster has answered with a lower revision than before. Its revision may grow past the known
-    /// one again, and marks are missing all the same.
+    /// Whether the known cluster has answered with a lower revision than before. This stays set if the revision
+    /// grows past the known one again, because marks are still missing.
     went_back: bool,
 }
 
 /// Whether the prefix can be trusted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum HistoryTrust {
-    /// The prefix is the known one, or the first that this instance sees.
+    /// The prefix is the known one, or the first that this gate sees.
     Known,
     /// An operator has adopted the prefix in the cluster that answered.
     Adopted,
@@ -49,13 +49,13 @@ pub(super) enum HistoryTrust {
 }
 
 impl KnownHistory {
-    /// The latest known answer. Ask for it before a request is sent, for [`KnownHistory::allows`].
+    /// The origin of the newest accepted response. Get it before a request is sent, for [`KnownHistory::allows`].
     pub(super) fn latest(&self) -> Option<ResponseOrigin> {
         self.latest
     }
 
-    /// Whether an answer can be of this history. `before` is what was known when the request was sent: a
-    /// linearizable answer has no lower revision than that.
+    /// Checks that a response can belong to this history. `before` is the newest origin that was known when the
+    /// request was sent. A linearizable response never has a lower revision than that.
     pub(super) fn allows(before: Option<ResponseOrigin>, response: ResponseOrigin) -> Result<(), String> {
         match before {
             Some(known) if known.cluster != response.cluster => Err(format!(
@@ -71,7 +71,7 @@ impl KnownHistory {
         }
     }
 
-    /// Takes note of an answer that was allowed.
+    /// Records a response that [`KnownHistory::allows`] has accepted.
     pub(super) fn record_response(&mut self, response: ResponseOrigin) {
         let revision = self.latest.map_or(0, |known| known.revision);
         self.latest = Some(ResponseOrigin {
@@ -80,12 +80,12 @@ impl KnownHistory {
         });
     }
 
-    /// The newest known stamp. Ask for it before a request is sent.
+    /// The newest known stamp. Get it before a request is sent.
     pub(super) fn stamp(&self) -> Option<&Stamp> {
         self.stamp.as_ref()
     }
 
-    /// Takes note of a stamp of this history, after [`KnownHistory::record_response`] for its answer.
+    /// Records a stamp of this history. Call [`KnownHistory::record_response`] for its response first.
     pub(super) fn record_stamp(&mut self, stamp: Option<Stamp>) {
         let both = self.stamp.take().into_iter().chain(stamp);
         self.stamp = both.max_by_key(|stamp| stamp.revision);
@@ -99,8 +99,8 @@ impl KnownHistory {
         })
     }
 
-    /// Judges the identity that came with `response`. `allowed` says whether that answer's revision and stamps
-    /// fit this history.
+    /// Decides whether the prefix can be trusted. `found` is the identity that came with the response `response`.
+    /// `allowed` says whether that response's revision and stamps fit this history.
     pub(super) fn trust(
         &self,
         allowed: Result<(), String>,
@@ -148,17 +148,17 @@ impl KnownHistory {
         }
     }
 
-    /// No member answers from the known history; the last answer was this one.
+    /// Call this when no member answers from the known history. `response` is the origin of the last response.
     pub(super) fn distrust(&mut self, response: ResponseOrigin) {
         self.went_back |= response.is_behind(self.latest);
     }
 
-    /// An answer that was allowed has shown a key at a lower revision than before.
+    /// Records that an accepted response has shown a key at a lower revision than before.
     pub(super) fn record_rollback(&mut self) {
         self.went_back = true;
     }
 
-    /// Begins a new history here, because an operator has adopted the prefix.
+    /// Starts a new history at this response, because an operator has adopted the prefix.
     pub(super) fn restart_at(&mut self, response: ResponseOrigin) {
         *self = KnownHistory {
             latest: Some(response),
@@ -166,7 +166,7 @@ impl KnownHistory {
         };
     }
 
-    /// Takes note of the prefix's identity.
+    /// Records the prefix's identity.
     pub(super) fn set_identity(&mut self, identity: &IdentityValue) {
         self.identity = Some(identity.clone());
     }
@@ -200,7 +200,7 @@ mod tests {
     fn a_history_that_went_back_is_not_trusted_once_its_revision_has_caught_up() {
         let made = IdentityValue::new(1, 0);
         let mut history = known(at(1, 9), &made);
-        // Another cluster for a while says nothing of this one.
+        // Responses from another cluster for a while don't make the known cluster untrusted.
         history.distrust(at(2, 3));
         assert_eq!(history.trust(Ok(()), at(1, 9), Some(&made)), HistoryTrust::Known);
         history.distrust(at(1, 8));

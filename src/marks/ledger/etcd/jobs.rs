@@ -1,4 +1,5 @@
-//! The requests from the ledger to the agent's thread, and the callers that wait for their answers.
+//! The jobs that [`super::EtcdLedger`] sends to the agent's thread, which does all I/O with etcd. Each job carries the
+//! callback or channel of its caller, so the caller also gets an error if the job is dropped.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -11,8 +12,7 @@ use crate::marks::ledger::{
     AuditEntry, CommitCallback, FloorChange, LedgerError, MarkChange, NamedMarks, RaisedBy, notify_callers,
 };
 
-/// A request to the agent's thread. The keeper bounds how many raises wait at once, and so the length of the
-/// queue.
+/// A request to the agent's thread. The keeper limits how many raises wait at once, which bounds the queue.
 pub(super) enum AgentJob {
     Change(QueuedChange),
     Floors(FloorChange, WaitingCaller),
@@ -28,16 +28,16 @@ pub(super) enum AgentJob {
     Close(bool, SyncSender<Result<(), LedgerError>>),
 }
 
-/// Why the writing has ended.
+/// Why the task that runs the jobs has returned.
 pub(super) enum WriterExit {
-    /// The tenure is over, for this reason.
+    /// The term has ended, for this reason.
     Over(String),
-    /// The ledger was closed, with this result. The caller gets it once everything is done.
+    /// The ledger was closed, with this result. The caller gets the result after the cleanup.
     Closed(SyncSender<Result<(), LedgerError>>, Result<(), LedgerError>),
 }
 
-/// A caller that waits for an answer. If it is dropped without one, the answer is that this instance is not
-/// the owner any more; its change may be durable or not.
+/// The callback of a caller that waits for a result. If it is dropped without one, the caller gets
+/// [`LedgerError::NotOwner`]. Its change may then be durable or not.
 pub(super) struct WaitingCaller(Option<CommitCallback>);
 
 impl WaitingCaller {
@@ -56,7 +56,7 @@ impl Drop for WaitingCaller {
     }
 }
 
-/// A change with its caller.
+/// A change of a mark, with the caller that waits for it.
 pub(super) struct QueuedChange {
     pub(super) change: MarkChange,
     pub(super) raised_by: RaisedBy,
@@ -84,8 +84,8 @@ impl QueuedChange {
     }
 }
 
-/// Starts a job that only reads, and gives any other back. Reads have tasks of their own, because the writes must not
-/// wait for an operator's page.
+/// Spawns a task for a job that only reads, and returns any other job. Reads have their own tasks, so that writes
+/// don't wait while an operator lists marks.
 pub(super) fn spawn_if_read(cluster: &Arc<EtcdCluster>, job: AgentJob) -> Option<AgentJob> {
     let cluster = Arc::clone(cluster);
     match job {

@@ -1,4 +1,5 @@
-//! Renews leases and gives them back. A standby instance also measures those that it sees on the owner's key.
+//! Renews and revokes etcd leases. A standby gate also measures the lease on the owner's key, if the owner has not
+//! recorded its length. After a take-over, that length tells how long the old owner may still send writes.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -8,12 +9,12 @@ use super::error::EtcdError;
 use super::settings::DEADLINE;
 use super::values::MarkerValue;
 
-/// The leases of this instance and of other owners.
+/// What this gate knows about the leases on the owner's key: its own, and those of other owners.
 #[derive(Debug, Default)]
 pub(super) struct OwnerLeases {
-    /// The lease of this instance's latest tenure, or of its latest attempt to take over.
+    /// The lease of this gate's latest term, or of its latest attempt to take over.
     own: Cell<Option<i64>>,
-    /// The latest lease whose length was asked for.
+    /// The latest lease whose length was read from etcd.
     measured: Cell<Option<i64>>,
     longest_observed: Cell<Duration>,
 }
@@ -28,7 +29,8 @@ impl OwnerLeases {
         self.longest_observed.get()
     }
 
-    /// Looks at the lease of the present owner. Call it only while this instance stands by.
+    /// Revokes the current owner's lease if it is this gate's own old one. Otherwise measures it, unless the marker has
+    /// its length. Call this only while the gate is a standby.
     pub(super) async fn inspect_owner_lease(
         &self,
         cluster: &EtcdCluster,
@@ -37,8 +39,8 @@ impl OwnerLeases {
     ) {
         let recorded = marker.and_then(MarkerValue::owner_ttl);
         if self.own.get() == Some(lease) {
-            // The lease could not be given back while etcd was unreachable, and a new leader of etcd has renewed it.
-            // Nobody could write until it runs out.
+            // This gate could not revoke its old lease while etcd was unreachable, and a new leader of etcd has
+            // renewed it. No gate could admit writes until it expires.
             revoke(cluster, lease).await;
         } else if recorded.is_none() && self.measured.get() != Some(lease) {
             self.measure(cluster, lease).await;
@@ -60,10 +62,10 @@ impl OwnerLeases {
     }
 }
 
-/// Renews a lease at one member, for as long as it was granted.
+/// Renews a lease for its full time to live, at one member.
 ///
-/// Each renewal has a stream of its own. On an open stream, etcd's gRPC proxy answers only once in a third of the
-/// lease, and goes on renewing for an instance that is paused.
+/// Each renewal opens a new stream. On a stream that stays open, etcd's gRPC proxy answers only once in a third of
+/// the lease, and keeps renewing for a gate that is paused.
 pub(super) async fn keep_alive(
     cluster: &EtcdCluster,
     at: usize,
@@ -76,7 +78,7 @@ pub(super) async fn keep_alive(
     Box::pin(renewing).await
 }
 
-/// Gives a lease back. If that fails, the lease runs out by itself.
+/// Revokes a lease. If that fails, the lease expires by itself.
 pub(super) async fn revoke(cluster: &EtcdCluster, lease: i64) {
     for at in cluster.members_in_order() {
         let revoked = cluster
@@ -91,5 +93,5 @@ pub(super) async fn revoke(cluster: &EtcdCluster, lease: i64) {
     }
 }
 
-/// etcd's gRPC proxy passes renewals on only twice a second.
+/// The shortest timeout of a renewal, because etcd's gRPC proxy forwards renewals only twice a second.
 const KEEP_ALIVE_MIN: Duration = Duration::from_millis(750);

@@ -1,5 +1,9 @@
-//! The agent's life, on a thread of its own, so that nothing delays a renewal. The agent stands by, becomes
-//! the owner, reads the marks, serves until the tenure ends, and stands by again.
+//! The main loop of the [`super::EtcdAgent`], which manages this gate's ownership of the marks in etcd. It runs on its own
+//! thread, so that nothing delays the renewal of a lease.
+//!
+//! The agent polls etcd as a standby. When the key prefix has no owner, it takes over, reads the marks, and serves
+//! until its *term* (one period of ownership) ends. Then it is a standby again. With `store.active: all` it registers
+//! among the active gates instead of taking over.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -37,28 +41,28 @@ pub(super) struct AgentLifecycle {
     pub(super) marks_id: Option<MarksId>,
     pub(super) events: UnboundedSender<OwnershipEvent>,
     pub(super) status: Arc<Mutex<OwnershipStatus>>,
-    /// Only if all instances are active.
+    /// Set only with `store.active: all`.
     pub(super) group_state: Option<Arc<GroupState>>,
-    /// Why other instances keep this one from serving.
+    /// Why other gates keep this one from serving.
     pub(super) standby_reason: Arc<Mutex<Option<String>>>,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     pub(super) stop: watch::Receiver<bool>,
     pub(super) leases: OwnerLeases,
-    /// Whether the members were asked for their versions. That happens when etcd first answers.
+    /// Whether etcd's members were asked for their versions. That happens after etcd's first response.
     pub(super) has_checked_versions: Cell<bool>,
-    /// Whether this instance has read the marks once, to make sure that it can.
+    /// Whether this gate has done the trial read of all marks, which shows early that it can read them.
     pub(super) could_read: Cell<bool>,
-    /// Whether the latest tenure has ended because its renewals came too late.
+    /// Whether the latest term has ended because its renewals came too late.
     pub(super) too_slow: Cell<bool>,
 }
 
-/// What comes after a step.
+/// What the loop does after one poll of etcd.
 enum NextStep {
-    /// Look again after this time.
+    /// Poll again after this time.
     Wait(Duration),
-    /// Serve: this instance has become the owner.
+    /// Serve, because this gate has become the owner.
     ServeAsOwner(Box<ElectionWin>),
-    /// Serve: this instance is one of the active ones.
+    /// Serve, because this gate has registered among the active gates.
     ServeInGroup(Arc<GroupState>, Box<NewRegistration>),
     /// Stop.
     End,
@@ -88,7 +92,7 @@ impl AgentLifecycle {
         }
     }
 
-    /// Looks for the owner of the prefix, and tries to become the owner if there is none.
+    /// Polls the prefix once, and tries to become the owner if there is none.
     async fn step(&self, backoff: &mut Backoff) -> NextStep {
         let prefix_state = match poll(&self.cluster).await {
             Ok(prefix_state) => prefix_state,
@@ -105,7 +109,7 @@ impl AgentLifecycle {
         self.set_distrust(None);
         if !self.has_checked_versions.replace(true) {
             for at in self.cluster.members_in_order() {
-                // It ends with this thread at the latest.
+                // The task ends with this thread at the latest.
                 tokio::task::spawn_local(version::check(self.cluster.clone(), at));
             }
         }
@@ -132,8 +136,7 @@ impl AgentLifecycle {
             self.leases
                 .inspect_owner_lease(&self.cluster, lease, marker)
                 .await;
-            // Done now, so that an instance that can't read the marks fails at its start, and not when it is
-            // needed.
+            // A gate that can't read the marks should fail at its start, and not when it has to take over.
             if !self.could_read.replace(true)
                 && let Ok(Err(error)) = timeout(
                     TRIAL_READ_MAX,
@@ -162,7 +165,7 @@ impl AgentLifecycle {
         }
     }
 
-    /// The step if this instance, or the prefix, is in the mode in which all are active.
+    /// The rest of [`AgentLifecycle::step`] if this gate, or the prefix, has `store.active: all`.
     async fn step_with_group(&self, prefix_state: &PrefixState, backoff: &mut Backoff) -> NextStep {
         let tried = match (
             &self.group_state,
@@ -205,7 +208,7 @@ impl AgentLifecycle {
         }
     }
 
-    /// Notes why other instances keep this one from serving. The log tells only of a change.
+    /// Records why other gates keep this one from serving. Only a new reason is logged.
     fn set_standby_reason(&self, why: Option<String>) {
         let before = std::mem::replace(&mut *self.standby_reason.lock(), why.clone());
         if let Some(why) = why.filter(|why| Some(why) != before.as_ref()) {
@@ -213,7 +216,7 @@ impl AgentLifecycle {
         }
     }
 
-    /// Serves as one of the active instances. True if the agent goes on after that.
+    /// Serves as one of the active gates, for one registration. Returns true if the agent goes on after that.
     async fn serve_in_group(&self, group_state: &Arc<GroupState>, registered: NewRegistration) -> bool {
         let floors = registered.floors.clone();
         let (mut tasks, handle) =
@@ -263,7 +266,7 @@ impl AgentLifecycle {
         });
     }
 
-    /// Reports the end of a tenure. True if the agent stands by again.
+    /// Reports the end of a term. Returns true if the agent becomes a standby again.
     fn finish_term(
         &self,
         exit: WriterExit,
@@ -278,8 +281,7 @@ impl AgentLifecycle {
                 if was_announced {
                     let _gone = self.events.send(OwnershipEvent::Ended(reason));
                 }
-                // Drops each job that still comes, which answers it. This ends when nobody holds the ledger
-                // any more.
+                // Drops each late job, which fails its caller. The task ends when the ledger is dropped.
                 tokio::task::spawn_local(async move { while queue.recv().await.is_some() {} });
                 true
             }
@@ -291,7 +293,7 @@ impl AgentLifecycle {
         }
     }
 
-    /// Notes whether etcd's history is untrusted. The log tells only of a change.
+    /// Records whether etcd's history is untrusted. Only a change is logged.
     fn set_distrust(&self, why: Option<String>) {
         let mut status = self.status.lock();
         match (&status.history, &why) {
@@ -313,11 +315,11 @@ impl AgentLifecycle {
         NextStep::End
     }
 
-    /// Serves as the owner for one tenure. True if the agent stands by again after it.
+    /// Serves as the owner for one term. Returns true if the agent becomes a standby again after it.
     async fn serve_as_owner(&self, won: ElectionWin) -> bool {
         self.status.lock().role = OwnershipRole::Candidate;
         let term = Arc::new(won.term);
-        // Ends the tenure also if this function panics.
+        // Ends the term even if this function panics.
         let _ending = EndTermOnDrop(&term);
         let found = won.found.unwrap_or_default();
         let (jobs, mut queue) = unbounded_channel();
@@ -329,7 +331,7 @@ impl AgentLifecycle {
             too_slow: &self.too_slow,
         };
         let mut renewing = Box::pin(async {
-            // Either one ends the tenure, so nothing of the other one is needed.
+            // Either branch ends the term, so the other one can be dropped.
             tokio::select! {
                 reason = renewal.run(won.validity, &notify) => reason,
                 reason = Box::pin(until_untrusted(&self.cluster)) => reason,
@@ -349,7 +351,7 @@ impl AgentLifecycle {
         let loaded = tokio::select! {
             reason = &mut renewing => Err(reason),
             () = stopped(&mut stop) => {
-                // This tenure has let nothing through, so the marker stays as clean as it was.
+                // This term has admitted no write, so the marker stays as clean as it was.
                 let _known = marker.resign(found.clean).await;
                 return false;
             }
@@ -374,7 +376,7 @@ impl AgentLifecycle {
                 self.announce(ledger, marks, found, won.answered_at);
                 announced.set(true);
                 if !term.owned() {
-                    // The validity lapsed while the marks were read.
+                    // The lease's validity expired while the marks were read.
                     self.report_validity_change(&announced, ValidityChange::Lapsed);
                 }
                 tokio::select! {
@@ -390,7 +392,7 @@ impl AgentLifecycle {
         };
         let goes_on = self.finish_term(exit, &term, announced.get(), queue);
         if goes_on {
-            // Unless another instance has taken over, the next owner need not wait for this lease.
+            // Unless another gate has taken over, the next owner then need not wait for this lease.
             let _known = marker.resign(false).await;
         }
         goes_on
@@ -424,7 +426,7 @@ impl Drop for EndTermOnDrop<'_> {
     }
 }
 
-/// A prefix has either both a marker and an identity, or neither.
+/// Checks that the prefix has both a marker and an identity, or neither.
 fn check_complete(keys: &PrefixKeys, prefix_state: &PrefixState) -> Result<(), EtcdOpenError> {
     let (key, beside) = match (&prefix_state.marker, &prefix_state.identity) {
         (Some(_), None) => (keys.identity(), keys.marker()),
@@ -434,7 +436,7 @@ fn check_complete(keys: &PrefixKeys, prefix_state: &PrefixState) -> Result<(), E
     Err(EtcdOpenError::Incomplete { key, beside })
 }
 
-/// Waits. False if the agent is stopped meanwhile.
+/// Sleeps for `wait`. Returns false if the agent is stopped meanwhile.
 async fn sleep(wait: Duration, stop: &mut watch::Receiver<bool>) -> bool {
     tokio::select! {
         () = stopped(stop) => false,
@@ -443,16 +445,16 @@ async fn sleep(wait: Duration, stop: &mut watch::Receiver<bool>) -> bool {
 }
 
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // An error means that the agent is gone, which is a stop too.
+    // An error means that the agent was dropped, which is a stop too.
     let _gone = stop.wait_for(|stop| *stop).await;
 }
 
-/// How often a standby instance looks for an owner.
+/// How often a standby polls for the owner.
 const POLL: Duration = Duration::from_millis(200);
-/// The longest pause between two looks while etcd is unreachable or has another history.
+/// The longest pause between two polls while etcd is unreachable or has another history.
 const POLL_MAX: Duration = Duration::from_millis(500);
-/// How long an instance lets others take over first, if it has lost the prefix because its renewals came too
-/// late. Each of them looks at least once in this time.
+/// How long a gate lets other gates take over first, after it has lost the prefix because its renewals came too
+/// late. Each of them polls at least once in this time.
 const ELECTION_BACKOFF: Duration = Duration::from_secs(1);
-/// How long a standby tries to read the marks. If etcd's history changes meanwhile, only the next look can tell.
+/// The timeout of a standby's trial read of the marks. If etcd's history changes meanwhile, only the next poll sees it.
 const TRIAL_READ_MAX: Duration = Duration::from_secs(300);

@@ -1,4 +1,5 @@
-//! One member of etcd: the connection and the login that all requests to it share.
+//! The client for one member of the etcd cluster. All requests to that member share one connection and one login.
+//! After a timeout or a network error the connection is discarded, and the next request opens a new one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +19,7 @@ pub(super) struct EtcdMember {
     pub(super) endpoint: String,
     connection: Mutex<Option<Arc<MemberConnection>>>,
     login: EtcdLogin,
-    /// Whether this member has another history. The log says it once.
+    /// Whether this member was found to have another history (another cluster, or a restored copy). That is logged once.
     pub(super) foreign: Mutex<bool>,
 }
 
@@ -65,7 +66,7 @@ impl EtcdMember {
                 self.unreachable(&what)
             }
             EtcdError::NoLeader(what) => {
-                // Behind a balancer, a new connection may reach another member.
+                // Behind a load balancer, a new connection may reach another member.
                 self.discard(&connection);
                 EtcdError::NoLeader(format!("{}: {what}", self.endpoint))
             }
@@ -77,7 +78,7 @@ impl EtcdMember {
         })
     }
 
-    /// The present connection, or a new one, which connects with its first request.
+    /// The current connection, or a new one. A new one connects with its first request.
     async fn connection(&self, settings: &EtcdLedgerSettings) -> Result<Arc<MemberConnection>, EtcdError> {
         if let Some(connection) = &*self.connection.lock() {
             return Ok(Arc::clone(connection));
@@ -101,7 +102,7 @@ impl EtcdMember {
         Ok(connection)
     }
 
-    /// The next request gets a new connection, unless this one was replaced already.
+    /// Discards this connection, unless it was already replaced. The next request opens a new one.
     fn discard(&self, connection: &Arc<MemberConnection>) {
         self.connection
             .lock()
@@ -114,13 +115,13 @@ impl EtcdMember {
 }
 
 impl MemberConnection {
-    /// The handshakes can take longer than a request with a short deadline waits.
+    /// Whether the handshakes may still be running. They can take longer than a request with a short deadline waits.
     fn is_opening(&self) -> bool {
         !self.has_answered.load(Ordering::Relaxed) && self.made_at.elapsed() < DEADLINE
     }
 }
 
-/// A connection with an open request gets a ping after this silence. etcd closes the connections of clients
-/// that ping more often than each 5 s.
+/// A connection with an open request is pinged after this much silence. etcd closes the connections of clients
+/// that ping more often than every 5 s.
 const PING_AFTER: Duration = Duration::from_secs(6);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);

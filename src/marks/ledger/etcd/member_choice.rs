@@ -1,5 +1,5 @@
-//! Which member of etcd a task asks. All tasks use the preferred one. That changes when it fails and another one
-//! answers, or when another one is much quicker.
+//! Chooses the member of the etcd cluster that a long-running task talks to. All tasks of a gate use one *preferred*
+//! member. The preference changes when that member fails and another one answers, or when another one is much faster.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,10 +11,10 @@ use super::cluster::EtcdCluster;
 use super::settings::DEADLINE;
 use crate::base::backoff::Backoff;
 
-/// The way of one task through the members.
+/// One task's position among the members of etcd. It starts at the preferred member, and moves on after a failure.
 pub(super) struct MemberCursor<'c> {
     cluster: &'c EtcdCluster,
-    /// The preferred member when this task has last looked.
+    /// The member that was preferred when this task last checked.
     from: usize,
     at: usize,
 }
@@ -29,12 +29,12 @@ impl<'c> MemberCursor<'c> {
         }
     }
 
-    /// The member to ask.
+    /// The index of the member to use.
     pub(super) fn at(&self) -> usize {
         self.at
     }
 
-    /// Turns to the preferred member if that has changed. True if it is another one than this task has used.
+    /// Switches to the preferred member, if the preference has changed. Returns true if this task now uses another member.
     pub(super) fn follow_preferred(&mut self) -> bool {
         let before = self.at;
         if self.cluster.preferred() != self.from {
@@ -43,17 +43,17 @@ impl<'c> MemberCursor<'c> {
         self.at != before
     }
 
-    /// Waits until there is something to follow.
+    /// Waits until the preferred member changes.
     pub(super) async fn preferred_changed(&self) {
         self.cluster.preferred_changed_from(self.from).await;
     }
 
-    /// The member has failed, so the next one is asked.
+    /// Moves to the next member, because the current one has failed.
     pub(super) fn skip(&mut self) {
         self.at = (self.at + 1) % self.cluster.settings.endpoints.len();
     }
 
-    /// The member has answered, so it takes the place of one that was skipped.
+    /// Call this when the current member has answered. If members were skipped, it becomes the preferred one.
     pub(super) fn prefer_current(&mut self) {
         if self.cluster.prefer(self.from, self.at) {
             self.from = self.at;
@@ -61,7 +61,7 @@ impl<'c> MemberCursor<'c> {
     }
 }
 
-/// Leaves a member that answers in time, but is much slower than another one. Never returns.
+/// Changes the preferred member if it answers in time, but much slower than another one. Never returns.
 pub(super) async fn prefer_quick_members(cluster: Arc<EtcdCluster>) {
     let mut leads = FasterStreaks::default();
     loop {
@@ -94,14 +94,14 @@ pub(super) async fn prefer_quick_members(cluster: Arc<EtcdCluster>) {
     }
 }
 
-/// How long a request through etcd's log takes at this member. `None` if it fails.
+/// How long a request through etcd's Raft log takes at this member. `None` if it fails.
 async fn measure_latency(cluster: &EtcdCluster, at: usize) -> Option<Duration> {
     let began = Instant::now();
     cluster.catch_up_at(at, DEADLINE).await.ok()?;
     Some(began.elapsed())
 }
 
-/// For how many rounds in a row each member was much quicker than the one in use.
+/// For how many rounds in a row each member was much faster than the one in use.
 #[derive(Default)]
 struct FasterStreaks {
     compared_with: usize,
@@ -109,7 +109,7 @@ struct FasterStreaks {
 }
 
 impl FasterStreaks {
-    /// Takes the times of one round. Gives the member to change to, and its time.
+    /// Records the latencies of one round. Returns the member to switch to, if any, and its latency.
     fn record_round(
         &mut self,
         present: usize,
@@ -131,7 +131,7 @@ impl FasterStreaks {
 }
 
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
-/// One slow answer, as during an election, is no reason to change.
+/// How many rounds in a row a member must be faster. One slow response, as during an election, is no reason to switch.
 const ROUNDS: u8 = 4;
 const GAIN_MIN: Duration = Duration::from_millis(25);
 

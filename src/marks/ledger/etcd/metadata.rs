@@ -1,5 +1,8 @@
-//! The memos in etcd, each in a key `memo:NAME`. Their requests share the agent's thread and connections, but change
-//! nothing of what the agent knows about etcd.
+//! Stores the metadata lists ([`MetadataStore`]) in etcd, each in a key `memo:NAME`. They are small JSON lists that gates keep
+//! beside the marks, such as the id of the marks.
+//!
+//! Their requests share the agent's thread and connections. But they change neither the preferred member of etcd nor
+//! what the agent knows about etcd's history.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -24,11 +27,11 @@ use crate::marks::ledger::{FoundId, MarksId};
 
 struct EtcdMetadata {
     keys: PrefixKeys,
-    /// [`MetadataStore`] makes one request at a time.
+    /// The queue stays short, because [`MetadataStore`] makes one request at a time.
     requests: UnboundedSender<(Txn, SyncSender<Result<TxnResponse, EtcdError>>)>,
 }
 
-/// The memos, and what starts their task on the agent's thread. The task ends with that thread.
+/// Returns the metadata lists, and a function that spawns their task on the agent's thread. The task ends with it.
 pub(super) fn open(cluster: Arc<EtcdCluster>) -> (MetadataStore, impl FnOnce() -> JoinHandle<()> + Send) {
     let (requests, mut queue) = unbounded_channel();
     let keys = cluster.keys.clone();
@@ -43,7 +46,7 @@ pub(super) fn open(cluster: Arc<EtcdCluster>) -> (MetadataStore, impl FnOnce() -
     (metadata, start)
 }
 
-/// The memos of a prefix, for a program without an agent. Their thread ends when they are dropped.
+/// Opens the metadata lists of a prefix for a program without an agent. Their thread ends when they are dropped.
 pub(crate) fn open_metadata(settings: EtcdLedgerSettings) -> Result<MetadataStore, EtcdOpenError> {
     settings.check()?;
     let (metadata, start) = open(Arc::new(EtcdCluster::new(settings)));
@@ -51,7 +54,7 @@ pub(crate) fn open_metadata(settings: EtcdLedgerSettings) -> Result<MetadataStor
     Ok(metadata)
 }
 
-/// All memos at one revision.
+/// Reads the lists of [`MetadataList::ALL`] at one revision.
 pub(super) async fn all(cluster: &EtcdCluster, revision: i64) -> Result<MetadataEntries, EtcdOpenError> {
     let mut all = MetadataEntries::new();
     for list in MetadataList::ALL {
@@ -60,7 +63,7 @@ pub(super) async fn all(cluster: &EtcdCluster, revision: i64) -> Result<Metadata
     Ok(all)
 }
 
-/// Refuses a prefix without the marks of this id.
+/// Refuses a prefix unless it has marks with this id.
 pub(super) async fn check_id(
     cluster: &EtcdCluster,
     prefix_state: &PrefixState,
@@ -147,5 +150,5 @@ fn key(keys: &PrefixKeys, list: MetadataList) -> String {
     keys.at(&format!("memo:{}", list.as_str()))
 }
 
-/// etcd takes requests of 1.5 MiB.
+/// The size limit of one list. By default, etcd accepts requests of 1.5 MiB.
 const BYTES_MAX: usize = 1400 << 10;

@@ -1,11 +1,10 @@
-//! The ledger in etcd, for marks that several instances share. Either all of them are active (`all/`), or one at a
-//! time owns the prefix and may admit writes (`one/`). The files in this folder serve both.
+//! The ledger in etcd, for marks that several gates share below one key prefix. Either all gates are active (`all/`),
+//! or one at a time owns the prefix and may admit writes (`one/`). The files in this folder serve both modes.
 //!
-//! An [`EtcdAgent`] stands by on a thread of its own until the prefix has no owner. Then one transaction makes
-//! this instance the owner and writes the marker. The agent reads the marks, and gives out an [`EtcdLedger`]
-//! that works for this tenure only. An instance never takes itself for the owner longer than etcd keeps
-//! others out, and it ignores answers of another history of etcd. `contributing/marks.md` describes the keys
-//! below the prefix.
+//! An [`EtcdAgent`] waits on its own thread until the prefix has no owner. Then one transaction makes this gate the owner.
+//! The agent reads the marks, and hands out an [`EtcdLedger`] that works only for this *term* (period of ownership).
+//! A gate never acts as the owner for longer than etcd keeps the others out. It ignores responses from another cluster
+//! or from a restored copy. `contributing/marks.md` describes the keys.
 
 mod adopt;
 mod all;
@@ -74,37 +73,36 @@ pub use crate::released::names::marks::ledger::etcd::*;
 
 /// A change of the ownership. Events come in the order in which they happen.
 pub enum OwnershipEvent {
-    /// This instance owns the prefix.
+    /// This gate owns the prefix.
     Elected {
-        /// The ledger of this tenure. Once the tenure has ended, it refuses everything for ever.
+        /// The ledger of this term. Once the term has ended, it refuses everything for ever.
         ledger: Arc<EtcdLedger>,
-        /// All marks, read after this instance became the owner.
+        /// All marks, read after this gate became the owner.
         marks: NamedMarks,
-        /// What the earlier owner has left.
+        /// How the previous owner's run has ended.
         found: RunMarker,
-        /// When the answer came to the transaction that made this instance the owner. The wait after an
-        /// unclean end counts from here, and begins with [`EtcdLedger::overlap`].
+        /// When etcd answered the transaction that made this gate the owner. The wait after an unclean stop
+        /// counts from here, and begins with [`EtcdLedger::overlap`].
         answered_at: Instant,
     },
-    /// The lease could not be renewed in time, so all connections to the backend must be reset. The lease may
-    /// still live, so [`OwnershipEvent::Regained`] may follow.
+    /// The lease could not be renewed in time, so all connections to the store must be reset. The lease may
+    /// still exist in etcd, so [`OwnershipEvent::Regained`] may follow.
     Lapsed,
-    /// The lease was renewed after all. No other instance owned the prefix meanwhile, and the same ledger
-    /// goes on.
+    /// The lease was renewed after all. No other gate owned the prefix meanwhile, and the same ledger goes on.
     Regained,
-    /// The tenure is over, for this reason. Another [`OwnershipEvent::Elected`] may follow.
+    /// The term has ended, for this reason. Another [`OwnershipEvent::Elected`] may follow.
     Ended(String),
-    /// This instance can't serve. No other event follows.
+    /// This gate can't serve. No other event follows.
     Fatal(EtcdOpenError),
 }
 
-/// Why there is no ledger in etcd.
+/// Why the ledger in etcd can't be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum EtcdOpenError {
     /// The settings can't be used.
     #[error("{0}")]
     Settings(String),
-    /// fencegate doesn't write such a value.
+    /// A key has a value that fencegate never writes.
     #[error("etcd: the key {key:?} can't be read: {what}; {RECOVERY_HINT}")]
     Unreadable {
         /// The key.
@@ -130,7 +128,7 @@ pub enum EtcdOpenError {
         /// A key that shows that the prefix was in use.
         beside: String,
     },
-    /// The system gave no thread, or etcd gave no answer.
+    /// A thread could not be started, or etcd did not answer.
     #[error("{0}")]
     Failed(String),
 }
@@ -141,40 +139,40 @@ impl From<EtcdError> for EtcdOpenError {
     }
 }
 
-/// The one safe way out if the marks can't be read.
+/// The hint in errors about unreadable marks. It describes the only safe way to recover.
 const RECOVERY_HINT: &str = "give this gate a new prefix, once no client holds a lock from before or the token source has \
      been raised above every token ever issued (never put back an older copy: it would admit stale tokens)";
 
-/// The role of this instance for the prefix.
+/// The role of this gate for the prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum OwnershipRole {
-    /// This instance doesn't own the prefix.
+    /// This gate doesn't own the prefix.
     #[default]
     Standby,
-    /// This instance has become the owner, and reads the marks.
+    /// This gate has become the owner, and is still reading the marks.
     Candidate,
-    /// This instance owns the prefix.
+    /// This gate owns the prefix.
     Owner,
-    /// This instance may still own the prefix, but is not sure.
+    /// This gate could not renew its lease in time. It may still own the prefix, but can't be sure.
     Lapsed,
     /// The agent has ended.
     Closed,
 }
 
-/// The state of the ownership, for people and for the readiness check.
+/// The state of the ownership, for operators and for the readiness check.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct OwnershipStatus {
-    /// The role of this instance.
+    /// The role of this gate.
     pub role: OwnershipRole,
     /// The owner's name, if it is known.
     pub owner: Option<String>,
-    /// Why etcd gives no answer, if it gives none.
+    /// Why etcd doesn't answer. `None` while it does.
     pub unreachable: Option<String>,
-    /// Why this instance doesn't trust etcd's answers until an operator adopts the prefix, if it doesn't.
+    /// Why this gate distrusts etcd's responses until an operator adopts the prefix. `None` while it trusts them.
     pub history: Option<String>,
 }
 
-/// Tries to become the owner of a prefix, and stays it as long as possible.
+/// A background thread that tries to become the owner of a prefix, and to stay the owner as long as possible.
 pub struct EtcdAgent {
     cluster: Arc<EtcdCluster>,
     status: Arc<Mutex<OwnershipStatus>>,
@@ -186,7 +184,7 @@ pub struct EtcdAgent {
 }
 
 impl EtcdAgent {
-    /// Stands by from now on, also if etcd doesn't answer yet.
+    /// Starts the agent as a standby, even if etcd doesn't answer yet.
     ///
     /// `on_commit` gets the duration of each commit. `events` closes after the last event.
     ///
@@ -200,7 +198,7 @@ impl EtcdAgent {
         EtcdAgent::start_as(false, None, settings, on_commit, events)
     }
 
-    /// The same for either mode. If all instances are active, this one serves only after [`EtcdAgent::declare`].
+    /// Like [`EtcdAgent::start`], for either mode. With `are_all_active`, this gate serves only after [`EtcdAgent::declare`].
     /// With `marks_id`, it writes nothing to a prefix that lacks this id.
     pub(crate) fn start_as(
         are_all_active: bool,
@@ -269,12 +267,12 @@ impl EtcdAgent {
         }
     }
 
-    /// Why etcd would not take a write now. The answer is at most some seconds old.
+    /// Why etcd would not accept a write now. The result is at most a few seconds old.
     pub(crate) fn why_unwritable(&self) -> Option<String> {
         self.health.probe.last_error()
     }
 
-    /// The database of the member that is nearest to its quota.
+    /// The database size of the etcd member that is nearest to its quota.
     pub(crate) fn fullest_database(&self) -> Option<DatabaseSize> {
         self.db_sizes.fullest()
     }
@@ -283,18 +281,18 @@ impl EtcdAgent {
         self.health.clone()
     }
 
-    /// The memos of the prefix.
+    /// The metadata lists of the prefix.
     pub(crate) fn metadata(&self) -> Arc<MetadataStore> {
         Arc::clone(&self.metadata)
     }
 
-    /// The gates of the prefix, as this one has last heard. `None` if only one is active at a time.
+    /// The gates of the prefix, as far as this gate knows. `None` with `store.active: one`.
     pub(crate) fn gates(&self) -> Option<Vec<GateStatus>> {
         Some(self.health.group_state.as_ref()?.gates.lock().clone())
     }
 
-    /// The first `limit` changes of marks that wait for an active gate, of resources whose names start with `prefix`. It
-    /// blocks the thread for at most two seconds, and gives none if etcd doesn't answer.
+    /// The first `limit` changes of marks that wait for an active gate, of resources whose names start with `prefix`.
+    /// The call blocks the thread for at most two seconds, and returns none if etcd doesn't answer.
     pub(crate) fn pending(&self, prefix: &str, limit: usize) -> Vec<WaitingChange> {
         let group_state = self
             .health
@@ -306,13 +304,13 @@ impl EtcdAgent {
             .unwrap_or_default()
     }
 
-    /// Why this instance stands by, if another one keeps it from serving in its own mode.
+    /// Why this gate is a standby, if another gate's mode or rules keep it from serving.
     pub(crate) fn why_standing_by(&self) -> Option<String> {
         self.health.standby_reason.lock().clone()
     }
 
-    /// Tells the other active gates how this one names resources. `check` judges the rules of each of them. While
-    /// this gate serves, the call waits for etcd.
+    /// Publishes this gate's rules for naming resources to the other active gates. `check` checks the rules of
+    /// each other gate. While this gate serves, the call waits for etcd.
     ///
     /// # Errors
     /// Why the rules must not be used.
@@ -323,7 +321,7 @@ impl EtcdAgent {
             .map_or(Ok(()), |group_state| group_state.declare(rules, check))
     }
 
-    /// Ends the agent within some seconds. If this instance still owns the prefix, because [`Ledger::close`]
+    /// Ends the agent within a few seconds. If this gate still owns the prefix, because [`Ledger::close`]
     /// was not called before, that counts as an unclean stop.
     pub fn stop(&self) {
         let _gone = self.stop.send(true);
@@ -347,7 +345,7 @@ impl std::fmt::Debug for EtcdAgent {
     }
 }
 
-/// Runs the work on a thread of its own.
+/// Runs `work` on a new thread with its own runtime.
 fn spawn<F: Future<Output = ()>>(
     work: impl FnOnce() -> F + Send + 'static,
 ) -> Result<JoinHandle<()>, EtcdOpenError> {
@@ -365,10 +363,10 @@ fn new_runtime() -> Result<Runtime, EtcdOpenError> {
         .map_err(|error| EtcdOpenError::Failed(format!("the client of etcd can't be started: {error}")))
 }
 
-/// The marks in etcd, for one tenure.
+/// The marks in etcd, for one term.
 pub struct EtcdLedger {
     term: Arc<OwnerTerm>,
-    /// The floors at the beginning of the tenure.
+    /// The floors at the beginning of the term.
     floors: Floors,
     jobs: UnboundedSender<AgentJob>,
     recorder: RecoveryRecorder,
@@ -378,27 +376,27 @@ pub struct EtcdLedger {
     loaded_raises: Mutex<Vec<(String, Arc<RaiseRecord>)>>,
 }
 
-/// What keeps the ledger's [`RecoveryRecord`], by `store.active`.
+/// The writer of this gate's recovery record ([`RecoveryRecord`]). It depends on `store.active`.
 enum RecoveryRecorder {
     One(OwnerSessions),
     All(GroupLedgerHandle),
 }
 
 impl EtcdLedger {
-    /// Why the tenure is over, if it is.
+    /// Why the term has ended. `None` while it lasts.
     #[must_use]
     pub fn over(&self) -> Option<String> {
         self.term.end_reason()
     }
 
     /// For how long after the take-over an earlier owner may still send writes, because it doesn't know yet
-    /// that its lease has ended. Zero if it has said that it stopped.
+    /// that its lease has ended. Zero if that owner has recorded its stop.
     #[must_use]
     pub fn overlap(&self) -> Duration {
         self.term.overlap_length
     }
 
-    /// Call it once, before the first request of this tenure.
+    /// Installs the watchdog. Call this once, before the first request of this term.
     pub(crate) fn set_watchdog(&self, watchdog: Box<dyn ValidityWatchdog>) {
         self.term.set_watchdog(watchdog);
     }
@@ -422,7 +420,7 @@ impl RaiseRecorder for EtcdLedger {
     }
 
     fn submit_by(&self, change: MarkChange, raised_by: RaisedBy, done: CommitCallback) {
-        // If the thread has ended, the change is dropped here, which answers it.
+        // If the thread has ended, the change is dropped here, which fails its caller.
         let _refused = self
             .jobs
             .send(AgentJob::Change(QueuedChange::new(change, raised_by, done)));

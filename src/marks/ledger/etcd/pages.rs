@@ -1,12 +1,12 @@
-//! Reads of many keys, one page at a time: all marks for a new owner, some of them for an operator, and the
+//! Reads many keys from etcd, one page at a time: all marks for a new owner, some marks for an operator, and the
 //! audit trail.
 //!
-//! A new owner reads at one fixed revision, which is no older than the transaction that made it the owner. So
-//! a member that lags behind can't answer with fewer marks.
+//! A new owner reads at one fixed revision, which is no older than the transaction that made it the owner. So a
+//! member that lags behind can't answer with fewer marks.
 //!
-//! For each page, etcd visits all keys up to the end of the range, whatever the limit is. With pages of a
-//! fixed size, its work would grow with the square of the number of keys. So either the number of pages is fixed,
-//! or the range of each page is narrow.
+//! For each page, etcd visits all keys up to the end of the range, whatever the limit is. With pages of a fixed size,
+//! its work would grow with the square of the number of keys. So [`KeyPages`] fixes the number of pages, and
+//! [`SmallPages`] keeps the range of each page narrow.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -21,18 +21,18 @@ use super::values::{self, PrefixKeys, prefix_range_end};
 use crate::base::backoff::Backoff;
 use crate::marks::ledger::{AuditEntry, Mark, NamedMarks};
 
-/// The keys from `start` to `end`, in pages.
+/// Reads the keys from `start` to `end`, in pages.
 struct KeyPages<'c> {
     cluster: &'c EtcdCluster,
     start: Vec<u8>,
     end: Vec<u8>,
-    /// Zero means the latest revision, which may be another one for each page.
+    /// The revision to read at. Zero means the latest one, which may differ from page to page.
     revision: i64,
     /// How many keys the caller wants at most.
     wanted: i64,
     /// How many keys the next page has at most.
     page_max: i64,
-    /// Whether the first page has come, which tells how large the others have to be.
+    /// Whether the size of the pages is chosen. It is computed from the key count in the first response.
     is_sized: bool,
     ended: bool,
 }
@@ -57,7 +57,7 @@ impl KeyPages<'_> {
         }
     }
 
-    /// The next page; `None` after the last one. If the names are so long that the answer would be too large,
+    /// The next page; `None` after the last one. If the names are so long that the response would be too large,
     /// the page is smaller.
     async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, EtcdError> {
         if self.ended {
@@ -88,7 +88,7 @@ impl KeyPages<'_> {
             .with_range(self.end.clone())
             .with_limit(self.page_max)
             .with_revision(self.revision);
-        // An operator who looks at one page gets an error soon. All other reads have to succeed.
+        // An operator who lists one page should get an error soon. Larger reads have to succeed, so they wait long.
         let deadline = if self.wanted > PAGE_MIN {
             LONG_DEADLINE
         } else {
@@ -102,11 +102,11 @@ impl KeyPages<'_> {
     }
 }
 
-/// All keys that start with a prefix, in small pages, for a reader with little memory. So that etcd doesn't visit all
-/// later keys for each page, the range ends where the keys stop beginning like those of the last page.
+/// Reads all keys that start with a prefix in small pages, for a reader with little memory. Each range covers only the
+/// keys that begin like those of the last page. Otherwise etcd would visit all later keys for each page.
 pub(super) struct SmallPages<'c> {
     pages: KeyPages<'c>,
-    /// What all keys of the present range begin with.
+    /// The common beginning of all keys in the current range.
     shared: Vec<u8>,
     prefix_len: usize,
 }
@@ -118,7 +118,8 @@ impl<'c> SmallPages<'c> {
         SmallPages::of(KeyPages::new(cluster, range, usize::MAX, 0), prefix.len(), 0)
     }
 
-    /// The first range has the keys that share `shared_len` bytes with its start. Any length gives the same keys.
+    /// The first range has the keys that share `shared_len` bytes with the start key. That length affects only the
+    /// speed, and not the result.
     fn of(pages: KeyPages<'c>, prefix_len: usize, shared_len: usize) -> SmallPages<'c> {
         let len = shared_len.clamp(prefix_len, pages.start.len());
         SmallPages {
@@ -131,7 +132,7 @@ impl<'c> SmallPages<'c> {
         }
     }
 
-    /// The next page; `None` after the last one. Each may be of another revision.
+    /// The next page, or `None` after the last one. Each page may be of another revision.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, EtcdError> {
         let mut steps = 0;
         loop {
@@ -146,7 +147,8 @@ impl<'c> SmallPages<'c> {
             if self.shared.len() <= self.prefix_len {
                 return Ok(None);
             }
-            // A step that is too large makes etcd visit all later keys. Small ones cost a request each.
+            // The range is exhausted, so widen it. A large step makes etcd visit all later keys, but small steps
+            // cost one request each.
             let widening = 1 << (steps / STEPS_OF_A_SIZE);
             self.shared
                 .truncate(self.shared.len().saturating_sub(widening).max(self.prefix_len));
@@ -173,7 +175,7 @@ fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-/// A mark as it stands in etcd.
+/// A mark that was read from etcd, with its resource and revision.
 pub(super) struct LoadedMark {
     pub(super) name: String,
     pub(super) mark: Mark,
@@ -205,7 +207,7 @@ fn decode_mark(keys: &PrefixKeys, kv: &KeyValue) -> Result<LoadedMark, EtcdOpenE
     })
 }
 
-/// Reads all marks at the revision `at_least` or later. Tries again until this succeeds. `on_mark` gets the key of each.
+/// Reads all marks at the revision `at_least` or later, and retries until that succeeds. `on_mark` gets each raw key.
 ///
 /// If etcd compacts that revision away meanwhile, the rest is read at a later one. That is safe, because only
 /// the owner writes marks, so they are the same at both revisions.
@@ -227,7 +229,7 @@ pub(super) async fn all_marks(
                         marks.push(decode_mark(&cluster.keys, kv)?);
                         on_mark(kv);
                     }
-                    // This thread also renews the lease.
+                    // Yield, because this thread also renews the lease.
                     tokio::task::yield_now().await;
                 }
                 pause.reset();
@@ -297,7 +299,7 @@ fn add_marks(found: &mut NamedMarks, page: &[KeyValue], keys: &PrefixKeys) -> Re
     Ok(())
 }
 
-/// Reads the wanted keys in narrow ranges. Remembers the width, because a list asks for the next page soon.
+/// Reads one small page in narrow ranges. Remembers their width, because a listing soon requests the next page.
 async fn small_page(pages: KeyPages<'_>, prefix_len: usize) -> Result<Vec<KeyValue>, EtcdError> {
     let (cluster, wanted) = (pages.cluster, pages.wanted);
     let mut pages = SmallPages::of(pages, prefix_len, cluster.shared_len.load(Relaxed));
@@ -323,7 +325,7 @@ pub(super) async fn audit_trail(
     limit: usize,
     revision: i64,
 ) -> Result<Vec<AuditEntry>, EtcdReadError> {
-    // The whole trail is read from its beginning: for the newest entries etcd reads and sorts all of them too.
+    // The whole trail is read from its beginning. To return only the newest entries, etcd would read and sort all too.
     let mut pages = KeyPages::new(cluster, cluster.keys.audits(), usize::MAX, revision);
     let mut found = Vec::new();
     while let Some(page) = pages.next().await? {
@@ -354,11 +356,11 @@ pub(super) async fn next_audit(cluster: &EtcdCluster) -> Result<u64, EtcdError> 
 const PAGES: i64 = 8;
 /// The size of the first page, and the least size of the others.
 const PAGE_MIN: i64 = 2000;
-/// With [`PAGES`] such pages, all that etcd holds by default (2 GiB) can be read.
+/// The byte limit of a page. [`PAGES`] such pages hold etcd's default quota of 2 GiB.
 const PAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// How long a member may work on one page. A member that hangs is noticed sooner, by its connection.
+/// How long a member may work on one page. The connection's pings detect a member that hangs sooner.
 const LONG_DEADLINE: Duration = Duration::from_secs(300);
-/// A range grows so often by one byte of its keys, then as often by two, and so on.
+/// A range is widened this many times by one byte of its keys, then as often by two bytes, then by four, and so on.
 const STEPS_OF_A_SIZE: usize = 16;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);

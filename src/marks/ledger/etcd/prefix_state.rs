@@ -1,6 +1,8 @@
-//! What an instance reads of the prefix before it serves: the owner, the marker, the identity and the stamps.
+//! Polls the control keys of a prefix in etcd: `owner`, `marker` (how the last run has ended), `identity` (which
+//! cluster the prefix belongs to) and the [stamps](super::stamps). A gate does that before it serves, and while it serves.
 //!
-//! Here an instance decides whether it trusts etcd. If it finds an older copy, it tells the other instances.
+//! With each poll the gate decides whether it trusts etcd. If it finds that an older copy was restored, it records that
+//! in `identity`, so that the other gates stop too.
 
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnResponse};
 
@@ -12,11 +14,11 @@ use super::settings::DEADLINE;
 use super::stamps::StampList;
 use super::values::{self, IdentityValue, MarkerValue, OwnerValue, PrefixKeys, ValueDecodeError};
 
-/// Everything below the prefix except the marks, the floors and the audit trail.
+/// The control keys of a prefix at one revision.
 #[derive(Clone, Debug)]
 pub(super) struct PrefixState {
     pub(super) origin: ResponseOrigin,
-    /// The owner's name for people.
+    /// The owner's display name.
     pub(super) owner: Option<String>,
     /// The lease of the owner's key.
     pub(super) lease: Option<i64>,
@@ -26,7 +28,7 @@ pub(super) struct PrefixState {
 }
 
 impl PrefixState {
-    /// Whether the prefix is in the mode in which all instances are active.
+    /// Whether the prefix is in the mode `store.active: all`.
     pub(super) fn are_all_active(&self) -> bool {
         self.marker
             .as_ref()
@@ -41,21 +43,21 @@ pub(super) struct AtRevision<T> {
     revision: i64,
 }
 
-/// Why nothing can be seen.
+/// Why a poll has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PrefixPollError {
     /// No member answers.
     #[error("no member of etcd answers")]
     Unreachable(#[from] EtcdError),
-    /// Only members with another history answer.
+    /// Only members of another cluster, or of a restored copy, answer.
     #[error("{0}")]
     Untrusted(String),
-    /// A value can't be read, now or later.
+    /// A value can't be decoded, and a retry won't help.
     #[error(transparent)]
     Fatal(#[from] EtcdOpenError),
 }
 
-/// The keys of [`PrefixState`] as a member has sent them.
+/// The keys of [`PrefixState`] before they are decoded.
 struct RawPrefixState {
     origin: ResponseOrigin,
     owner: Option<KeyValue>,
@@ -100,14 +102,14 @@ impl RawPrefixState {
     }
 }
 
-/// Looks at the prefix, whatever its history is. Only an operator may ask for that.
+/// Reads the prefix without checking etcd's history. Only an operator's command may do that.
 pub(super) async fn read_unchecked(cluster: &EtcdCluster) -> Result<PrefixState, EtcdOpenError> {
     let response = cluster.transact(&RawPrefixState::request(&cluster.keys)).await?;
     RawPrefixState::of(&response)?.decode()
 }
 
-/// Looks at the prefix. Answers count only if they are of the known history, or of one that an operator has
-/// adopted. Two looks must not overlap: one could accept an adoption, and the other judge it by the old history.
+/// Polls the prefix. A response counts only if it is from the known history, or from one that an operator has
+/// adopted. Two polls must not overlap: one could accept an adoption while the other judges by the old history.
 pub(super) async fn poll(cluster: &EtcdCluster) -> Result<PrefixState, PrefixPollError> {
     let first = cluster.preferred();
     let polled = poll_quietly(cluster).await;
@@ -120,7 +122,8 @@ pub(super) async fn poll(cluster: &EtcdCluster) -> Result<PrefixState, PrefixPol
     Ok(seen)
 }
 
-/// The same, but it changes neither the preferred member nor the status. It also gives the member that has answered.
+/// Like [`poll`], but changes neither the preferred member nor the status. It also returns the index of the member
+/// that has answered.
 pub(super) async fn poll_quietly(cluster: &EtcdCluster) -> Result<(usize, PrefixState), PrefixPollError> {
     let (mut unreachable, mut untrusted) = (None, None);
     for at in cluster.members_in_order() {
@@ -157,7 +160,7 @@ async fn read_at(cluster: &EtcdCluster, at: usize) -> Result<RawPrefixState, Etc
     RawPrefixState::of(&transact_at(cluster, at, RawPrefixState::request(&cluster.keys)).await?)
 }
 
-/// Asks one member, whatever its history is.
+/// Sends a transaction to one member, without checking its history.
 async fn transact_at(cluster: &EtcdCluster, at: usize, transaction: Txn) -> Result<TxnResponse, EtcdError> {
     cluster
         .request_unchecked(at, DEADLINE, async |mut client| {
@@ -166,7 +169,7 @@ async fn transact_at(cluster: &EtcdCluster, at: usize, transaction: Txn) -> Resu
         .await
 }
 
-/// Judges a reading by what was known `before` its request. If it is trusted, the history takes note of it.
+/// Decides whether to trust a response, by what was known `before` its request. A trusted one updates the history.
 fn judge(
     cluster: &EtcdCluster,
     before: &KnownHistory,
@@ -205,7 +208,8 @@ fn judge(
     Ok(trust)
 }
 
-/// Tells a restore from a stale read. Both have a lower revision, but a request through etcd's log is never stale.
+/// Whether a member with a lower revision was restored. A stale read has a lower revision too, but a request through
+/// etcd's Raft log is never stale.
 async fn has_gone_back(cluster: &EtcdCluster, at: usize) -> bool {
     matches!(
         cluster.catch_up_at(at, DEADLINE).await,
@@ -213,8 +217,9 @@ async fn has_gone_back(cluster: &EtcdCluster, at: usize) -> bool {
     )
 }
 
-/// If this is the known prefix without the known stamp, notes that in its identity. Otherwise gates that never saw the
-/// stamp would serve, and so would this one after a restart. If the write fails, the next look repeats it.
+/// If this is the known prefix but lacks the known stamp, records the restore in the key `identity`. Otherwise gates
+/// that never saw the stamp would serve, and so would this one after a restart. If the write fails, the next poll
+/// repeats it.
 async fn disown_older_copy(cluster: &EtcdCluster, at: usize, before: &KnownHistory, raw: &RawPrefixState) {
     if let Ok(Some(identity)) = raw.identity()
         && identity.value.cluster == values::format_cluster_id(raw.origin.cluster)
@@ -243,13 +248,13 @@ fn value_of<T>(
     value.transpose()
 }
 
-/// Verifies that a key has not changed since it was read.
+/// A comparison that holds if a key has not changed since it was read.
 pub(super) fn unchanged<T>(key: String, seen: Option<&AtRevision<T>>) -> Compare {
     let revision = seen.map_or(0, |seen| seen.revision);
     Compare::mod_revision(key, CompareOp::Equal, revision)
 }
 
-/// The owner's name for people.
+/// The owner's display name.
 fn owner_name(owner: &KeyValue) -> String {
     values::read::<OwnerValue>(owner.value())
         .map_or_else(|_| "a gate of another version".to_owned(), |owner| owner.who)

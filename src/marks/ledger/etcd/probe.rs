@@ -1,5 +1,5 @@
-//! Finds out whether etcd would take a write of this instance, also while no client needs one. No write is
-//! admitted because of it.
+//! Probes once a second whether etcd would accept a write from this gate, even while no client needs one. The
+//! readiness check uses the result. It is only a hint: no fenced write is admitted because of it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,15 +16,15 @@ use super::settings::DEADLINE;
 
 #[derive(Default, Debug)]
 pub(super) struct WriteProbe {
-    /// The latest outcome, and when it came.
+    /// The outcome of the latest probe, and when it arrived.
     latest: Mutex<Option<(Result<(), EtcdError>, Instant)>>,
-    /// The time since any member's last answer. It grows in ticks, so that a pause of this process doesn't count.
+    /// The time since any member's last response. It is counted in ticks, so that a pause of this process doesn't count.
     silence: Mutex<Duration>,
     is_silent: AtomicBool,
 }
 
 impl WriteProbe {
-    /// Why etcd takes no write, if it takes none.
+    /// Why etcd accepts no write. `None` if it does.
     pub(super) fn last_error(&self) -> Option<String> {
         match &*self.latest.lock() {
             None => Some("etcd has not answered yet".to_owned()),
@@ -40,7 +40,7 @@ impl WriteProbe {
         self.is_silent.load(Ordering::Relaxed)
     }
 
-    /// Never returns.
+    /// Sends a probe after each [`PAUSE`], to one member after the other until one answers. Never returns.
     pub(super) async fn run(self: Arc<Self>, cluster: Arc<EtcdCluster>) {
         let mut cursor = MemberCursor::new(&cluster);
         loop {
@@ -61,12 +61,12 @@ impl WriteProbe {
         }
     }
 
-    /// Measures etcd's silence. Never returns.
+    /// Measures how long etcd has been silent. Never returns.
     ///
-    /// An election loses requests, and [`WriteProbe::run`] waits long for each. So while an answer is overdue, this asks
-    /// one member after the other, and waits for none.
+    /// Requests get lost in a leader election, and [`WriteProbe::run`] waits long for each. So while a response is overdue,
+    /// this task probes another member in each tick, without waiting for the earlier probes.
     pub(super) async fn watch_silence(self: Arc<Self>, cluster: Arc<EtcdCluster>) {
-        // After its time for each member, a request fails in any case.
+        // A request fails anyway once it has waited `DEADLINE` for each member.
         let all_deadlines: Duration = cluster.members_in_order().map(|_| DEADLINE).sum();
         let limit = SILENCE_MAX.min(PAUSE + all_deadlines);
         for at in (0..cluster.settings.endpoints.len()).cycle() {
@@ -76,7 +76,7 @@ impl WriteProbe {
             *silence += TICK;
             if *silence > OVERDUE {
                 let (probe, cluster) = (Arc::clone(&self), Arc::clone(&cluster));
-                // It ends within `DEADLINE`.
+                // The task ends within `DEADLINE`.
                 tokio::task::spawn_local(async move { probe.probe_member(&cluster, at).await });
             }
         }
@@ -92,7 +92,7 @@ impl WriteProbe {
     }
 }
 
-/// A write whose condition never holds. It needs a majority, the rights and room, but makes no revision.
+/// Sends a write whose condition never holds. It needs a majority, permission and free space, but creates no revision.
 async fn write_nothing(cluster: &EtcdCluster, at: usize) -> Result<(), EtcdError> {
     let key = cluster.keys.at("nothing:");
     let never = Txn::new().when([Compare::version(&*key, CompareOp::Less, 0)]);
@@ -106,5 +106,5 @@ async fn write_nothing(cluster: &EtcdCluster, at: usize) -> Result<(), EtcdError
 const PAUSE: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(250);
 const OVERDUE: Duration = Duration::from_secs(2);
-/// Long enough for the pause, and to skip one member that hangs.
+/// Long enough for one [`PAUSE`], and for the timeout of one member that hangs.
 const SILENCE_MAX: Duration = Duration::from_secs(4);

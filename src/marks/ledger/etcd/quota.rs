@@ -1,7 +1,8 @@
-//! Warns before etcd's database reaches its quota. One full member stops the writes of all, so each is asked.
+//! Warns before etcd's database reaches its quota, because no mark can be raised after that. One full member stops
+//! the writes of all, so each member is polled.
 //!
-//! A member's status has the quota only since etcd 3.6, and some versions show the status only to `root`. Its
-//! `/metrics` have both numbers, unless it serves HTTP at another address.
+//! A member's status has the quota only since etcd 3.6, and some versions show the status only to `root`. The fallback
+//! is the member's `/metrics`, which has the size and the quota, unless it is served at another address.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,16 +18,17 @@ use super::error::EtcdError;
 use super::settings::{DEADLINE, EtcdLedgerSettings};
 use crate::net::{NetStream, dial, send_request};
 
-/// The database of one member, in bytes.
+/// The size and the quota of one member's database, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DatabaseSize {
     pub(crate) size: i64,
-    /// As the member has told it. A negative one is no limit.
+    /// The quota that the member has reported. A negative value means no limit.
     quota: Option<i64>,
 }
 
 impl DatabaseSize {
-    /// Zero if there is none, or if it is only known to be larger than the default.
+    /// The reported quota, or else etcd's default. Zero if there is no limit, or if an unreported quota must be larger
+    /// than the default.
     pub(crate) fn quota(&self) -> i64 {
         let assumed = (self.size < QUOTA_DEFAULT + QUOTA_DEFAULT / 20).then_some(QUOTA_DEFAULT);
         self.quota.or(assumed).unwrap_or(0).max(0)
@@ -53,7 +55,7 @@ impl DatabaseSize {
     }
 }
 
-/// What the members have last said, by their places among the endpoints.
+/// The latest size of each member, by its index among the endpoints.
 #[derive(Default)]
 pub(super) struct DatabaseSizes(Mutex<HashMap<usize, Option<DatabaseSize>>>);
 
@@ -66,7 +68,7 @@ impl DatabaseSizes {
             .max_by_key(|space| (space.percent(), space.size))
     }
 
-    /// Follows one member. Never returns.
+    /// Polls one member, and logs a warning while it is nearly full. Never returns.
     pub(super) async fn run(self: Arc<Self>, cluster: Arc<EtcdCluster>, at: usize) {
         let endpoint = &cluster.settings.endpoints[at];
         let (mut scraped, mut warned_at) = (ScrapedSize::default(), None::<Instant>);
@@ -114,7 +116,7 @@ async fn measure(cluster: &EtcdCluster, at: usize, scraped: &mut ScrapedSize) ->
     }
 }
 
-/// What a member's metrics have last said. They are large, so they are read seldom.
+/// The latest result from a member's `/metrics`. That page is large, so it is seldom read.
 #[derive(Default)]
 struct ScrapedSize {
     space: Option<DatabaseSize>,
@@ -177,7 +179,7 @@ async fn scrape(
 }
 
 const WARN_PERCENT: i64 = 80;
-/// etcd's own default. It is assumed if a member doesn't tell its quota.
+/// etcd's default quota. It is assumed if a member doesn't report its own.
 const QUOTA_DEFAULT: i64 = 2 << 30;
 const PAUSE: Duration = Duration::from_secs(5);
 const SCRAPE_PAUSE: Duration = Duration::from_secs(30);

@@ -1,7 +1,8 @@
-//! The member `raiser` in the value of a mark or a want. Released gates ignore it.
+//! The JSON field `raiser` in the etcd value of a mark or a pending change. It tells operators where the token came
+//! from: which client, at which gate, and when. Older versions of the gate ignore it.
 //!
-//! Every gate writes a value whole. So the member always belongs to the token beside it, and a gate that doesn't know
-//! the member drops it with its next write.
+//! Every gate replaces a value as a whole. So the field always belongs to the token beside it, and a gate that doesn't
+//! know the field drops it with its next write.
 
 use std::sync::Arc;
 

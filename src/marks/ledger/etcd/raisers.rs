@@ -1,4 +1,5 @@
-//! Reads who has raised the marks and the wants in etcd. Nothing else depends on what is read here.
+//! Reads the *raiser* of marks and pending changes in etcd: the client, operator or lock watch that the token came
+//! from. The raiser is only shown to people, and no decision depends on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use super::raiser_value::RaiserValue;
 use super::values::{PrefixKeys, json, mark_of};
 use crate::marks::ledger::{LATEST_RAISES, LedgerError, RaiseRecord, RaisedBy};
 
-/// The members that marks and wants have in common.
+/// The JSON fields that marks and pending changes have in common.
 #[derive(Deserialize)]
 struct RaisedValue {
     token: String,
@@ -19,7 +20,8 @@ struct RaisedValue {
     raiser: Option<RaiserValue>,
 }
 
-/// The raiser in the value of a mark or a want. One that can't be read counts as unknown, and never stops a gate.
+/// Decodes the raiser in the value of a mark or a pending change. An unreadable raiser counts as unknown, and never
+/// stops a gate.
 pub(super) fn read_raiser(value: &[u8]) -> RaisedBy {
     let value: RaisedValue = serde_json::from_slice(value).ok()?;
     let mark = mark_of(&value.token, &value.token_format, 0).ok()?;
@@ -38,7 +40,7 @@ pub(super) async fn fetch(cluster: &EtcdCluster, name: &str) -> Result<RaisedBy,
     Ok(found.kvs().first().and_then(|kv| read_raiser(kv.value())))
 }
 
-/// The [`LATEST_RAISES`] marks that were written last, by their revisions and the order in which they were read.
+/// Collects the [`LATEST_RAISES`] marks that were written last. They are sorted by revision, then by order of reading.
 #[derive(Default)]
 pub(super) struct NewestMarks {
     marks: BTreeMap<(i64, usize), KeyValue>,
@@ -54,7 +56,7 @@ impl NewestMarks {
         }
     }
 
-    /// Their resources and raisers, the oldest first.
+    /// The resource and the raiser of each mark that has one, the oldest first.
     pub(super) fn raisers(self, keys: &PrefixKeys) -> Vec<(String, Arc<RaiseRecord>)> {
         let raisers = self.marks.into_values().filter_map(|kv| {
             let name = std::str::from_utf8(keys.name(kv.key())?).ok()?;

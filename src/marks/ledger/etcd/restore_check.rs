@@ -1,5 +1,8 @@
-//! Looks at the prefix during a tenure, as a standby does. So a gate that writes nothing also notices a restore, and
-//! learns the stamps of the other gates. Once in each tenure, it deletes the stamps that are no longer needed.
+//! Polls etcd once a second while this gate serves, to detect that etcd was restored from an older copy.
+//!
+//! A gate that writes would notice the restore in its next transaction. The poll lets an idle gate notice it too, and
+//! learns the other gates' [stamps](super::stamps), which reveal lost writes. Once in each term as an owner, this task
+//! also deletes the stamps that are no longer needed.
 
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use super::error::EtcdError;
 use super::prefix_state::{PrefixPollError, poll_quietly};
 use super::stamps::Stamp;
 
-/// Runs until etcd's history can't be trusted, and gives the reason.
+/// Runs until etcd's history can't be trusted, and returns the reason.
 pub(super) async fn until_untrusted(cluster: &EtcdCluster) -> String {
     let mut has_cleared_up = false;
     loop {
@@ -19,14 +22,14 @@ pub(super) async fn until_untrusted(cluster: &EtcdCluster) -> String {
             Ok((_, seen)) if !has_cleared_up => {
                 has_cleared_up = delete(cluster, seen.stamps.surplus()).await.is_ok();
             }
-            // The renewals deal with an etcd that is away.
+            // The renewal of the lease handles an etcd that is unreachable.
             Ok(_) | Err(PrefixPollError::Unreachable(_) | PrefixPollError::Fatal(_)) => {}
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Deletes each stamp, unless its process has written again.
+/// Deletes each of these stamps, unless its process has written it again.
 async fn delete(cluster: &EtcdCluster, stamps: &[Stamp]) -> Result<(), EtcdError> {
     for Stamp { key, revision } in stamps {
         let unchanged = Txn::new().when([Compare::mod_revision(key.clone(), CompareOp::Equal, *revision)]);

@@ -1,4 +1,5 @@
-//! How to reach etcd: the checked settings of the configuration, and the files that they name.
+//! The settings of the ledger in etcd, from the configuration's `store` section: endpoints, key prefix, lease, login
+//! and TLS. The timeouts of requests and renewals are derived here too.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::net::ClientTlsFiles;
 pub struct EtcdLedgerSettings {
     /// The URL of each member: either all are `http://HOST:PORT`, or all are `https://HOST:PORT`.
     pub endpoints: Vec<String>,
-    /// The prefix of all keys, with a slash at its end. Only the instances of one gate may share it.
+    /// The prefix of all keys, with a slash at its end. Only gates that are to share their marks may share it.
     pub prefix: String,
     /// The lease on the owner's key, in whole seconds. etcd may make it longer.
     pub owner_ttl: Duration,
@@ -23,9 +24,9 @@ pub struct EtcdLedgerSettings {
     pub login: Option<EtcdLedgerLogin>,
     /// The certificates for `https` endpoints.
     pub tls: Option<EtcdTls>,
-    /// How long a write may still take effect after the end of this instance (A4).
+    /// How long a write may still take effect after this gate has ended (assumption A4 in `docs/guarantees.md`).
     pub settle_after: SettleAfter,
-    /// The name of this instance for people: host and process.
+    /// This gate's display name: host and process.
     pub instance: String,
 }
 
@@ -39,7 +40,7 @@ pub struct EtcdLedgerLogin {
 }
 
 impl EtcdLedgerSettings {
-    /// Finds settings that can't be used.
+    /// Rejects settings that can't be used.
     pub(super) fn check(&self) -> Result<(), EtcdOpenError> {
         let wrong = |what: String| Err(EtcdOpenError::Settings(what));
         if self.endpoints.is_empty() {
@@ -70,24 +71,24 @@ impl EtcdLedgerSettings {
         Ok(())
     }
 
-    /// TLS towards this member, if it speaks that.
+    /// The TLS settings for this member. `None` if its URL is not `https`.
     pub(super) fn tls_of(&self, endpoint: &str, alpn: &'static str) -> Result<Option<ServiceTls>, String> {
         let check = || self.tls.clone().unwrap_or_default().check(alpn);
         endpoint.starts_with("https://").then(check).transpose()
     }
 
-    /// The lease in etcd's unit, rounded up.
+    /// The length of the lease in whole seconds, as etcd needs it, rounded up.
     pub(super) fn ttl_seconds(&self) -> i64 {
         let whole = self.owner_ttl.as_millis().div_ceil(1000);
         i64::try_from(whole).unwrap_or(i64::MAX)
     }
 
-    /// How long one renewal of the lease may take. It is so short that several attempts fit into one lease.
+    /// The timeout of one renewal of the lease. It is short enough for several attempts within one lease.
     pub(super) fn renewal_deadline(&self) -> Duration {
         (self.owner_ttl / 6).clamp(RENEWAL_MIN, DEADLINE)
     }
 
-    /// The pauses between renewals that fail. They too are so short that several fit into one lease.
+    /// The backoff after a failed renewal. It is short enough for several attempts within one lease.
     pub(super) fn renewal_pauses(&self) -> Backoff {
         Backoff::new(PAUSE_MIN, (self.owner_ttl / 10).clamp(PAUSE_MIN, PAUSE_MAX))
     }
@@ -116,10 +117,10 @@ impl EtcdTls {
     }
 }
 
-/// etcd makes leases longer that are too short for its election timeout.
+/// The shortest lease. etcd lengthens leases that are too short for its election timeout.
 const TTL_MIN: Duration = Duration::from_secs(2);
 const RENEWAL_MIN: Duration = Duration::from_millis(300);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How long a member may take for one request before the next member is asked.
+/// How long a member may take for one request before the next member is tried.
 pub(super) const DEADLINE: Duration = Duration::from_secs(2);

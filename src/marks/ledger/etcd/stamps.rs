@@ -1,11 +1,13 @@
-//! Stamps show that etcd has lost acknowledged writes, whatever its revision says. Nothing here talks to etcd.
+//! Detects that etcd has lost acknowledged writes in a restore, even if its revision doesn't show it. This file does
+//! no I/O.
 //!
 //! Each process has a key `stamp:ID`, and puts it with each write that must not be lost. A *stamp* is such a key with
-//! the revision of one put. A process remembers the newest stamp that it has made or read. A copy of etcd from before
+//! the revision of one put. A process remembers the newest stamp that it has written or read. A copy of etcd from before
 //! that put has the key at a lower revision, or not at all.
 //!
-//! Later writes can't hide that. Only one process puts the key, and each of its writes demands its newest stamp.
-//! Unlike `owner` and `turn:ID`, the key outlasts a tenure. It is deleted only if [`STAMPS_KEPT`] others are newer.
+//! Later writes to the copy can't hide that. Only one process puts the key, and each of its writes first checks its
+//! newest stamp. Unlike `owner` and `turn:ID`, the key outlasts the gate's term as an owner. It is deleted only if
+//! [`STAMPS_KEPT`] other stamps are newer.
 
 use std::cmp::Reverse;
 
@@ -21,7 +23,7 @@ pub(super) struct Stamp {
 }
 
 impl Stamp {
-    /// Verifies that etcd has this put of the key, or a later one.
+    /// A comparison that holds if etcd has this put of the key, or a later one.
     pub(super) fn exists_comparison(&self) -> Compare {
         Compare::mod_revision(self.key.clone(), CompareOp::Greater, self.revision - 1)
     }
@@ -31,7 +33,7 @@ impl Stamp {
 #[derive(Clone, Debug)]
 pub(super) struct StampList(Vec<Stamp>);
 
-/// etcd lacks a stamp.
+/// A known stamp is missing in etcd, so acknowledged writes were lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the write of revision {revision} is missing: an older copy was restored, or keys were deleted")]
 pub(super) struct RollbackError {
@@ -43,7 +45,7 @@ impl StampList {
         TxnOp::get(keys.stamp(""), Some(GetOptions::new().with_prefix()))
     }
 
-    /// Takes the answer to [`StampList::read_operation`].
+    /// Decodes the response to [`StampList::read_operation`].
     pub(super) fn read(found: &[KeyValue]) -> StampList {
         StampList::sorted(found.iter().map(|kv| Stamp {
             key: kv.key().to_vec(),
@@ -57,13 +59,13 @@ impl StampList {
         StampList(stamps)
     }
 
-    /// Whether these can come after the known stamp. A stale read fails too, so the caller must rule that out.
+    /// Checks that these stamps don't predate the `known` one. A stale read fails too, so the caller must rule that out.
     pub(super) fn check_against(&self, known: Option<&Stamp>) -> Result<(), RollbackError> {
         let Some(Stamp { key, revision }) = known else {
             return Ok(());
         };
         let same_key = self.0.iter().find(|stamp| stamp.key == *key);
-        // The key may be missing only if all stamps that are kept are newer.
+        // The key may be missing only if `STAMPS_KEPT` other stamps are newer.
         match same_key.or(self.0.get(STAMPS_KEPT - 1)) {
             Some(found) if found.revision >= *revision => Ok(()),
             Some(_) | None => Err(RollbackError { revision: *revision }),
@@ -80,7 +82,8 @@ impl StampList {
     }
 }
 
-/// A later version must not keep fewer. A gate of this version would take the deletion for a restore.
+/// How many of the newest stamps are never deleted. A later version must not keep fewer, because a gate of this version
+/// would mistake the deletion for a restore.
 const STAMPS_KEPT: usize = 32;
 
 #[cfg(test)]

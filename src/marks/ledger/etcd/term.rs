@@ -1,12 +1,13 @@
-//! One tenure: the time from the transaction that made this instance the owner until this instance loses the
-//! prefix or gives it up. This file answers the gates that ask before each fenced byte, and renews the lease.
+//! A gate's *term*: the time from the etcd transaction that made it the owner of the marks, until it loses the
+//! ownership or gives it up. Before each fenced byte is sent, [`OwnerTerm::owned`] checks that the term is still valid.
+//! [`LeaseRenewer`] extends that validity by renewing the lease.
 //!
-//! A renewal counts from before it was sent, for as long as the lease was granted. It only counts if the same
-//! member shows after it that the owner's key is still this tenure's own. A former leader can still answer
-//! both, so a request through etcd's log has to come before that read.
+//! A renewal is valid for the lease's time to live, counted from before the request was sent. It counts only if the
+//! same member then shows that the owner's key still belongs to this term. A former leader of etcd could answer both
+//! requests, so a request through etcd's Raft log has to come before that read.
 //!
-//! The tenure outlasts an etcd that is unreachable, however long. A new leader of etcd renews all leases, so after a
-//! restart of etcd the same owner goes on, and nobody waits.
+//! While etcd is unreachable the validity expires, but the term doesn't end, however long that takes. A new leader of
+//! etcd renews all leases. So after a restart of etcd the same owner goes on, and no holder has to wait.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -26,7 +27,7 @@ use crate::base::{Clock, Moment};
 use crate::decide::owner::{LeaseValidity, OwnerOverlap, Revision, ValidityChange};
 use crate::marks::ledger::submit_barrier::SubmitBarrier;
 
-/// What the agent's thread shares with the threads of the gates.
+/// The state of one term. The agent's thread shares it with the threads that forward requests.
 #[derive(Debug)]
 pub(super) struct OwnerTerm {
     /// The id in the owner's key.
@@ -34,22 +35,22 @@ pub(super) struct OwnerTerm {
     pub(super) lease: GrantedLease,
     /// For how long after the take-over an earlier owner may still send writes.
     pub(super) overlap_length: Duration,
-    /// The same, on `clock`.
+    /// The period of `overlap_length`, measured on `clock`.
     overlap: OwnerOverlap,
-    /// Starts with the tenure, and stops while the machine is suspended: that only makes a wait longer.
+    /// Starts with the term. It stops while the machine is suspended, which only makes a wait longer.
     clock: Clock,
-    /// The revision at which the owner's key was made.
+    /// The revision at which the owner's key was created.
     pub(super) revision: Revision,
-    /// Until when this instance is sure to be the owner, on the clock of [`boot_now`]; zero if it is not
-    /// sure. The renewal's store pairs with the load before each fenced byte.
+    /// Until when this gate is sure to be the owner, on the clock of [`boot_now`]. Zero if it is not sure.
+    /// The renewal's release store pairs with the acquire load before each fenced byte.
     valid_until: AtomicU64,
     /// See [`OwnerTerm::record_retirement`].
     reset_deadline: AtomicU64,
-    /// Why the tenure is over, if it is.
+    /// Why the term has ended. `None` while it lasts.
     end_reason: Mutex<Option<String>>,
-    /// Hears of each change of `valid_until`, under the lock of `end_reason`.
+    /// Is notified of each change of `valid_until`, while `end_reason` is locked.
     watchdog: OnceLock<Box<dyn ValidityWatchdog>>,
-    /// Whether the validity ended so long ago that this instance counts as a standby. Only the agent's thread
+    /// Whether the validity expired so long ago that this gate counts as a standby. Only the agent's thread
     /// uses it.
     pub(super) is_long_expired: AtomicBool,
     /// Whether the keys of sessions outlast a clean stop.
@@ -57,11 +58,12 @@ pub(super) struct OwnerTerm {
     pub(super) submit_barrier: SubmitBarrier,
 }
 
-/// Ends the process if one of its threads could still send after the validity (S16).
+/// Kills the process if one of its threads could still send after the validity has expired. See S16 in
+/// `contributing/design.md`.
 pub(crate) trait ValidityWatchdog: std::fmt::Debug + Send + Sync {
-    /// Fenced bytes are about to be allowed until this moment.
+    /// Is called just before fenced bytes are allowed until this moment.
     fn allow(&self, until: Moment);
-    /// Fenced bytes are no longer allowed. The other gates have not been told yet.
+    /// Is called when fenced bytes are no longer allowed, before the other gates learn of that.
     fn stop(&self);
 }
 
@@ -73,7 +75,7 @@ pub(super) struct GrantedLease {
 }
 
 impl OwnerTerm {
-    /// Call it after the answer to the transaction that made this instance the owner.
+    /// Starts a term. Call this after the response to the transaction that made this gate the owner.
     pub(super) fn new(
         id: String,
         lease: GrantedLease,
@@ -99,7 +101,7 @@ impl OwnerTerm {
         }
     }
 
-    /// Waits for the rest of the changes that belong together. This blocks the renewal too, so it is short.
+    /// Waits for callers that are still submitting changes for one commit. This blocks the renewal too, so it is short.
     pub(super) fn wait_for_submitters(&self) {
         self.submit_barrier.wait(Duration::from_millis(10));
     }
@@ -109,7 +111,7 @@ impl OwnerTerm {
         boot_now().0 < self.valid_until.load(Ordering::Acquire)
     }
 
-    /// The lease to record in the marker now. Once the tenure is over, it no longer covers this instance.
+    /// The lease length to record in the marker now. After the term's end it covers only earlier owners, not this gate.
     pub(super) fn lease_to_record(&self) -> Duration {
         match self.end_reason() {
             None => self.overlap.to_record(self.lease.ttl, self.clock.now()),
@@ -117,31 +119,31 @@ impl OwnerTerm {
         }
     }
 
-    /// Why the tenure is over, if it is.
+    /// Why the term has ended. `None` while it lasts.
     pub(super) fn end_reason(&self) -> Option<String> {
         self.end_reason.lock().clone()
     }
 
-    /// Another gate has retired this one, and waits for the end of its validity. Its connections may last until then.
-    /// This comes before [`OwnerTerm::end`].
+    /// Records that another gate has retired this one (declared it dead). The other gates then wait until this gate's
+    /// validity has expired, so its connections may stay open until then. Call this before [`OwnerTerm::end`].
     pub(super) fn record_retirement(&self) {
         let until = self.valid_until.load(Ordering::Acquire);
         self.reset_deadline.store(until, Ordering::Release);
     }
 
-    /// By when the connections of a tenure that is over must be reset.
+    /// By when the connections to the store must be reset, once the term has ended.
     pub(super) fn reset_deadline(&self) -> Moment {
         Moment(self.reset_deadline.load(Ordering::Acquire))
     }
 
-    /// Ends the tenure for ever. If it is over already, the first reason stays.
+    /// Ends the term for ever. If it has already ended, the first reason stays.
     pub(super) fn end(&self, reason: &str) {
         let mut end_reason = self.end_reason.lock();
         end_reason.get_or_insert_with(|| reason.to_owned());
         self.withdraw();
     }
 
-    /// Call it once, before the first request of this tenure.
+    /// Installs the watchdog. Call this once, before the first request of this term.
     pub(super) fn set_watchdog(&self, watchdog: Box<dyn ValidityWatchdog>) {
         let _no_change = self.end_reason.lock();
         let watchdog = self.watchdog.get_or_init(|| watchdog);
@@ -150,8 +152,8 @@ impl OwnerTerm {
         }
     }
 
-    /// Gives the reason why `renewing` has ended, unless a stop has ended the tenure first. That stop deletes the key
-    /// that renewals look for, and must get its own answer.
+    /// Returns the reason why `renewing` has ended. If a stop has ended the term first, this never returns. The stop
+    /// deletes the key that renewals check, and its task must not be cancelled before etcd has answered.
     pub(super) async fn lost_by(&self, renewing: impl Future<Output = String>) -> String {
         let reason = renewing.await;
         if self.end_reason().is_some() {
@@ -161,7 +163,7 @@ impl OwnerTerm {
     }
 
     fn publish(&self, until: Moment) {
-        // The lock is held during the store, so that no validity is published after the end.
+        // Hold the mutex during the atomic store, so that no validity is published after the term's end.
         let end_reason = self.end_reason.lock();
         if end_reason.is_none() {
             if let Some(watchdog) = self.watchdog.get() {
@@ -176,7 +178,7 @@ impl OwnerTerm {
         self.withdraw();
     }
 
-    /// The caller has the lock of `end_reason`.
+    /// Forbids fenced bytes. The caller must hold the mutex `end_reason`.
     fn withdraw(&self) {
         self.valid_until.store(0, Ordering::Release);
         if let Some(watchdog) = self.watchdog.get() {
@@ -185,7 +187,7 @@ impl OwnerTerm {
     }
 }
 
-/// Watches the validity of the tenure, and tells of each change.
+/// Publishes the term's validity, and reports when it expires or is regained.
 pub(super) struct ValidityMonitor<'t> {
     pub(super) term: &'t OwnerTerm,
     pub(super) validity: LeaseValidity,
@@ -201,7 +203,7 @@ impl ValidityMonitor<'_> {
     }
 
     pub(super) fn renewed(&mut self, sent_at: Moment, ttl: Duration) {
-        // First, so that no lapse is missed.
+        // Check first. Otherwise the renewal would hide an expiry that has already happened.
         self.check();
         let now = boot_now();
         let change = self.validity.renewed(sent_at, ttl, now);
@@ -213,12 +215,12 @@ impl ValidityMonitor<'_> {
         }
     }
 
-    /// Does the work, and tells at once if the validity lapses meanwhile. It looks again and again, because
-    /// the runtime's clock stops while the machine is suspended.
+    /// Awaits `work`, and reports at once if the validity expires meanwhile. It checks at short intervals and not with
+    /// one timer, because the runtime's clock stops while the machine is suspended.
     pub(super) async fn while_checking<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
-            // Also before the first sleep: on an overloaded machine, the work can end first each time.
+            // Check before the first sleep too: on an overloaded machine, the work can finish first each time.
             self.check();
             let left = self.validity.until().since(boot_now());
             let slice = if left.is_zero() {
@@ -235,24 +237,24 @@ impl ValidityMonitor<'_> {
     }
 }
 
-/// Renews the lease of a tenure.
+/// Renews the lease of a term.
 pub(super) struct LeaseRenewer<'t> {
     pub(super) cluster: &'t EtcdCluster,
     pub(super) term: &'t OwnerTerm,
-    /// Set if the tenure ends because its renewals come too late.
+    /// Set if the term ends because its renewals come too late.
     pub(super) too_slow: &'t Cell<bool>,
 }
 
 /// Why a renewal failed.
 pub(super) enum RenewalError {
-    /// The tenure is over, for this reason.
+    /// The term has ended, for this reason.
     Over(String),
     /// Another attempt may succeed.
     Failure(EtcdError),
 }
 
 impl LeaseRenewer<'_> {
-    /// Renews the lease until the tenure is over, and gives the reason.
+    /// Renews the lease until the term ends, and returns the reason.
     pub(super) async fn run(&self, validity: LeaseValidity, notify: &dyn Fn(ValidityChange)) -> String {
         let mut monitor = ValidityMonitor {
             term: self.term,
@@ -273,8 +275,8 @@ impl LeaseRenewer<'_> {
             cursor.follow_preferred();
             let at = cursor.at();
             let renewal = async {
-                // A renewal without an answer may still arrive and keep the lease alive. Then no instance
-                // could admit writes. So after a long lapse, only a member that answers gets renewals.
+                // A renewal without a response may still arrive and keep the lease alive. Then no gate could admit
+                // writes. So long after the expiry, a member gets a renewal only once it has answered a read.
                 if is_long_expired {
                     let answered = self.still_owner(at, DEADLINE).await;
                     let is_silent =
@@ -312,7 +314,7 @@ impl LeaseRenewer<'_> {
         }
     }
 
-    /// One renewal at one member.
+    /// Renews the lease at one member, and verifies that this gate is still the owner.
     async fn renew(&self, at: usize) -> Result<(), RenewalError> {
         let (renewed, caught_up) = tokio::try_join!(
             async { Ok(keep_alive(self.cluster, at, self.term.lease.id, self.deadline()).await) },
@@ -327,15 +329,15 @@ impl LeaseRenewer<'_> {
             Err(failure) if failure != EtcdError::LeaseGone => return Err(RenewalError::Failure(failure)),
             renewed => renewed,
         };
-        // What a member says of the lease counts only if the member has the known history.
+        // A member's response about the lease counts only if this read shows that it has the known history.
         self.still_owner(at, self.deadline()).await?;
         caught_up.map_err(RenewalError::Failure)?;
         renewed.map_err(|_gone| RenewalError::Over("the lease has run out or was revoked".to_owned()))
     }
 
-    /// Reads the owner's key at one member.
+    /// Checks at one member that the owner's key still belongs to this term.
     async fn still_owner(&self, at: usize, deadline: Duration) -> Result<(), RenewalError> {
-        // A plain read, because some versions of etcd refuse all transactions while the database is full.
+        // No transaction here, because some versions of etcd refuse all transactions while the database is full.
         let response = self
             .cluster
             .request_at(at, deadline, async |mut client| {
@@ -343,7 +345,7 @@ impl LeaseRenewer<'_> {
             })
             .await
             .map_err(|failure| match failure {
-                // No other member can have the known history.
+                // With a single endpoint, no other member can have the known history.
                 EtcdError::ForeignHistory(why) if self.cluster.members_in_order().count() == 1 => {
                     RenewalError::Over(EtcdError::ForeignHistory(why).to_string())
                 }
@@ -365,9 +367,9 @@ impl LeaseRenewer<'_> {
     }
 }
 
-/// The longest time until a lapse is noticed that happened while the machine was suspended.
+/// The longest time until the gate notices that the validity has expired while the machine was suspended.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// How often after a long lapse etcd may answer, and the renewal still fail, before the tenure is given up.
+/// Long after the expiry, the gate ends its term after this many renewals that fail although etcd answers.
 const LAST_CHANCES: u8 = 3;
 
 #[cfg(test)]

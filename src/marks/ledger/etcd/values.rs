@@ -1,5 +1,5 @@
-//! The keys below the prefix and their values: small JSON objects with the number of their format.
-//! `contributing/marks.md` describes both. Nothing here talks to etcd.
+//! The ledger's keys in etcd, and the encoding of their values: small JSON objects with a format number. Later
+//! releases must still read them. `contributing/marks.md` describes each key. This file does no I/O.
 
 use std::time::Duration;
 
@@ -16,15 +16,14 @@ use crate::decide::rules::NamePattern;
 use crate::locks::random_id;
 use crate::marks::ledger::{AuditEntry, Floor, Floors, Mark, RaiseRecord, ResetAudit, ceil_millis};
 
-/// The format of the values: the oldest version of the format whose readers understand all of it. A new field
-/// that older readers may ignore keeps the number, so that an older and a newer instance can hand over to
-/// each other.
+/// The format number of the values. It names the oldest format whose readers understand them. A new field that older
+/// readers may ignore keeps the number, so that an older and a newer gate can hand over to each other.
 pub const FORMAT: u32 = 1;
 /// The format of `floors`, and of `identity` once there are floors. Every version reads `identity` first, so
-/// one that would ignore the floors stops there.
+/// a version that would ignore the floors stops there.
 pub const FORMAT_FLOORS: u32 = 2;
-/// The format of `marker` while all instances are active, and of the keys that only exist then. Every version reads
-/// `marker` before it does anything, so one that doesn't know this mode stops there.
+/// The format of `marker` with `store.active: all`, and of the keys that exist only in that mode. Every version reads
+/// `marker` before it does anything, so a version that doesn't know this mode stops there.
 pub const FORMAT_ALL: u32 = 3;
 /// The longest name of a resource, in bytes. The request that raises a mark holds the name three times, and
 /// etcd takes requests of 1.5 MiB.
@@ -49,27 +48,27 @@ impl PrefixKeys {
         format!("{}{rest}", self.prefix)
     }
 
-    /// The owner of the prefix. The key ends with that instance's lease.
+    /// The key that names the owner of the prefix. etcd deletes it when that gate's lease ends.
     pub fn owner(&self) -> String {
         format!("{}owner", self.prefix)
     }
 
-    /// How the last run has ended.
+    /// The key that says how the last run has ended.
     pub fn marker(&self) -> String {
         format!("{}marker", self.prefix)
     }
 
-    /// The cluster that the prefix was made in.
+    /// The key that names the cluster which the prefix belongs to.
     pub fn identity(&self) -> String {
         format!("{}identity", self.prefix)
     }
 
-    /// All floors.
+    /// The key with all floors.
     pub fn floors(&self) -> String {
         format!("{}floors", self.prefix)
     }
 
-    /// The beginning of the keys of all sessions. The colon keeps them apart from stores with a longer prefix.
+    /// The beginning of the keys of all sessions. The colon keeps them apart from ledgers with a longer prefix.
     pub fn sessions(&self) -> String {
         format!("{}session:", self.prefix)
     }
@@ -79,8 +78,7 @@ impl PrefixKeys {
         format!("{}stamp:{id}", self.prefix)
     }
 
-    /// The mark of the resource `name`. With the beginning of a name, this is where the keys of such names
-    /// begin.
+    /// The key of the mark of the resource `name`. The beginning of a name gives the beginning of such keys.
     pub fn mark(&self, name: &str) -> String {
         format!("{}mark/{name}", self.prefix)
     }
@@ -128,9 +126,9 @@ pub fn prefix_range_end(prefix: &[u8]) -> Vec<u8> {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub struct OwnerValue {
     pub format: u32,
-    /// Drawn at random each time an instance tries to become the owner, so that it recognizes its own key.
+    /// Drawn at random each time a gate tries to become the owner, so that it recognizes its own key.
     pub id: String,
-    /// The instance's name for people: host and process.
+    /// The gate's display name: host and process.
     pub who: String,
     pub since_ms: u64,
 }
@@ -141,8 +139,8 @@ pub struct MarkerValue {
     pub format: u32,
     pub clean: bool,
     pub settle_after_ms: u64,
-    /// How long an owner may still send writes after its key has gone. Zero if all owners have said that they
-    /// stopped. Earlier versions don't write it.
+    /// How long an owner may still send writes after its key was deleted. Zero if all owners have recorded their
+    /// stop. Earlier versions don't write this field.
     #[serde(default)]
     pub owner_ttl_ms: Option<u64>,
     /// The [`OwnerValue::id`] of the owner that wrote the marker.
@@ -199,7 +197,7 @@ impl IdentityValue {
         }
     }
 
-    /// The same prefix, belonging to no cluster. Gates of all versions refuse it until it is adopted.
+    /// This identity with a cluster id of zeros. Gates of all versions refuse the prefix until it is adopted.
     pub(super) fn disowned(self) -> IdentityValue {
         let cluster = format_cluster_id(0);
         IdentityValue { cluster, ..self }
@@ -209,7 +207,7 @@ impl IdentityValue {
         self.cluster == format_cluster_id(0)
     }
 
-    /// The same prefix, adopted in `cluster`.
+    /// This identity after an operator has adopted the prefix in `cluster`.
     pub fn adopted(self, cluster: u64, at_ms: u64) -> IdentityValue {
         let mut earlier = self.earlier;
         earlier.push(self.adoption);
@@ -228,7 +226,7 @@ struct StoredMarkValue {
     token: String,
     token_format: String,
     raised_at_ms: u64,
-    /// It is read apart, so that it can never make the mark unreadable.
+    /// This field is decoded separately, so that it can never make the mark unreadable.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     raiser: Option<RaiserValue>,
 }
@@ -405,7 +403,7 @@ pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, Val
 pub enum ValueDecodeError {
     /// The value has another format.
     Format(u64),
-    /// fencegate doesn't write such values.
+    /// fencegate never writes such a value.
     Unreadable(String),
 }
 
@@ -429,7 +427,7 @@ pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, V
     serde_json::from_slice(value).map_err(unreadable)
 }
 
-/// Reads the value of a key with one of the functions above. The error names the key.
+/// Decodes the value of a key with `read`. The error names the key.
 pub fn read_key<T>(
     kv: &KeyValue,
     read: impl FnOnce(&[u8]) -> Result<T, ValueDecodeError>,

@@ -1,5 +1,5 @@
-//! Warns about versions of etcd that are not supported, or whose leader revokes healthy leases after it was paused or
-//! its disk was slow. The fence holds with the latter too, but the ownership can move without need.
+//! Logs a warning for versions of etcd that are unsupported, or whose leader can revoke healthy leases after a pause or
+//! a slow disk. That bug doesn't break the fencing, but it can move the ownership to another gate without need.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::base::backoff::Backoff;
 use crate::clients::versions::ServerVersion;
 use crate::clients::warnings::warn_if_old;
 
-/// Asks a member for its version until it answers, and warns if that version has the fault.
+/// Requests a member's version until it answers, and warns if that version is too old or has the bug.
 pub(super) async fn check(cluster: Arc<EtcdCluster>, at: usize) {
     let endpoint = &cluster.settings.endpoints[at];
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
@@ -41,7 +41,8 @@ pub(super) async fn check(cluster: Arc<EtcdCluster>, at: usize) {
     }
 }
 
-/// etcd's changelog has a fix under 3.4.31 and 3.5.13, which makes the fault rarer. False if the text is no version.
+/// Whether this version lacks the fix that etcd's changelog lists under 3.4.31 and 3.5.13. The fix makes the bug rarer.
+/// Returns false if the text is not a version.
 fn revokes_leases_early(version: &str) -> bool {
     let mut numbers = version
         .split(['.', '-', '+'])

@@ -1,14 +1,14 @@
-//! Decides when the file is copied to a smaller one. The embedded store uses the room of deleted marks again,
-//! but seldom gives it back.
+//! Decides when the file of the marks is compacted, by copying it to a new one. The embedded database redb reuses the
+//! space of deleted marks, but seldom returns it to the file system.
 
-/// What a mark takes in a file without unused room.
+/// Estimates how many bytes a mark takes in a file without unused space.
 #[derive(Debug, Default)]
 pub(super) struct CompactionPolicy {
     bytes_per_mark: u64,
 }
 
 impl CompactionPolicy {
-    /// Whether most of a file of `len` bytes is unused.
+    /// Whether most of a file with `len` bytes and this many marks is unused, and a copy would be short.
     pub(super) fn should_compact(&self, len: u64, marks: u64) -> bool {
         let needed = marks
             .saturating_add(SPARE_MARKS)
@@ -16,16 +16,17 @@ impl CompactionPolicy {
         marks <= COPIED_MARKS_MAX && len / 4 > needed
     }
 
-    /// The file has this size after a copy, or after a failed attempt. Long names then cause no endless copies.
+    /// Records the file's size after a copy, or after a failed attempt. Otherwise marks with long names would cause
+    /// one copy after the other.
     pub(super) fn record_size(&mut self, len: u64, marks: u64) {
         self.bytes_per_mark = len / marks.saturating_add(SPARE_MARKS);
     }
 }
 
 const BYTES_PER_MARK_MIN: u64 = 128;
-/// So that a file of up to 4 MiB is never copied.
+/// Is added to the number of marks, so that a file of up to 4 MiB is never copied.
 const SPARE_MARKS: u64 = 8192;
-/// Raises wait during a copy, so it must be short.
+/// A file with more marks is never copied, because raises wait during a copy.
 const COPIED_MARKS_MAX: u64 = 250_000;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! The marks in the embedded store: make it, open and verify it, commit, read, copy.
+//! The file ledger's tables in the embedded database redb: create, open and verify, commit, read and copy. Each commit
+//! also writes the *head* record, with the commit's number and a digest of all records, which each start verifies.
 //!
-//! Nothing here tries again, and nothing here panics, whatever the disk holds: every call of the embedded
-//! store goes through [`call_redb`].
+//! Nothing here retries, and nothing panics, whatever the disk holds: every call of redb goes through [`call_redb`].
 
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,7 +23,7 @@ use crate::marks::ledger::{
     AuditEntry, FloorChange, Floors, Mark, MarkChange, NamedMarks, ResetAudit, RunMarker, scan_start,
 };
 
-/// An open store.
+/// The open database of the marks.
 pub(super) struct MarksDatabase {
     // Dropped before `disk`, whose last clone holds the file's lock.
     database: Database,
@@ -33,12 +33,12 @@ pub(super) struct MarksDatabase {
 /// A commit that failed.
 pub(super) struct FailedCommit {
     pub(super) error: MarksFileError,
-    /// The store's head, if the commit has taken effect all the same.
+    /// The head that the database has if the commit has taken effect despite the error.
     pub(super) attempted: Option<Box<HeadRecord>>,
 }
 
 impl FailedCommit {
-    /// The result of a commit that is durable, after its last step had this result.
+    /// The result of a commit that is already durable, but whose `last_step` may have failed.
     pub(super) fn after(
         head: HeadRecord,
         last_step: Result<(), MarksFileError>,
@@ -51,12 +51,12 @@ impl FailedCommit {
 }
 
 impl MarksDatabase {
-    /// Makes an empty store in a new file. Everything but the file's name is durable.
+    /// Creates an empty database in a new file. Everything but the file's name is durable.
     pub(super) fn create(path: &Path, head: &HeadRecord) -> Result<MarksDatabase, MarksFileError> {
         MarksDatabase::create_filled(path, head, &Floors::default(), |_| Ok(()))
     }
 
-    /// Opens the store in the file `path`, as [`MarksDatabase::read`] does.
+    /// Opens the database in the file `path`, as [`MarksDatabase::read`] does.
     pub(super) fn open(
         path: &Path,
         on_mark: &mut dyn FnMut(&str, Mark),
@@ -64,8 +64,8 @@ impl MarksDatabase {
         MarksDatabase::read(MarksFile::open(path)?, on_mark)
     }
 
-    /// Opens a store and verifies every record. `on_mark` gets each mark before the whole store is verified;
-    /// after an error none of them counts.
+    /// Opens a database and verifies every record. `on_mark` gets each mark before the verification is complete, so
+    /// after an error the caller must discard them all.
     pub(super) fn read(
         disk: MarksFile,
         on_mark: &mut dyn FnMut(&str, Mark),
@@ -74,8 +74,7 @@ impl MarksDatabase {
         MarksDatabase::open_verified(disk, backend, on_mark)
     }
 
-    /// Like [`MarksDatabase::read`], but never writes to the file: the embedded store does its repairs after a crash
-    /// in memory.
+    /// Like [`MarksDatabase::read`], but never writes to the file. After a crash, redb does its repairs in memory.
     pub(super) fn open_read_only(
         disk: MarksFile,
         on_mark: &mut dyn FnMut(&str, Mark),
@@ -102,7 +101,7 @@ impl MarksDatabase {
     }
 
     /// How the last run has ended. The `head` says so, unless that run had no room for a commit and left its
-    /// marker in our page.
+    /// marker in the file's first page.
     pub(super) fn last_run_marker(&self, head: &HeadRecord) -> Result<RunMarker, MarksFileError> {
         let marker = self
             .disk
@@ -116,7 +115,7 @@ impl MarksDatabase {
         Ok(take_over(Some(head.marker()), settle_after).marker)
     }
 
-    /// What the journal says of the runs before. If it can't be read, that is nothing.
+    /// What the journal says about earlier runs. If it can't be read, all resources count as used.
     pub(super) fn journal(&self, head: &HeadRecord, has_journal_flag: bool) -> UncleanRunRecord {
         let read = || {
             let marker = self.disk.header()?.marker;
@@ -127,12 +126,12 @@ impl MarksDatabase {
         call_redb(&self.disk, read).unwrap_or_default()
     }
 
-    /// The file that holds this store.
+    /// The file that holds this database.
     pub(super) fn disk(&self) -> MarksFile {
         self.disk.clone()
     }
 
-    /// Makes the marker in `head`, the changes, then the change of floors, and the edit durable in one transaction.
+    /// Commits one transaction: the marker in `head`, the changes, then the change of floors, and the journal's edit.
     pub(super) fn commit<'c>(
         &self,
         head: &HeadRecord,
@@ -142,9 +141,9 @@ impl MarksDatabase {
     ) -> Result<HeadRecord, FailedCommit> {
         let mut attempted = None;
         let result = call_redb(&self.disk, || {
-            // Without a reader, the embedded store frees the replaced pages right after its commit, in a transaction
-            // of its own. That one's list of freed pages would be one more page in each commit. With a reader, the next
-            // commit frees them.
+            // Without an open reader, redb frees the replaced pages right after the commit, in a second transaction.
+            // That would write one more page for each commit: its list of freed pages. With a reader, the next commit
+            // frees them.
             let _reader = self.database.begin_read()?;
             let txn = self.database.begin_write()?;
             let mut next = *head;
@@ -192,14 +191,14 @@ impl MarksDatabase {
         })
     }
 
-    /// Closes the embedded store properly, so that the next start has nothing to repair.
+    /// Closes the database properly, so that the next start has nothing to repair.
     pub(super) fn close(self) -> Result<(), MarksFileError> {
         let MarksDatabase { database, disk } = self;
         call_redb(&disk, || Ok(database.close()?))?;
         disk.sync()
     }
 
-    /// Closes the store without another write to the file.
+    /// Closes the database without another write to the file.
     pub(super) fn abandon(self, why: &MarksFileError) {
         self.disk.poison(why);
         let MarksDatabase { database, disk } = self;
@@ -301,7 +300,7 @@ fn apply<'c>(
     Ok(())
 }
 
-/// Writes the floors and deletes the marks. `held` are the floors so far.
+/// Writes the floors and deletes the marks. `held` are the floors before the change.
 fn apply_floors(
     txn: &WriteTransaction,
     next: &mut HeadRecord,
@@ -337,7 +336,7 @@ fn put_audit(
     Ok(())
 }
 
-/// Returns the hash for the head.
+/// Writes the floors, and returns their hash for the head.
 fn put_floors(txn: &WriteTransaction, floors: &Floors) -> Result<u128, MarksFileError> {
     let sealed = seal_floors(floors);
     txn.open_table(FLOORS)?.insert((), sealed.bytes.as_slice())?;
@@ -364,7 +363,7 @@ fn put_head(txn: &WriteTransaction, head: &HeadRecord) -> Result<(), MarksFileEr
     Ok(())
 }
 
-/// Verifies the whole store. An error means that a change that was acknowledged may be missing.
+/// Verifies the whole database. An error means that an acknowledged change may be missing.
 fn verify_all(
     database: &Database,
     witness: u64,
@@ -390,7 +389,7 @@ fn verify_all(
     Ok(head)
 }
 
-/// Reads every record, and checks that all together are those that the head counts.
+/// Reads every record, and checks that together they match the digests in the head.
 fn read_all(
     txn: &ReadTransaction,
     head: &HeadRecord,
@@ -429,8 +428,8 @@ fn attach(disk: &MarksFile, backend: impl StorageBackend) -> Result<Database, Ma
     })
 }
 
-/// Calls the embedded store. If it panics, the store is taken for damaged. If a system call has failed, the
-/// error is the one that the disk has noted, because the embedded store reports it in other words.
+/// Runs `work`, which calls redb. A panic counts as a damaged database. If a system call has failed, this returns the
+/// error that `disk` has recorded, because redb reports it in other words.
 fn call_redb<T>(
     disk: &MarksFile,
     work: impl FnOnce() -> Result<T, MarksFileError>,
@@ -466,7 +465,7 @@ fn text(name: &[u8]) -> Result<&str, MarksFileError> {
 
 const MARKS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("marks");
 const AUDITS: TableDefinition<u64, &[u8]> = TableDefinition::new("audits");
-/// Only a store that has floors has this table.
+/// Only a database that has floors has this table.
 const FLOORS: TableDefinition<(), &[u8]> = TableDefinition::new("floors");
 const HEAD: TableDefinition<(), &[u8]> = TableDefinition::new("head");
 const CACHE_BYTES: usize = 32 << 20;

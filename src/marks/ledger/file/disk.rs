@@ -1,20 +1,18 @@
-//! The store's one file: a first page of our own, and after it the part that the embedded store takes for its
-//! whole file.
+//! The file of the marks, as a storage backend for the embedded database redb. The first page is our own, and redb
+//! sees the rest as its whole file.
 //!
-//! Our page says what the file is, and holds the *witness*: the number of the latest commit that was
-//! acknowledged. If the newest commit is damaged, the embedded store falls back to the one before, and that
-//! could lower a mark. The witness shows this. It is written after the commit's fsync, and reaches the disk
-//! with the next commit, or with an fsync while nothing else is to do. So a raise never waits for a second
-//! fsync.
+//! Our page has three things:
 //!
-//! Our page also has a place for the marker of a run that began without room for a commit: see
-//! [`MarksFile::mark_unclean`]. Otherwise that place declares the journal: see [`MarksFile::declare`].
+//! - The header, with the format number. The format becomes 3 before the first floor is written, and stays so.
+//! - The *witness*: the number of the latest acknowledged commit. If the newest commit is damaged, redb falls back to
+//!   the one before, which could lower a mark. The witness reveals that. It is written after the commit's fsync, and
+//!   reaches the disk with the next commit, or with an fsync in idle time. So a raise never waits for a second fsync.
+//! - A slot for the *marker*, which says that a run of the gate has not stopped cleanly. It is used if the disk has no
+//!   room for a commit: see [`MarksFile::mark_unclean`]. Otherwise the slot *declares* that the journal of the resources in
+//!   use is complete: see [`MarksFile::declare`]. In format 3, the slot itself says whether it is in use.
 //!
-//! The header gets format 3 before the first floor is written, and keeps it. Then the marker's place itself says
-//! whether there is a marker.
-//!
-//! After the first failed system call nothing is written to the file any more. It is not known what a failed
-//! write or fsync has left, and the embedded store must not write over it while it cleans up.
+//! After the first failed system call, nothing more is written to the file. It is unknown what a failed write or fsync
+//! has left on the disk, and redb must not overwrite that while it cleans up.
 
 use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io;
@@ -30,7 +28,7 @@ use redb::StorageBackend;
 use super::error::MarksFileError;
 use super::record::{seal, unseal};
 
-/// An open store file. Its clones share the file.
+/// The open file of the marks. Clones share the file.
 #[derive(Clone, Debug)]
 pub(super) struct MarksFile(Arc<OpenedFile>);
 
@@ -39,13 +37,13 @@ struct OpenedFile {
     file: File,
     /// The first system call that failed.
     fault: Mutex<Option<MarksFileError>>,
-    /// The marker in our page, if it counts.
+    /// The marker in our page, if the slot is in use.
     marker: Mutex<Option<PageMarker>>,
     /// Whether the header has [`VERSION_FLOORS`].
     has_floors: AtomicBool,
 }
 
-/// What our page says.
+/// The contents of the file's first page, which is our own.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FirstPage {
     /// The number of the latest commit that was acknowledged.
@@ -56,28 +54,28 @@ pub(super) struct FirstPage {
     has_floors: bool,
 }
 
-/// Says that a run has begun and is not cleanly ended.
+/// The marker in our page. It says that a run has begun and has not stopped cleanly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct PageMarker {
-    /// The latest commit at that time. The marker counts until there is a later one.
+    /// The number of the latest commit when the marker was written. A later commit replaces the marker.
     pub(super) sequence: u64,
     pub(super) settle_ms: u64,
 }
 
 impl PageMarker {
-    /// Whether this is the declaration of the journal, which says nothing of a run's end.
+    /// Whether this value declares the journal. Such a value says nothing about how a run has ended.
     pub(super) fn is_declaration(self) -> bool {
         self.sequence == DECLARATION
     }
 
-    /// Whether it declares the journal of a head with this wait.
+    /// Whether this value declares the journal for a head record with this `settle_ms`.
     pub(super) fn declares(self, settle_ms: u64) -> bool {
         self.is_declaration() && self.settle_ms > settle_ms
     }
 }
 
 impl MarksFile {
-    /// Makes a new file with our page, and nothing of the embedded store yet.
+    /// Creates a file with our page, and nothing of redb yet.
     pub(super) fn create(path: &Path) -> Result<MarksFile, MarksFileError> {
         let disk = MarksFile::locked(path, OpenOptions::new().create_new(true), "create it")?;
         let mut page = vec![0; PAGE];
@@ -94,8 +92,7 @@ impl MarksFile {
         MarksFile::locked(path, &mut OpenOptions::new(), "open it")
     }
 
-    /// The lock on the file is needed beside that of the folder's lock file, because somebody could remove
-    /// the latter.
+    /// Opens and locks the file. The folder's lock file is not enough, because somebody could remove it.
     fn locked(path: &Path, options: &mut OpenOptions, call: &str) -> Result<MarksFile, MarksFileError> {
         let file = options
             .read(true)
@@ -113,7 +110,7 @@ impl MarksFile {
         Ok(MarksFile::new(file))
     }
 
-    /// The same file without the fault, so that it can be read again. It stays locked all the time.
+    /// A new handle to the same file, without the recorded fault, so that it can be used again. The lock is kept.
     pub(super) fn without_fault(&self) -> Result<MarksFile, MarksFileError> {
         let file = self.0.file.try_clone();
         let disk = MarksFile::new(file.map_err(|e| MarksFileError::from_read("open it again", &e))?);
@@ -136,7 +133,7 @@ impl MarksFile {
             .metadata()
             .map_err(|e| MarksFileError::from_read("read its size", &e))?
             .len();
-        // If the file had our page alone, the embedded store would take it for a new, empty store.
+        // If the file had only our page, redb would treat it as a new, empty database.
         if len <= PAGE as u64 {
             return Err(MarksFileError::Damaged(format!("it is only {len} bytes long")));
         }
@@ -170,36 +167,36 @@ impl MarksFile {
         self.sync()
     }
 
-    /// The metadata of the open file, also if it has another name by now.
+    /// The metadata of the open file, even if the file was renamed.
     pub(super) fn metadata(&self) -> io::Result<Metadata> {
         self.0.file.metadata()
     }
 
-    /// Notes that the commit with this number is durable and will be acknowledged.
+    /// Writes the witness: the commit with this number is durable and will be acknowledged.
     pub(super) fn write_witness(&self, sequence: u64) -> Result<(), MarksFileError> {
         let slot = SLOTS[(sequence % 2) as usize];
         self.write_page(slot, &sealed_numbers(KIND_WITNESS, [sequence]))?;
         if self.marker().is_some_and(|marker| !marker.is_declaration()) {
-            // The commit holds the run's marker, so the one in our page doesn't count any more.
+            // The commit has the run's marker, so the one in our page is obsolete.
             self.clear_marker()?;
         }
         Ok(())
     }
 
-    /// Notes durably that a run has begun, where there is no room for a commit: our page needs no new room.
-    /// The marker counts until the next commit. Until then the file has another format, so that a version
-    /// that doesn't know this place can't take the last run for cleanly ended.
+    /// Durably records that a run has begun, when there is no room for a commit. Our page needs no new space.
+    /// The marker is valid until the next commit. Until then the file has another format, so that a version
+    /// that doesn't know this slot can't conclude that the last run has stopped cleanly.
     pub(super) fn mark_unclean(&self, marker: PageMarker) -> Result<(), MarksFileError> {
         self.set_marker(marker)?;
         self.sync()
     }
 
-    /// Says that the journal has all that the run has used. `settle_ms` is that of the head. Like the witness, this
-    /// reaches the disk later.
+    /// Declares that the journal has everything that this run has used. `settle_ms` is that of the head record. Like
+    /// the witness, this reaches the disk with a later fsync.
     ///
-    /// An older version can run without any commit, if its disk is full. It even writes nothing if the head has its
-    /// wait already. So the declaration looks like a marker with a longer wait, which every version has to overwrite
-    /// or to clear before it lets a write through.
+    /// An older version keeps no journal, so its run must void the declaration. But with a full disk it can run without
+    /// any commit, and it writes nothing at all if the head already has its wait. So the declaration looks like a
+    /// marker with a longer wait, which every version has to overwrite or clear before it admits a write.
     pub(super) fn declare(&self, settle_ms: u64) -> Result<(), MarksFileError> {
         let marker = PageMarker {
             sequence: DECLARATION,
@@ -211,7 +208,7 @@ impl MarksFile {
         }
     }
 
-    /// Takes the declaration back, if there is one. This reaches the disk later.
+    /// Removes the declaration of the journal, if there is one. This reaches the disk with a later fsync.
     pub(super) fn undeclare(&self) -> Result<(), MarksFileError> {
         match self.marker().is_some_and(PageMarker::is_declaration) {
             true => self.clear_marker(),
@@ -219,13 +216,13 @@ impl MarksFile {
         }
     }
 
-    /// Durably takes back the marker or the declaration in our page.
+    /// Durably removes the marker or the declaration from our page.
     pub(super) fn unmark(&self) -> Result<(), MarksFileError> {
         self.clear_marker()?;
         self.sync()
     }
 
-    /// Carries everything written so far to the disk.
+    /// Makes all writes so far durable.
     pub(super) fn sync(&self) -> Result<(), MarksFileError> {
         self.usable()?;
         self.poison_on_error(self.0.file.sync_data(), "fsync")
@@ -236,7 +233,7 @@ impl MarksFile {
         self.0.fault.lock().clone()
     }
 
-    /// Stops all later writes, because it is not known any more what the file holds.
+    /// Refuses all later writes, because the contents of the file are no longer known.
     pub(super) fn poison(&self, error: &MarksFileError) {
         self.0.fault.lock().get_or_insert_with(|| error.clone());
     }
@@ -289,15 +286,15 @@ impl MarksFile {
     }
 }
 
-/// Lets the kernel drop its cache of the file, so that the next read comes from the disk.
+/// Asks the kernel to drop its cache of the file, so that the next read comes from the disk.
 pub(super) fn drop_page_cache(path: &Path) {
     if let Ok(file) = File::open(path) {
         let _only_advice = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     }
 }
 
-/// Locks a file: with [`File::try_lock`] for an instance, with [`File::try_lock_shared`] for a program that
-/// only reads. Waits a moment, because the process that has the lock may just be ending.
+/// Locks a file: with [`File::try_lock`] for a gate, with [`File::try_lock_shared`] for a program that only
+/// reads. It retries for a moment, because the process that has the lock may just be exiting.
 pub(super) fn lock(
     file: &File,
     attempt: fn(&File) -> Result<(), TryLockError>,
@@ -345,7 +342,7 @@ impl From<MarksFileError> for io::Error {
     }
 }
 
-/// Where the embedded store's `offset` lies in the file.
+/// Converts an offset of redb into an offset in the file.
 fn file_offset(offset: u64) -> io::Result<u64> {
     offset
         .checked_add(PAGE as u64)
@@ -389,7 +386,7 @@ fn header_bytes(version: u32) -> Vec<u8> {
     seal(KIND_TITLE, b"", [MAGIC, &version.to_le_bytes()].concat()).bytes
 }
 
-/// Numbers with a checksum behind them.
+/// Encodes numbers, followed by their checksum.
 fn sealed_numbers<const N: usize>(kind: u8, numbers: [u64; N]) -> Vec<u8> {
     seal(kind, b"", numbers.map(u64::to_le_bytes).concat()).bytes
 }
@@ -403,20 +400,20 @@ fn read_numbers<const N: usize>(kind: u8, bytes: &[u8]) -> Option<[u64; N]> {
 
 const PAGE: usize = 4096;
 const MAGIC: &[u8] = b"fencegate marks\n";
-/// The format of the whole file: the oldest version of the format whose readers understand all of it. A
-/// change that older readers may ignore keeps the number, so that an older fencegate can still read the file.
+/// The format number of the whole file. It names the oldest format whose readers understand the file. A change
+/// that older readers may ignore keeps the number, so that an older fencegate can still read the file.
 pub const VERSION: u32 = 1;
-/// The same format, while the marker in our page counts.
+/// The format number while the marker's slot in our page is in use. The rest is as in [`VERSION`].
 const VERSION_MARKED: u32 = 2;
 /// The format of a file that may have floors. A version that ignored them would admit stale tokens.
 pub(super) const VERSION_FLOORS: u32 = 3;
 /// The length of the header: magic, version, checksum.
 const TITLE: usize = MAGIC.len() + 4 + 8;
-/// The two copies of the witness, each in a sector of its own.
+/// The offsets of the two copies of the witness, each in its own sector.
 const SLOTS: [usize; 2] = [512, 1024];
-/// The marker, in a sector of its own.
+/// The offset of the marker's slot, in its own sector.
 const MARKER: usize = 1536;
-/// In place of the number of a commit. To older versions, this is a marker that still counts.
+/// The commit number that turns a marker into a declaration. Older versions see a marker that no commit has replaced.
 const DECLARATION: u64 = u64::MAX;
 const KIND_TITLE: u8 = 11;
 const KIND_WITNESS: u8 = 12;

@@ -1,21 +1,21 @@
-//! Errors of the store in a folder: [`MarksFileError`] inside this module, [`FileOpenError`] for the program that opens
-//! the store.
+//! The errors of the ledger in a folder. [`MarksFileError`] is used inside the ledger. If the ledger can't be opened, it
+//! becomes an [`FileOpenError`], whose text tells the operator what to do.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::marks::ledger::LedgerError;
 
-/// Why a store in a folder doesn't open. Each text names the file, and says what to do.
+/// Why the ledger in a folder can't be opened. Each text names the file, and says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum FileOpenError {
-    /// Another instance uses the folder.
+    /// Another gate uses the folder.
     #[error("{}: another gate has these marks open; stop it, or give this one a folder of its own", .folder.display())]
     InUse {
         /// The folder.
         folder: PathBuf,
     },
-    /// There is no store to look at.
+    /// The folder never held marks, so there is nothing to read.
     #[error("{}: no gate has ever kept marks here; look at store.path, which is taken from the folder that fencegate is started in", .folder.display())]
     Absent {
         /// The folder.
@@ -32,7 +32,7 @@ pub enum FileOpenError {
     /// The marks can't be trusted.
     #[error("{}: the marks are damaged: {what}; {RECOVERY_HINT}", .file.display())]
     Damaged {
-        /// The store's file.
+        /// The file of the marks.
         file: PathBuf,
         /// What is wrong with it.
         what: String,
@@ -40,7 +40,7 @@ pub enum FileOpenError {
     /// Another version of this program has written the file.
     #[error("{}: the marks have format {found}, which this version of fencegate does not know; run the version that wrote it, or a newer one", .file.display())]
     Version {
-        /// The store's file.
+        /// The file of the marks.
         file: PathBuf,
         /// The file's format.
         found: u32,
@@ -48,7 +48,7 @@ pub enum FileOpenError {
     /// There is no room to write the marker of this run.
     #[error("{}: no room on the device ({what}); free some space and start again", .file.display())]
     Full {
-        /// The store's file or folder.
+        /// The file of the marks, or its folder.
         file: PathBuf,
         /// The failed system call.
         what: String,
@@ -63,13 +63,13 @@ pub enum FileOpenError {
     },
 }
 
-/// The one safe way out if the marks can't be read: with an older copy of them, the gate would admit stale
-/// tokens.
+/// The hint in errors about unreadable marks. It describes the only safe way to recover: with an older copy of the
+/// marks, the gate would admit stale tokens.
 pub(super) const RECOVERY_HINT: &str = "repair the disk; or, once no client holds a lock from before or the token \
      source has been raised above every token ever issued, move the folder away and run `fencegate store create` \
      (never put back an older copy: it would admit stale tokens)";
 
-/// What went wrong with the store's file.
+/// What went wrong with the file of the marks.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum MarksFileError {
     /// There is no room on the device. That can change.
@@ -84,7 +84,7 @@ pub(super) enum MarksFileError {
     /// The file has another format.
     #[error("its format {0} is unknown")]
     Version(u32),
-    /// The open files are not the ones at the store's path any more, so the next start may not find what is
+    /// The open files were moved, removed or replaced, so the next start may not find what is
     /// written to them.
     #[error("{0}")]
     Displaced(String),
@@ -110,7 +110,7 @@ impl MarksFileError {
         MarksFileError::Broken(format!("{call}: {error}"))
     }
 
-    /// The error for the users of an open ledger.
+    /// Converts this to the error that the callers of an open ledger get.
     pub(super) fn to_ledger_error(&self) -> LedgerError {
         match self {
             MarksFileError::Full(what) => LedgerError::Full(what.clone()),
@@ -118,7 +118,7 @@ impl MarksFileError {
         }
     }
 
-    /// The error for the program that opens the store.
+    /// Converts this to the error for a program that opens the ledger in `file`.
     pub(super) fn into_open_error(self, file: &Path) -> FileOpenError {
         let file = file.to_owned();
         match self {

@@ -1,8 +1,10 @@
-//! The store's folder: its lock, the sign that it was used before, and the names of its files. A file gets
-//! its final name only when it is complete and on the disk.
+//! The ledger's folder, with the file `marks` and the file `lock`, which keeps a second gate out. A new file of marks
+//! gets its final name only when it is complete and on the disk.
 //!
-//! One more byte after the sign *vouches* for the journal, which counts only with it. A full file system that can't
-//! even overwrite a page can still cut that byte off.
+//! The file `lock` also holds two facts. The text "initialised" shows that the folder was used before, so that lost
+//! marks are not mistaken for a first start. One more byte after it is the *journal flag*. After a crash, the journal of
+//! the resources in use is trusted only with that flag. A full file system that can't even overwrite a page can still
+//! truncate that byte.
 
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
@@ -47,8 +49,8 @@ impl LockedFolder {
         Ok(folder)
     }
 
-    /// Keeps instances out of the folder while a program looks at its store, and changes nothing in it. Gives
-    /// the path of the store's file, and the lock, which is `None` if there is no lock file.
+    /// Keeps gates out of the folder while a program reads the marks, and changes nothing in it. Returns the
+    /// path of the file of the marks, and the lock, which is `None` if there is no lock file.
     pub(super) fn lock_shared(path: &Path) -> Result<(PathBuf, Option<File>), FileOpenError> {
         let file = path.join(LOCK);
         let (lock, used_before) = match File::open(&file) {
@@ -69,22 +71,22 @@ impl LockedFolder {
         })
     }
 
-    /// The path of the store's file.
+    /// The path of the file of the marks.
     pub(super) fn marks(&self) -> PathBuf {
         self.path.join(MARKS)
     }
 
-    /// Whether there is a store. False means that this folder never held one.
+    /// Whether the file of the marks exists. False means that this folder never held one.
     pub(super) fn holds_marks(&self) -> Result<bool, FileOpenError> {
         holds_marks(&self.marks(), self.used_before)
     }
 
-    /// Where a new store is made before [`LockedFolder::replace`] gives it its final name.
+    /// The path at which a new file of marks is built, before [`LockedFolder::replace`] gives it its final name.
     pub(super) fn unfinished(&self) -> PathBuf {
         self.path.join(UNFINISHED)
     }
 
-    /// Removes an incomplete store that an earlier run has left. It never had the final name, so nothing in
+    /// Removes an incomplete file of marks that an earlier run has left. It never had the final name, so nothing in
     /// it was ever acknowledged.
     pub(super) fn discard_unfinished(&self) -> io::Result<()> {
         match fs::remove_file(self.unfinished()) {
@@ -93,21 +95,21 @@ impl LockedFolder {
         }
     }
 
-    /// Gives the new store, which is complete and on the disk, its final name. The name is durable after
-    /// [`LockedFolder::sync`].
+    /// Gives the new file of marks its final name. The file must be complete and on the disk. The name is durable
+    /// after [`LockedFolder::sync`].
     pub(super) fn replace(&self) -> io::Result<()> {
         fs::rename(self.unfinished(), self.marks())
     }
 
     /// Checks that the next start would find the open lock file and the open marks. If somebody removes or
-    /// renames the folder of a running instance, nobody will find what that instance writes, and a second
-    /// instance could start there without marks.
+    /// renames the folder of a running gate, that gate's later changes are lost, and a second gate could start
+    /// at the old path without marks.
     pub(super) fn check_in_place(&self, marks: &MarksFile) -> Result<(), MarksFileError> {
         check_in_place(&self.path.join(LOCK), self.lock.metadata())?;
         check_in_place(&self.marks(), marks.metadata())
     }
 
-    /// Notes durably that the folder was used. This happens after the marks have their final name, and before
+    /// Durably records that the folder was used. Call this after the marks have their final name, and before
     /// anything relies on them.
     pub(super) fn mark_initialised(&mut self) -> Result<(), MarksFileError> {
         if self.used_before {
@@ -127,7 +129,7 @@ impl LockedFolder {
         self.has_journal_flag
     }
 
-    /// Adds or removes the byte. Nothing is lost if that fails, or doesn't reach the disk.
+    /// Sets or clears the journal flag. It does no harm if that fails, or doesn't reach the disk.
     pub(super) fn set_journal_flag(&mut self, has_journal_flag: bool) {
         if has_journal_flag != self.has_journal_flag
             && self
@@ -139,7 +141,7 @@ impl LockedFolder {
         }
     }
 
-    /// Durably removes the byte.
+    /// Durably clears the journal flag.
     pub(super) fn clear_journal_flag(&mut self) -> io::Result<()> {
         if has_journal_flag(&self.lock)? {
             self.lock.set_len(INITIALISED.len() as u64)?;
@@ -153,7 +155,7 @@ impl LockedFolder {
     }
 }
 
-/// Locks the lock file. True if it holds the sign of earlier use; a half-written sign counts too.
+/// Locks the lock file. Returns true if it shows that the folder was used before. A half-written text counts too.
 fn lock_and_check_initialised(
     lock: &File,
     attempt: fn(&File) -> Result<(), TryLockError>,
@@ -169,8 +171,8 @@ fn has_journal_flag(lock: &File) -> io::Result<bool> {
     Ok(lock.metadata()?.len() > INITIALISED.len() as u64)
 }
 
-/// Whether the store's file exists. An error if it is gone from a folder that was used before: then marks are
-/// lost.
+/// Whether the file of the marks exists. It is an error if the file is gone from a folder that was used before,
+/// because then marks are lost.
 fn holds_marks(file: &Path, used_before: bool) -> Result<bool, FileOpenError> {
     let state = match fs::metadata(file) {
         Ok(metadata) if metadata.len() > 0 => return Ok(true),
@@ -196,7 +198,7 @@ fn absolute_path(path: &Path) -> PathBuf {
     absolute.unwrap_or_else(|| path.to_owned())
 }
 
-/// Checks that the open file is the one at the path. A file that can't be looked at is taken for another one.
+/// Checks that the open file is still the one at `path`. If its metadata can't be read, the check fails.
 fn check_in_place(path: &Path, open: io::Result<Metadata>) -> Result<(), MarksFileError> {
     let what = match (open, fs::metadata(path)) {
         (Err(error), _) => format!("the metadata of the open file can't be read: {error}"),

@@ -1,4 +1,5 @@
-//! The notes for the journal wait here, in their order, until the ledger's thread takes them into a commit.
+//! The queue of events for the file ledger's *journal*, which records the resources and sessions in use for the next
+//! start after a crash. Events wait here in order, until the ledger's thread takes them into a commit.
 
 use std::sync::atomic::AtomicBool;
 
@@ -12,28 +13,29 @@ pub(super) struct JournalInbox {
     pub(super) pending: Mutex<InboxQueue>,
     /// Whether [`JournalEvent::Begin`] was sent.
     pub(super) has_begun: AtomicBool,
-    /// Whether the journal outlasts a clean stop.
+    /// Whether a clean stop must keep the journal.
     pub(super) keeps_journal: AtomicBool,
 }
 
-/// The keeper bounds how many calls wait. The other notes are taken within a second.
+/// The queue is bounded: the keeper limits the calls that wait, and all other events are taken within a second.
 #[derive(Default)]
 pub(super) struct InboxQueue {
     pub(super) events: Vec<JournalEvent>,
     pub(super) waiting: Vec<CommitCallback>,
-    /// The thread ends a cover under the same lock under which it takes the notes. So its commit has all that was
-    /// answered at once.
+    /// The ledger's thread lowers the cover and takes the events while holding the same mutex. So its commit includes
+    /// every event that was acknowledged at once under the old cover.
     pub(super) cover: CrashCover,
     pub(super) is_closed: bool,
 }
 
-/// What is safe without a record, because of a durable flag in the store.
+/// Which events may be acknowledged before they are stored, because a durable flag already makes all resources wait
+/// after a crash.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) enum CrashCover {
     #[default]
     Nothing,
-    /// The journal says that all resources are in use.
+    /// Joins, because the journal says that all resources are in use.
     Uses,
-    /// The journal is not declared.
+    /// All events, because the next start won't trust the journal.
     Everything,
 }

@@ -1,8 +1,9 @@
-//! The table that tells the next run what this one may leave behind: see [`UncleanRunRecord`]. All its entries count together.
-//! A commit adds one entry, or replaces all of them by one.
+//! The *journal*: a table beside the marks that lists the resources, stores and sessions which this run of the gate
+//! uses. After a crash, the next run reads it as [`UncleanRunRecord`], and only new holders of these resources have to wait.
 //!
-//! The head has a checksum over the entries. Older versions ignore the table, and their heads have no such
-//! checksum. A journal that doesn't fit its head is no error: all resources count as used.
+//! The contents are the union of all entries. A commit adds one entry, or replaces all entries by one. The head record
+//! has a checksum over the entries. Older versions ignore the table, and write heads without that checksum. A journal
+//! that doesn't match the head is no error: all resources then count as used.
 
 use std::collections::HashSet;
 
@@ -27,7 +28,7 @@ pub(super) enum JournalEdit {
 #[derive(Debug)]
 pub(super) struct JournalEntry(Vec<u8>);
 
-/// The text of an entry. The ids follow it, after a zero.
+/// The JSON part of an entry. A zero byte and the ids of the used resources follow it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct JournalEntryFields<R, S> {
     pub(super) are_all_used: bool,
@@ -80,7 +81,8 @@ pub(super) fn copy(from: &ReadTransaction, to: &WriteTransaction) -> Result<(), 
     Ok(())
 }
 
-/// Reads all entries. Unless the journal `is_declared` and whole, it only tells of sessions that may be alive.
+/// Reads all entries. Unless the journal is intact and was declared complete (`is_declared`), the result has only the
+/// sessions, and all resources count as used.
 pub(super) fn read(
     txn: &ReadTransaction,
     head: &HeadRecord,
@@ -112,7 +114,7 @@ pub(super) fn read(
     })
 }
 
-/// `None` if the entry can't be read.
+/// Adds one entry to `leftovers`. Returns `None` if the entry can't be decoded.
 fn add(leftovers: &mut UncleanRunRecord, body: &[u8]) -> Option<()> {
     let end = body.iter().position(|byte| *byte == 0)?;
     let fields: JournalEntryFields<UpstreamReach, SessionRecord> =
@@ -136,5 +138,5 @@ fn summed(sum: Option<u64>, hash: u128) -> u64 {
 
 /// The key is the number of the commit.
 pub(super) const JOURNAL: TableDefinition<u64, &[u8]> = TableDefinition::new("journal");
-/// Entries of another layout need another kind. Then this version takes all resources for used.
+/// The record type in an entry's checksum. A new layout needs a new type; this version then counts all resources as used.
 const KIND_ENTRY: u8 = 5;

@@ -1,8 +1,8 @@
-//! What the journal has to say, in memory, and which edit brings the journal up to date. Nothing here touches a
-//! disk or a clock.
+//! The in-memory state of the *journal*, which records the resources and sessions in use for the next start after a
+//! crash. It computes the edit that each commit makes to the journal. This file uses neither a disk nor a clock.
 //!
-//! Additions go into the next commit. Removals wait until the journal is rewritten, at most once a second.
-//! Under a load with very many resources, the journal says that all are in use, and joins need no commit.
+//! Additions go into the next commit. Removals wait until the journal is rewritten, at most once a second. With very
+//! many resources or joins, the journal *overflows*: it says that all resources are in use, and joins need no commit.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
@@ -34,23 +34,23 @@ pub(super) struct JournalState {
     reaches: Vec<UpstreamReach>,
     sessions: BTreeMap<u64, SessionRecord>,
     used: HashSet<ResourceId>,
-    /// What was added since the last edit.
+    /// The sessions that were added since the last edit.
     new_sessions: Vec<u64>,
     new_uses: Vec<ResourceId>,
-    /// Whether the journal may lack something else, too.
+    /// Whether the next edit must replace the journal, because it may lack more than `new_sessions` and `new_uses`.
     must_rewrite: bool,
-    /// When the journal is to be rewritten, because it says more than it has to.
+    /// When the journal is to be rewritten, because it lists more than it has to.
     due: Option<Instant>,
-    /// How far `due` lies ahead. It grows while commits fail.
+    /// The delay before such a rewrite. It grows while commits fail.
     delay: Duration,
-    /// Whether joins have brought one of the `new_uses`, and not only raises.
+    /// Whether one of `new_uses` came from a join. A raise needs its commit anyway, so only joins are rate-limited.
     has_joins: bool,
-    /// The commits for joins so far are within the rate at this moment.
+    /// The rate limiter for commits that joins cause: the moment at which those so far are within the rate.
     within_rate_at: Instant,
     overflow: Option<JournalOverflow>,
 }
 
-/// All resources count as used. This is looked at again from time to time.
+/// The state in which all resources count as used. The load is checked again at `next_check`.
 #[derive(Debug)]
 struct JournalOverflow {
     next_check: Instant,
@@ -58,7 +58,7 @@ struct JournalOverflow {
 }
 
 impl JournalState {
-    /// Begins with what the runs before have left. Its first edit replaces the journal.
+    /// Starts with what earlier runs have left. The first edit replaces the journal.
     pub(super) fn new(leftovers: Option<UncleanRunRecord>, now: Instant) -> JournalState {
         JournalState {
             has_begun: false,
@@ -81,7 +81,7 @@ impl JournalState {
         self.leftovers.as_ref()
     }
 
-    /// Whether the journal state knows all that this run uses.
+    /// Whether a keeper reports everything that this run uses.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun
     }
@@ -91,7 +91,7 @@ impl JournalState {
         self.overflow.is_some()
     }
 
-    /// When [`JournalState::edit`] is to be called although nobody waits for it.
+    /// When [`JournalState::edit`] has to be called, even if no caller waits.
     pub(super) fn due(&self) -> Option<Instant> {
         let check = self.overflow.as_ref().map(|overflow| overflow.next_check);
         self.due.into_iter().chain(check).min()
@@ -133,7 +133,7 @@ impl JournalState {
         }
     }
 
-    /// Notes a use. False if the journal has nothing to add for it.
+    /// Records that a resource is in use. Returns false if the journal needs no addition for it.
     pub(super) fn add_use(&mut self, id: ResourceId) -> bool {
         let is_new = self.used.insert(id) && !self.overflows();
         self.new_uses.extend(is_new.then_some(id));
@@ -144,7 +144,7 @@ impl JournalState {
         self.due.get_or_insert(now + self.delay);
     }
 
-    /// The edit for the next commit. The journal state takes it for durable, unless [`JournalState::record_failure`] follows.
+    /// The edit for the next commit. It is assumed to be durable, unless [`JournalState::record_failure`] is called next.
     pub(super) fn edit(&mut self, now: Instant) -> JournalEdit {
         let did_overflow = self.overflows();
         self.update_overflow(now);
@@ -163,7 +163,7 @@ impl JournalState {
         edit
     }
 
-    /// It is not known whether the journal has the latest edit.
+    /// Records that a commit has failed, so the journal may lack the latest edit.
     pub(super) fn record_failure(&mut self, now: Instant) {
         self.must_rewrite = true;
         self.due = Some(now + self.delay);
@@ -197,7 +197,7 @@ impl JournalState {
         });
     }
 
-    /// Without reaches, nobody knows where this run's writes go.
+    /// Whether the stores that this run writes to are recorded, or the run has used nothing yet.
     fn is_described(&self) -> bool {
         !self.reaches.is_empty() || self.used.is_empty() && !self.overflows()
     }
@@ -235,7 +235,7 @@ impl JournalState {
     }
 }
 
-/// Keeps many crashes in a row from growing the journal without end.
+/// Limits what earlier runs have left, so that many crashes in a row don't grow the journal without end.
 fn bounded(mut leftovers: UncleanRunRecord) -> UncleanRunRecord {
     leftovers.used.take_if(|used| used.len() > 2 * USED_MAX);
     for reach in std::mem::take(&mut leftovers.reaches) {
@@ -247,7 +247,7 @@ fn bounded(mut leftovers: UncleanRunRecord) -> UncleanRunRecord {
     leftovers
 }
 
-/// False if `known` has all of them already.
+/// Adds the reaches that `known` lacks. Returns false if there were none.
 fn add_new(known: &mut Vec<UpstreamReach>, reaches: impl IntoIterator<Item = UpstreamReach>) -> bool {
     let before = known.len();
     for reach in reaches {
@@ -266,5 +266,5 @@ pub(super) const JOIN_BURST: u32 = 512;
 const OVERFLOW_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const LEFT_SESSIONS_MAX: usize = 65_536;
 pub(super) const DELAY_MIN: Duration = Duration::from_secs(1);
-/// Each failed commit makes the writer read the whole store again.
+/// The longest delay between retries. Each failed commit makes the writer read the whole database again.
 const DELAY_MAX: Duration = Duration::from_secs(30);

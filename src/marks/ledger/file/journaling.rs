@@ -1,8 +1,10 @@
-//! How the ledger's thread keeps the journal: it takes the notes into each commit, and answers their callers.
+//! How the file ledger's thread maintains the *journal*, which records the resources and sessions in use for the next
+//! start after a crash. The thread takes the queued events into each commit, and answers their callers.
 //!
-//! The next run believes the journal only while our page *declares* it: see [`MarksFile::declare`]. If a commit fails, the
-//! thread revokes the declaration, which needs no room. Then every resource waits after a crash, and nothing has to be
-//! recorded. The next commit that succeeds has all that was missed, and the journal is declared again.
+//! The next start trusts the journal only while the file's first page *declares* it complete: see [`MarksFile::declare`]. If
+//! a commit fails, the thread revokes the declaration, which needs no disk space. Then every resource waits after a
+//! crash, so requests can go on without a record. The next successful commit has all that was missed, and declares the
+//! journal again.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -14,37 +16,37 @@ use super::writer::FileWriter;
 use crate::decide::proof::ResourceId;
 use crate::marks::ledger::{CommitCallback, LedgerError, MarkChange, notify_callers};
 
-/// The journal's part in one commit.
+/// The journal's part of one commit.
 pub(super) struct JournalBatch {
     pub(super) edit: JournalEdit,
     pub(super) waiting: Vec<CommitCallback>,
-    /// Whether a request waits, and not only a reload.
+    /// Whether a client's request waits for the commit, and not only a reload.
     pub(super) has_requests: bool,
 }
 
 impl FileWriter {
-    /// Whether a caller waits for its note to be durable. Other notes are taken a little later.
+    /// Whether a caller waits for its event to be durable. It also schedules the taking of all other events.
     pub(super) fn has_waiting_events(&mut self) -> bool {
         self.events_due.get_or_insert_with(|| Instant::now() + DELAY_MIN);
         !self.shared.inbox.pending.lock().waiting.is_empty()
     }
 
-    /// When the journal needs a look although nobody waits.
+    /// When the journal needs attention, even if no caller waits.
     pub(super) fn journal_due(&self) -> Option<Instant> {
         self.events_due.into_iter().chain(self.journal.due()).min()
     }
 
-    /// Takes the notes that nobody waits for. True if a commit is due.
+    /// Takes the events that no caller waits for, once their time has come. Returns true if a commit is due.
     pub(super) fn is_journal_due(&mut self) -> bool {
         let now = Instant::now();
         if let Some(due) = self.events_due.take_if(|due| *due <= now) {
             let events = std::mem::take(&mut self.shared.inbox.pending.lock().events);
             for event in events {
-                // They have waited long enough.
+                // Backdate the events, so that the rewrite isn't delayed a second time.
                 self.journal
                     .apply(event, due.checked_sub(DELAY_MIN).unwrap_or(due));
             }
-            // A store that has just failed is left alone until the journal state is due.
+            // After a failed commit, the next attempt waits for the journal's backoff.
             if !self.shared.failing.load(Ordering::Relaxed) {
                 return true;
             }
@@ -52,7 +54,7 @@ impl FileWriter {
         self.journal.due().is_some_and(|due| due <= now)
     }
 
-    /// Takes all notes, and the uses of these changes, for a commit.
+    /// Takes all queued events for a commit, and records the resources of `batch` as used.
     pub(super) fn begin_journal_batch(&mut self, batch: &[(MarkChange, CommitCallback)]) -> JournalBatch {
         let (now, did_overflow) = (Instant::now(), self.journal.overflows());
         self.events_due = None;
@@ -84,7 +86,7 @@ impl FileWriter {
         }
     }
 
-    /// Answers the callers of a turn whose commit had this result.
+    /// Answers the callers that have waited for a commit with this result.
     pub(super) fn end_journal_batch(
         &mut self,
         waiting: Vec<CommitCallback>,
@@ -129,9 +131,9 @@ impl FileWriter {
         }
     }
 
-    /// True if it is durable that the journal doesn't count.
+    /// Makes sure that the next start won't trust the journal. Returns true if that is durable.
     fn revoke(&mut self) -> bool {
-        // Without a marker of this run, nothing may be sent anyway.
+        // Without a marker of this run, no fenced write may be sent anyway.
         if !self.shared.marked.load(Ordering::Relaxed) {
             return false;
         }

@@ -1,14 +1,14 @@
-//! Lets a small commit wait a moment for more changes while the store is busy.
+//! Group commit for the file ledger: while it is busy, a small commit waits (lingers) a moment for more changes.
 //!
-//! The clients that one commit has answered come back with their next raises one after the other. If the first of them
-//! began a commit alone, the others would wait for two. So a commit waits for as many changes as the last one had, but
-//! only until that one's duration has passed once more. A single client never waits, and neither does an idle store.
+//! The clients that one commit has answered send their next raises one after the other. If the first of them started a
+//! commit alone, the others would wait for two commits. So a commit waits for as many changes as the last one had, but
+//! for no longer than the last one took. A single client never waits, and neither does a change at an idle ledger.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// Only the ledger's thread may wait.
+/// Counts submitted and committed changes. Only the ledger's thread may call [`CommitLinger::wait`].
 #[derive(Default)]
 pub(super) struct CommitLinger {
     counts: Mutex<LingerCounts>,
@@ -18,14 +18,14 @@ pub(super) struct CommitLinger {
 #[derive(Default)]
 struct LingerCounts {
     submitted: u64,
-    /// The changes of all commits so far.
+    /// The number of changes in all commits so far.
     committed: u64,
-    /// The next commit waits until so many have been submitted, or until that time.
+    /// The next commit waits until `submitted` reaches this number, or until this time.
     expected: Option<(u64, Instant)>,
 }
 
 impl CommitLinger {
-    /// A change is in the queue.
+    /// Records that a change was queued.
     pub(super) fn record_change(&self) {
         let mut counts = self.counts.lock();
         counts.submitted += 1;
@@ -37,7 +37,7 @@ impl CommitLinger {
         }
     }
 
-    /// A commit of so many changes has ended after `took`.
+    /// Records a commit that had this many changes and has taken `took`.
     pub(super) fn record_commit(&self, changes: usize, took: Duration) {
         let mut counts = self.counts.lock();
         counts.committed += changes as u64;
@@ -45,7 +45,7 @@ impl CommitLinger {
         counts.expected = (changes > 1).then(|| (expected, Instant::now() + took.min(WAIT_MAX)));
     }
 
-    /// Returns when the next commit should begin.
+    /// Blocks until the next commit should begin.
     pub(super) fn wait(&self) {
         let mut counts = self.counts.lock();
         if let Some((expected, until)) = counts.expected {
@@ -55,7 +55,7 @@ impl CommitLinger {
     }
 }
 
-/// A commit with so many changes never waits.
+/// A commit with this many changes never waits.
 const FULL_BATCH: usize = 8;
 const WAIT_MAX: Duration = Duration::from_millis(10);
 

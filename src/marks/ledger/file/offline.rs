@@ -1,5 +1,5 @@
-//! The store while no instance runs on it: read without a change, or changed in one transaction. Both hold
-//! the lock that keeps instances out.
+//! Access to the ledger in a folder while no gate runs on it, for commands such as `store export` and `store import`.
+//! The ledger is either read without any change, or changed in one transaction. A lock keeps gates out meanwhile.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::marks::ledger::{
 };
 use crate::observe::ProgressLine;
 
-/// A store that is open for one change.
+/// A ledger that is open for one transaction.
 pub struct OfflineLedger {
     folder: LockedFolder,
     store: MarksDatabase,
@@ -24,16 +24,16 @@ pub struct OfflineLedger {
 }
 
 impl OfflineLedger {
-    /// Verifies and reads the store in the folder `path`. Its files and its marker stay as they are, also if
+    /// Verifies and reads the ledger in the folder `path`. Its files and its marker stay as they are, even if
     /// the process is killed meanwhile.
     ///
     /// # Errors
-    /// [`FileOpenError`]: there is no store, an instance uses it, or it can't be trusted.
+    /// [`FileOpenError`]: there is no ledger, a gate uses it, or it can't be trusted.
     pub fn look(path: &Path) -> Result<LedgerContents, FileOpenError> {
         OfflineLedger::read_snapshot(path).map(|(snapshot, _)| snapshot.contents)
     }
 
-    /// The same with the floors, and with the number of the file's format.
+    /// Like [`OfflineLedger::look`], but also returns the floors and the file's format number.
     pub(crate) fn read_snapshot(path: &Path) -> Result<(LedgerSnapshot, u32), FileOpenError> {
         let (file, _lock) = LockedFolder::lock_shared(path)?;
         MarksFile::open_read_only(&file)
@@ -51,16 +51,16 @@ impl OfflineLedger {
             .map_err(|error| error.into_open_error(&file))
     }
 
-    /// Opens the store in the folder `path` for a change, and gives its contents. Makes a store if the folder
+    /// Opens the ledger in the folder `path` for a change, and returns its contents. Creates a ledger if the folder
     /// never held one.
     ///
     /// # Errors
-    /// [`FileOpenError`]: an instance uses the store, or it can't be trusted.
+    /// [`FileOpenError`]: a gate uses the ledger, or it can't be trusted.
     pub fn open(path: &Path) -> Result<(OfflineLedger, LedgerContents), FileOpenError> {
         OfflineLedger::open_with_snapshot(path).map(|(store, snapshot)| (store, snapshot.contents))
     }
 
-    /// The same with the floors.
+    /// Like [`OfflineLedger::open`], but also returns the floors.
     pub(crate) fn open_with_snapshot(path: &Path) -> Result<(OfflineLedger, LedgerSnapshot), FileOpenError> {
         let mut folder = LockedFolder::lock(path)?;
         let file = folder.marks();
@@ -83,7 +83,7 @@ impl OfflineLedger {
         self.change_all(changes, &Floors::default(), marker)
     }
 
-    /// The same, and the floors rise to these.
+    /// Like [`OfflineLedger::change`], but the same transaction also raises the floors to `floors`.
     pub(crate) fn change_all(
         self,
         changes: &[MarkChange],
@@ -94,7 +94,8 @@ impl OfflineLedger {
         let OfflineLedger { folder, store, head } = self;
         let progress = ProgressLine::start("saving the marks", Some(changes.len()));
         let changes = changes.iter().inspect(|_| progress.advance());
-        // The marks may come from a run that the journal knows nothing of. Its sessions still count.
+        // The marks may come from a run that the journal knows nothing of. Without its checksum, the journal
+        // counts only for its sessions.
         let head = HeadRecord {
             journal: None,
             ..head.marked(marker)
@@ -114,7 +115,7 @@ impl OfflineLedger {
     }
 }
 
-/// Reads all of the store that `open` opens.
+/// Reads the whole database that `open` opens.
 fn contents(
     open: impl FnOnce(&mut dyn FnMut(&str, Mark)) -> Result<(MarksDatabase, HeadRecord), MarksFileError>,
 ) -> Result<(LedgerSnapshot, MarksDatabase, HeadRecord), MarksFileError> {

@@ -1,5 +1,7 @@
-//! Lets the embedded store work on a file that must not change: everything that it writes stays in memory. So
-//! a program that only looks at a store can be killed at any moment, and leaves the file as it was.
+//! A copy-on-write storage backend for the embedded database redb: reads come from the file, and writes stay in memory.
+//!
+//! redb repairs its file when it opens it after a crash. With this backend, a program that only reads the marks
+//! leaves the file as it was, and can be killed at any moment.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,7 +23,7 @@ pub(super) struct MemoryOverlay {
 struct OverlayChanges {
     /// The length that the file would have after the changes.
     len: u64,
-    /// How many bytes of the real file still count. The rest was cut off.
+    /// How many bytes of the real file are still visible. The rest was truncated.
     kept: u64,
     /// The changed pages, which replace those of the file.
     pages: HashMap<u64, OverlayPage>,
@@ -75,7 +77,7 @@ impl StorageBackend for MemoryOverlay {
         if len < changes.len {
             changes.kept = changes.kept.min(len);
             changes.pages.retain(|number, _| number * (PAGE as u64) < len);
-            // When the file grows again, the part that was cut off must be zero.
+            // When the file grows again, the truncated part must read as zeros.
             if let Some(page) = changes.pages.get_mut(&last) {
                 page[used..].fill(0);
             }
@@ -107,8 +109,8 @@ fn within(offset: u64, len: usize, end: u64) -> io::Result<()> {
     }
 }
 
-/// Cuts a range of bytes at the borders of the pages. Each piece has its page's number, its start in that
-/// page, and its place in the range.
+/// Splits a range of bytes at the page boundaries. Each piece has its page's number, its offset in that
+/// page, and its position in the range.
 fn pieces(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, std::ops::Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {

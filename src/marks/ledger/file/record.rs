@@ -1,5 +1,8 @@
-//! The bytes of the store's records: marks, floors, audit entries and the head. Each has a checksum over its
-//! name and its value. Nothing here touches a disk.
+//! The binary encoding of the file ledger's records: marks, floors, audit entries, and the *head* record that sums up
+//! each commit. This file does no I/O.
+//!
+//! To *seal* a record is to append a checksum over its key and value. The head has a digest of each table, so a start
+//! also detects a record that is missing.
 
 use std::hash::Hasher as _;
 use std::time::Duration;
@@ -11,9 +14,9 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::rules::NamePattern;
 use crate::marks::ledger::{AuditEntry, Floor, Floors, Mark, ResetAudit, RunMarker, ceil_millis};
 
-/// The number of records in one table, and the wrapping sum of their hashes. The order of the records doesn't
-/// matter, so a commit can update the digest without reading the other records. It shows a record that is
-/// missing, added or replaced.
+/// The number of records in one table, and the wrapping sum of their hashes. It reveals a record that is missing,
+/// added or replaced. The order of the records doesn't matter, so a commit can update the digest without reading
+/// the other records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct TableDigest {
     pub(super) count: u64,
@@ -32,8 +35,8 @@ impl TableDigest {
     }
 }
 
-/// The record that each commit writes beside its changes: the number of the commit, the digests of all
-/// records, and the marker of the run.
+/// The record that each commit writes beside its changes. It has the number of the commit, the digests of all
+/// records, and the run's marker (`clean` and `settle_ms`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct HeadRecord {
     /// Grows by one with each commit.
@@ -42,7 +45,7 @@ pub(super) struct HeadRecord {
     pub(super) audits: TableDigest,
     /// The hash of the record with all floors, if there is one.
     pub(super) floors: Option<u128>,
-    /// The checksum of the journal. Older versions write none, so their commits outdate the journal.
+    /// The checksum of the journal. Older versions write none, so their commits invalidate the journal.
     pub(super) journal: Option<u64>,
     /// True if the run that wrote this head left nothing in flight.
     pub(super) clean: bool,
@@ -50,7 +53,7 @@ pub(super) struct HeadRecord {
 }
 
 impl HeadRecord {
-    /// The same head with another marker.
+    /// A copy of this head with another marker.
     pub(super) fn marked(self, marker: RunMarker) -> HeadRecord {
         HeadRecord {
             clean: marker.clean,
@@ -136,7 +139,7 @@ pub(super) fn seal_head(head: &HeadRecord) -> Vec<u8> {
     body.push(u8::from(head.clean));
     body.extend_from_slice(&head.settle_ms.to_le_bytes());
     body.extend(head.floors.into_iter().flat_map(u128::to_le_bytes));
-    // Shorter than the hash of the floors, so that no version takes it for that.
+    // This is shorter than the hash of the floors, so that no version mistakes it for that hash.
     body.extend(head.journal.into_iter().flat_map(u64::to_le_bytes));
     seal(KIND_HEAD, b"", body).bytes
 }
@@ -155,15 +158,15 @@ pub(super) fn open_head(value: &[u8]) -> Result<HeadRecord, MarksFileError> {
     })
 }
 
-/// Appends the checksum. `kind` and `key` are part of it, so that a record can't stand in another one's
-/// place.
+/// Appends the checksum. It covers `kind` and `key` too, so that a record is not accepted in the place of
+/// another one.
 pub(super) fn seal(kind: u8, key: &[u8], mut body: Vec<u8>) -> SealedRecord {
     let hash = hash(kind, key, &body);
     body.extend_from_slice(&checksum(hash));
     SealedRecord { bytes: body, hash }
 }
 
-/// Verifies the checksum, and gives the body and its hash.
+/// Verifies the checksum, and returns the body and its hash.
 pub(super) fn unseal<'v>(kind: u8, key: &[u8], value: &'v [u8]) -> Result<(&'v [u8], u128), MarksFileError> {
     let (body, sum) = value
         .split_last_chunk()
@@ -235,8 +238,8 @@ fn take<const N: usize>(body: &mut &[u8]) -> Result<[u8; N], MarksFileError> {
 }
 
 fn hash(kind: u8, key: &[u8], body: &[u8]) -> u128 {
-    // The keys are fixed, because this detects accidents and no attacks: an attacker who can write to the
-    // folder can do anything anyway.
+    // The keys are fixed, because the hash has to detect accidents and not attacks. An attacker who can write to
+    // the folder can do anything anyway.
     let mut hasher = SipHasher13::new_with_keys(0x6665_6e63_6567_6174, 0x6d61_726b_7320_7631);
     hasher.write(&[kind]);
     hasher.write(&(key.len() as u64).to_le_bytes());

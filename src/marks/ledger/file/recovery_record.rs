@@ -1,5 +1,8 @@
-//! The file ledger's [`SessionRecorder`] and [`UsageRecorder`]. While the store says that the journal lacks such things anyway, the
-//! calls are answered at once.
+//! The file ledger's recovery record: it implements [`SessionRecorder`] and [`UsageRecorder`], so that after a crash only new holders
+//! of the resources in use have to wait.
+//!
+//! Each call queues an event for the journal, and a waiting caller is answered after the next commit. While a durable
+//! flag makes all resources wait after a crash anyway ([`CrashCover`]), the caller is answered at once.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
@@ -12,7 +15,7 @@ use crate::decide::proof::{ResourceId, SettledParts, StoreSession, UncleanRunRec
 use crate::marks::ledger::{CommitCallback, LedgerError, SessionRecorder, UsageRecorder};
 
 impl FileLedger {
-    /// The caller takes on the duty to join each resource before it is used.
+    /// Starts to record the resources in use. From now on the caller must join each resource before it uses it.
     pub(super) fn begin_record(&self) {
         let has_begun = &self.shared.inbox.has_begun;
         if !has_begun.load(Ordering::Acquire) {
@@ -21,7 +24,7 @@ impl FileLedger {
         }
     }
 
-    /// `caller` gets its answer after the next commit, or at once under that cover.
+    /// Queues an event. `caller` is answered after the next commit, or at once if its [`CrashCover`] is already in force.
     fn post(&self, event: JournalEvent, caller: Option<(CommitCallback, CrashCover)>) {
         let mut pending = self.shared.inbox.pending.lock();
         if pending.is_closed {
@@ -52,7 +55,7 @@ impl SessionRecorder for FileLedger {
     fn record_reaches(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError> {
         let event = JournalEvent::RecordReaches(reaches.to_vec());
         if !self.shared.marked.load(Ordering::Acquire) {
-            // Nothing was sent so far, and the commit for the first use takes the reaches along.
+            // No write was sent so far, and the commit that records the first join includes the reaches.
             self.post(event, None);
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! What the next run learns of the resources in use and of the sessions. Dropping a ledger is like a crash.
+//! Tests of the file ledger's recovery record: what the next run learns about the resources and sessions that were in
+//! use. Dropping a ledger without closing it simulates a crash.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -117,7 +118,7 @@ fn joins_sessions_and_raises_share_a_commit_and_are_found_after_a_crash() {
     responses
         .iter()
         .for_each(|response| response.recv().unwrap().unwrap());
-    // It is one, unless the machine stalls.
+    // They share one commit, unless the machine stalls.
     assert!(commits.load(Ordering::Relaxed) <= 3);
     drop(ledger);
     let sessions: Vec<u64> = (1..=20).collect();

@@ -1,12 +1,11 @@
-//! The ledger's thread. It gathers the queued changes into one durable commit, and then calls each `done`.
-//! After a failure it brings the store back, or finds that this is impossible.
+//! The file ledger's thread. It collects the queued changes into one durable commit, and then calls each `done`.
+//! After a failure it reopens the database, or finds that this is impossible.
 //!
-//! It acknowledges nothing that is not durable, and trusts no file after a failed write or fsync: the kernel
-//! may have dropped pages that never reached the disk. So it reads such a file from the disk again, compares
-//! it with what was acknowledged, and copies all of it into a new file.
+//! It acknowledges nothing that is not durable. After a failed write or fsync it doesn't trust the file, because the
+//! kernel may have dropped pages that never reached the disk. So it reads the file from the disk again, compares it
+//! with what was acknowledged, and copies all of it into a new file.
 //!
-//! It also acknowledges nothing while the open files are not the ones at the store's path, and then it puts
-//! no other file there.
+//! While the open files are moved away from the ledger's path, it acknowledges nothing, and creates no file there.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,12 +29,11 @@ use crate::marks::ledger::{CommitCallback, FloorChange, LedgerError, MarkChange,
 
 /// What the ledger's thread shares with the threads that use the ledger.
 pub(super) struct FileLedgerShared {
-    /// The open store, or why it is down.
+    /// The open database, or why it is closed.
     pub(super) store: RwLock<Result<MarksDatabase, LedgerError>>,
-    /// Whether the next start would notice a crash of this run. Until then nothing that is fenced may be
-    /// sent.
+    /// Whether this run's marker is stored, so that the next start would notice a crash. Fenced writes need that.
     pub(super) marked: AtomicBool,
-    /// Whether the latest commit has failed. The log says it once.
+    /// Whether the latest commit has failed. Only the first failure is logged.
     pub(super) failing: AtomicBool,
     pub(super) submit_barrier: SubmitBarrier,
     pub(super) linger: CommitLinger,
@@ -43,7 +41,7 @@ pub(super) struct FileLedgerShared {
 }
 
 impl FileLedgerShared {
-    /// Reads from the store if it is open. The store stays open until the read is over.
+    /// Reads from the database if it is open. The database stays open until the read is over.
     pub(super) fn read<T>(
         &self,
         work: impl FnOnce(&MarksDatabase) -> Result<T, MarksFileError>,
@@ -59,11 +57,10 @@ impl FileLedgerShared {
     }
 }
 
-/// A request to the ledger's thread. The keeper bounds how many raises wait at once, and so the length of the
-/// queue.
+/// A request to the ledger's thread. The keeper limits how many raises wait at once, which bounds the queue.
 pub(super) enum FileJob {
     Change(MarkChange, CommitCallback),
-    /// The inbox has its first note, or the first one that a caller waits for.
+    /// The journal's inbox has got its first event, or the first one that a caller waits for.
     JournalEvents,
     Floors(FloorChange, CommitCallback),
     Settle(Duration, SyncSender<Result<(), LedgerError>>),
@@ -74,33 +71,33 @@ pub(super) enum FileJob {
 pub(super) struct FileWriter {
     pub(super) shared: Arc<FileLedgerShared>,
     pub(super) folder: LockedFolder,
-    /// The file that must be at the store's path. It stays open and locked while the store is down.
+    /// The file that must be at the ledger's path. It stays open and locked during an outage.
     pub(super) disk: MarksFile,
-    /// The latest head that was acknowledged. The store must hold exactly this one, or that of the one commit
-    /// that was attempted after it.
+    /// The latest head record that was acknowledged. The database must hold exactly this head, or that of the one
+    /// commit that was attempted after it.
     pub(super) head: HeadRecord,
-    /// What each commit of this run writes beside its changes, until the run ends.
+    /// This run's marker, which each commit writes. It tells the next start how long to wait after a crash.
     pub(super) marker: RunMarker,
-    /// How the store may come back. `None` while it is open, and once it can't come back.
+    /// The state of the recovery. `None` while the database is open, and once it can't recover.
     pub(super) outage: Option<OutageState>,
-    /// Whether the latest commit's witness is written and not yet synced.
+    /// Whether the latest commit's witness (its number in the file's first page) still needs an fsync.
     pub(super) witness_pending: bool,
     pub(super) compaction: CompactionPolicy,
     pub(super) journal: JournalState,
-    /// When the notes are taken that nobody waits for.
+    /// When to take the journal's events that no caller waits for.
     pub(super) events_due: Option<Instant>,
-    /// Whether it is durable that the journal is not declared.
+    /// Whether it is durable that the next start won't trust the journal.
     pub(super) is_revoked: bool,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
 }
 
-/// The store is down and may come back.
+/// The database was closed after a failure, and may be reopened.
 pub(super) struct OutageState {
-    /// The heads that the store may hold.
+    /// The heads that the database may hold.
     known: Vec<HeadRecord>,
-    /// Whether the store has to go on in a new file, because the old one may not reach the disk.
+    /// Whether the database has to move to a new file, because writes to the old one may not reach the disk.
     needs_new_file: bool,
-    /// Whether the open files are not the ones at the store's path. The log says it once.
+    /// Whether the open files were moved away from the ledger's path. That is logged once.
     displaced: bool,
     retry_at: Instant,
     pause: Duration,
@@ -108,9 +105,9 @@ pub(super) struct OutageState {
 
 impl FileWriter {
     pub(super) fn run(mut self, jobs: &Receiver<FileJob>) {
-        // If this run has begun without room for a commit, the store can at least be read.
+        // If this run has begun on a full disk, reopen the database so that it can at least be read.
         let _still_full = self.ensure_open(false);
-        // The job that came after a batch of changes.
+        // A job that was received while changes were collected, and has to run next.
         let mut next = None;
         loop {
             match next.take().or_else(|| self.wait(jobs)) {
@@ -124,7 +121,7 @@ impl FileWriter {
                 Some(FileJob::Floors(change, done)) => {
                     let result = self.commit(self.marker, &[], Some(&change));
                     self.notify_callers([done], &result);
-                    // Only after a commit is the head sure to have the marker of this run.
+                    // Compact only after a commit, because only then is the head sure to have this run's marker.
                     if result.is_ok() {
                         self.compact();
                     }
@@ -141,13 +138,13 @@ impl FileWriter {
             }
         }
         self.close_inbox();
-        // Without a close, the marker still says that this run is not cleanly ended.
+        // Without `FileJob::Close`, the marker still says that this run has not stopped cleanly.
         if let Some(store) = self.shared.take(LedgerError::Closed) {
             let _ = store.close();
         }
     }
 
-    /// Commits the batch together with all that has come since. Returns the first job that can't share the commit.
+    /// Commits the batch together with the changes queued since. Returns the first job that can't share the commit.
     fn gather_and_commit(
         &mut self,
         mut batch: Vec<(MarkChange, CommitCallback)>,
@@ -168,13 +165,13 @@ impl FileWriter {
         next
     }
 
-    /// Whether the thread has to try a commit without waiting for a raise: to mark this run, or to open the
-    /// store again. Operators and reloads need to read it.
+    /// Whether the thread has to try a commit without waiting for a raise: to store this run's marker, or to reopen
+    /// the database, which operators and reloads need to read.
     fn needs_commit(&self) -> bool {
         !self.shared.marked.load(Ordering::Relaxed) || self.outage.is_some()
     }
 
-    /// The next job, or `None` if none came for so long that there is other work to do.
+    /// Waits for the next job. Returns `None` if other work becomes due first.
     fn wait(&self, jobs: &Receiver<FileJob>) -> Option<FileJob> {
         let timeout = if self.needs_commit() {
             RETRY_PAUSE
@@ -205,14 +202,14 @@ impl FileWriter {
         result: &Result<(), LedgerError>,
     ) {
         notify_callers(callers, result);
-        // If the disk is full, the store was only closed, and can be opened again for reading. And files that
-        // were moved away may be back.
+        // After a full disk, the database can be reopened for reading right away. And files that were moved away
+        // may be back.
         if self.outage.as_ref().is_some_and(|outage| !outage.needs_new_file) {
             let _ = self.ensure_open(false);
         }
     }
 
-    /// Goes on in a new file if most of this one is unused.
+    /// Copies the database to a new file if most of this one is unused.
     fn compact(&mut self) {
         let size = |disk: &MarksFile| disk.metadata().map_or(0, |metadata| metadata.len());
         let marks = self.head.marks.count;
@@ -232,7 +229,7 @@ impl FileWriter {
                 if let Ok(old) = old {
                     old.abandon(&MarksFileError::Broken("replaced by a new file".into()));
                 }
-                // That commit declares the journal in the new file.
+                // The commit of that rewrite declares the journal valid in the new file.
                 self.journal.rewrite_soon(Instant::now());
             }
             Err((error, true)) => {
@@ -261,14 +258,14 @@ impl FileWriter {
 
     fn close(&mut self, clean: bool) -> Result<(), LedgerError> {
         self.close_inbox();
-        // The store must come back now, because there is no later attempt.
+        // Reopen the database without any backoff, because there is no later attempt.
         let mut result = self.ensure_open(true);
         if clean && result.is_ok() {
             result = self.commit(RunMarker { clean, ..self.marker }, &[], None);
         }
         if clean && matches!(result, Err(LedgerError::Full(_))) && self.head.clean {
-            // The last commit is the clean end of an earlier run. Only our page says that a run has begun
-            // since.
+            // The last commit is the clean stop of an earlier run. Only the marker in the file's first page says
+            // that a run has begun since, so it is enough to remove that.
             let unmarked = self.disk.without_fault().and_then(|disk| disk.unmark());
             result = unmarked.map_err(|error| error.to_ledger_error());
         }
@@ -281,7 +278,7 @@ impl FileWriter {
         result
     }
 
-    /// Makes the marker, the changes and the notes durable in one transaction, if there is anything new.
+    /// Makes the marker, the changes and the journal's events durable in one transaction, if anything is new.
     fn commit(
         &mut self,
         marker: RunMarker,
@@ -344,7 +341,7 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Carries the latest witness to the disk while nothing else is to do. Otherwise the next commit does it.
+    /// Syncs the latest witness while the thread is idle. Otherwise the next commit does that.
     fn sync_witness(&mut self) {
         self.witness_pending = false;
         let is_open = self.shared.store.read().is_ok();
@@ -354,7 +351,7 @@ impl FileWriter {
         }
     }
 
-    /// Closes the store after a failure, until [`FileWriter::ensure_open`] opens it again.
+    /// Closes the database after a failure, until [`FileWriter::ensure_open`] opens it again.
     pub(super) fn close_after_failure(&mut self, unfinished: FailedCommit) -> LedgerError {
         let FailedCommit {
             error: lock_error,
@@ -383,13 +380,13 @@ impl FileWriter {
         error
     }
 
-    /// Whether the store is down, and has to go on in a new file.
+    /// Whether the database has failed, and has to move to a new file.
     pub(super) fn needs_new_file(&self) -> bool {
         self.outage.as_ref().is_some_and(|outage| outage.needs_new_file)
     }
 
-    /// Makes sure that the store is open. If it needs a new file, the attempts have growing pauses between
-    /// them; `now` means to try at once.
+    /// Reopens the database if it is closed. If it needs a new file, the attempts back off, unless `now`
+    /// is set.
     fn ensure_open(&mut self, now: bool) -> Result<(), LedgerError> {
         let Err(unavailable) = self.shared.read(|_| Ok(())) else {
             return Ok(());
@@ -448,8 +445,8 @@ fn log_displaced(error: &MarksFileError) {
     );
 }
 
-/// Reads all of the store again, and compares it with the `known` heads. With `needs_new_file` the store goes on in a
-/// new file, which has that marker and replaces `disk`.
+/// Reads the whole database again, and checks that it has one of the `known` heads. With `needs_new_file`, it is copied to a
+/// new file, which gets that marker and replaces `disk`.
 fn reopen(
     folder: &LockedFolder,
     disk: &mut MarksFile,
@@ -471,7 +468,7 @@ fn reopen(
     let Some(marker) = needs_new_file else {
         return Ok((store, found));
     };
-    // The new head has the marker of this run, because the one in the old file's page is not copied.
+    // The new head gets this run's marker, because the one in the old file's first page is not copied.
     let head = found.marked(marker);
     let made = copy_to_new_file(folder, disk, &store, &head);
     store.abandon(&MarksFileError::Broken("replaced by a new file".into()));
@@ -487,8 +484,8 @@ fn copy_to_new_file(
     let failed = |e: std::io::Error| MarksFileError::from_write("put a new file in its place", &e);
     folder.discard_unfinished().map_err(failed)?;
     let made = store.copy_to(&folder.unfinished(), head)?;
-    // Checked again, because the copy took some time: a store must never appear at a path where the old one
-    // is gone.
+    // Check again, because the copy took some time. A new file must never appear at a path from which the old one
+    // has gone.
     folder.check_in_place(disk)?;
     folder.replace().map_err(failed)?;
     // From here on the new file must be at the path, also if the folder's fsync fails.
@@ -497,7 +494,7 @@ fn copy_to_new_file(
     Ok(made)
 }
 
-/// Brings our page and the folder in line with a commit that is durable. `begun` is [`JournalState::has_begun`].
+/// After a durable commit, records whether the next start may trust the journal. `begun` is [`JournalState::has_begun`].
 pub(super) fn declare(
     folder: &mut LockedFolder,
     disk: &MarksFile,
@@ -514,12 +511,12 @@ pub(super) fn declare(
 
 /// The most changes in one transaction.
 const BATCH_MAX: usize = 4096;
-/// The longest time that a commit waits for the other changes of a pipeline, if their thread doesn't get to run.
+/// The longest time that a commit waits for the other changes of a pipeline, if their thread isn't scheduled.
 const SUBMIT_WAIT_MAX: Duration = Duration::from_millis(100);
-/// If no job comes for so long after a commit, its witness is synced, so that the next raise doesn't have to
+/// If no job comes for this long after a commit, the commit's witness is synced. So the next raise doesn't have to
 /// wait for that.
 const WITNESS_SYNC_DELAY: Duration = Duration::from_millis(20);
-/// The time between two tries of the thread's own commit: see [`FileWriter::needs_commit`].
+/// The time between two attempts at a commit that no caller has requested: see [`FileWriter::needs_commit`].
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -1,4 +1,6 @@
-//! What follows from a report for a person who wants to enforce. Pure.
+//! Judges from a traffic report whether the rules are ready to go from `mode: observe` to enforcing. The result lists
+//! *obstacles* (such as requests that enforcing would refuse), warnings, and what the report can't judge. It is shown
+//! by `fencegate traffic`. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -148,7 +150,8 @@ fn warnings(listener: &ListenerTraffic) -> Vec<String> {
     warnings
 }
 
-/// Names the resources of one fence that look unlike the others. The usual form has many names, or else the plainest ids.
+/// Warns of the resources of one fence whose names look unlike the others. The form with many names counts as the
+/// usual one, or else the form with the plainest ids.
 fn unlike_resources(forms: &[SimilarNames]) -> Option<String> {
     let plain_ids = |form: &SimilarNames| {
         form.ids

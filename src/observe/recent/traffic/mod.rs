@@ -1,5 +1,6 @@
-//! The kinds of requests that one listener has observed, refused or left unmatched, for `fencegate traffic`. Like the latest
-//! refusals, they are in memory only, a flood replaces its own entries, and no decision depends on them.
+//! Counts the requests that one listener has observed, refused or left unmatched, for `fencegate traffic`. Requests are
+//! grouped into *kinds*: those of one kind differ only in their ids, and have the same outcome. The counts are in memory
+//! only, a flood evicts its own entries, and no decision depends on them.
 //!
 //! Each thread counts in a table of its own, so that requests don't wait for each other. A report adds the tables up.
 
@@ -43,7 +44,7 @@ pub(crate) struct TrafficRecorder {
     slowest_write_ms: AtomicU64,
 }
 
-/// What a request asks for, without its ids: see [`shape`]. A rule's pattern can stand in place of a shape.
+/// The target of a request, without its ids: see [`shape`]. A rule's pattern can stand in place of a shape.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum RequestSubject<T> {
@@ -197,7 +198,7 @@ impl TrafficRecorder {
         }
     }
 
-    /// Notes the time that the store took for a write.
+    /// Records the time that the store took for a write.
     #[inline(never)]
     pub(crate) fn record_write_time(&self, took: Duration) {
         let seconds_ms = took.as_secs().saturating_mul(1000);

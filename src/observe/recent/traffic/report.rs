@@ -1,4 +1,5 @@
-//! The traffic of one or several gates, as the admin address sends it and as `fencegate traffic` reads it.
+//! The JSON format of the traffic report: the kinds of requests that listeners have observed, refused or left
+//! unmatched. The admin address sends it, and `fencegate traffic` reads it and merges the reports of several gates.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,15 +13,15 @@ use super::{KINDS_MAX, RequestSubject};
 use crate::base::Reason;
 use crate::observe::events::{BoundedText, TEXT_BYTES_MAX};
 
-/// What some gates have seen.
+/// The traffic of one or several gates.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct TrafficReport {
-    /// A text for each gate's process, so that none counts twice.
+    /// An identifier for each gate's process, so that none counts twice.
     pub(crate) gates: BTreeSet<String>,
     pub(crate) listeners: Vec<ListenerTraffic>,
 }
 
-/// What the listeners with one name have seen.
+/// The traffic of the listeners with one name.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListenerTraffic {
     pub(crate) name: String,
@@ -33,7 +34,7 @@ pub struct ListenerTraffic {
     pub(crate) seconds: u64,
     pub(crate) settle_after_ms: u64,
     pub(crate) slowest_write_ms: Option<u64>,
-    /// The requests whose kinds have not fitted.
+    /// The number of requests whose kinds didn't fit into the report.
     pub(crate) left_out: u64,
     /// The open sessions that the rules have only seen before the report began.
     pub(crate) older_sessions: usize,
@@ -130,7 +131,7 @@ impl ListenerTraffic {
         self.merge_equal_entries();
     }
 
-    /// Also sorts the kinds, and leaves out those beyond the limit.
+    /// Merges equal entries, sorts the kinds, and leaves out those beyond the limit.
     pub(super) fn merge_equal_entries(&mut self) {
         self.kinds.sort_by(|a, b| a.identity().cmp(&b.identity()));
         self.kinds.dedup_by(|later, first| first.absorb(later));

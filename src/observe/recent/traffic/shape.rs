@@ -1,4 +1,5 @@
-//! Replaces the ids in a path or a key, so that all requests of one kind get the same *shape*. Pure.
+//! Replaces the ids in a path or a key with placeholders. The result is a *shape*, by which the traffic report groups
+//! requests: `/orders/7` and `/orders/8` both become `/orders/{id:int}`. This module does no I/O.
 //!
 //! A shape has `{id}`, `{id2:int}` and so on for its ids, and may end with [`REST`]. A client's own braces are doubled.
 
@@ -26,12 +27,12 @@ pub(crate) enum IdForm {
 /// The forms of the first ids in a name.
 pub(crate) type IdForms = SmallVec<[IdForm; FORMS_MAX]>;
 
-/// A part of a request. It is hashed and shown as its shape, so a request of a known kind needs no text of its own.
+/// A part of a request. It is hashed and shown as its shape, so a request of a known kind needs no allocation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ShapedText<'a> {
     /// It has no ids, or is a rule's pattern.
     Fixed(&'a str),
-    /// `…` at its end says that the path was cut.
+    /// A path. `…` at its end says that it was cut.
     Path(&'a str),
     /// The first segment of a path, which stands for all paths below it.
     Folder(&'a str),
@@ -157,7 +158,7 @@ pub(crate) enum ShapePiece {
     Rest,
 }
 
-/// As a shape has it.
+/// Writes the piece in the syntax of a shape.
 impl fmt::Display for ShapePiece {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -197,7 +198,7 @@ pub(super) fn forms_in(name: &str) -> IdForms {
     forms.take(FORMS_MAX).collect()
 }
 
-/// Where a segment has an id. A segment that is long or no text counts as one.
+/// The range and the form of the id in a segment. A segment that is long, or is not text, counts as one id.
 #[inline]
 fn find_id(segment: &[u8]) -> Option<(Range<usize>, IdForm)> {
     let whole = |form| Some((0..segment.len(), form));
@@ -220,7 +221,7 @@ fn form_of_number(digits: &[u8]) -> IdForm {
     }
 }
 
-/// Several ids count as one, together with the text between them.
+/// Finds the ids among the words of a segment. Several ids count as one, together with the text between them.
 fn find_in_words(segment: &[u8]) -> Option<(Range<usize>, IdForm)> {
     let mut found: Option<(Range<usize>, IdForm)> = None;
     let mut at = 0;

@@ -1,4 +1,4 @@
-//! Tests of the record and of its conclusions, without a gate.
+//! Tests of the traffic counts and of their assessment, without a gate.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

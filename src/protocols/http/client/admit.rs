@@ -1,4 +1,5 @@
-//! Compares the tokens of a request, and lets it wait while older writes settle.
+//! The second step of an HTTP request: compares its tokens with the marks. A request with a higher token waits here
+//! until older writes have settled. The result is a flight, the permit to send the request to the store, or a refusal.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
-//! Collects a body that a rule reads, or that has the keys of S3's `DeleteObjects`. The gate compares no token and sends no
-//! byte before it has the whole body. So all of its resources pass or none, and a slow body delays no holder.
+//! Buffers a request's whole body when the rules need it: a rule reads values from it, or it lists the keys of an S3
+//! `DeleteObjects`.
+//!
+//! The gate compares no token and forwards no byte before it has the whole body. So either all resources of the request
+//! pass or none does, and a slow upload can't delay a new lock holder.
 
 use std::borrow::Cow;
 use std::future::poll_fn;
@@ -35,7 +38,7 @@ pub(super) enum BodyLimit {
     Budget,
 }
 
-/// Why a body has not come.
+/// Why the gate has not received the whole body.
 enum ReceiveBodyError {
     OverLimit(BodyLimit),
     Refused(HttpRefusal),
@@ -85,7 +88,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
             self.side.send_continue();
         }
         let mut payload = PayloadCount::new(facts.framing);
-        // A side only fills an outbox up to the size of one buffer.
+        // The body is read through a second buffer, because `ClientSide::pull` only fills a buffer up to a fixed size.
         let mut piece = ByteBuf::default();
         loop {
             let framed = &self.space.outbox.filled()[body_at..];
@@ -206,7 +209,7 @@ impl PayloadCount {
     }
 }
 
-/// A whole body without its chunks.
+/// The payload of a whole body, without the framing of its chunks.
 pub(super) fn payload(framed: &[u8], framing: BodyFraming) -> Cow<'_, [u8]> {
     if framing != BodyFraming::Chunked {
         return framed.into();

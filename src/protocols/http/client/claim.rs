@@ -1,8 +1,12 @@
-//! `Fencegate-Claim`: a HEAD by which a client claims a resource before it begins to work on it. The field
-//! names the method of that work. The gate judges the request as if it had that method, and waits for older
-//! writes. The request never reaches the store. If a rule reads bodies, the claim has the write's body, or
-//! its query names the values that the rule would find there. `Fencegate-Question` is the same without a comparison: see
-//! `wire/report.rs`.
+//! Handles two kinds of HEAD request that the gate answers itself. Neither reaches the store.
+//!
+//! - With `Fencegate-Claim: METHOD`, a client claims a resource before it begins to work on it. The gate judges the
+//!   request as if it had that method, and waits for older writes.
+//! - With `Fencegate-Question: METHOD`, a client only asks for a report on what the gate would do with such a request.
+//!   No token is compared. See `wire/report.rs`.
+//!
+//! If a rule reads bodies, the request carries the write's body, or its query names the values that the rule would
+//! find there.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +49,7 @@ pub(super) fn method<'b>(
     Ok(Some(method))
 }
 
-/// Whether a claim is only a question.
+/// Whether the request only asks for a report, and claims nothing.
 pub(super) fn is_report_query(request: &HttpRuleInput<'_>) -> bool {
     request
         .fields
@@ -53,7 +57,7 @@ pub(super) fn is_report_query(request: &HttpRuleInput<'_>) -> bool {
         .any(|field| field.name.eq_ignore_ascii_case(QUESTION_FIELD))
 }
 
-/// The answer to a question. The scratch has its claims.
+/// Builds the report on what the gate would do with this request. `scratch` holds the request's claims.
 #[cold]
 pub(super) fn report(
     gate: &HttpGate,
@@ -80,7 +84,7 @@ pub(super) fn report(
     report
 }
 
-/// Where a method that usually reads can be a write.
+/// The methods and path prefixes for which the rules treat a usually safe method, such as GET, as a write.
 fn writing_reads(rules: &HttpRules) -> Vec<WritingRead> {
     let mut all = Vec::new();
     for method in SAFE_METHODS {
@@ -111,7 +115,7 @@ impl<S: ClientSide> RequestHandler<'_, S> {
     }
 
     /// Answers that the claim holds, and names the resources: older writes on them have settled, and later
-    /// ones are refused. If the write would go through without a fence, no resource is named. The answer also
+    /// ones are refused. If the write would go through without a fence, no resource is named. The response also
     /// tells if the rule only observes.
     pub(super) async fn grant(&mut self, facts: RequestFacts, rule: Option<&HttpRule>) -> AfterRequest {
         let claims = self.space.scratch.claims();
@@ -154,5 +158,5 @@ pub(super) fn encoded(name: &str) -> String {
 }
 
 const FIELD: &str = "fencegate-claim";
-/// A report has to fit into a header field.
+/// The most path prefixes that a report lists for one method. A report has to fit into a header field.
 const PATH_STARTS_MAX: usize = 4;

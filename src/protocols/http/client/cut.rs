@@ -1,11 +1,13 @@
-//! Ends a request whose write was cut while the backend may have had enough of it.
+//! Finishes a request whose write the gate has cut (stopped in the middle) after the backend may already have received
+//! enough to apply it. The client gets its error at once. The gate still waits for the backend, so that a new lock
+//! holder can't write before this write is over.
 
 use super::{RequestHandler, RequestPlan};
 use crate::protocols::http::exchange::{CutWrite, ExchangeError, lose};
 use crate::protocols::http::side::{AfterRequest, ClientSide};
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
-    /// The client gets its refusal at once, and only a new holder waits for the backend.
+    /// Refuses the request, and meanwhile waits for the backend. If that wait fails, the write is in doubt.
     pub(super) async fn end_cut_write(
         &mut self,
         plan: &RequestPlan<'a>,

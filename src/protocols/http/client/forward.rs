@@ -1,5 +1,5 @@
-//! Gives an admitted request a connection to the backend, and runs its exchange. If an idle connection turns out to be
-//! closed, the request gets a new one.
+//! The third step of an HTTP request, after its tokens were accepted: gets a connection to the backend, and relays the
+//! request and its response. If a pooled connection turns out to be closed, the request is retried on a new one.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::protocols::http::side::{AfterRequest, ClientSide};
 use crate::protocols::http::{redirect, referer};
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
-    /// Sends the request to the backend, and the answer to the client.
+    /// Sends the request to the backend, and the response to the client.
     #[expect(
         clippy::manual_async_fn,
         reason = "an `async fn` keeps room for each argument twice"
@@ -61,7 +61,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         }
     }
 
-    /// The connection that only this client may use, or else one from the pool.
+    /// The backend connection that is dedicated to this client, or else an idle one from the pool.
     fn idle_connection(&mut self, plan: &RequestPlan<'a>, flight: &Flight<'_>) -> Option<UpstreamConn> {
         match self.space.dedicated_conn.take() {
             Some(mut own) => own.again().then_some(own),
@@ -96,7 +96,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         let conn = connected?;
         let listener = &self.gate.listener;
         if listener.behaviour.awaits_long_requests {
-            // A host that dies after it has got a request owes no acknowledgement, so only probes find that out.
+            // If a host dies after it has acknowledged the request, only TCP keepalive probes find that out.
             conn.stream()
                 .keep_alive_within(listener.upstream.settle_after.min(DEAD_HOST_MAX));
         }
@@ -178,5 +178,5 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
     }
 }
 
-/// The longest wait for the answer of a host that has died.
+/// The longest wait for the response of a host that has died.
 const DEAD_HOST_MAX: Duration = Duration::from_secs(60);

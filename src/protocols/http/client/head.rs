@@ -1,5 +1,5 @@
-//! From the head of a request to its [`RequestPlan`]: the login, the rules, and the head that the backend gets. Nothing here
-//! waits, looks at a mark or sends a byte.
+//! The first step of an HTTP request: parses its head, checks the login, applies the rules, and writes the head that
+//! the backend will get. The result is a [`RequestPlan`]. Nothing here waits, reads a mark or sends a byte.
 
 #![expect(clippy::result_large_err, reason = "the callers take it apart at once")]
 
@@ -27,8 +27,8 @@ use crate::wire::http1::{
 use crate::wire::login::HttpLoginError;
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
-    /// Reads the head and judges it by the rules. Leaves in the outbox what has come of the request for the
-    /// backend.
+    /// Parses the head and applies the rules. Afterwards the outbox (the buffer for the backend) holds the part of the
+    /// request that has arrived so far.
     pub(super) fn read_head(&mut self) -> Result<RequestPlan<'a>, HeadRejection<'a>> {
         self.space.log_info.clear();
         let mut storage = HeaderStorage::new();
@@ -43,7 +43,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         let mut plan = incoming.plan(&*self.side, self.space)?;
         drop(head);
 
-        // Before anything is raised or sent, because a malformed request must do neither.
+        // The body is opened before any mark is raised or any byte is sent, because a malformed request must cause neither.
         let chunks = plan.chunks.as_deref_mut();
         open_request(self.side, chunks, &plan.facts, &mut self.space.outbox, self.gate)
             .map_err(|rejection| HeadRejection::refused(rejection, plan.facts, plan.rule))?;
@@ -56,7 +56,7 @@ pub(super) struct IncomingRequest<'a, 'r, 'h> {
     pub(super) gate: &'a HttpGate,
     pub(super) peer: &'h ConnectedPeer,
     pub(super) head: &'r RequestHead<'h, 'h>,
-    /// What the rules read. For a claim, it has the method that the claim names.
+    /// The request as the rules see it. For a `Fencegate-Claim`, it has the method that this field names.
     pub(super) request: HttpRuleInput<'h>,
     /// The target without its query, which can hold a token or a signature.
     path: &'h str,
@@ -93,7 +93,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         }
     }
 
-    /// Keeps what the log and the answer need when the head is gone.
+    /// Copies the details that the log and the response still need after the head is dropped.
     #[inline]
     fn record_in(&self, space: &mut RequestWorkspace) {
         space.log_info.record(self.head.method, self.path);
@@ -108,7 +108,8 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         }
     }
 
-    /// The first check that fails gives the answer. Leaves the claims in the scratch, and the head in the outbox.
+    /// Runs all checks. The first one that fails decides the response. On success the scratch holds the claims, and
+    /// the outbox holds the head.
     fn plan(
         &self,
         side: &impl ClientSide,
@@ -157,7 +158,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         Ok(plan)
     }
 
-    /// What the rules can see of the body at once. A body that has come with its head gets its place in `room`.
+    /// The part of the body that the rules can see now. A body that has arrived with its head is stored in `room`.
     #[inline]
     fn content<'b, 'c>(
         &'b self,
@@ -179,7 +180,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         }
     }
 
-    /// Whether the gate takes this kind of request, from any client.
+    /// Refuses a request that no client may send in this form, such as a malformed claim.
     #[inline]
     fn check_syntax(&self) -> Result<(), HttpRefusal> {
         if let Some((reason, detail)) = self.gate.settings.head_violation(self.head)
@@ -193,7 +194,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         }
     }
 
-    /// `None` if the request needs no login.
+    /// Checks the request's login. Returns `None` if the request needs none.
     #[inline]
     fn log_in(
         &self,
@@ -204,7 +205,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         }
         let login = match CheckedHttpLogin::check(self.gate, self.head, &mut space.login) {
             Ok(login) => login,
-            // A question changes nothing.
+            // A request for a report changes nothing, so it needs no login.
             Err(LoginFailure::Invalid(HttpLoginError::Missing))
                 if self.is_report_query && self.facts.framing.is_empty() =>
             {
@@ -282,7 +283,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
     }
 }
 
-/// The facts of the head, and what the gate's settings and a claim change in them.
+/// The facts of the head, adjusted for the gate's settings and for a `Fencegate-Claim`.
 fn facts_of(
     gate: &HttpGate,
     head: &RequestHead<'_, '_>,

@@ -1,4 +1,6 @@
-//! From the verdict of the rules to a [`RequestPlan`] or a refusal. A request whose body the rules need comes here twice.
+//! Turns the verdict of the rules on an HTTP request into a [`RequestPlan`] or a refusal. No mark is read yet.
+//!
+//! If a rule needs the request's body, the request is judged twice: first by its head, and again when the body has arrived.
 
 #![expect(clippy::result_large_err, reason = "the callers take it apart at once")]
 
@@ -21,8 +23,8 @@ use crate::wire::delete_objects;
 use crate::wire::http1::{HeaderStorage, parse_request_with};
 
 impl<'a> IncomingRequest<'a, '_, '_> {
-    /// Acts on the verdict of the claims in the scratch. A question gets a report in place of a refusal. If a rule needs
-    /// the body, the plan is only a first one.
+    /// Acts on the verdict for the claims in `scratch`. A request for a report gets that report in place of a refusal.
+    /// If a rule needs the body, the plan is only provisional.
     #[inline(always)] // otherwise each request copies the result
     pub(super) fn judge(
         &self,
@@ -77,7 +79,8 @@ impl<'a> IncomingRequest<'a, '_, '_> {
         Ok(plan)
     }
 
-    /// Whether this client may send such a request now. A reload may have made a write of what these rules take for a read.
+    /// Checks that this client may send such a request now. After a reload, the new rules may count a request as a
+    /// write that these rules count as a read.
     #[inline]
     fn check_access(
         &self,
@@ -95,7 +98,7 @@ impl<'a> IncomingRequest<'a, '_, '_> {
         }
     }
 
-    /// Adds what only the gate knows to a refusal of the rules.
+    /// Adds details to a refusal of the rules, such as the first refused key or the nearest rule.
     #[cold]
     fn explain(
         &self,
@@ -169,7 +172,7 @@ impl<'a> IncomingRequest<'a, '_, '_> {
         self.judge(&judged, RequestContent::OverLimit, login, scratch)
     }
 
-    /// Only a rule or a listener that observes lets such a request pass.
+    /// Judges a request whose body has exceeded a limit. It passes only if its rule or its listener only observes.
     fn judge_over_limit(
         &self,
         limit: BodyLimit,
@@ -190,7 +193,7 @@ impl<'a> IncomingRequest<'a, '_, '_> {
 }
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
-    /// Judges a request again whose body is in the outbox, or has stopped at a limit.
+    /// Judges a request a second time, when its body is in the outbox or has exceeded `limit`.
     pub(super) fn judge_again(
         &mut self,
         plan: &mut RequestPlan<'a>,

@@ -1,18 +1,18 @@
-//! One request of a client, on its way to the backend and back. HTTP/1.1 and HTTP/2 look the same here: both
+//! Handles one HTTP request, from its head to the end of its response. HTTP/1.1 and HTTP/2 look the same here: both
 //! are a [`ClientSide`].
 //!
-//! [`RequestHandler::handle`] has the steps. Each request takes three of them:
+//! [`RequestHandler::handle`] leads each request through three steps:
 //!
 //! 1. `head.rs` reads the head, checks the login and asks the rules. `judge.rs` makes a `RequestPlan` of their verdict.
-//! 2. `admit.rs` compares the tokens. The result is a flight.
-//! 3. `forward.rs` sends the request to the backend, and its answer to the client.
+//! 2. `admit.rs` compares the tokens with the marks. The result is a flight: the permit to send the request.
+//! 3. `forward.rs` sends the request to the backend, and its response to the client.
 //!
 //! `claim.rs` answers requests that only claim a resource. `body.rs` collects a body that the rules have to see.
 //! `refusal.rs` tells the client why its request doesn't go through. `cut.rs` follows a cut write to its end.
 //! `warn.rs` notices gaps in the configuration. `peer.rs` finds the client behind a proxy.
 //! `traffic.rs` counts the kinds of requests.
 //!
-//! The rare steps stand in `Box::pin`. Their futures are large, and each request in flight would need room for them.
+//! Rare steps are boxed with `Box::pin`. Their futures are large, and would otherwise enlarge that of every request.
 
 mod admit;
 mod body;
@@ -49,7 +49,7 @@ use crate::observe::UncomparedWrite;
 use crate::report::GateReport;
 use crate::wire::http1::RequestHead;
 
-/// A client with one request, and the gate that the request began with.
+/// Handles one request of a client, under the configuration that was current when the request began.
 pub struct RequestHandler<'a, S> {
     pub gate: &'a Arc<HttpGate>,
     pub core: &'a HttpCore,
@@ -100,7 +100,7 @@ impl<S: ClientSide> RequestHandler<'_, S> {
         next
     }
 
-    /// Shows a request with a token to a stop, which waits for its holder.
+    /// Registers a request that has a token, so that a graceful shutdown waits for this lock holder.
     #[inline]
     fn track(&mut self) -> Option<TrackedSession> {
         let (gate, space) = (self.gate, &mut *self.space);
@@ -136,7 +136,7 @@ pub struct HttpPeer {
     pub cert: Option<Arc<ClientCert>>,
 }
 
-/// Room that the requests of a client use one after the other.
+/// Buffers and state that a client's requests reuse, one request after the other.
 #[derive(Debug, Default)]
 pub struct RequestWorkspace {
     pub alarm: DeadlineTimer,
@@ -151,14 +151,14 @@ pub struct RequestWorkspace {
     log_info: RequestLogInfo,
     /// How the client has named the gate in the current request, if that is a write or the listener has a site.
     origin: RequestOrigin,
-    /// Room for the check of a login.
+    /// A buffer for checking a login.
     login: Vec<u8>,
-    /// Kept between two requests.
+    /// The client's registration for a graceful shutdown. It is kept between two requests.
     tracked: Option<TrackedSession>,
 }
 
 impl RequestWorkspace {
-    /// Makes it ready for another client.
+    /// Clears the workspace, so that another client can use it.
     pub fn reset(&mut self) {
         self.dedicated_conn = None;
         self.login.clear();
@@ -168,7 +168,7 @@ impl RequestWorkspace {
     }
 }
 
-/// A request that the rules let through, or whose tokens are still to be compared.
+/// What the gate will do with a request that the rules have not refused. Its tokens are not compared yet.
 struct RequestPlan<'a> {
     facts: RequestFacts,
     rule: Option<&'a HttpRule>,
@@ -180,12 +180,12 @@ struct RequestPlan<'a> {
     awaited: Option<Box<AwaitedBody<'a>>>,
     /// Rewrites a body that the client has signed. A `DeleteObjects` with such a body is refused.
     chunks: Option<Box<SignedChunks>>,
-    /// The request is a question, and this is its answer.
+    /// The report, if the request only asks for one (`Fencegate-Question`).
     report: Option<Box<GateReport>>,
 }
 
 impl HttpPeer {
-    /// What the rules read of this client's request.
+    /// This client's request, as the rules see it.
     fn request<'a>(&'a self, head: &RequestHead<'a, 'a>) -> rules::HttpRuleInput<'a> {
         rules::HttpRuleInput {
             method: head.method,

@@ -1,6 +1,6 @@
-//! Who is behind a connection. Up to three addresses differ here:
+//! Finds the address of the client behind a connection, also behind trusted proxies. Up to three addresses can differ:
 //!
-//! - The *host* has opened the connection. The listener's `allow` is about it, also after a reload.
+//! - The *host* has opened the connection. The listener's `allow` checks this address, also after a reload.
 //! - The *source* is the address in a trusted proxy's PROXY header. Without such a header it is the host.
 //! - The *client* has sent the current request. It is the source, unless that is a trusted proxy which names another
 //!   address in `X-Forwarded-For`. Rules, refusals and the log use it, as [`HttpPeer::address`].
@@ -20,7 +20,7 @@ use crate::protocols::http::HttpGate;
 use crate::wire::forwarded_for::{self, UNKNOWN_CLIENT};
 use crate::wire::http1::{HeaderStorage, RequestHead, parse_request_with};
 
-/// A [`HttpPeer`] with the addresses of its connection. That struct is released, so it can't have them itself.
+/// A [`HttpPeer`] with the addresses of its connection. `HttpPeer` is public API, so it can't get these fields itself.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectedPeer {
     peer: HttpPeer,
@@ -77,9 +77,10 @@ impl ConnectedPeer {
         self
     }
 
-    /// Finds the client of the request with this head. Each request of a proxy needs this before anything else.
+    /// Sets the client's address from the request with this head. On a connection from a proxy, call it first for
+    /// each request.
     ///
-    /// The head is parsed once more for it, so that requests without a proxy don't pay.
+    /// It parses the head a second time, so that requests without a proxy have no extra cost.
     #[inline(never)]
     pub(crate) fn find_client(&mut self, gate: &HttpGate, head: &[u8]) {
         self.peer.address = self.source;
@@ -95,7 +96,7 @@ impl ConnectedPeer {
     fn write_hops(&mut self, head: &RequestHead<'_, '_>) {
         let mut hops = SmallVec::<[IpAddr; 3]>::new();
         if head.connection_names(forwarded_for::FIELD) {
-            // The request's own lines end at the gate.
+            // `Connection` names this field, so the gate drops the request's own `X-Forwarded-For` lines.
             hops.extend([self.peer.address, self.source]);
         } else if forwarded_for::nearest_first(head.fields).next() != Some(self.source) {
             hops.push(self.source);

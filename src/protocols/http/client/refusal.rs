@@ -1,4 +1,5 @@
-//! What a client is told if its request does not go through, and what then becomes of its connection.
+//! Sends the gate's own response to a refused HTTP request, and counts and logs the refusal. It also decides whether
+//! the client's connection can take another request, which needs the whole body to have arrived.
 
 use std::future::poll_fn;
 use std::io;
@@ -75,7 +76,7 @@ pub(super) fn by_rules(gate: &HttpGate, scratch: &RuleScratch, rule: Option<&Htt
     })
 }
 
-/// How long a client may take to accept an answer of the gate's own.
+/// How long a client may take to accept a response of the gate's own.
 const FLUSH_MAX: Duration = Duration::from_secs(10);
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
@@ -116,7 +117,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         .await
     }
 
-    /// Gives the gate's own answer. If the client is still sending its body, the connection closes after the
+    /// Gives the gate's own response. If the client is still sending its body, the connection closes after the
     /// answer.
     pub(super) async fn refuse(&mut self, refused: RefusedRequest<'a>) -> AfterRequest {
         let RefusedRequest {
@@ -207,8 +208,8 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         );
     }
 
-    /// Gives an answer of the gate's own. `whole` has the facts of a request that has come whole: only then
-    /// may another one follow.
+    /// Sends a response that the gate has built itself. `whole` has the facts of the request if all of it has arrived.
+    /// Only then may another request follow on the connection.
     pub(super) async fn send_gate_response(
         &mut self,
         reply: GateResponse,

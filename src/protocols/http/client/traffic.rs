@@ -1,4 +1,5 @@
-//! Counts a request for `fencegate traffic`.
+//! Counts HTTP requests for `fencegate traffic`, the command that shows which kinds of request a listener gets. Requests
+//! are grouped by their method and by the shape of their path.
 
 use super::{RequestHandler, RequestPlan};
 use crate::decide::rules::HttpRule;
@@ -17,7 +18,7 @@ impl<S: ClientSide> RequestHandler<'_, S> {
             .count_forwarded(subject, claims, write, self.peer.address);
     }
 
-    /// What the request asks for. All paths that `matched_rule` takes count as one.
+    /// The group under which the request is counted. All paths that the rule `matched_rule` matches form one group.
     pub(super) fn subject<'s>(
         &'s self,
         matched_rule: Option<&'s HttpRule>,

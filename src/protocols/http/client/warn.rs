@@ -1,4 +1,5 @@
-//! Notices requests that show a gap in the listener's configuration. It refuses nothing.
+//! Warns operators about HTTP requests that show a gap in the listener's configuration: a write whose token is never
+//! compared, or an S3 request at a listener without the key `s3`. Nothing is refused here.
 
 use memchr::memmem;
 
@@ -45,7 +46,8 @@ pub(super) fn warn_if_signed_for_s3(gate: &HttpGate, request: &HttpRuleInput<'_>
     }
 }
 
-/// Version 2, or version 4 for S3. Other services, such as `OpenSearch`, use version 4 too.
+/// Whether an `Authorization` value is an AWS signature for S3, of version 2 or 4. Other services, such as
+/// `OpenSearch`, use version 4 too.
 fn is_signature(login: &[u8]) -> bool {
     login.starts_with(b"AWS ") || login.starts_with(b"AWS4-") && has_scope_of_s3(login)
 }
@@ -59,7 +61,7 @@ fn is_presigned(query: &str) -> bool {
         })
 }
 
-/// The service can also be `s3express` or `s3-outposts`.
+/// Whether a signature's scope names S3 as its service. That includes `s3express` and `s3-outposts`.
 fn has_scope_of_s3(text: &[u8]) -> bool {
     let service =
         memmem::find(text, b"/aws4_request").and_then(|end| text[..end].rsplit(|byte| *byte == b'/').next());

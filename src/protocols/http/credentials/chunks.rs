@@ -1,5 +1,7 @@
-//! An upload whose chunks the client has signed. These signatures build on the client's keys, so the store
-//! would refuse them. It gets the payload without them: [`AwsChunkedRewriter`] has the two forms.
+//! Rewrites an S3 upload whose chunks the client has signed (`aws-chunked`), when the gate signs with its own keys.
+//!
+//! The signatures of the chunks depend on the client's keys, so the store would refuse them. The store gets the payload
+//! without them, in one of the two forms that [`AwsChunkedRewriter`] describes.
 
 use super::head::EditableHead;
 use super::s3::{PAYLOAD_HASH, UNSIGNED, UNSIGNED_CHUNKS, bad_request};
@@ -17,7 +19,7 @@ const INBOX_MAX: usize = 64 * 1024;
 /// The body of such an upload, on its way from the client to the outbox.
 #[derive(Debug)]
 pub(crate) struct SignedChunks {
-    /// What the client's side has given. It has no memory between two calls of [`SignedChunks::relay`].
+    /// The bytes that were read from the client. Its memory is released between two calls of [`SignedChunks::relay`].
     inbox: ByteBuf,
     /// Takes off the chunks of HTTP, which some clients put around those of S3.
     outer: Option<BodyReader>,
@@ -69,7 +71,7 @@ impl SignedChunks {
         let is_of_the_object = |coding: &&[u8]| !coding.is_empty() && !coding.eq_ignore_ascii_case(CODING);
         let mut codings: Vec<_> = codings.map(<[u8]>::trim_ascii).filter(is_of_the_object).collect();
         if self.checksum.is_some() {
-            // Garage finds it only in the first place, and without a space behind it.
+            // Garage recognizes `aws-chunked` only as the first coding, and only without a space after the comma.
             codings.insert(0, CODING);
             head.set(PAYLOAD_HASH, UNSIGNED_CHUNKS);
         } else {
@@ -142,8 +144,8 @@ impl SignedChunks {
     }
 }
 
-/// A store takes the trailers that the head announces for fields of the request. The gate doesn't read
-/// unsigned chunks, so this is its only look at their trailers.
+/// Refuses a head that announces trailers other than checksums, because a store treats announced trailers as header
+/// fields. The gate doesn't parse unsigned chunks, so this is its only check of their trailers.
 fn refuse_other_trailers(head: &EditableHead<'_>) -> Result<(), HttpRefusal> {
     let mut names = head
         .values(TRAILER)

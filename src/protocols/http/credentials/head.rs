@@ -1,4 +1,5 @@
-//! The head of a request for the backend, without the credentials that its client has sent.
+//! An editable copy of a request's head, for a listener that replaces the client's credentials with its own. Parsing
+//! the head already removes the client's credentials, from the header fields and from the query.
 
 use std::borrow::Cow;
 

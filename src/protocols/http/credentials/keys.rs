@@ -1,4 +1,5 @@
-//! The keys below `upstream.credentials` of a listener that speaks HTTP.
+//! The configuration keys below `upstream.credentials` of an HTTP listener. They say how the gate logs in to the store:
+//! with Basic authentication, with a bearer token, or with keys for S3.
 
 #![allow(
     private_interfaces,

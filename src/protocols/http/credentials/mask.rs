@@ -35,7 +35,7 @@ const SHOWN: &[&[u8]] = &[
 const TAG_BYTES_MAX: usize = 16;
 
 impl S3ErrorMask {
-    /// `None` if an answer with this status doesn't repeat the request.
+    /// `None` if a response with this status doesn't repeat the request.
     pub(crate) fn for_status(status: u16) -> Option<Box<S3ErrorMask>> {
         matches!(status, 400 | 401 | 403).then(Box::default)
     }

@@ -1,5 +1,7 @@
-//! Replaces a client's credentials by the gate's own. It works on the head in the outbox, which has the form
-//! of HTTP/1.1 for every client. A listener without `upstream.credentials` never comes here.
+//! Replaces a client's credentials with the gate's own, on an HTTP listener with `upstream.credentials`.
+//!
+//! It edits the request's head in the outbox, the buffer of bytes for the backend. That head is always HTTP/1.1, also
+//! for a client that speaks HTTP/2.
 //!
 //! `head.rs` takes the client's credentials out, `s3.rs` signs, `chunks.rs` takes the client's signatures out
 //! of a body, and `mask.rs` hides what an S3 error repeats of the signed request.
@@ -104,7 +106,7 @@ impl UpstreamAuth {
         }
     }
 
-    /// The mask for the body of an answer with this status, if the body could show the credentials.
+    /// The mask for the body of a response with this status, if the body could show the credentials.
     #[must_use]
     pub fn mask(&self, status: u16) -> Option<Box<S3ErrorMask>> {
         S3ErrorMask::for_status(status).filter(|_| matches!(self, UpstreamAuth::S3(_)))

@@ -31,7 +31,7 @@ pub(super) enum S3KeySource {
     Role(Arc<AwsRole>),
 }
 
-/// The reason says that nothing was sent, and the status that the client should try again.
+/// The reason tells the client that nothing was sent. The status 503 tells it to try again.
 impl From<NoKeysError> for HttpRefusal {
     fn from(why: NoKeysError) -> HttpRefusal {
         HttpRefusal {
@@ -125,7 +125,7 @@ fn canonical(path: &str) -> Option<String> {
     path.strip_prefix('/')?.split('/').map(segment).collect()
 }
 
-/// S3 requires a signature for these fields. A load balancer may change the others.
+/// Whether the gate signs this field. S3 requires that for these fields. A load balancer may change the others.
 fn is_signed(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     name.starts_with("x-amz-") || matches!(&*name, "host" | "content-md5" | "content-type")
@@ -144,8 +144,9 @@ fn take_body_hash(head: &mut EditableHead<'_>) -> Result<String, HttpRefusal> {
     }
 }
 
-/// Some stores hand out keys at their S3 address: by STS, by `CreateSession`, or by an admin API. A form
-/// is either a request to STS, or an upload with the client's signature in its body.
+/// Refuses requests that could get keys, which some stores hand out at their S3 address: by STS, by `CreateSession`,
+/// or by an admin API. Forms are refused too: a form is a request to STS, or an upload with the client's signature in
+/// its body.
 fn refuse_other_services(head: &EditableHead<'_>, path: &str) -> Result<(), HttpRefusal> {
     let has_form_type = |(name, value): &(&str, Cow<'_, [u8]>)| {
         name.eq_ignore_ascii_case("content-type")

@@ -1,5 +1,8 @@
-//! A fenced write whose client has left. The store may still be working on it, so the gate goes on waiting for the
-//! answer's end. A feed by POST has no end, and only an operator can know that it changes nothing.
+//! Reports a fenced write whose client has disconnected while its response has not ended.
+//!
+//! The store may still be working on the write, so the gate keeps reading the response, and new lock holders wait. A
+//! streaming response to a POST may never end. Only an operator can know that such a request changes nothing, so the
+//! gate names it in the log and in `fences show`.
 
 use std::time::Instant;
 
@@ -8,7 +11,7 @@ use super::HttpExchange;
 use crate::observe::paced;
 
 impl<S: ClientSide> HttpExchange<'_, '_, S> {
-    /// Whether new holders wait for this answer, and its client was still there at the last look.
+    /// Whether new holders wait for this response, and its client was still connected at the last check.
     pub(super) fn may_be_abandoned(&self) -> bool {
         self.is_sent
             && self.abandoned.is_none()

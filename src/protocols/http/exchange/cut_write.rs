@@ -1,6 +1,9 @@
-//! A write that was cut after it was exposed. The backend may be carrying it out, and after a reset the gate
-//! would never learn when that is over. So the gate only ends its side of the connection. The write has settled
-//! when the backend has answered, or has ended its side too. MinIO never answers a body that ends inside its checksum.
+//! Waits for the end of a write that the gate has cut (stopped in the middle) after the backend may already have
+//! received enough to apply it.
+//!
+//! After a TCP reset, the gate would never learn when the backend has finished. So the gate only half-closes the
+//! connection. The write has settled when the backend has responded, or has closed its side too. The second case is
+//! needed because MinIO never responds to a body that ends inside its checksum.
 
 use std::future::poll_fn;
 use std::io;
@@ -16,7 +19,7 @@ use crate::wire::http1::{
     repair_response_head,
 };
 
-/// Such a write. If it is dropped, its connection is reset, and then its doubt begins.
+/// A write that was cut, and that the backend may still apply. Dropping it resets the connection and leaves it in doubt.
 #[derive(Debug)]
 pub(crate) struct CutWrite<'k> {
     pub(super) conn: UpstreamConn,
@@ -52,7 +55,7 @@ impl<'k> CutWrite<'k> {
         Err((self.flight, reason))
     }
 
-    /// The status of the backend's whole answer. `None` if it has closed the connection without one.
+    /// The status of the backend's whole response. `None` if it has closed the connection without one.
     async fn last_status(&mut self) -> io::Result<Option<u16>> {
         self.conn.end_writes()?;
         let Some((status, framing)) = self.final_head().await? else {
@@ -95,9 +98,9 @@ impl<'k> CutWrite<'k> {
         Err(io::ErrorKind::InvalidData.into())
     }
 
-    /// False if the backend has ended its side, also without TLS's own end.
+    /// Reads more of the response. Returns false if the backend has closed its side, even without TLS's `close_notify`.
     async fn read_more(&mut self) -> io::Result<bool> {
-        // An answer without an end must not keep the time limit from being seen.
+        // Yield, so that an endless response can't keep the timeout from firing.
         tokio::task::yield_now().await;
         match self.conn.read_more().await {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
@@ -106,7 +109,7 @@ impl<'k> CutWrite<'k> {
     }
 }
 
-/// The status and the framing of an answer. `None` if it is an interim answer.
+/// The status and the framing of a response. `None` for an interim (1xx) response.
 fn read_final(head: &[u8]) -> Result<Option<(u16, BodyFraming)>, ResponseError> {
     let mut storage = HeaderStorage::new();
     let head = parse_response(head, "PUT", &mut storage)?;

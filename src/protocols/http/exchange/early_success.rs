@@ -1,7 +1,8 @@
-//! A 2xx that comes before the backend has got the whole write (S5).
+//! Checks a 2xx response that arrives before the backend has received the whole write.
 //!
-//! The gate sends no data after an answer, because nothing would tell when that data has settled. So the success is true
-//! only if all that is missing is the end of the body's framing. Otherwise the write is in doubt, and its client is told so.
+//! The gate sends no data after a response, because nothing would tell it when that data has taken effect. So the 2xx is
+//! passed on only if the backend lacks nothing but the end of the body's framing. Otherwise the write is in doubt (it may
+//! or may not have been applied), and the client gets an error that says so.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -23,16 +24,16 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             && (!self.is_sent || self.kernel_has_unsent())
     }
 
-    /// Passes the answer on if the backend has all data.
+    /// Passes the response on if the backend has all data.
     pub(super) async fn check_early_success(&mut self) -> Result<(), ExchangeError<'k>> {
         self.response = ResponseState::Head { searched: 0 };
-        // An interim answer must have left before the gate can give its own.
+        // A pending interim response must be sent before the gate can send a response of its own.
         self.push_response()?;
         if !self.lacks_only_framing().await? {
             return Err(self.fail_early_success());
         }
         self.backend_has_data = true;
-        // The rest of the answer may wait for the end of the framing.
+        // The rest of the response may wait for the end of the framing.
         self.push_request()?;
         self.read_response().map(drop)
     }
@@ -44,7 +45,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             .is_some_and(|info| info.unsent > 0)
     }
 
-    /// Only the client knows whether more data follows, so this may wait for the end of its body.
+    /// Whether the backend lacks only framing bytes. Only the client knows whether more data follows, so this may wait
+    /// for the end of its body.
     async fn lacks_only_framing(&mut self) -> Result<bool, ExchangeError<'k>> {
         let facts = self.request.facts;
         let is_chunked = facts.framing == BodyFraming::Chunked;
@@ -115,11 +117,11 @@ fn without_chunks(rest: &[u8]) -> Option<Vec<u8>> {
 }
 
 const CRLF: &[u8] = b"\r\n";
-/// More than the last chunk of S3, with its checksum and signatures.
+/// An upper bound for the last chunk of an S3 upload, with its checksum and signatures.
 const AWS_END_MAX: usize = 1024;
-/// A client may also be waiting for the answer, and would never end its body.
+/// How long the gate waits for the end of the body. A client that waits for the response may never send it.
 const END_WAIT_MAX: Duration = Duration::from_secs(2);
-/// So many bytes fit into any backend's window. A small write then needs no question to the kernel.
+/// This many bytes fit into any backend's TCP window. For a smaller write, the gate need not query the kernel.
 const SENT_AT_ONCE: u64 = 14 * 1024;
 const EARLY_SUCCESS: &str = "the store reported success before it had the whole body, and may have stored a part of it. \
     Let the store read the body before it answers, or send smaller requests";

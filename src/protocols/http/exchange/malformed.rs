@@ -1,12 +1,12 @@
-//! An answer that the strict reader has refused. Its head is repaired if it has only one reading. Otherwise the
-//! answer is lost, and its defect is named.
+//! Handles a response of the backend that the gate's strict HTTP parser has rejected. A head with only one possible
+//! meaning is repaired and passed on. Otherwise the response counts as lost, and the gate names the defect.
 
 use super::super::side::ClientSide;
 use super::{ExchangeError, HttpExchange};
 use crate::observe::paced;
 use crate::wire::http1::{BodyFramingError, ResponseError, repair_response_head};
 
-/// Why the head of an answer is not passed on.
+/// Why the head of a response is not passed on.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(super) enum ResponseHeadError {
     #[error(transparent)]
@@ -16,7 +16,7 @@ pub(super) enum ResponseHeadError {
 }
 
 impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
-    /// Takes the head again in its plain form, or loses the answer.
+    /// Repairs the head and parses it again. If that fails, the response counts as lost.
     #[cold]
     pub(super) fn repair_head(
         &mut self,
@@ -40,7 +40,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         self.lose_malformed(format!("the body of the store's answer: {error}"))
     }
 
-    /// A refusal has its own line in the log. Without a refusal, only the line here names the defect.
+    /// Gives the response up. A refusal is logged elsewhere, so this logs the defect only if the client is just reset.
     fn lose_malformed(&mut self, defect: String) -> ExchangeError<'k> {
         let failure = self.lose_response(&defect);
         if matches!(failure, ExchangeError::Reset) {

@@ -1,12 +1,14 @@
-//! One request on its way to the backend, and its answer on the way back. One task drives both sockets.
+//! An exchange relays one admitted HTTP request to the backend, and its response to the client. One task drives both
+//! sockets: [`HttpExchange::run`] moves bytes in both directions, and waits when nothing can be moved.
 //!
-//! The loop in [`HttpExchange::run`] moves bytes in both directions, and waits when nothing can be moved. When it
-//! ends, the flight is settled, lost or cut. Dropping a flight is always safe.
+//! The request holds a flight, its permit to reach the backend. A new lock holder can cut (stop) a write until its
+//! commit point, just before the last byte is sent. After that point, the holder waits for the response. When the
+//! exchange ends, the flight is settled, cut, or in doubt because its response is lost. Dropping a flight is always safe.
 //!
-//! `request.rs` sends the request, and `tail.rs` holds back its end. `response.rs` passes the answer on, `wait.rs` knows the
+//! `request.rs` sends the request, and `tail.rs` holds back its end. `response.rs` passes the response on, `wait.rs` knows the
 //! time limits, `cut_write.rs` waits for the backend after a cut, and `tunnel.rs` relays an upgraded connection.
 //! `early_success.rs` checks a 2xx that comes before the end of a write. `abandoned.rs` names a write whose client has left.
-//! `malformed.rs` repairs an answer, or names its defect.
+//! `malformed.rs` repairs a response, or names its defect.
 
 mod abandoned;
 mod cut_write;
@@ -40,7 +42,7 @@ use crate::net::{DeadlineTimer, SlowReader};
 use crate::observe::CutReason;
 use crate::wire::http1::BodyReader;
 
-/// The client has got its answer.
+/// The result of an exchange whose client has received its response.
 #[derive(Debug)]
 pub struct CompletedExchange {
     /// What the client's connection does next.
@@ -49,24 +51,24 @@ pub struct CompletedExchange {
     pub dedicated_conn: Option<UpstreamConn>,
 }
 
-/// Why the client has not got the backend's answer.
+/// Why the client has not got the backend's response.
 #[derive(Debug)]
 pub enum ExchangeError<'k> {
-    /// The client has left or doesn't read, or its answer broke off. Its connection must be reset.
+    /// The client has left or doesn't read, or its response was cut short. Its connection must be reset.
     Reset,
-    /// Nothing has gone to the client yet. It gets this answer of the gate's own.
+    /// Nothing has gone to the client yet. It gets this response of the gate's own.
     Refused(HttpRefusal),
     /// An idle connection turned out to be closed before it took a byte. The request can be sent on another
     /// one. The flight is not committed.
     Unsent(Flight<'k>),
-    /// An idle connection turned out to be closed, and this read got no answer. It can be sent again.
+    /// An idle connection turned out to be closed, and this read got no response. It can be sent again.
     Unanswered(Flight<'k>),
 }
 
-/// What the log may have to say about an exchange that has ended.
+/// The facts about a finished exchange that may have to be logged.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ExchangeSummary {
-    /// Why the gate has cut the client without an answer of its own.
+    /// Why the gate has cut the client without a response of its own.
     pub(super) cut_reason: Option<CutReason>,
     /// How long the backend had a fenced write.
     pub(super) write_took: Duration,
@@ -83,7 +85,7 @@ pub struct RequestInfo<'a> {
     pub(crate) priority: ReservePriority,
     /// The names of its resources, for events.
     pub names: &'a RuleScratch,
-    /// The rule that takes it.
+    /// The rule that matches the request.
     pub rule: Option<&'a HttpRule>,
     /// How its client has named the gate. It is known only for a write, or if the listener has a site.
     pub origin: &'a RequestOrigin,
@@ -104,13 +106,13 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     /// The piece of the request that follows the outbox.
     spliced: SplicedPiece,
     request: RequestInfo<'a>,
-    /// `None` once it is dropped or back in the pool. It stands before the flight, so that a dropped exchange
-    /// resets the connection before its doubt begins.
+    /// The backend's connection. `None` once it is dropped or back in the pool. It is declared before `flight`, so that
+    /// dropping the exchange resets the connection before the write's doubt begins.
     conn: Option<UpstreamConn>,
-    /// `None` once it is settled or lost.
+    /// The request's flight. `None` once it is settled or lost.
     flight: Option<Flight<'k>>,
     response: ResponseState,
-    /// Hides the gate's credentials in the answer's body.
+    /// Hides the gate's credentials in the response's body.
     mask: Option<Box<S3ErrorMask>>,
     /// Wakes this task when a fence of the flight shuts.
     watch: Option<FlightWatch<'k>>,
@@ -124,7 +126,7 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     is_exposed: bool,
     /// The backend has taken the whole request.
     is_sent: bool,
-    /// It has answered before that, but lacked only framing.
+    /// The backend has responded before it had the whole request, but it lacked only framing bytes.
     backend_has_data: bool,
     /// The head waits a moment for its small body: see [`request::waits_for_small_body`].
     is_gathering: bool,
@@ -134,38 +136,38 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     was_blocked: bool,
     /// The client waits for a 100, and has not got one.
     owes_continue: bool,
-    /// The client gets nothing more of the backend's answer, because it has left or gets another one `replacement`.
+    /// The client gets nothing more of the backend's response, because it has left or gets a `replacement`.
     client_gone: bool,
-    /// The gate's own answer, which the client gets once the backend's answer has come.
+    /// The gate's own response, which the client gets once the backend's response has come.
     replacement: Option<Box<HttpRefusal>>,
     keep_client: bool,
-    /// A head of the answer had to be repaired, so the backend's connection takes no other request.
+    /// A head of the response had to be repaired, so the backend's connection takes no other request.
     was_repaired: bool,
-    /// A newer holder waits for the end of this answer.
+    /// A newer holder waits for the end of this response.
     raise_wait: Option<WaitingHolder>,
-    /// How many bytes of the answer the client has taken.
+    /// How many bytes of the response the client has taken.
     bytes_delivered: usize,
     /// When the client or the backend's socket last moved a part of the request.
     request_moved_at: Instant,
-    /// When the backend or the client's socket last moved a part of the answer.
+    /// When the backend or the client's socket last moved a part of the response.
     response_moved_at: Instant,
     /// When the gate last saw that the client was still there.
     client_seen_at: Instant,
     /// Shows operators that this write goes on without its client.
     abandoned: Option<Box<AbandonedWrite>>,
-    /// These two extend the timeouts while the backend reads the request, or the client the answer.
+    /// These two extend the timeouts while the backend still reads the request, or the client still reads the response.
     backend_reader: SlowReader,
     client_reader: SlowReader,
-    /// Why the gate has cut the client without an answer of its own.
+    /// Why the gate has cut the client without a response of its own.
     cut_reason: Option<CutReason>,
-    /// When the answer first had to wait for the client. The time after that says nothing about the backend.
+    /// When the response first had to wait for the client. The time after that says nothing about the backend.
     held_up_at: Option<Instant>,
-    /// How long the backend had a fenced write, until its answer or `response_timeout`. Otherwise zero.
+    /// How long the backend had a fenced write, until its response or `response_timeout`. Otherwise zero.
     write_took: Duration,
     observed_redirect: Option<u16>,
 }
 
-/// The wait of a newer holder for the end of this answer. The client's speed is measured in windows
+/// The wait of a newer holder for the end of this response. The client's speed is measured in windows
 /// meanwhile.
 #[derive(Clone, Copy, Debug)]
 struct WaitingHolder {
@@ -175,7 +177,7 @@ struct WaitingHolder {
     taken_before: usize,
 }
 
-/// How far the answer has come.
+/// How far the response has come.
 #[derive(Debug)]
 enum ResponseState {
     /// Its head is still to come. The first `searched` bytes in the inbox don't hold its end.
@@ -198,10 +200,10 @@ enum ResponseState {
     Done,
 }
 
-/// The result of one attempt to move bytes: whether any were moved.
+/// The result of one attempt to move bytes. `Ok(true)` means that some were moved.
 type TransferResult<'k> = Result<bool, ExchangeError<'k>>;
 
-/// After so many turns without a wait, other tasks get their turn.
+/// After this many iterations without a wait, the task yields to other tasks.
 const BUSY_TURNS_MAX: u32 = 16;
 
 impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
@@ -270,7 +272,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
     /// Runs the exchange to its end.
     ///
     /// # Errors
-    /// The client has not got the backend's answer.
+    /// The client has not got the backend's response.
     pub async fn run(&mut self) -> Result<CompletedExchange, ExchangeError<'k>> {
         let mut busy_turns = 0;
         loop {
@@ -307,7 +309,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         Some(Box::new(CutWrite { conn, flight }))
     }
 
-    /// After [`HttpExchange::run`]: what the log may have to say.
+    /// After [`HttpExchange::run`]: the facts that may have to be logged.
     pub(super) fn summary(&self) -> ExchangeSummary {
         ExchangeSummary {
             cut_reason: self.cut_reason,
@@ -324,7 +326,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
             && self.flight.as_ref().is_some_and(Flight::is_committed)
     }
 
-    /// Whether the gate awaits the answer even after the client has left.
+    /// Whether the gate awaits the response even after the client has left.
     fn outlasts_client(&self) -> bool {
         self.request.facts.write && !self.request.names.claims.is_exempt()
     }
@@ -365,7 +367,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         Ok(CompletedExchange { next, dedicated_conn })
     }
 
-    /// The backend's answer is lost, and the client gets `rejection` if nothing has gone to it. A committed
+    /// The backend's response is lost, and the client gets `rejection` if nothing has gone to it. A committed
     /// flight is in doubt from now on, and the backend's connection is reset.
     fn lose(&mut self, mut rejection: HttpRefusal) -> ExchangeError<'k> {
         rejection.in_doubt = self.request.facts.write && (self.is_sent || self.is_exposed);
@@ -395,7 +397,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         }
     }
 
-    /// The client's body is malformed, or doesn't go on.
+    /// Fails the request, because the client's body is malformed or has stalled.
     fn abort_request(&mut self, rejection: HttpRefusal) -> ExchangeError<'k> {
         match self.needs_orderly_cut() {
             true => self.refuse(rejection),
@@ -403,13 +405,13 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         }
     }
 
-    /// The flight may not send any more.
+    /// Fails the request, because its flight was cut and may send nothing more.
     fn cut(&mut self, cut: FlightCut) -> ExchangeError<'k> {
         let keeper = self.gate.current_keeper.get();
         self.refuse(Refusal::cut(cut, &resource_claims_of(&self.request.names.claims), &keeper).into())
     }
 
-    /// Unless the write is exposed, the backend's connection is reset, so that nothing more of it leaves.
+    /// Fails the request. Unless the write is exposed, the backend's connection is reset, so that no more bytes leave.
     fn refuse(&mut self, mut rejection: HttpRefusal) -> ExchangeError<'k> {
         self.watch = None;
         if self.is_exposed {
@@ -426,7 +428,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
     }
 }
 
-/// The answer to this flight is lost.
+/// Records that the response to this flight is lost. A write that has passed its commit point is then in doubt.
 pub(crate) fn lose(
     flight: Flight<'_>,
     reason: &'static str,

@@ -1,5 +1,7 @@
-//! The request's way from the client through the outbox to the backend. The bytes leave only by
-//! [`UpstreamConn::send`] and [`UpstreamConn::send_spliced`], which ask the flight.
+//! The request half of an HTTP exchange: reads the client's body into the outbox, and sends it to the backend.
+//!
+//! Bytes leave only through [`UpstreamConn::send`] and [`UpstreamConn::send_spliced`]. These check the request's flight (its permit to
+//! reach the backend), so a write can't be completed after a higher token has arrived.
 
 use std::io;
 use std::time::Instant;
@@ -89,7 +91,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         let ahead = self.side.unread()?.body.payload_ahead();
         let max = Some(self.splice_max(ahead)).filter(|max| *max >= SPLICED_MIN)?;
         let from = self.side.unread()?;
-        // The head goes first. Until then the request may move to another connection, with its outbox only.
+        // The head is sent first. Until then the request may be retried on another connection, with only its outbox.
         if conn.sent() == 0 {
             // If the head has to wait, the body is copied. Unread, it would wake this task again and again.
             return (!self.was_blocked).then_some(PullOutcome::Blocked);
@@ -147,7 +149,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             return Ok(false);
         }
         if self.is_exposed {
-            // A flight that has committed asks nothing more by itself.
+            // A flight that has committed no longer checks its token by itself.
             self.cut_if_stale()?;
         }
         let sendable = self.sendable();
@@ -191,7 +193,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         Ok(true)
     }
 
-    /// The backend takes no more of the request. It may have answered before that, and then its answer
+    /// The backend takes no more of the request. It may have answered before that, and then its response
     /// counts.
     fn stop_request(&mut self, error: &io::Error) -> TransferResult<'k> {
         let is_unsent = |conn: &mut UpstreamConn| conn.sent() == 0 && conn.is_reused();
@@ -205,7 +207,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         Ok(true)
     }
 
-    /// Gives the outbox's memory back, because the answer needs a buffer too, and a client should not hold
+    /// Gives the outbox's memory back, because the response needs a buffer too, and a client should not hold
     /// two for long.
     pub(super) fn return_outbox(&mut self) {
         self.spliced = SplicedPiece::default();

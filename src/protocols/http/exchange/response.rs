@@ -1,5 +1,7 @@
-//! The answer's way from the backend to the client. A flight is settled when the whole answer has come, even
-//! if the client has left.
+//! The response half of an HTTP exchange: reads the backend's response, and passes it to the client.
+//!
+//! A write is settled only when its whole response has arrived, and a new lock holder waits for that. So the gate reads
+//! the response to a write to its end, even if the client has left.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -17,7 +19,7 @@ use crate::protocols::http::gate_response::HttpRefusal;
 use crate::protocols::http::redirect;
 use crate::wire::http1::{BodyPiece, BodyReader, HeaderStorage, ResponseHead, find_head_end, parse_response};
 
-/// The largest head of an answer.
+/// The largest head of a response.
 pub(super) const RESPONSE_HEAD_MAX: usize = 256 * 1024;
 
 impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
@@ -70,7 +72,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
                 conn.inbox.take_spare_up_to(self.side.buffer_max());
                 let read = conn.read();
                 if read.is_err() && matches!(self.response, ResponseState::Head { .. }) {
-                    // Memory that waited for the answer would have left the processor's cache by then.
+                    // Don't keep a buffer during the wait. It would have left the CPU cache by the time it is needed.
                     conn.inbox.release();
                 }
                 read
@@ -148,7 +150,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         Ok(true)
     }
 
-    /// Passes an interim answer on, or begins the final one.
+    /// Passes an interim response on, or begins the final response.
     pub(super) fn take_head(&mut self, head: &[u8]) -> Result<(), ResponseHeadError> {
         let facts = self.request.facts;
         let site = self.gate.settings.site();
@@ -172,7 +174,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         head.fencing = facts.fencing.filter(|_| !head.is_interim());
         head.access = facts.access.filter(|_| !head.is_interim());
         self.response = if head.is_interim() {
-            // A client that doesn't read misses some of them. Otherwise they would pile up here.
+            // Interim responses are dropped while the client doesn't read. Otherwise they would pile up here.
             let is_wanted =
                 self.side.has_room() && (head.status != 100 || std::mem::take(&mut self.owes_continue));
             if is_wanted && !self.client_gone {
@@ -205,7 +207,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         let in_doubt_statuses = &self.gate.settings.keys.upstream.in_doubt_statuses;
         let doubtful = in_doubt_statuses.contains(&head.status);
         if self.withhold_redirect(head, doubtful) && self.flight.is_none() {
-            // The write was cut, so the rest of the answer settles nothing.
+            // The write was cut, so the rest of the response settles nothing.
             self.conn = None;
             return ResponseState::Done;
         }
@@ -224,8 +226,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         }
     }
 
-    /// Keeps the answer from the client if it would send a write past the gate. Its body is still read, because
-    /// the whole answer settles the flight (S4).
+    /// Withholds a redirect that would lead a write past the gate. Its body is still read, because only the whole
+    /// response settles the write (S4 in `contributing/design.md`).
     fn withhold_redirect(&mut self, head: &ResponseHead<'_, '_>, doubtful: bool) -> bool {
         let about = &self.request;
         let mode = self.gate.settings.checks_redirects(about.facts.write, about.rule);
@@ -242,7 +244,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         true
     }
 
-    /// The answer came before the whole request was sent. Nothing more is sent, and a flight that has not
+    /// The response came before the whole request was sent. Nothing more is sent, and a flight that has not
     /// committed is cut.
     fn end_request(&mut self) {
         self.stop_sending = true;
@@ -252,7 +254,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         self.flight.take_if(|flight| !flight.is_committed());
     }
 
-    /// The whole answer has come.
+    /// The whole response has arrived. Settles the flight, and keeps the backend's connection if it can be reused.
     fn settle(&mut self) {
         let response = std::mem::replace(&mut self.response, ResponseState::Done);
         let ResponseState::Body {
@@ -272,8 +274,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         }
         self.watch = None;
         if doubtful {
-            // Perhaps a proxy in front of the backend has answered, and the backend still works on the write
-            // (S6). The reset comes first, because the kernel may still have the end of the write.
+            // A proxy in front of the backend may have sent this status while the backend still works on the write
+            // (S6 in `contributing/design.md`). The reset comes first, because the kernel could still send the write's end.
             self.conn
                 .take_if(|_| self.flight.as_ref().is_some_and(Flight::is_committed));
             self.lose_flight("in-doubt-status");
@@ -295,7 +297,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         }
     }
 
-    /// The backend has had the whole request for this time.
+    /// Records how long the backend has had the whole request.
     #[inline]
     pub(super) fn record_duration(&mut self, took: Duration) {
         let of_store = || {
@@ -319,8 +321,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         Err(self.backend_gone("the store closed the connection before its answer was complete"))
     }
 
-    /// No more of the answer will come. If an idle connection was closed without a word, a read is sent
-    /// again.
+    /// The backend's connection has ended before the end of the response. If it was a reused connection that has sent
+    /// no byte of the response, a read is retried.
     fn backend_gone(&mut self, detail: impl Into<String>) -> ExchangeError<'k> {
         let is_repeatable =
             matches!(self.response, ResponseState::Head { .. }) && self.request.facts.is_repeatable();
@@ -354,8 +356,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         Ok(true)
     }
 
-    /// The client has left, or doesn't read. The answer to a write that was sent is still awaited, because it
-    /// settles the flight (S8).
+    /// Gives up a client that has left or doesn't read. The response to a write that was sent is still awaited, because
+    /// it settles the write (S8 in `contributing/design.md`).
     pub(super) fn drop_client(&mut self) -> Result<(), ExchangeError<'k>> {
         self.client_gone = true;
         self.side.discard_response();

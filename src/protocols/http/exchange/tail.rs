@@ -1,7 +1,9 @@
-//! Which bytes of an upload may complete the write at the backend (S5).
+//! Holds back the last bytes of an upload, so that the backend can't complete the write before the gate has compared
+//! the token one last time. That comparison is the commit point (S5 in `contributing/design.md`).
 //!
-//! Where [`BodyEnd`] tells, these bytes stay in the outbox until the client has sent the whole request. Otherwise
-//! the write is *exposed*: its flight commits early, so that a raise waits for it, but it can still be cut.
+//! If [`BodyEnd`] knows which bytes complete the write, they stay in the outbox until the client has sent the whole
+//! request. Otherwise any byte may be enough, and the write is *exposed*: it commits early, so that a new lock holder
+//! waits for it, but the gate can still cut it.
 
 use super::super::body_end::BodyEnd;
 use super::super::side::ClientSide;
@@ -10,7 +12,7 @@ use crate::wire::http1::{BodyFraming, find_head_end};
 
 /// The last byte of a chunk's payload, and the CRLF behind it.
 const CHUNK_END: usize = 3;
-/// More than the line before a chunk and the CRLF behind it.
+/// An upper bound for a chunk's framing: its size line and its final CRLF.
 const CHUNK_FRAMING_MAX: usize = 32;
 
 /// What the next write to the backend may carry.
@@ -42,7 +44,7 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
             BodyEnd::LastByte | BodyEnd::Undecided if !self.writes_chunks() => SendableBytes::All,
             // The body may turn out to be empty.
             BodyEnd::Undecided => SendableBytes::Exposing,
-            // `splice_max` has left out the bytes that count.
+            // `splice_max` has kept the bytes that could complete the write out of the pipe.
             BodyEnd::LastByte | BodyEnd::NotBefore(_) if !self.spliced.is_empty() => SendableBytes::All,
             BodyEnd::LastByte if self.side.is_whole() => SendableBytes::Exposing,
             BodyEnd::LastByte => SendableBytes::Front(len.saturating_sub(CHUNK_END)),
@@ -88,7 +90,7 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
         }
     }
 
-    /// Bytes that were [`SendableBytes::Exposing`] may have left, and the request goes on.
+    /// Marks the write as exposed: [`SendableBytes::Exposing`] bytes may have been sent, and the request is not complete.
     pub(super) fn expose(&mut self) {
         if !std::mem::replace(&mut self.is_exposed, true) {
             self.watch = None;

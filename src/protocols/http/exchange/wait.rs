@@ -1,4 +1,5 @@
-//! What an exchange waits for when it can't move anything, and for how long.
+//! The waits and timeouts of an HTTP exchange. When no bytes can be moved, the exchange sleeps until a socket is ready,
+//! the client leaves, a higher token arrives, this gate stops being the owner, or the nearest timeout expires.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
@@ -15,18 +16,19 @@ use crate::wire::http1::HttpVersion;
 /// The gate gives its own 100 if the backend has given none after this time. Some clients never send their
 /// body without it.
 const CONTINUE_AFTER: Duration = Duration::from_secs(1);
-/// So long a head waits for the next piece of its small body.
+/// How long a head waits for the next piece of its small body.
 const GATHER_MAX: Duration = Duration::from_millis(100);
-/// An answer to a part of a write may pause for so long. Its backend may be waiting for the rest, which never comes.
+/// The longest pause in a response to an incomplete write. The backend may be waiting for the rest of the write,
+/// which never comes.
 const EARLY_RESPONSE_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// While a newer holder waits for the end of an answer, the client must take so many bytes in each window.
-/// Otherwise it is dropped, and the rest of the answer is read without it.
+/// While a newer holder waits for the end of a response, the client must take so many bytes in each window.
+/// Otherwise it is dropped, and the rest of the response is read without it.
 const RAISE_WINDOW_BYTES: usize = 64 * 1024;
 const RAISE_WINDOW: Duration = Duration::from_millis(200);
 /// Even a fast client can't delay a newer holder for longer.
 const RAISE_WAIT_MAX: Duration = Duration::from_secs(5);
-/// While the backend is silent, the gate checks so often whether the client of a read has left. A client that has only
-/// ended its side looks the same, so it gets its answer unless the backend pauses for this long.
+/// How often the gate checks whether the client of a read has left, while the backend is silent. A half-closed client
+/// looks like one that has left. So it gets its response only if the backend never pauses for this long.
 const READER_CHECK: Duration = Duration::from_secs(3);
 
 /// What ended a wait.
@@ -46,11 +48,11 @@ enum ExchangeTimer {
     Upload,
     /// The head no longer waits for its body.
     Gathering,
-    /// The backend must take the request, and begin its answer.
+    /// The backend must take the request, and begin its response.
     Head,
-    /// The backend must go on with its answer.
+    /// The backend must go on with its response.
     Body,
-    /// The client must read its answer.
+    /// The client must read its response.
     Reading,
     /// The backend should give its 100.
     Continue,
@@ -58,7 +60,7 @@ enum ExchangeTimer {
     Window,
     /// The client of a read must still be there.
     Presence,
-    /// The gate looks whether the client of a fenced write is still there.
+    /// The gate checks whether the client of a fenced write is still there.
     Abandonment,
 }
 
@@ -67,7 +69,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     pub(super) async fn wait(&mut self) -> Result<(), ExchangeError<'k>> {
         self.watch_flight();
         let (deadline, limit) = self.deadline();
-        // HTTP/2 can send the rest of an answer meanwhile, and that must end the wait too.
+        // HTTP/2 can send the rest of a response meanwhile, and that must end the wait too.
         let has_to_push = !self.side.is_empty();
         if has_to_push && !self.wants_response() {
             self.held_up_at.get_or_insert(self.response_moved_at);
@@ -86,7 +88,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     }
 
     /// Only exchanges that have to wait register with their fences. Before the commit point a newer holder
-    /// cuts the flight at once. While the answer's body comes, a newer holder waits for its end.
+    /// cuts the flight at once. While the response's body comes, a newer holder waits for its end.
     fn watch_flight(&mut self) {
         let Some(flight) = &self.flight else { return };
         if self.expiry_waiter.is_none() {
@@ -175,7 +177,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             ));
         }
         if self.owes_continue && self.request.facts.version == HttpVersion::V11 {
-            // A backend without the head can't give one.
+            // The backend can't send a 100 while the gate holds the head back.
             let timeout = if self.holds_head() {
                 Duration::ZERO
             } else {
@@ -198,8 +200,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         next
     }
 
-    /// A newer holder has come. It cuts the flight, or waits for the end of the answer if the flight has
-    /// committed.
+    /// A higher token has arrived. Before the commit point, this cuts the flight. After that point, the new holder
+    /// waits for the end of the response.
     fn fence_shut(&mut self) -> Result<(), ExchangeError<'k>> {
         self.watch = None;
         if let Some(flight) = &self.flight
@@ -207,7 +209,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         {
             return Err(match flight.may_go_on() {
                 false => self.not_owner(),
-                // Only the end of a stop cuts a flight whose fences are open.
+                // A flight with a current token is cut only at the end of a shutdown.
                 true if flight.is_current() => self.cut(FlightCut::NotOwner),
                 true => self.cut(flight.cut()),
             });

@@ -1,4 +1,4 @@
-//! Refusals as clients of S3 read them: the XML, and the code by which an SDK decides what to do next.
+//! Writes the gate's refusals in the error format of S3: an XML body, with a code that tells an SDK what to do next.
 //!
 //! An SDK trusts the code more than the status. So a request that can't succeed never gets a code that SDKs
 //! retry, such as `SlowDown`, `RequestTimeout`, `InternalError`, `Throttling…` or `ServiceUnavailable`.
@@ -11,16 +11,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::HttpRefusal;
 use crate::base::Reason;
 
-/// A new name for a refused request, in its answer and in the log.
+/// A new id for a refused request. It appears in the response and in the log.
 #[must_use]
 pub fn request_id() -> String {
-    // Each process starts at a random number, so that the logs of two runs don't share names.
+    // Each process starts at a random number, so that the logs of two runs don't share ids.
     static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0u8)));
     format!("{:016X}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// The body. S3 calls the path the resource, so the name of the fenced resource stands in an element of its
-/// own.
+/// The XML body. In S3, `<Resource>` is the request's path, so the fenced resource goes into `<Fence>`.
 pub(super) fn xml(rejection: &HttpRefusal, path: &str, id: &str, rule: Option<&str>) -> String {
     let refusal = &rejection.refusal;
     let mut xml = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error>");
@@ -46,7 +45,7 @@ pub(super) fn xml(rejection: &HttpRefusal, path: &str, id: &str, rule: Option<&s
     xml
 }
 
-/// The error code of S3 for this answer.
+/// The error code of S3 for this response.
 pub(super) fn code(rejection: &HttpRefusal) -> &'static str {
     match rejection.refusal.reason {
         // Never `PreconditionFailed`: aws-cli 2 reads it as "exists already" and reports success, and restic
@@ -85,7 +84,7 @@ fn escape(xml: &mut String, text: &str) {
             '>' => xml.push_str("&gt;"),
             '"' => xml.push_str("&quot;"),
             '\'' => xml.push_str("&apos;"),
-            // A parser would turn it into a line feed.
+            // An XML parser would turn a raw carriage return into a line feed.
             '\r' => xml.push_str("&#13;"),
             '\t' | '\n' => xml.push(c),
             '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}' => xml.push('\u{fffd}'),
@@ -100,7 +99,7 @@ mod tests {
     use super::{HttpRefusal, code, escape, request_id, xml};
     use crate::base::Reason;
 
-    /// What botocore 1.43 retries by code, whatever the status (`retries/standard.py`, `data/_retry.json`).
+    /// The codes that botocore 1.43 retries, whatever the status (`retries/standard.py`, `data/_retry.json`).
     const RETRIED: [&str; 18] = [
         "RequestTimeout",
         "RequestTimeoutException",

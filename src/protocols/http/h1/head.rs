@@ -1,5 +1,5 @@
-//! Waits for a request's head on a client connection. The wait is bounded, and an idle connection holds no
-//! buffers.
+//! Waits for the head of the next request on an HTTP/1.1 client connection. `idle_timeout` and `header_timeout` bound
+//! the wait, and an idle connection holds no buffers.
 
 use std::future::poll_fn;
 use std::io;
@@ -74,7 +74,7 @@ impl Http1Connection<'_> {
         }
     }
 
-    /// Waits for the first byte of a request, without buffers. A stop may end the task meanwhile. False if
+    /// Waits for the first byte of a request, without buffers. A shutdown may end the task meanwhile. False if
     /// the connection has to end.
     async fn wait_while_idle(&mut self, deadline: Instant) -> bool {
         for buf in [&mut self.side.inbox, &mut self.space.outbox, &mut self.side.reply] {
@@ -82,11 +82,11 @@ impl Http1Connection<'_> {
         }
         self.side.stream.rest(true);
         self.idle.set_idle();
-        // Looked up after `rest`, because a stop that came earlier has not seen this connection as idle.
+        // The phase is checked after `IdleFlag::set_idle`, because an earlier shutdown has not seen this connection as idle.
         if self.serving.gate.phase.is_closed() {
             return false;
         }
-        // The end of the last answer may still be on its way.
+        // The end of the last response may still be on its way.
         let mut reader = SlowReader::default();
         let ready = loop {
             let ready = self.readable(reader.deadline(deadline)).await;

@@ -1,5 +1,7 @@
-//! A client connection that speaks HTTP/1.1 carries one request after the other. `head.rs` waits for a
-//! request, `upload.rs` reads its body, and `side.rs` is the connection as the rest of the gate sees it.
+//! Serves an HTTP/1.1 client connection, one request after the other. Each request uses the latest configuration.
+//!
+//! `head.rs` waits for a request, `upload.rs` reads its body, and `side.rs` is the connection as the rest of the gate
+//! sees it.
 
 mod head;
 mod side;
@@ -81,7 +83,7 @@ pub async fn serve(
     match next {
         AfterRequest::Reset => stream.reset(),
         AfterRequest::Close if inbox.is_empty() => stream.close(),
-        // If bytes were left unread, a close would become a reset, and the client might lose its answer.
+        // If bytes were left unread, a close would become a reset, and the client might lose its response.
         AfterRequest::Close | AfterRequest::Linger | AfterRequest::Request => {
             linger::close(stream, &mut connection.space.alarm).await
         }
@@ -90,7 +92,7 @@ pub async fn serve(
 }
 
 impl Http1Connection<'_> {
-    /// A proxy can send the requests of many clients on one connection.
+    /// Finds the client of this request. A proxy can send the requests of many clients on one connection.
     fn find_client(&mut self, peer: &mut ConnectedPeer, head: &NextHead) {
         let head = match head {
             NextHead::Complete(len) => &self.side.inbox.filled()[..*len],
@@ -104,7 +106,7 @@ impl Http1Connection<'_> {
         }
     }
 
-    /// The next request falls under a new configuration.
+    /// Switches to the configuration that a reload has brought, for the next request.
     fn change_gate(&mut self, serving: Arc<GateOnCore<Http>>) {
         if serving.gate.listener.upstream.url != self.serving.gate.listener.upstream.url {
             self.space.reset();

@@ -1,4 +1,5 @@
-//! The client's side of a request over HTTP/1.1.
+//! Implements [`ClientSide`] for HTTP/1.1: reads a request's body from the client's socket, and writes the response to
+//! it. The code that judges and forwards a request sees only that trait.
 
 use std::future::Future;
 use std::io::{self, Write as _};
@@ -19,7 +20,7 @@ use crate::wire::http1::{
     write_response_head,
 };
 
-/// How many bytes of an answer wait in the gate for a slow client.
+/// How many bytes of a response wait in the gate for a slow client.
 const REPLY_MAX: usize = 64 * 1024;
 /// The size of the buffers of a chunked upload. It needs two buffers, so each is smaller than [`BUF_MAX`].
 const CHUNKS_MAX: usize = 32 * 1024;
@@ -32,14 +33,14 @@ pub struct Http1Side {
     pub inbox: ByteBuf,
     /// Bytes for the client.
     pub reply: ByteBuf,
-    /// The piece of the answer that follows `reply`.
+    /// The piece of the response that follows `reply`.
     spliced: SplicedPiece,
     /// The inbox begins with the head of the current request, of this length. Zero once the head was dropped.
     head_len: usize,
     /// `None` while the head is judged.
     upload: Option<Http1Upload>,
     version: HttpVersion,
-    /// How the body of the current answer is framed.
+    /// How the body of the current response is framed.
     framing: BodyFraming,
 }
 
@@ -130,7 +131,7 @@ impl ClientSide for Http1Side {
         };
         let before = outbox.len();
         if !self.inbox.is_empty() {
-            // The outbox was full when these bytes came. The client may be waiting for an answer to them.
+            // The outbox was full when these bytes came. The client may be waiting for a response to them.
             upload.feed(&mut self.inbox, outbox, settings)?;
             if upload.is_done() || outbox.len() > before {
                 return Ok(PullOutcome::Moved);
@@ -185,7 +186,7 @@ impl ClientSide for Http1Side {
     }
 
     fn poll_gone(&mut self, _cx: &mut Context<'_>) -> Poll<()> {
-        // Another request may already stand in front of the connection's end. Only a write finds out.
+        // A pipelined request may be waiting in front of the connection's EOF. Only a write shows that the client has left.
         Poll::Pending
     }
 
@@ -198,7 +199,7 @@ impl ClientSide for Http1Side {
     }
 
     fn send_interim_response(&mut self, head: &ResponseHead<'_, '_>) {
-        // HTTP/1.0 has no interim answers.
+        // HTTP/1.0 has no interim responses.
         if self.version == HttpVersion::V11 {
             self.write_head(head, false, BodyFraming::None);
         }

@@ -1,5 +1,5 @@
-//! Moves a request's body from the inbox to the outbox. Chunks are written anew, without extensions, so that
-//! the backend reads the body exactly as the gate has read it.
+//! Moves the body of an HTTP/1.1 request from the client's buffer (the inbox) to the backend's (the outbox). Chunks are
+//! encoded again, without extensions, so that the backend reads the body exactly as the gate has read it.
 
 use super::super::gate_response::HttpRefusal;
 use crate::base::buf::{BUF_MAX, BUF_MIN};
@@ -15,7 +15,7 @@ pub struct Http1Upload {
     pub body: BodyReader,
     pub is_chunked: bool,
     pub first_byte: Option<u8>,
-    /// Nobody knows where the next request begins, so the connection can't take one.
+    /// After a malformed body, the start of the next request is unknown. So the connection can't take another one.
     is_malformed: bool,
 }
 

@@ -1,6 +1,6 @@
-//! Divides the memory of a connection between its streams: a few streams get large windows and buffers, many
-//! get small ones. So a connection never takes more than 4 MiB (U2), and uploads that wait can't use up the
-//! window that other streams need.
+//! Divides the memory of an HTTP/2 connection between its streams. A few streams get large flow-control windows and
+//! buffers, and many streams get small ones. So a connection never takes more than 4 MiB, and uploads that wait can't
+//! use up the window that other streams need.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -17,12 +17,12 @@ const FEW: u32 = 4;
 /// How many bytes a client may send on one stream before the gate has read them.
 const WINDOW_OF_FEW: u32 = 128 * 1024;
 const WINDOW_OF_MANY: u32 = 8 * 1024;
-/// The same for all streams together. It also holds for streams that the client opens before it knows of the
-/// smaller windows.
+/// The connection's window while there are few streams. It also limits the streams that the client opens before it
+/// has learned of the smaller windows.
 const TOTAL_OF_FEW: u32 = FEW * WINDOW_OF_FEW;
-/// Some of many streams may already have sent as much as one of few may.
+/// The connection's window while there are many streams. A few of them may already have filled a large window.
 const TOTAL_OF_MANY: u32 = TOTAL_OF_FEW + STREAMS_MAX * WINDOW_OF_MANY;
-/// How many bytes of an answer may wait for the client, or of a request for the backend.
+/// How many bytes of a response may wait for the client, or of a request for the backend.
 const BUFFER_OF_FEW: usize = 64 * 1024;
 pub const BUFFER_OF_MANY: usize = 8 * 1024;
 /// Each head may have [`BUFFER_OF_MANY`] bytes. The larger heads of a connection share this many more.
@@ -93,7 +93,7 @@ impl ConnectionBudget {
         self.uploads.lock().retain(|flow| flow.stream_id() != stream);
     }
 
-    /// Makes the h2 crate look again at windows that have become small. True if there were any.
+    /// Makes the h2 crate send the pending updates of windows that have shrunk. True if there were any.
     ///
     /// The crate saves up the updates for a large window, and doesn't send them when the window shrinks. The
     /// client would then wait for them for ever.

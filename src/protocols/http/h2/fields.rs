@@ -1,4 +1,5 @@
-//! Translates trailers, and the heads of answers, between HTTP/1.1 and HTTP/2.
+//! Converts trailers and response heads between HTTP/1.1 and HTTP/2. The gate always speaks HTTP/1.1 to the backend,
+//! also for a client that speaks HTTP/2.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 
@@ -15,10 +16,10 @@ pub(super) fn trailer_lines(trailers: &HeaderMap) -> Vec<u8> {
     lines
 }
 
-/// The head of an answer in the form of HTTP/2.
+/// The head of a response in the form of HTTP/2.
 pub(super) fn response<'a>(status: u16, fields: impl Iterator<Item = (&'a str, &'a [u8])>) -> Response<()> {
     let mut response = Response::new(());
-    // Statuses of other lengths are refused when the backend's answer is read.
+    // Statuses of other lengths are refused when the backend's response is read.
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
     *response.headers_mut() = fields_of(fields);
     response

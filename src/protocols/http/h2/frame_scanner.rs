@@ -1,9 +1,9 @@
-//! Looks at the heads of requests on their way to the h2 crate, because the crate doesn't tell two things:
-//! whether a path had a fragment, and since when a head has been arriving.
+//! Scans a client's HTTP/2 frames before the h2 crate reads them. The crate doesn't report two facts that the gate
+//! needs: whether a path had a fragment (`#`), and when an unfinished header block began to arrive.
 //!
-//! The gate refuses a target with a fragment, and the h2 crate drops the fragment. So `hpack.rs` reads the
-//! heads too. If it made a mistake, no write would get around a fence, because the gate always judges and
-//! forwards the crate's reading.
+//! The gate refuses a target with a fragment, but the h2 crate silently drops the fragment. So `hpack.rs` looks for it
+//! in the compressed headers. A mistake there could not let a write past a fence, because the gate always judges and
+//! forwards the request as the crate has read it.
 
 use std::io;
 use std::time::Instant;
@@ -22,7 +22,7 @@ const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 /// How many streams with fragments are remembered until [`FrameScanner::had_fragment`] asks for them.
 const FRAGMENTS_MAX: usize = 1024;
-/// The error of [`FrameScanner::scan`]. Neither a socket nor TLS gives it.
+/// The kind of error that [`FrameScanner::scan`] returns. Neither a socket nor TLS returns this kind.
 pub const REFUSED: io::ErrorKind = io::ErrorKind::QuotaExceeded;
 
 /// Follows the frames of one connection.
@@ -53,7 +53,7 @@ impl FrameScanner {
         }
     }
 
-    /// Whether the path of this stream had a fragment. Forgets the answer.
+    /// Whether the path of this stream had a fragment. The stream is forgotten afterwards.
     pub fn had_fragment(&mut self, stream: u32) -> bool {
         let found = self.fragments.iter().position(|known| *known == stream);
         found.map(|at| self.fragments.swap_remove(at)).is_some()
@@ -64,7 +64,7 @@ impl FrameScanner {
         self.since
     }
 
-    /// Looks at bytes that were read.
+    /// Scans bytes that were just read from the client.
     ///
     /// # Errors
     /// A head is far too large, or too many heads have a fragment. The connection must end.

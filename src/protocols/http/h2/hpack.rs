@@ -1,9 +1,9 @@
-//! Finds paths with a `#` in compressed heads (HPACK, RFC 7541), without decompressing them.
+//! Finds a `#` in the `:path` of a compressed HTTP/2 header block (HPACK, RFC 7541), without decompressing the block.
+//! The gate refuses such a request, but the h2 crate would drop the fragment without reporting it.
 //!
-//! A head can refer to a path in the dynamic table, which an earlier head has put there. So this module
-//! remembers for each entry of that table whether it is a path, and whether it has a `#`. Entries have
-//! numbers that begin at the newest one. The table drops old entries for want of room, but no head can refer
-//! to those.
+//! A block can refer to a path that an earlier block has put into the dynamic table. So this module remembers for each
+//! entry of that table whether it is a path, and whether it has a `#`. Entries are numbered from the newest one. Their
+//! eviction needs no tracking, because no block can refer to an evicted entry.
 
 /// The dynamic table, with one bit for each entry. The lowest bit is the newest entry. 128 bits are enough:
 /// the table has 4096 bytes, and each entry counts as 32 bytes or more.

@@ -3,7 +3,7 @@
 //!
 //! `side.rs` is a stream as the rest of the gate sees it, and `head.rs` writes its head as HTTP/1.1.
 //! `fields.rs` translates the other fields.
-//! `socket.rs` collects what the streams send. `frame_scanner.rs` and `hpack.rs` look at what the client sends.
+//! `socket.rs` coalesces what the streams send. `frame_scanner.rs` and `hpack.rs` scan what the client sends.
 //! `budget.rs` and `queue.rs` bound the memory of a connection.
 
 mod budget;
@@ -45,12 +45,12 @@ use crate::net::{AsyncIoAdapter, DeadlineTimer, NetStream, SlowReader};
 use crate::observe::CutReason;
 use crate::wire::http1::BodyFraming;
 
-/// How many bytes of an answer the h2 crate may keep for a stream. `budget.rs` gives it less.
+/// How many bytes of a response the h2 crate may keep for a stream. `budget.rs` gives it less.
 const SEND_BUFFER_MAX: usize = 1024 * 1024;
 /// How much memory small frames may take, beyond their bytes, until their streams have read them.
 const SMALL_FRAMES_MAX: usize = 512 * 1024;
-/// A client that resets more streams than this before their answers, and more than half of all its streams,
-/// opens them only to make work (CVE-2023-44487). Its connection ends.
+/// A client that resets more streams than this before their responses, and more than half of all its streams, counts
+/// as a Rapid Reset attack (CVE-2023-44487). Its connection ends.
 const RESETS_MAX: u64 = 100;
 /// HTTP/2 counts so many bytes for each field beyond its text (RFC 9113, 6.5.2).
 const FIELD_OVERHEAD: usize = 32;
@@ -70,7 +70,7 @@ pub async fn serve(
 ) {
     let gate = Arc::clone(&current_gate.get().gate);
     let limits = &gate.settings.keys.limits;
-    // Larger than `max_header_bytes`, so that a client that sends a little too much gets an answer that says
+    // Larger than `max_header_bytes`, so that a client that sends a little too much gets a response that says
     // so.
     let head_max = limits.max_header_bytes.saturating_mul(2) + FIELDS_MAX * FIELD_OVERHEAD;
     let (stream_window, window) = FlowWindows::FIRST;
@@ -127,7 +127,7 @@ struct Http2Connection {
     budget: Arc<ConnectionBudget>,
     windows: FlowWindows,
     streams: StreamFutures,
-    /// The streams have used up the task's last turn, so the next one begins with the client's frames.
+    /// The streams have used up tokio's budget in the last poll, so the next poll reads the client's frames first.
     reads_first: bool,
     /// How many streams the client has opened.
     opened: u64,
@@ -136,13 +136,13 @@ struct Http2Connection {
     alarm: DeadlineTimer,
     /// When the last stream ended.
     idle_since: Instant,
-    /// The ends of the last answers may still be on their way after that.
+    /// Extends the idle timeout while the client still reads the ends of the last responses.
     reader: SlowReader,
     /// The client was told that the connection ends.
     has_sent_goaway: bool,
     /// The client has reset too many streams.
     is_cut: bool,
-    /// After a reload, the client would not get in as it did.
+    /// After a reload, the listener would no longer accept this client as it has connected.
     is_outdated: bool,
 }
 
@@ -152,8 +152,7 @@ impl Http2Connection {
         let mut closed = pin!(gate.phase.closed());
         let mut seen = None;
         poll_fn(|cx| {
-            // `closed` is polled only so that each step of a stop wakes this task. Once for each step is
-            // enough.
+            // `closed` is polled only so that each step of a shutdown wakes this task. One poll for each step is enough.
             let (is_draining, is_closed) = (gate.phase.is_draining(), gate.phase.is_closed());
             if seen.replace(is_draining) != Some(is_draining) && !is_closed {
                 let _registered = closed.as_mut().poll(cx);
@@ -161,8 +160,7 @@ impl Http2Connection {
             self.poll(cx, &mut connection)
         })
         .await;
-        // Now the streams see that their client has left. Writes that have committed still wait for their
-        // answer.
+        // Now the streams see that their client has left. Writes that have committed still wait for their responses.
         drop((connection, self.socket));
         while self.streams.next().await.is_some() {}
     }
@@ -213,7 +211,7 @@ impl Http2Connection {
 
     /// Whether the client has to be told that the connection ends.
     fn must_end(&self) -> bool {
-        // Only between two answers, because some clients lose a request in flight when they are told.
+        // GOAWAY is sent only between two responses, because some clients lose a request in flight when they get it.
         let is_between = self.opened > 0 && self.streams.is_empty();
         self.is_outdated || self.gate.phase.is_closed() || is_between && self.gate.phase.is_draining()
     }
@@ -247,7 +245,7 @@ impl Http2Connection {
             return Poll::Ready(());
         }
         if self.has_sent_goaway {
-            // A stop logs its cuts itself.
+            // A shutdown logs the connections that it cuts by itself.
             if connection.has_streams() && !self.gate.phase.is_draining() {
                 self.log_cut(CutReason::NotReading);
             }
@@ -260,11 +258,11 @@ impl Http2Connection {
         Poll::Pending
     }
 
-    /// Whether the client may still be reading answers whose requests have ended.
+    /// Whether the client may still be reading responses whose requests have ended.
     fn still_reads(&mut self, connection: &H2ServerConnection) -> bool {
         let timeout = self.gate.settings.keys.limits.idle_timeout;
         let info = self.budget.socket.tcp_info();
-        // Only the connection's own queue counts, or the answers to pings would keep it open.
+        // Only the connection's own queue counts, or the responses to pings would keep it open.
         let is_behind = connection.has_streams() || info.is_some_and(|info| info.unsent > 0);
         is_behind && self.reader.stream_reads(info, self.idle_since, timeout)
     }

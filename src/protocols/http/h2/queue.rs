@@ -1,4 +1,5 @@
-//! Counts the bytes of an answer that wait in the h2 crate, and those that the client has taken.
+//! Counts the bytes of an HTTP/2 response that still wait inside the h2 crate, and those that it has sent. The gate
+//! uses these counts for backpressure: it stops reading from the backend while a slow client's queue is full.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -19,7 +20,7 @@ struct SendQueueState {
     waker: Option<Waker>,
 }
 
-/// A piece of an answer's body, as the h2 crate sends it.
+/// A piece of a response's body, as the h2 crate sends it.
 #[derive(Debug)]
 pub struct QueuedData {
     bytes: ByteBuf,

@@ -1,4 +1,5 @@
-//! The client's side of a request over HTTP/2: one stream of the h2 crate.
+//! Implements [`ClientSide`] for HTTP/2, on one stream of the h2 crate. It converts the request's body to HTTP/1.1 for
+//! the backend, and the response to HTTP/2. The code that judges and forwards a request sees only that trait.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -24,9 +25,9 @@ use crate::wire::http1::{
     BodyFraming, ResponseHead, check_trailers, trailer_fields, write_chunk, write_last_chunk,
 };
 
-/// How long a client may read an answer that came early, before its stream is reset.
+/// How long a client may read a response that came early, before its stream is reset.
 const EARLY_RESPONSE: Duration = Duration::from_secs(1);
-/// Roughly the memory of an interim answer, and of each of its fields, beyond their text.
+/// Roughly the memory of an interim response, and of each of its fields, beyond their text.
 const INTERIM_OVERHEAD: usize = 256;
 
 /// A stream with a request.
@@ -50,13 +51,13 @@ pub struct Http2Side<'s> {
     /// The stream's id, once [`ConnectionBudget::track_upload`] has got it.
     tracked_upload: Option<StreamId>,
     response: Http2ResponseState,
-    /// The size of all interim answers so far.
+    /// The size of all interim responses so far.
     interim_bytes: usize,
-    /// Bytes of the answer's body on their way to the h2 crate.
+    /// Bytes of the response's body on their way to the h2 crate.
     reply: ByteBuf,
-    /// The size of the next `reply`. It grows while answers fill it.
+    /// The size of the next `reply`. It grows while the response fills it.
     reply_room: usize,
-    /// The answer ends behind `reply`, with these trailers.
+    /// The response ends behind `reply`, with these trailers.
     end: Option<HeaderMap>,
     queue: SendQueue,
     budget: &'s ConnectionBudget,
@@ -72,7 +73,7 @@ enum RequestBodyState {
     Whole,
 }
 
-/// How far the answer has gone.
+/// How far the response has gone.
 #[derive(Debug)]
 enum Http2ResponseState {
     Head(SendResponse<QueuedData>),
@@ -121,17 +122,17 @@ impl<'s> Http2Side<'s> {
         }
     }
 
-    /// Waits for the end of a stream whose request says `content-length: 0`. The backend takes such a request
-    /// as soon as it has the head, so the gate must know before that whether the client sends bytes all the
-    /// same. The h2 crate resets the stream for them (RFC 9113,
-    /// 8.1.1). False if the client has left.
+    /// Waits for the end of a stream whose request says `content-length: 0`. False if the client has left.
+    ///
+    /// The backend acts on such a request as soon as it has the head. So the gate must know first whether the client
+    /// sends a body anyway. The h2 crate resets the stream in that case (RFC 9113, 8.1.1).
     pub async fn await_empty_body(&mut self) -> bool {
         poll_fn(|cx| self.poll_body(cx)).await;
         !self.is_gone
     }
 
-    /// Gives the client a moment to read an answer that came before the end of its request. The stream is
-    /// reset afterwards, and some clients lose an answer that comes together with a reset. The client's
+    /// Gives the client a moment to read a response that came before the end of its request. The stream is
+    /// reset afterwards, and some clients lose a response that comes together with a reset. The client's
     /// window stays closed meanwhile.
     pub async fn linger(&mut self) {
         let over = poll_fn(|cx| {
@@ -143,7 +144,7 @@ impl<'s> Http2Side<'s> {
         let _late = tokio::time::timeout(EARLY_RESPONSE, over).await;
     }
 
-    /// Ends the stream so that its client can't take the answer for whole.
+    /// Ends the stream so that its client can't take the response for whole.
     pub fn reset(&mut self) {
         match std::mem::replace(&mut self.response, Http2ResponseState::Shut) {
             Http2ResponseState::Head(mut respond) => respond.send_reset(Reason::INTERNAL_ERROR),
@@ -227,7 +228,7 @@ impl<'s> Http2Side<'s> {
     }
 
     fn open_window(&mut self) {
-        // It fails only for more bytes than have come.
+        // This fails only if more bytes are released than have arrived.
         let _released = self
             .body
             .flow_control()
@@ -362,7 +363,7 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn send_interim_response(&mut self, head: &ResponseHead<'_, '_>) {
-        // The h2 crate doesn't tell whether the client reads interim answers. Without a limit they would pile up.
+        // The h2 crate doesn't report whether the client reads interim responses. Without a limit they would pile up.
         let fields = head
             .kept_fields()
             .map(|(name, value)| name.len() + value.len() + INTERIM_OVERHEAD);
@@ -377,7 +378,7 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn begin(&mut self, head: &ResponseHead<'_, '_>, keep: bool) -> bool {
-        // After an answer the request is not sent again.
+        // After a response the request is not sent again.
         self.forget_head();
         self.send_head(response(head.status, head.kept_fields()), head.framing.is_empty());
         keep
@@ -414,7 +415,7 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn is_empty(&self) -> bool {
-        // A request doesn't wait until the client has taken the last bytes of its answer. The h2 crate sends
+        // A request doesn't wait until the client has taken the last bytes of its response. The h2 crate sends
         // them.
         self.reply.is_empty() && self.end.is_none() && self.queue.len() < BUFFER_OF_MANY
     }

@@ -1,5 +1,5 @@
-//! The socket that the h2 crate uses. It collects what the crate writes, so that the frames of many streams
-//! leave by one system call. It also shows [`FrameScanner`] what the crate reads.
+//! Wraps a client's socket for the h2 crate. It coalesces the crate's writes, so that the frames of many streams leave
+//! in one system call. It also passes all bytes that the crate reads to [`FrameScanner`], which scans the frames.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! Runs the streams of one connection in the connection's task. A request then goes to the backend while its bytes
-//! are still in the processor's cache. A task of its own would wait until all other connections have been read.
+//! Runs all streams of one HTTP/2 connection in the connection's task. A request then goes to the backend while its
+//! bytes are still in the CPU cache. In a task of its own, it would wait until all other connections have been read.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -17,13 +17,13 @@ impl Future for StreamFuture {
     type Output = bool;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<bool> {
-        // Without a budget, tokio's sockets and timers are never ready, and wake a stream only after the next events.
-        // It would stand behind the busy streams each time.
+        // Once the task has used up tokio's cooperative budget, no socket or timer is ready, and they wake a stream only
+        // after the next events. This stream would then be queued behind the busy streams each time.
         if !has_budget_remaining() {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        // The writes of the other streams must still get their answers.
+        // A panic ends only this stream, because the writes of the other streams must still get their responses.
         catch_unwind(AssertUnwindSafe(|| self.0.as_mut().poll(cx))).unwrap_or_else(|_| {
             tracing::error!("a stream's task has failed: its stream is reset");
             Poll::Ready(false)

@@ -1,4 +1,5 @@
-//! The keys of a listener that the released structs have no field for, and the checks of the rules that use them.
+//! Configuration keys of an HTTP listener that were added after its structs became public API. Those structs can't get
+//! new fields, so the keys are read here. This file also checks the rules that depend on these keys.
 
 use super::HttpKeys;
 use super::rule::HttpRuleKeys;
@@ -82,7 +83,8 @@ pub(super) fn check(
     options
 }
 
-/// The gate knows itself which objects a request to S3 touches, and S3 compares their keys as texts.
+/// Reports keys that can't be used together with `s3`. The gate itself knows which objects an S3 request touches, and
+/// S3 compares the keys of objects as text.
 fn refuse_beside_s3(
     reader: &mut ConfigReader,
     keys: &HttpKeys,
@@ -141,7 +143,7 @@ fn warn_of_own_methods(
     }
 }
 
-/// The bound keeps the time linear.
+/// How many earlier rules each rule is compared with. The bound keeps the time linear.
 const EARLIER_RULES_MAX: usize = 64;
 const OTHER_SPELLINGS: &str = "a GET is a write here, but one to another spelling of this path, such as /PAGE or /page/x, \
     passes as a read, and the store may take it; set unmatched: { reads: deny }, and give each read a rule";

@@ -1,4 +1,5 @@
-//! The keys by which a rule reads ids and conditions outside the path: `captures`, and `json`, `xml` and `form` in `match`.
+//! The configuration keys with which an HTTP rule reads values outside the path. `captures` takes the ids of resources
+//! from the body, the query or a header field. `json`, `xml` and `form` in `match` are conditions on such values.
 
 use super::scalars::{CaptureName, FormField, IdHeader, JsonSelector, XmlSelector};
 use crate::config::{

@@ -1,4 +1,5 @@
-//! The keys of a listener that speaks HTTP. Checks whether they fit together.
+//! The configuration of an HTTP listener. This file declares its top-level keys, checks that they fit together, and
+//! builds the [`HttpSettings`] that the gate runs with. Users read the doc comments inside `section!` as help texts.
 
 mod added;
 mod captures;
@@ -68,7 +69,7 @@ impl HttpSettings {
         })
     }
 
-    /// Puts the claims of a request into the scratch.
+    /// Applies the rules to a request. Its claims (each a resource with its token) are stored in `scratch`.
     #[inline]
     pub(super) fn extract<'a>(
         &self,
@@ -102,7 +103,7 @@ impl HttpSettings {
         self.rules.former.only_observes
     }
 
-    /// The mode of the rule by which a redirect of this request has to lead back to the gate, if there is one.
+    /// The mode of the request's rule, if a redirect of this request has to lead back to the gate.
     pub(super) fn checks_redirects(&self, is_write: bool, rule: Option<&HttpRule>) -> Option<RuleMode> {
         let rule =
             rule.filter(|rule| is_write && self.keys.redirects == RedirectPolicy::Refuse && !rule.passes());
@@ -227,18 +228,18 @@ pub enum CommitPointSetting {
 /// Whether a connection may switch to another protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpgradePolicy {
-    /// No.
+    /// The gate refuses a request for an upgrade.
     Refuse,
-    /// Yes.
+    /// The gate relays an upgraded connection, and fences nothing on it.
     Pass,
 }
 
 /// Whether the backend may redirect a fenced write past the gate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RedirectPolicy {
-    /// No.
+    /// The client gets an error in place of the redirect.
     Refuse,
-    /// Yes.
+    /// The client gets the redirect.
     Pass,
 }
 
@@ -309,7 +310,7 @@ pub fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedLis
     })
 }
 
-/// With `upstream.host`, all of a client's names for the gate lead to the same data.
+/// Checks `upstream.host`. With this key, all host names lead to the same data, so no rule may depend on the host.
 fn check_site(reader: &mut ConfigReader, keys: &HttpKeys, rules: &[HttpRule]) {
     if keys.upstream.host.is_none() {
         return;

@@ -1,4 +1,5 @@
-//! The keys of one rule for HTTP.
+//! The configuration keys of one HTTP rule, and their checks. A rule says which requests it matches, how it names their
+//! resources, and where their tokens are. Users read the doc comments inside `section!` as help texts.
 
 use super::captures::{CaptureMap, conditions};
 use super::scalars::{
@@ -271,7 +272,7 @@ impl HttpMatchKeys {
     }
 }
 
-/// Warns of rules that take less than their authors probably mean.
+/// Warns about rules that match fewer requests than their authors probably mean.
 pub(super) fn warn_of_reach(
     reader: &mut ConfigReader,
     (read, rules): (&[ParsedRule<HttpRuleKeys, HttpFence>], &[HttpRule]),

@@ -1,4 +1,5 @@
-//! The key `s3` of a listener, and what it implies for the other keys.
+//! The configuration key `s3` of an HTTP listener, which says that the store speaks S3. It changes the defaults of
+//! `errors` and `paths`, and forbids rules that would let a write to an object pass without a fence.
 
 use super::{ErrorFormat, HttpKeys};
 use crate::config::{AnyNumber, ConfigReader, ScalarForm};
@@ -59,7 +60,7 @@ pub(super) fn imply(reader: &mut ConfigReader, keys: &mut HttpKeys) {
     }
 }
 
-/// A request to S3 can touch other objects than its path names, so none passes without a fence.
+/// Reports rules with `action: pass`. An S3 request can write other objects than its path names, so it needs a fence.
 pub(super) fn refuse_passing(reader: &mut ConfigReader, keys: &HttpKeys, rules: &[HttpRule]) {
     let read = keys.rules.iter().flatten().filter(|_| keys.s3.is_some());
     for (_, read) in rules.iter().zip(read).filter(|(rule, _)| rule.passes()) {

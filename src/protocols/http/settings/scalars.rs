@@ -1,4 +1,5 @@
-//! Single values of the configuration that are about HTTP: methods, names of fields, and patterns.
+//! Parsers for the single values in an HTTP listener's configuration: methods, statuses, names of header fields, and
+//! patterns. Each entry of `scalars!` gives a type, its description for error messages, and its parser.
 
 use crate::config::{ConfigItem, ConfigReader, ScalarForm, ValueKind, ValueShape, whole};
 use crate::decide::rules::{HostPattern, PathPattern, ValuePattern, check_capture_name, is_field_name};
@@ -40,7 +41,7 @@ scalars! {
     CookieName(Box<str>): "the name of a cookie", "names of cookies", ScalarForm::Text, cookie_name;
 }
 
-/// A [`PathField`] that is empty if it is left out. The released type of the key's field is no `Option`.
+/// A [`PathField`] that is empty if it is left out. The key's field is public API, so it can't become an `Option`.
 #[derive(Debug)]
 pub struct OptionalPathField;
 

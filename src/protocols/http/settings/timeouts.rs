@@ -1,4 +1,5 @@
-//! `response_timeout` and `settle_after` of an HTTP store. Their defaults depend on each other, and on `version`.
+//! Chooses the defaults of two timeouts of an HTTP store: `response_timeout`, and `settle_after`, the time in which a
+//! write with a lost response may still take effect. They depend on each other, and on the configuration's `version`.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Warnings about paths, hosts, fields and methods that are accepted, but that clients probably never send.
+//! Lints for HTTP rules. They warn about paths, hosts, fields and methods that are valid in a configuration, but that
+//! clients probably never send, such as a misspelled method.
 
 use std::collections::HashSet;
 
@@ -105,7 +106,7 @@ pub(super) fn warning_about_query(name: &str, value: &str) -> Option<String> {
 
 /// Finds rules that deny one path, and are probably meant to deny what is below it.
 pub(super) struct FolderDenyLint<'r> {
-    /// The paths below which some rule takes something.
+    /// The folders below which some rule matches a path.
     with_rules: HashSet<&'r str>,
     /// Whether a write can pass below a path that no rule names.
     are_open: bool,
@@ -122,8 +123,8 @@ impl<'r> FolderDenyLint<'r> {
         }
     }
 
-    /// Names of files and of an API's actions have other characters than these, or start with `_`. A rule with
-    /// methods or conditions is precise on purpose.
+    /// The warning for a rule that denies only a folder's own path. Paths that look like a file or an API action are
+    /// skipped: they have other characters, or a segment that starts with `_`. So are rules with methods or conditions.
     pub(super) fn warning(&self, rule: &HttpRule) -> Option<String> {
         let path = rule.path.as_str();
         let is_plain = |c: char| c.is_alphanumeric() || "/-_".contains(c);

@@ -1,7 +1,7 @@
-//! Which server the Sentinels mean. Pure.
+//! Decides which Redis server is the primary, from the replies of several Sentinels. It does no I/O.
 //!
-//! Each failover has a higher epoch, so one Sentinel is enough to lead the gate forward. Every other choice needs
-//! a majority: the first one, and one against the highest epoch that any gate has seen.
+//! Each failover has a higher epoch, so one Sentinel with a newer epoch is enough to move the gate to a new primary. Two
+//! choices need a majority: the first one, and a choice with a lower epoch than the highest that any gate has seen.
 
 use std::time::{Duration, Instant};
 
@@ -11,14 +11,14 @@ use crate::config::UpstreamUrl;
 /// What one Sentinel says.
 #[derive(Clone, Debug)]
 pub(super) struct SentinelView {
-    /// Who says it. One Sentinel can have several addresses.
+    /// The Sentinel's id. One Sentinel can have several addresses.
     pub(super) id: String,
     pub(super) primary: UpstreamUrl,
     pub(super) epoch: u64,
     /// How many Sentinels it knows, with itself.
     pub(super) voters: usize,
     pub(super) reaches_majority: bool,
-    /// It is about to promote a replica. What the primary takes from now on is lost.
+    /// The Sentinel is about to promote a replica. Writes that the primary accepts from now on will be lost.
     pub(super) is_promoting: bool,
 }
 
@@ -58,8 +58,8 @@ pub(super) struct PrimaryChooser {
 }
 
 impl PrimaryChooser {
-    /// `views` are the latest answers of those that answer, among the `listed` Sentinels of the URL. `known` is
-    /// the epoch of the last choice of any gate.
+    /// Chooses the primary. `views` are the latest replies of the Sentinels that answer, and `listed` is the number of
+    /// Sentinels in the URL. `known` is the epoch of the last choice of any gate.
     pub(super) fn choose(
         &mut self,
         mut views: Vec<&SentinelView>,
@@ -136,7 +136,8 @@ impl PrimaryChooser {
     }
 }
 
-/// Sentinels tell each other their epochs every two seconds. A majority that keeps a lower one was set up anew.
+/// How long a majority must keep a lower epoch before the gate follows it. Sentinels exchange their epochs every two
+/// seconds, so such a majority was set up anew.
 const OUTVOTED_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! Follows the primary that Sentinels name. `choice.rs` decides which one that is, and the server itself must
-//! then say that it is a primary.
+//! Keeps a Redis listener pointed at the current primary. It polls the Sentinels in `upstream.url`, and `choice.rs`
+//! decides which server they name. That server must then confirm that it is a primary. Without Sentinels, the gate asks
+//! the listed servers for their roles.
 
 mod choice;
 mod sentinel;
@@ -77,7 +78,7 @@ async fn follow(guide: SearchHandle, service: ServerList, access: SentinelAccess
     let mut views: Vec<Option<Result<SentinelView, PollError>>> = vec![None; service.hosts.len()];
     let mut candidate: Option<PrimaryCandidate> = None;
     loop {
-        // Neither branch loses an answer if the other one wins.
+        // Neither branch loses a message if the other one wins.
         tokio::select! {
             Some((at, polled)) = new_views.recv() => views[at] = Some(polled.response),
             Some((url, polled)) = new_roles.recv() => {
@@ -120,7 +121,7 @@ async fn follow(guide: SearchHandle, service: ServerList, access: SentinelAccess
     }
 }
 
-/// `None` means that answers are still missing, and nothing changes.
+/// The state of the upstream to report. `None` if replies are still missing, and nothing changes.
 fn finding(
     choice: PrimaryChoice,
     role: Option<&Result<ServerRole, PollError>>,

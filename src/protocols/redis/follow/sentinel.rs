@@ -1,5 +1,5 @@
-//! Asks one Sentinel for its view of the primary, and listens to its announcements. An announcement only makes
-//! the gate ask at once, because it has no epoch.
+//! Polls one Redis Sentinel for its view of the primary, and subscribes to its failover events. An event has no epoch,
+//! so the gate doesn't act on its content. It only polls again at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl PolledServer for SentinelPoller {
         })
     }
 
-    /// Each step of a failover is news.
+    /// Wakes the poller at each step of a failover.
     async fn listen(&self, wake: &Notify) {
         loop {
             // A subscription is silent, so the gate would not notice that its connection is dead.

@@ -1,4 +1,4 @@
-//! The question for a server's role.
+//! Asks a Redis server whether it is a primary or a replica. The gate polls this to find the server that accepts writes.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::protocols::redis::credentials::RedisUser;
 use crate::protocols::redis::own_connection::{connect, log_in};
 use crate::wire::resp::RespValue;
 
-/// A server that has data.
+/// Polls the role of a Redis server that holds data, as opposed to a Sentinel.
 pub(super) struct RedisRolePoller {
     pub(super) upstream: UpstreamConfig,
     pub(super) user: Option<Arc<RedisUser>>,
@@ -65,7 +65,7 @@ impl PolledServer for RedisRolePoller {
     }
 }
 
-/// For a reply that is not the answer.
+/// The error for an unexpected `reply` to the command `query`.
 pub(super) fn refusal(query: &str, reply: &RespValue, hint: &str) -> PollError {
     let RespValue::Error(text) = reply else {
         return PollError::Refused(format!("it doesn't answer {query} like Redis"));

@@ -1,5 +1,5 @@
-//! Replaces the address of each server in a reply by that of the server's listener, so that no client goes round
-//! the gate.
+//! Rewrites the server addresses in Redis replies, such as a cluster's `MOVED`, to the addresses of the matching
+//! listeners. Otherwise a client would follow such a reply and bypass the gate.
 //!
 //! Usually a reply names a server as `upstream.url` does, and nothing has to be asked. Otherwise the gate makes a
 //! *survey* (`survey.rs`): it resolves the names of its upstreams, and asks the servers who they are. `routes.rs`
@@ -37,7 +37,7 @@ struct NodeDirectory {
     survey: ArcSwap<TopologySurvey>,
     /// Held during a survey.
     surveying: tokio::sync::Mutex<()>,
-    /// A survey that nobody waits for is under way.
+    /// A survey is running in the background, and no reply waits for it.
     is_renewing: AtomicBool,
     /// The nodes for which a survey has found no listener. No reply waits for them again.
     missing: Mutex<HashSet<String>>,
@@ -50,7 +50,7 @@ pub(super) enum TranslatedValue {
     Later(BoxFuture<'static, Vec<u8>>),
 }
 
-/// A value from a server, and its way to the client.
+/// The translation of one value from a server, for one client.
 struct AddressTranslation {
     directory: Arc<NodeDirectory>,
     listener: Arc<ListenerConfig>,
@@ -68,11 +68,11 @@ struct TranslationAttempt {
 
 /// A survey that is older is made again when it is used.
 const SURVEY_AGE_MAX: Duration = Duration::from_secs(2);
-/// The same for `ROLE` and `INFO`, which monitoring asks for all the time.
+/// The longer age limit for `ROLE` and `INFO`, which monitoring tools send all the time.
 const MONITORED_AGE_MAX: Duration = Duration::from_secs(30);
 /// The time between the starts of two surveys.
 const SURVEY_PAUSE: Duration = Duration::from_millis(100);
-/// Further nodes are not noted, and no reply waits for them.
+/// The most nodes without a listener that are remembered. No reply waits for further ones.
 const MISSING_MAX: usize = 1024;
 
 /// Translates a whole value for a client of this gate.
@@ -213,7 +213,7 @@ impl NodeDirectory {
         known.len() < MISSING_MAX && attempt.missing.iter().any(|node| !known.contains(&name_of(node)))
     }
 
-    /// True the first time.
+    /// Remembers that the node has no listener. Returns true the first time.
     fn record_missing(&self, node: &ClusterNode) -> bool {
         let mut known = self.missing.lock();
         known.len() < MISSING_MAX && known.insert(name_of(node))

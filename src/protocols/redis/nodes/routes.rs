@@ -1,4 +1,8 @@
-//! Finds the listener of a node, and the address at which one client reaches that listener.
+//! Finds the listener that stands in front of a Redis node, and the address at which one client reaches that listener.
+//! The gate puts this address into replies that name the node, such as a cluster's `MOVED`.
+//!
+//! It first compares the node with the configured addresses. If none fits, it uses the *survey*: what the gate has
+//! learned from DNS and from the servers themselves (`survey.rs`).
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,4 +1,7 @@
-//! Finds out which node stands behind each listener, and which nodes announce the address of a gate.
+//! Surveys the Redis servers behind all listeners, so that the gate can match a node's address in a reply to a listener.
+//!
+//! A survey resolves each upstream's name, and asks each server for `CLUSTER NODES` or `ROLE`. It also probes the other
+//! addresses that the nodes announce, to learn which of them already belong to a gate.
 
 use std::collections::HashMap;
 use std::io;
@@ -27,18 +30,18 @@ use crate::wire::resp::addresses::{ClusterNode, GATE_PROBE, NodeLine, has_slot, 
 pub(super) struct NodeListener {
     pub(super) listener: Arc<ListenerConfig>,
     pub(super) settings: Arc<RedisSettings>,
-    /// The way to the primary, if the upstream is a service of Sentinel.
+    /// The route to the primary, if the upstream is a service of Sentinel.
     pub(super) followed: Option<Arc<upstream::UpstreamRoute>>,
 }
 
-/// What was found out. If a server or the name service doesn't answer, its earlier answer stays.
+/// The result of a survey. If a server or DNS doesn't answer, its earlier result stays.
 #[derive(Debug, Default)]
 pub(super) struct TopologySurvey {
     /// `None` before the first survey.
     pub(super) began: Option<Instant>,
     /// One for each listener.
     pub(super) findings: Vec<ServerTopology>,
-    /// Who has answered at the addresses that nodes announce, and when.
+    /// Whether a gate or a server has answered at each address that a node announces, and when.
     pub(super) responders: HashMap<(String, u16), (ResponderKind, Instant)>,
 }
 
@@ -252,8 +255,8 @@ pub(super) fn is_at(node: &ClusterNode, host: &str, port: u16) -> bool {
     node.ports.contains(&port) && node.hosts.iter().any(is_same)
 }
 
-/// Asks who is at an address. Nothing secret is sent, and the gate doesn't know the authority of another gate's
-/// certificate, so it isn't checked.
+/// Finds out whether a gate or a server listens at an address. The certificate isn't checked: nothing secret is sent,
+/// and the gate doesn't know the authority of another gate's certificate.
 async fn probe((host, port): &(String, u16), has_tls: bool) -> io::Result<ResponderKind> {
     let socket = dial((&**host, *port)).await?;
     let mut stream = match has_tls {

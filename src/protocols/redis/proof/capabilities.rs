@@ -1,5 +1,8 @@
-//! Finds out on the control connection whether the backend can be asked who a connection is. Some proxies close a
-//! connection for such a question, and that must not happen to a client's.
+//! Probes and caches what a Redis backend supports: whether it answers `CLIENT ID` and `INFO`, which modules it has, and
+//! whether the gate's user may kill sessions.
+//!
+//! The gate sends `CLIENT ID` and `INFO` on a client's connection, so that it can kill that session later. But some proxies
+//! close a connection after these commands. So the gate first tries them on its own control connection.
 
 use std::time::{Duration, Instant};
 
@@ -32,12 +35,12 @@ struct KillRight {
     asked_at: Instant,
 }
 
-/// Whether the clients' users may ask who their connections are.
+/// Whether the clients' users may run `CLIENT ID` and `INFO`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::protocols::redis) enum IdentityRights {
-    /// All of them so far.
+    /// Every user so far may run them.
     Full,
-    /// One of them may not.
+    /// At least one user may not run them.
     Lacking,
 }
 
@@ -47,7 +50,7 @@ pub(in crate::protocols::redis) enum ServerCapabilities {
     Replies {
         /// The `run_id` and the id of the control connection.
         control: Option<(String, i64)>,
-        /// See `modules.rs`.
+        /// The modules that may write after their client is gone. See `modules.rs`.
         modules: Vec<String>,
         /// The gate's own user can end sessions.
         may_kill: bool,
@@ -57,7 +60,7 @@ pub(in crate::protocols::redis) enum ServerCapabilities {
 }
 
 const VALID_FOR: Duration = Duration::from_secs(10);
-/// It is longer, because the question takes a round trip of its own, and a server counts each refusal in its `ACL LOG`.
+/// Longer than `VALID_FOR`, because this check takes its own round trip, and each refusal goes into the server's `ACL LOG`.
 const KILL_RIGHT_VALID_FOR: Duration = Duration::from_secs(300);
 
 impl ServerCapabilities {
@@ -94,8 +97,8 @@ impl CapabilityCache {
             .await
     }
 
-    /// The rights to expect, if a session may ask its questions before it calls [`CapabilityCache::get`]. A result that is
-    /// too old allows that only once, so a backend that has begun to close connections closes only one.
+    /// The rights to expect, if a session may send its queries before it calls [`CapabilityCache::get`]. An expired result allows
+    /// that only once, so a backend that has begun to close connections closes only one.
     pub(in crate::protocols::redis) fn expected_rights(&self) -> Option<IdentityRights> {
         let (rights, mut latest) = ((*self.rights.lock())?, self.latest.lock());
         let replies = matches!(*latest, Some((_, ServerCapabilities::Replies { .. })));
@@ -103,7 +106,7 @@ impl CapabilityCache {
         replies.then_some(rights)
     }
 
-    /// A session has got its answers.
+    /// Records the rights that a session's user has turned out to have.
     pub(in crate::protocols::redis) fn record_rights(&self, rights: IdentityRights) {
         let mut known = self.rights.lock();
         *known = Some(rights).max(*known);
@@ -132,7 +135,8 @@ impl CapabilityCache {
         }
     }
 
-    /// `info` is the server's answer to [`INFO`]. Proof ends no session without that, and none at Redis Enterprise.
+    /// Whether the gate's own user can kill sessions. `info` is the server's reply to [`INFO`]. The gate kills no session
+    /// without a `run_id` from that reply, and none at Redis Enterprise.
     async fn may_kill(&self, control: &ControlConnection, info: &RespValue) -> bool {
         let Some(run) = run_id(info).filter(|_| other_product(info).as_deref() != Some(ENTERPRISE)) else {
             return false;

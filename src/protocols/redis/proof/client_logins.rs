@@ -1,4 +1,5 @@
-//! The logins of clients that wait at a fence. If the gate's own user may not end an old session, one of them may.
+//! Lends the gate the Redis logins of clients that wait at a fence. Such a client may be waiting for an old session with
+//! a write in doubt. If the gate's own user may not kill that session, the client's user may be allowed to.
 //!
 //! The gate uses a login on a connection of its own, because the client's may be in a transaction, or lead to another
 //! server. A login is only sent to the upstream that has accepted it. For this, a client's password stays in memory
@@ -20,7 +21,7 @@ pub(in crate::protocols::redis) struct SharedClientLogin {
     login: OptionalUser,
 }
 
-/// They don't belong to a gate, because a client may wait under an earlier configuration.
+/// The logins on loan. The list is global, because a client may wait under an earlier configuration.
 static LOGINS: Mutex<Vec<Weak<SharedClientLogin>>> = Mutex::new(Vec::new());
 
 impl SharedClientLogin {

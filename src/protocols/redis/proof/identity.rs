@@ -1,4 +1,7 @@
-//! How a server knows one of the gate's connections, and how that is read from its answers.
+//! The identity of one of the gate's connections at a Redis server: the server's `run_id`, and the connection's client id.
+//!
+//! The gate records it durably before the connection's first fenced write. After a lost reply or a crash, a gate can then
+//! kill that connection, which proves that its writes have settled.
 
 use std::net::IpAddr;
 
@@ -25,8 +28,8 @@ pub(in crate::protocols::redis) struct RedisSessionId {
 }
 
 const VERSION: u32 = 1;
-/// The same record, for a session whose work may outlive it. Gates before 0.7.0 would take its end for proof, and they
-/// don't read this version.
+/// The version for a session whose work may outlive it. Gates before 0.7.0 would take the end of such a session for
+/// proof, so it gets a version that they can't read.
 const VERSION_UNCOVERED: u32 = 2;
 
 impl RedisSessionId {
@@ -73,13 +76,13 @@ impl RedisSessionId {
     }
 }
 
-/// The id in an answer to [`CLIENT_ID`] or to `HELLO`.
+/// The id in a reply to [`CLIENT_ID`] or to `HELLO`.
 pub(in crate::protocols::redis) fn client_id(reply: &RespValue) -> Option<i64> {
     let id = reply.get(b"id").unwrap_or(reply).integer();
     id.filter(|id| *id > 0)
 }
 
-/// The client's address in an answer to `CLIENT INFO` or to `CLIENT LIST ID`. Clients at a Unix socket have none.
+/// The client's address in a reply to `CLIENT INFO` or to `CLIENT LIST ID`. Clients at a Unix socket have none.
 pub(in crate::protocols::redis) fn client_address(reply: &RespValue) -> Option<&str> {
     let address = reply
         .as_str()?

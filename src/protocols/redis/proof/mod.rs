@@ -1,8 +1,9 @@
-//! Proof for Redis: ends old sessions at their server, and sees that they are gone.
+//! Kills orphaned sessions at their Redis server, and confirms that they are gone. A session is *orphaned* if a lost reply
+//! or a crash has left its writes in doubt. With this *proof*, a new lock holder need not wait for `settle_after`.
 //!
 //! A server runs one command at a time. So when it says that it has no client with an id, no command of that client
-//! runs, and none will. Only the run that gave the id is asked to end it. `modules.rs` finds the servers for which
-//! this doesn't hold.
+//! runs, and none will. Only the server process (`run_id`) that gave out the id is asked to kill it. `modules.rs` finds the
+//! servers at which a command can outlive its client.
 
 mod capabilities;
 mod client_logins;
@@ -32,7 +33,7 @@ use crate::decide::proof::{NoProofReason, OrphanedSession, ProbeFinding, StoreSe
 use crate::gate::upstream::{PollError, ProbeTarget, RecordedAddress, SessionProber, UpstreamRoute};
 use crate::wire::resp::RespValue;
 
-/// Ends the sessions of these cases, and gives a finding for each.
+/// Kills these orphaned sessions, and returns a finding for each.
 pub(super) async fn prove(
     listener: &ListenerConfig,
     route: Option<&Arc<UpstreamRoute>>,
@@ -85,9 +86,9 @@ pub(super) async fn prove(
     findings
 }
 
-/// A session to look for.
+/// An orphaned session that is to be killed.
 struct OrphanTarget {
-    /// Its place among the cases.
+    /// Its index in the list of orphans.
     index: usize,
     id: RedisSessionId,
     address: Option<RecordedAddress>,
@@ -143,7 +144,7 @@ pub(super) async fn try_rights(
     prove(listener, route, settings, &[orphan]).await.pop()
 }
 
-/// Whether the case is a session of Redis that was not recorded under this upstream's URL.
+/// Whether the orphan is a Redis session that was recorded under another URL than this upstream's.
 pub(super) fn is_of_other_url(upstream: &UpstreamConfig, orphan: &OrphanedSession) -> bool {
     *orphan.session.upstream != upstream.to_string() && session_of(orphan).is_some()
 }
@@ -230,7 +231,7 @@ impl From<NoReplyError> for KillSessionsError {
 }
 
 impl KillSessionsError {
-    /// For an answer that is not the expected one.
+    /// The error for an unexpected reply to the command `query`.
     fn of(query: &str, reply: &RespValue) -> KillSessionsError {
         if reply.has_code("BUSY") {
             return KillSessionsError::Busy;
@@ -273,7 +274,8 @@ async fn check_with_any_login(
     Err(KillSessionsError::Rights)
 }
 
-/// All questions go over one connection, so the run that has named itself is the one that ends the sessions.
+/// Kills the sessions with this login. All commands use one connection, so the server that has reported its `run_id` is
+/// the one that gets the kills.
 async fn check(
     server: &UpstreamConfig,
     login: &OptionalUser,
@@ -289,7 +291,7 @@ async fn check(
     let run_id = run_id(&info).ok_or_else(|| KillSessionsError::of("INFO", &info))?;
     on_run_id(&run_id);
     let mut parts = Vec::from_iter(other_product(&info));
-    // Each of its proxies counts its own clients, so a kill could hit another one.
+    // Each proxy of Redis Enterprise numbers its own clients, so a kill could hit the wrong client.
     if let Some(why) = cover.gap(&parts).filter(|_| parts == [ENTERPRISE]) {
         let finding = |session: &RedisSessionId| match session.run_id == run_id {
             true => ProbeFinding::Unprovable(NoProofReason::Uncovered(Arc::clone(&why))),
@@ -339,7 +341,7 @@ async fn check(
     Ok(weighed.collect())
 }
 
-/// Also says whether the first kill has found the session.
+/// Reads the replies to the two kills of one session. The flag says whether the first kill has found the session.
 async fn read_kills(conn: &mut RedisClientConnection) -> Result<(ProbeFinding, bool), KillSessionsError> {
     match (conn.read_reply().await?, conn.read_reply().await?) {
         (first, RespValue::Integer(0)) => Ok((ProbeFinding::Gone, first.integer() != Some(0))),
@@ -358,7 +360,7 @@ const CHECK_MAX: Duration = Duration::from_secs(8);
 const FORMER_CHECK_MAX: Duration = Duration::from_millis(500);
 /// Further users are not tried in one check.
 const LOGINS_MAX: usize = 8;
-/// So many sessions are ended before the answers are read.
+/// How many sessions are killed before the replies are read.
 const KILLS_MAX: usize = 256;
 
 const NO_RIGHTS: &str = "the gate may not end old sessions; give upstream a username and a password_file of a user with \

@@ -1,14 +1,15 @@
-//! Finds the parts of a server that can go on with a command after its client is gone.
+//! Finds the modules and products with which a Redis command can go on after its client is gone. At such a server,
+//! killing a session doesn't prove that its writes have settled.
 //!
-//! A module can give a command to a thread. A script or a change of a key can start that too, so the modules of the
-//! server count, and not the commands of the session.
+//! A module can hand a command to a thread. A script or a change of a key can trigger that too. So the gate looks at the
+//! modules of the server, and not at the commands of the session.
 
 use crate::clients::redis::replies::info_fields;
 use crate::config::ProofCoverage;
 use crate::protocols::redis::control::{ControlConnection, ControlError};
 use crate::wire::resp::RespValue;
 
-/// Its answer lists the modules, and every user may send it.
+/// Its reply lists the modules, and every user may send it.
 pub(super) const HELLO: &[&[u8]] = &[b"HELLO", b"2"];
 /// For servers before version 6.
 pub(super) const MODULE_LIST: &[&[u8]] = &[b"MODULE", b"LIST"];
@@ -19,7 +20,7 @@ pub(super) const ENTERPRISE: &str = "enterprise";
 /// only while its client is there.
 const WRITE_IN_PLACE: [&str; 5] = ["vectorset", "lua", "ReJSON", "bf", "timeseries"];
 
-/// All other modules, from an answer to [`HELLO`] or [`MODULE_LIST`]. `None` if the answer has no list.
+/// The modules that may write after their client is gone, from a reply to [`HELLO`] or [`MODULE_LIST`]. `None` without a list.
 pub(super) fn modules(reply: &RespValue) -> Option<Vec<String>> {
     let RespValue::List(all) = reply.get(b"modules").unwrap_or(reply) else {
         return None;
@@ -33,12 +34,12 @@ pub(super) fn modules(reply: &RespValue) -> Option<Vec<String>> {
     Some(names)
 }
 
-/// The same for the last answer that could have a list.
+/// Like [`modules`], but a reply without a list counts as one unknown module.
 pub(super) fn modules_or_unlisted(reply: &RespValue) -> Vec<String> {
     modules(reply).unwrap_or_else(|| vec![ProofCoverage::UNLISTED.into()])
 }
 
-/// Asks for these modules on the control connection.
+/// Asks on the control connection for the modules that may write after their client is gone.
 pub(in crate::protocols::redis) async fn query_modules(
     control: &ControlConnection,
 ) -> Result<Vec<String>, ControlError> {
@@ -46,7 +47,7 @@ pub(in crate::protocols::redis) async fn query_modules(
     modules_after(&hello, control).await
 }
 
-/// The same if the control connection has this answer to [`HELLO`].
+/// Like [`query_modules`], if the control connection has already got this reply to [`HELLO`].
 pub(super) async fn modules_after(
     hello: &RespValue,
     control: &ControlConnection,
@@ -63,7 +64,7 @@ pub(in crate::protocols::redis) fn other_product(info: &RespValue) -> Option<Str
         Some("redis" | "valkey" | "redict" | "gcc") => None,
         Some("rlec") => Some(ENTERPRISE.to_owned()),
         Some(product) => Some(product.to_owned()),
-        // Its proxies make the answer up, and name no version of their own.
+        // The proxies of Redis Enterprise make this reply up, and name no version of their own.
         None if name == "redis_build_id" && value.len() > 16 && value.bytes().all(|digit| digit == b'0') => {
             Some(ENTERPRISE.to_owned())
         }

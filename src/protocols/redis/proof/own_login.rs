@@ -1,4 +1,5 @@
-//! Tries the login and the rights of the gate's own user, with commands that change nothing.
+//! Tests whether the gate's own Redis user can log in, and has the ACL permissions that the gate needs to read the
+//! command table and to kill old sessions. It uses only commands that change nothing.
 
 use crate::config::UpstreamConfig;
 use crate::gate::upstream::{OwnLoginStatus, PollError};

@@ -1,5 +1,5 @@
-//! The keys of commands, by the entries of real servers. Each line of the files beside this one is what
-//! `redis-cli -2 --json COMMAND INFO NAME` prints between its outer brackets.
+//! Tests that the gate finds the keys of commands, with entries recorded from real Redis servers. Each line of the files
+//! beside this one is what `redis-cli -2 --json COMMAND INFO NAME` prints between its outer brackets.
 
 use crate::decide::rules::redis::{CommandSpec, CommandTable, KeyAccess, KeyLookup};
 use crate::wire::resp::RespValue;

@@ -1,9 +1,11 @@
-//! Redis 6 has subcommands, but its table doesn't list them. Without them, a rule for `CONFIG SET` would match nothing.
+//! Adds subcommands to the command table of Redis 6. That version has subcommands, but its reply to `COMMAND` doesn't list
+//! them. Without them, a rule for `CONFIG SET` would match nothing.
 
 use crate::decide::rules::redis::CommandSpec;
 use crate::wire::resp::RespValue;
 
-/// Only Redis 6 has `STRALGO`. Other products without such lists have subcommands of their own.
+/// Whether Redis 6 has sent this table. Only that version has `STRALGO`. Other products that list no subcommands have
+/// different ones.
 pub(super) fn has_sent(table: &RespValue) -> bool {
     let mut names = table
         .list()

@@ -1,4 +1,5 @@
-//! Compares a session's tokens before its statements.
+//! Admits the statements of a PostgreSQL or MySQL session: compares the session's tokens with the marks, and waits for older
+//! writes if a token is higher. The result is a flight, the permit to send statements to the server, or a refusal.
 
 use std::pin::pin;
 
@@ -43,7 +44,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         self.warn_of_unread_token();
         self.count_unnamed_work();
         // Under `missing: pass`, the fences admit a session again after a raise. But a transaction or statement
-        // that began before the raise must end (S15).
+        // that began before the raise must end (S15 in `contributing/design.md`).
         if let Some(watch) = self.watch.take_if(|watch| watch.is_overtaken())
             && !is_at_rest
         {
@@ -82,7 +83,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
             });
             match at_once {
                 Some(entered) => entered?,
-                // If the silence wins, the raise goes on without the transaction.
+                // If etcd is silent for too long, the transaction is refused, and the raise goes on without it.
                 None => tokio::select! {
                     biased;
                     entered = entering => entered?,

@@ -1,7 +1,8 @@
-//! What a session does while etcd or its server is away, or its gate stops.
+//! What a PostgreSQL or MySQL session does while etcd or its server is unreachable, or while its gate shuts down.
 //!
-//! Work that names no resource meets no fence, so it needs no lease. A pooled session with such work can therefore
-//! outlive its gate's tenure, and then goes on with the next keeper. Each fenced flight still asks its own keeper.
+//! A gate that shares its marks needs a lease in etcd to admit fenced writes. Each *term* of that lease has its own keeper,
+//! which owns the fences. Work that names no resource meets no fence, so it needs no lease. A pooled session with such work
+//! can therefore outlive a term, and then goes on with the next keeper. Each fenced flight still checks its own keeper.
 
 use std::future::pending;
 use std::sync::{Arc, OnceLock};
@@ -55,7 +56,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.keeper.is_owner()
     }
 
-    /// Changes to the keeper of the present tenure. The session must not be under any fence.
+    /// Changes to the keeper of the present term. The session must not be under any fence.
     ///
     /// # Errors
     /// The other gates keep this one from serving.
@@ -71,13 +72,14 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         if latest.is_owner() && self.keepers.earlier < TERMS_MAX {
             self.keepers = self.keepers.followed_by(latest);
             self.keeper = &self.keepers.first;
-            // Each keeper counts its own cases.
+            // Each keeper counts its own orphaned sessions.
             self.proof_state.seen = 0;
         }
         Ok(())
     }
 
-    /// Ends when a transaction should not wait for the marks any longer. Other work waits for its pooled connection.
+    /// Ends when etcd is silent, if each transaction has its own tokens. Such a transaction should not wait for the marks
+    /// any longer, because other work waits for its pooled connection.
     pub(super) fn etcd_silence(&self) -> impl Future<Output = Refusal> + use<D> {
         let serving = self.is_per_transaction().then(|| Arc::clone(&self.serving));
         async move {
@@ -94,7 +96,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         }
     }
 
-    /// Whether a stop is about to end the session.
+    /// Whether a shutdown is about to end the session.
     pub(in crate::protocols::sql) fn is_stopping(&self) -> bool {
         self.gate().phase.is_closed() || self.tracked.must_close_when_idle()
     }

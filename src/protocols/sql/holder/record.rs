@@ -1,4 +1,7 @@
-//! The record of a session, which is durable before its first fenced message leaves, and its lost answers.
+//! Records a PostgreSQL or MySQL session durably in the ledger before its first fenced message is sent.
+//!
+//! After a lost response or a crash, the session's writes are in doubt. With the record, a gate can kill the session at the
+//! server, so that new holders need not wait for `settle_after`. This file also reports such writes to the fences.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +18,7 @@ use crate::protocols::sql::DatabaseDialect;
 use crate::protocols::sql::connections::SqlSessionEnd;
 
 /// A session's record, if it has one, and the listener for which it was made. Drop it after the connection is
-/// closed. Unless [`SqlSessionRecord::ended`] was called, the session is a case from then on.
+/// closed. Unless [`SqlSessionRecord::ended`] was called, the session counts as orphaned from then on.
 #[derive(Debug, Default)]
 pub(in crate::protocols::sql) struct SqlSessionRecord {
     made: Option<Box<(RecordedSession, Arc<ListenerConfig>)>>,
@@ -44,7 +47,7 @@ impl SqlSessionRecord {
 }
 
 impl<D: DatabaseDialect> SqlHolder<'_, D> {
-    /// Makes sure that the session may carry this flight.
+    /// Records the session, if this flight needs a record and the session has no valid one.
     #[inline]
     pub(in crate::protocols::sql) async fn record(
         &mut self,
@@ -78,7 +81,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     }
 
     async fn record_anew(&mut self, record: &mut SqlSessionRecord) -> Result<(), SqlSessionEnd> {
-        // Only a login asks who the session is, and this one had no rule or no proof then.
+        // Only a login queries the session's identity, and this login had no rule or no proof at that time.
         if self.has_followed_reload && self.proof_state.own.is_none() {
             return Err(SqlSessionEnd::new(Reason::Draining, OUTDATED));
         }
@@ -98,7 +101,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
             FirstRecord::NotBegun | FirstRecord::Taken => None,
         };
         let recording = self.keeper.record(session, listener.upstream.settle_after, begun);
-        // A record that is given up is erased. With one active gate, it doesn't need etcd's answer.
+        // A record that is given up is erased. With one active gate, it doesn't need etcd's response.
         let recorded = tokio::select! {
             biased;
             recorded = timeout(RECORD_MAX, recording) => recorded,
@@ -114,7 +117,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         Ok(())
     }
 
-    /// The flight ends without an answer, so it is in doubt from now on. Its connection has to be reset before.
+    /// The flight ends without a response, so it is in doubt from now on. Its connection has to be reset before.
     pub(in crate::protocols::sql) fn lose(
         &self,
         flight: Flight<'_>,
@@ -128,7 +131,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         );
     }
 
-    /// The flight has its answers, but its work may go on elsewhere. Only time settles it.
+    /// The flight has its responses, but its work may go on elsewhere. Only time settles it.
     pub(in crate::protocols::sql) fn leave_running(
         &self,
         flight: Flight<'_>,

@@ -1,4 +1,7 @@
-//! How a session moves to the gate that a reload has brought.
+//! Moves an open PostgreSQL or MySQL session to the configuration that a reload has brought.
+//!
+//! The session's login is judged again by the new rules. While the server still runs a statement that only the old rules
+//! have admitted, the session stays registered with the old gate, so that the reload waits for that statement.
 
 use std::sync::Arc;
 
@@ -81,7 +84,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.judge();
     }
 
-    /// Notes the session's new flight, or that it has none. The session is loose if no fence binds the flight.
+    /// Records the session's new flight, or that it has none. A session whose flight has no fence is *loose*.
     #[inline]
     pub(in crate::protocols::sql) fn record_flight(&mut self, flight: Option<&Flight<'_>>) {
         self.open

@@ -1,4 +1,5 @@
-//! What a login learns about its protection: see `wire/report.rs`.
+//! Builds the reports that `fencegate hold` and `fencegate verify` ask for through a setting in a PostgreSQL or MySQL login.
+//! A report says whether such a session would be fenced. `wire/report.rs` says how each protocol carries it.
 
 use super::SqlHolder;
 use crate::decide::rules::TokenScope;
@@ -9,7 +10,7 @@ use crate::report::GateReport;
 use crate::wire::report::{FENCING_PARAMETER, FencingStatus, WRITE};
 
 impl<D: DatabaseDialect> SqlHolder<'_, D> {
-    /// Whether the login's setting of this name has this question.
+    /// Whether the login's setting `name` has the value `query`.
     pub(crate) fn has_report_query(&self, name: &str, query: &str) -> bool {
         self.report_query(name) == Some(query.as_bytes())
     }

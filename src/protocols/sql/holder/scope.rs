@@ -1,4 +1,5 @@
-//! What a holder does differently if its tokens belong to its transactions.
+//! The methods of a session's [`SqlHolder`] that depend on the scope of its tokens. With `scope: session`, a token counts for
+//! the whole connection. With `scope: transaction`, each transaction presents its own, so connections can come from a pool.
 
 use std::sync::Arc;
 
@@ -87,7 +88,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.watch = None;
     }
 
-    /// Whether the session's rule refuses what it objects to.
+    /// Whether the session's rule enforces, and doesn't only observe.
     pub(in crate::protocols::sql) fn is_enforced(&self) -> bool {
         self.claims.is_enforced()
     }

@@ -1,4 +1,5 @@
-//! Counts a session's statements for `fencegate traffic`.
+//! Counts the statements of a PostgreSQL or MySQL session for `fencegate traffic`, the command that shows which kinds of
+//! request a listener gets. Statements are grouped by the session's database and user.
 
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.rule().is_none() || self.is_per_transaction() || self.claims.verdict() != Verdict::Pass
     }
 
-    /// A user's name can hold a token, so it loses its ids.
+    /// The group under which the session is counted. Ids in the user's name are masked, because they can be tokens.
     pub(super) fn subject(&self) -> RequestSubject<ShapedText<'_>> {
         if self.login.user.is_empty() {
             return RequestSubject::Other;

@@ -1,4 +1,5 @@
-//! Warns of a session that has a token, and whose statements pass without a fence.
+//! Warns operators about a PostgreSQL or MySQL session that presents a token which no rule reads. Its client expects to be
+//! fenced, but its statements pass without a fence.
 
 use super::SqlHolder;
 use crate::protocols::sql::DatabaseDialect;
@@ -9,7 +10,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.has_unread_token |= self.rule().is_none() && self.gate().settings.rules.is_name_of_token(name);
     }
 
-    /// The session has new claims.
+    /// Checks whether the session has a token that no rule reads. Call it when the session has new claims.
     pub(super) fn check_for_unread_token(&mut self) {
         let rules = &self.gate().settings.rules;
         self.has_unread_token =

@@ -1,8 +1,9 @@
 //! Stops the statement of an older holder with `KILL QUERY`. It never uses `KILL CONNECTION`: that closes the
 //! connection before the statement has ended, so the gate would not learn when it has.
 //!
-//! Another server may have given the same number to a stranger. So a `KILL` goes to the session's address, and only
-//! to the session's run of the server if that is known.
+//! The gate sends it as its own user (`upstream.username`), or else on the idle connection of the new holder that waits.
+//! Another server may have given the same session id to an unrelated client. So a `KILL` goes to the session's address, and
+//! only to the same run of the server (since its last start), if that is known.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -66,7 +67,7 @@ struct KillTarget {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum KillState {
     Clear,
-    /// The new holder has left before the answer came.
+    /// The new holder has left before the response came.
     Unanswered,
 }
 
@@ -143,7 +144,7 @@ impl Drop for KillableSession {
     }
 }
 
-/// While a new holder waits, its idle connection to the server `at` stops the statements of older ones.
+/// While a new holder waits, this uses its idle connection to the server `at` to stop the statements of older holders.
 pub async fn kill_overtaken(
     at: &ServerRun,
     server: &mut UpstreamConn,

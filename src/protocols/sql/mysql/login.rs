@@ -1,8 +1,8 @@
-//! From a new connection to an admitted session: the greeting, TLS, the server's password check, and then the
-//! comparison of the token.
+//! The login of a MySQL session: the greeting, TLS, the server's password check, and then the comparison of the token.
 //!
-//! Even a stale client is logged in first. The server counts logins that are broken off, and would block the
-//! gate's host after `max_connect_errors` of them. For the same reason, a question doesn't reach the server.
+//! Even a client with a stale token is logged in first. The server counts aborted logins, and would block the gate's host
+//! after `max_connect_errors` of them. For the same reason, a client that only asks for a report on its fencing (as
+//! `fencegate hold` does) doesn't reach the server.
 
 use super::Mysql;
 use super::kill::{KillableSession, ServerRun};
@@ -58,7 +58,7 @@ pub async fn log_in(
 }
 
 /// Greets the client. If the listener has TLS, it also reads the client's request for that. A client that has spoken first
-/// only has a question, and gets no connection to the server.
+/// only asks for a report, and gets no connection to the server.
 async fn greet(
     holder: &SqlHolder<'_, Mysql>,
     packets: &mut PacketSequence,
@@ -172,7 +172,7 @@ pub async fn authenticate(
     if optional_database.is_some() {
         login.database.clear();
     }
-    // Another gate behind this one would answer too.
+    // The attribute is removed, because another gate behind this one would send a report too.
     login
         .attributes
         .retain(|(name, _)| name != QUESTION_ATTRIBUTE.as_bytes());
@@ -183,7 +183,7 @@ pub async fn authenticate(
         .send_server(server, &login.to_payload(server.stream().secured().is_some()))
         .await?;
     if let Some(report) = holder.requested_report(QUESTION_ATTRIBUTE) {
-        // The answer comes first, because `connection_control` lets each failed login wait longer than the last.
+        // The report is sent first, because `connection_control` delays each failed login longer than the last.
         let _has_left = client.send(&long_error(packets.to_client, &report.text())).await;
         let _is_answered = holder.in_time(end_password_check(packets, server)).await;
         return Err(SqlSessionEnd::Over);
@@ -255,8 +255,8 @@ async fn use_if_it_exists(
         .and(Err(SqlSessionEnd::Over))
 }
 
-/// Answers with an empty password for a client that has only asked a question, and has not spoken first. `hold` before
-/// 0.11 does that.
+/// Ends the password check with an empty password, for a client that only asks for a report but has not spoken first.
+/// `hold` before 0.11 does that.
 async fn end_password_check(
     packets: &mut PacketSequence,
     server: &mut UpstreamConn,
@@ -276,7 +276,7 @@ async fn relay_password_check(
 ) -> Result<Vec<u8>, SqlSessionEnd> {
     let (mut nonce, mut may_respond, mut wants_password) = (nonce.to_vec(), false, false);
     loop {
-        // Not every packet of the server needs an answer. Neither branch loses a byte if the other one wins.
+        // Not every packet of the server needs a response. Neither branch loses a byte if the other one wins.
         tokio::select! {
             biased;
             payload = packets.read_server(server) => {
@@ -331,7 +331,7 @@ async fn admit(
     if greeting.is_some() {
         proof::identify(holder, &mut conn, None).await?;
     }
-    // The run is only known now.
+    // The server's run is known only after `identify`.
     let at = &ServerRun::of(holder, conn.server);
     let conn = &mut BorrowedMysqlConn { at, ..conn };
     match holder.is_per_transaction() {

@@ -1,5 +1,5 @@
-//! The gate for MySQL and MariaDB: the login, commands that change the user or the database or set a token, and
-//! `KILL`. `database/` does the rest.
+//! The gate for MySQL and MariaDB. This folder has the parts that are specific to them: the login, the commands that change
+//! the user or the database or set a token, and `KILL`. The parent module `sql` relays and fences the session.
 
 mod kill;
 mod login;

@@ -1,4 +1,5 @@
-//! Runs the gate's questions on a connection of its own user.
+//! Runs the gate's own queries about MySQL sessions on a connection of `upstream.username`. The gate uses them to identify
+//! the server, and to kill old sessions.
 
 use mysql_async::prelude::Queryable;
 

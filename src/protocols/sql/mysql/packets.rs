@@ -1,5 +1,5 @@
-//! Whole packets during a login. The two sides count them apart, because only one of them may have asked for
-//! TLS.
+//! Reads and writes whole MySQL packets during a login. Each packet has a sequence number. The client's side and the
+//! server's side are counted separately, because a request for TLS adds a packet, and only one side may have sent one.
 
 use crate::gate::upstream::UpstreamConn;
 use crate::protocols::sql::{SqlClientConn, SqlSessionEnd, read_server, send_server};
@@ -22,7 +22,7 @@ impl PacketSequence {
         }
     }
 
-    /// Sends a command whose answer is one packet, and returns that answer.
+    /// Sends a command whose response is one packet, and returns that packet.
     pub async fn round_trip(server: &mut UpstreamConn, command: &[u8]) -> Result<Vec<u8>, SqlSessionEnd> {
         let mut packets = PacketSequence::default();
         packets.send_server(server, command).await?;

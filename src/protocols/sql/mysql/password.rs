@@ -1,6 +1,7 @@
-//! `caching_sha2_password` needs the password itself whenever the server has not cached it. Inside TLS it comes in
-//! clear text. Outside, the client asks for the server's key, and encrypts it with RSA. The two sides of the gate
-//! may differ in that, so the gate converts. It keeps no password.
+//! Converts a MySQL client's password between clear text and RSA during a login, if only one side of the gate has TLS.
+//!
+//! `caching_sha2_password` needs the password itself whenever the server has not cached it. Inside TLS, the client sends it
+//! in clear text. Without TLS, the client asks for the server's RSA key, and encrypts it. The gate keeps no password.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -20,12 +21,12 @@ use crate::gate::upstream::UpstreamConn;
 use crate::protocols::sql::{SqlClientConn, SqlSessionEnd};
 use crate::wire::mysql::{ASKS_FOR_KEY, ERR, MORE_DATA};
 
-/// It stays for the life of the process, because some drivers keep a key for their next login.
+/// The gate's RSA key. It stays for the life of the process, because some drivers keep a key for their next login.
 static OWN_KEY: OnceLock<Option<PrivateKey>> = OnceLock::new();
-/// Any client can make the gate compute, so that gets only one core.
+/// Limits the RSA work to one core, because any client can cause it.
 static COMPUTING: Semaphore = Semaphore::const_new(1);
 
-/// Turns the client's answer to a request for the password into the answer that the server expects.
+/// Turns the client's response to a request for the password into the response that the server expects.
 pub async fn convert(
     packets: &mut PacketSequence,
     (client, server): (&mut SqlClientConn, &mut UpstreamConn),
@@ -46,7 +47,7 @@ pub async fn convert(
             Ok(decrypt(packets.read_client(client).await?, nonce).await)
         }
         (true, _, true) => Ok(decrypt(response, nonce).await),
-        // Through `fencegate hold`, a client without TLS arrives inside TLS. So not every answer is clear text.
+        // Through `fencegate hold`, a client without TLS arrives inside TLS. So not every response is clear text.
         (false, false, false) if may_have_tls => {
             encrypt_for_server(packets, (client, server), &mixed(&response, nonce)).await
         }
@@ -78,7 +79,7 @@ async fn decrypt(encrypted: Vec<u8>, nonce: &[u8]) -> Vec<u8> {
     secret.map_or(NO_PASSWORD.to_vec(), |secret| mixed(&secret, nonce))
 }
 
-/// Other sessions of this core must not wait for the work.
+/// Runs RSA work on a blocking thread, so that the other sessions of this core don't wait for it.
 async fn compute<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 'static) -> Option<T> {
     let permit = COMPUTING.acquire().await.ok()?;
     spawn_blocking(move || (work(), permit).0).await.ok()?

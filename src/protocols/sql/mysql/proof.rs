@@ -1,8 +1,9 @@
-//! Finds a session at a server of MySQL or MariaDB again, ends it, and sees that it is gone.
+//! Kills an orphaned session at a MySQL or MariaDB server, and confirms that it is gone. A session is *orphaned* if a lost
+//! response or a crash has left its writes in doubt. With this *proof*, a new holder need not wait for `settle_after`.
 //!
-//! A session is a number, which the server doesn't use again until it is restarted. A `KILL` that succeeds proves
-//! nothing, and neither does the process list: it hides sessions from a user without `PROCESS`. But `KILL` searches all
-//! sessions before it checks a right. So the proof is its error that there is no such session.
+//! A session is identified by a number, which the server doesn't use again until it is restarted. A `KILL` that succeeds
+//! proves nothing, and neither does the process list: it hides sessions from a user without `PROCESS`. But `KILL` searches
+//! all sessions before it checks a right. So the proof is its error that there is no such session.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -99,8 +100,8 @@ impl SessionQueries for Mysql {
     }
 }
 
-/// `query` lists the rights of which one is enough. Gives the first, if the user has none of them. `SHOW GRANTS`
-/// includes the rights of the active roles.
+/// The query `query` lists rights of which one is enough. Returns the first, if the user has none of them.
+/// `SHOW GRANTS` includes the rights of the active roles.
 async fn missing_right(conn: &mut impl SqlConnection, query: &str) -> Result<Option<String>, SqlQueryError> {
     let sufficient = conn.query(query).await?.concat();
     let grants = conn.query("SHOW GRANTS").await?;
@@ -116,7 +117,7 @@ async fn missing_right(conn: &mut impl SqlConnection, query: &str) -> Result<Opt
     Ok(usual.map(str::to_owned))
 }
 
-/// A user who sees a session, and may not end it, waits for its end.
+/// The finding for a session that this user may not kill. If the user can see it, new holders wait for its end.
 async fn without_right(conn: &mut impl SqlConnection, id: u64) -> Result<ProbeFinding, SqlQueryError> {
     let sql =
         format!("SELECT CAST(ID AS BINARY) FROM information_schema.PROCESSLIST WHERE ID = {id} LIMIT 1");
@@ -134,7 +135,7 @@ async fn without_right(conn: &mut impl SqlConnection, id: u64) -> Result<ProbeFi
     }
 }
 
-/// The answer to [`IDENTITY`]. The times are seconds.
+/// The response to [`IDENTITY`]. The times are seconds.
 struct IdentityRow<'a> {
     id: u64,
     now: u64,
@@ -160,7 +161,7 @@ impl IdentityRow<'_> {
     }
 }
 
-/// The connection of a client, between two of its commands.
+/// A client's connection to the server, which the gate borrows for its own queries between two of the client's commands.
 pub(super) struct BorrowedMysqlConn<'a> {
     pub server: &'a mut UpstreamConn,
     pub at: &'a ServerRun,
@@ -232,7 +233,7 @@ impl SqlConnection for BorrowedMysqlConn<'_> {
     }
 }
 
-/// Keeps the client's answers out of the server's inbox, until it is dropped.
+/// Keeps the client's responses out of the server's inbox, until it is dropped.
 pub(super) struct InboxStash<'a> {
     pub server: &'a mut UpstreamConn,
     responses: Vec<u8>,

@@ -1,4 +1,5 @@
-//! Asks a server of MySQL or MariaDB whether it takes writes, with the gate's own user.
+//! Asks a MySQL or MariaDB server whether it accepts writes, as the gate's own user. If `upstream.url` names several servers,
+//! the gate polls them in this way to find the primary.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, IoError, Opts};
@@ -89,7 +90,8 @@ impl From<Error> for PollError {
     }
 }
 
-/// A replica whose source has died doesn't replicate any more, so only these variables count.
+/// The variables that show a read-only server. The replication status is not used, because a replica whose source has died
+/// no longer replicates.
 const READ_ONLY_VARIABLES: [(&str, &str); 5] = [
     ("super_read_only", "super_read_only is on"),
     ("read_only", "read_only is on"),

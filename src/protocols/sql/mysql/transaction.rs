@@ -1,4 +1,5 @@
-//! MySQL's part of `scope: transaction`.
+//! MySQL's part of `scope: transaction`, where each transaction presents its own token in user variables
+//! (`SET @fencing_token = 34`). The relay that both databases share is in `sql/transaction/`.
 //!
 //! The server's status shows a transaction only after its first table. So the gate begins one for a client that
 //! presents a token with autocommit off, and leaves an empty one in place of a refused one. Some drivers would

@@ -1,4 +1,5 @@
-//! The keys of `upstream` that the released struct has no field for.
+//! Configuration keys of a MySQL `upstream` that were added after [`MysqlServerKeys`] became public API. That struct can't
+//! get new fields, so this section wraps it.
 
 use super::MysqlServerKeys;
 use crate::config::{ConfigReader, List, Optional, Text};

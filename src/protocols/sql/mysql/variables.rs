@@ -1,7 +1,8 @@
-//! The gate's variables as the server has them.
+//! Tracks the values that the gate's user variables, such as `@fencing_token`, may still have at the MySQL server.
 //!
-//! A user variable outlasts its transaction, and the guard would take it for a fence. So the gate clears what is left
-//! before the next work. Usually the next transaction has set the same variables by then, and that costs nothing.
+//! With `scope: transaction`, each transaction sets them. But a user variable outlasts its transaction, and the guard (the
+//! check inside the database) would take a leftover value for a fence. So the gate clears leftovers before the next work.
+//! Usually the next transaction has overwritten them by then, and no extra statement is needed.
 
 use smallvec::SmallVec;
 

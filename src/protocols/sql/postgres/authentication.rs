@@ -1,5 +1,7 @@
-//! Relays the server's password check. Only the client's answers to it pass: a statement that the client
-//! sends early stays in the inbox until the session is admitted.
+//! Relays PostgreSQL's authentication exchange between the client and the server. Only the client's responses to it pass: a
+//! statement that the client sends early stays in the inbox until the session is admitted.
+//!
+//! SCRAM's channel binding can't work if the gate and the server have different certificates. The gate then hides that offer.
 
 use memchr::memmem;
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
@@ -39,7 +41,7 @@ impl<'a> AuthenticationRelay<'a> {
         let mut lacks_password = self.gate.settings.options.upstream.require_password;
         let mut parameters = PostgresParameters::default();
         loop {
-            // GSSAPI needs no answer to its last request, so the gate listens to both sides. A message stays in
+            // GSSAPI needs no response to its last request, so the gate listens to both sides. A message stays in
             // its inbox if the other branch wins.
             let (kind, body) = tokio::select! {
                 next = from_server(self.server) => next?,
@@ -163,7 +165,7 @@ pub(super) async fn from_server(server: &mut UpstreamConn) -> Result<(u8, Vec<u8
     Ok((kind, body))
 }
 
-/// The body of the client's answer to a request of the server.
+/// The body of the client's response to a request of the server.
 async fn from_client(client: &mut SqlClientConn) -> Result<Vec<u8>, SqlSessionEnd> {
     let len = match header(client.read(HEADER).await?)? {
         Some((b'p', len @ ..=RESPONSE_MAX)) => len,

@@ -1,5 +1,6 @@
-//! Requests to cancel a statement. Each one needs a connection of its own to the server that has the session.
-//! It doesn't count towards `max_connections`, because it must not wait for the session that it stops.
+//! Sends PostgreSQL's CancelRequest, for the gate itself or on behalf of a client. Each request needs its own connection to
+//! the server that has the session. It doesn't count towards `max_connections`, because it must not wait for the session
+//! that it stops.
 //!
 //! The server closes that connection when it has acted. Like libpq, the gate never closes it first, because
 //! pgbouncer 1.18 then exits. So a request that was sent stays open, also if its caller gives up. A request that
@@ -22,7 +23,7 @@ use crate::net::NetStream;
 use crate::observe::paced;
 use crate::wire::postgres::FirstPacket;
 
-/// The way to each open session, by the packet that cancels its statement. A name may lead to several servers,
+/// The route to each open session, by the packet that cancels its statement. A name may lead to several servers,
 /// and a reload may change `upstream.url`.
 static ROUTES: LazyLock<Mutex<HashMap<CancelPacket, CancelRoute>>> = LazyLock::new(Mutex::default);
 /// Limits the open requests whose keys belong to no session of this instance.

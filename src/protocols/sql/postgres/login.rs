@@ -1,5 +1,5 @@
-//! From a new connection to an admitted session: TLS, the startup packet, the server's password check, and
-//! then the comparison of the token. So a client with a wrong password raises no mark.
+//! The login of a PostgreSQL session: TLS, the startup packet, the server's password check, and then the admission of the
+//! token. In this order, a client with a wrong password can't raise a mark.
 
 use super::Postgres;
 use super::authentication::AuthenticationRelay;
@@ -190,7 +190,7 @@ async fn open(
     Ok((session, server, conversation))
 }
 
-/// The report comes as an error, but doesn't count as a refusal.
+/// Sends the report that the client has asked for. It has the form of an error, but doesn't count as a refusal.
 async fn answer_report_query(client: &mut SqlClientConn, report: &str) -> SqlSessionEnd {
     let _client_has_left = client.send(&fatal(Reason::NotAllowed, report)).await;
     SqlSessionEnd::Over
@@ -219,7 +219,7 @@ fn pid(key: Option<&[u8]>, startup: &StartupMessage) -> Result<u64, &'static str
     match key.and_then(<[u8]>::first_chunk).copied().map(u32::from_be_bytes) {
         _ if startup.is_for_replication() => Err("it is a connection for replication"),
         Some(pid @ ..=PID_MAX) => Ok(pid.into()),
-        // The question would wait for one of the pooler's connections, and older holders may have them all.
+        // A query would wait for one of the pooler's connections, and older holders may have them all.
         Some(_) | None => Err(proof::POOLER),
     }
 }

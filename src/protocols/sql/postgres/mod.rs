@@ -1,5 +1,5 @@
-//! The gate for PostgreSQL: the login, statements that set a token or a resource, and requests to cancel.
-//! `database/` does the rest.
+//! The gate for PostgreSQL. This folder has the parts that are specific to it: the login, the statements that set a token or
+//! a resource, and cancel requests. The parent module `sql` relays and fences the session.
 
 mod authentication;
 mod cancel;

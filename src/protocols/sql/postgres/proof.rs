@@ -1,6 +1,7 @@
-//! Finds a session at a PostgreSQL server again, ends it, and sees that it is gone.
+//! Kills an orphaned session at a PostgreSQL server, and confirms that it is gone. A session is *orphaned* if a lost response
+//! or a crash has left its writes in doubt. With this *proof*, a new holder need not wait for `settle_after`.
 //!
-//! A session is a process id and that process's start. Every user sees the ids of all sessions, so one that is
+//! A session is identified by a process id and its start time. Every user sees the ids of all sessions, so one that is
 //! missing is gone. Its transaction has ended before that, because a process leaves the list only when it exits.
 //! All names are qualified, because a client's connection has the client's `search_path`.
 
@@ -92,7 +93,7 @@ impl SessionQueries for Postgres {
     }
 }
 
-/// The answer says only that the signal was sent.
+/// Terminates the session. It still counts as alive, because the response says only that the signal was sent.
 async fn terminate(
     conn: &mut impl SqlConnection,
     session: &SqlSessionId,
@@ -122,8 +123,8 @@ fn exact(time: &str) -> String {
     format!("pg_catalog.encode(pg_catalog.timestamptz_send({time}), 'hex')")
 }
 
-/// The connection of a client, while the server has nothing to do for it. The conversation doesn't learn of the
-/// gate's statements, because they leave the session as it was.
+/// A client's connection to the server, which the gate borrows for its own queries while the server is idle. The
+/// conversation doesn't learn of these queries, because they leave the session as it was.
 pub(super) struct BorrowedPostgresConn<'a> {
     server: &'a mut UpstreamConn,
     /// So many bytes at the front of the server's inbox are for the client.
@@ -132,7 +133,7 @@ pub(super) struct BorrowedPostgresConn<'a> {
     position: Option<SessionPosition<'a>>,
 }
 
-/// Where the session is, and so how a statement of the gate leaves no trace.
+/// The session's position relative to its transaction. It decides how a query of the gate can run and leave no trace.
 #[derive(Clone, Copy)]
 enum SessionPosition<'a> {
     /// The client has sent no statement yet. The login has named this process id.
@@ -284,7 +285,7 @@ fn batch(statements: &[impl AsRef<str>]) -> Vec<u8> {
     batch
 }
 
-/// Reads the answers to the gate's statements. When it is dropped, the relay gets what is for the client.
+/// Reads the responses to the gate's statements. When it is dropped, the relay gets what is for the client.
 struct OwnResponseReader<'a> {
     server: &'a mut UpstreamConn,
     kept: Vec<u8>,

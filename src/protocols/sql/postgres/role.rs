@@ -1,4 +1,5 @@
-//! The connections of the gate's own user to a PostgreSQL server, and the question whether it takes writes.
+//! Opens the connections of the gate's own user to a PostgreSQL server, and asks whether that server accepts writes. If
+//! `upstream.url` names several servers, the gate polls them in this way to find the primary.
 
 use tokio_postgres::config::ChannelBinding;
 use tokio_postgres::error::DbError;
@@ -110,7 +111,7 @@ impl PolledServer for PostgresRolePoller {
 
 impl OwnPostgresConn {
     async fn rows(&mut self, query: &str) -> Result<impl Iterator<Item = SimpleQueryRow> + use<>, Error> {
-        // If the caller gives up, the answer may never come.
+        // If the caller gives up, the response may never come.
         self.connection.ends_gracefully = false;
         let messages = self.connection.client.simple_query(query).await;
         self.connection.ends_gracefully = true;

@@ -1,5 +1,6 @@
-//! Statements that set a token, its lock or a resource in an open session. Each of them takes effect, or ends the session
-//! with an error. The server gets those that take effect too, and answers them.
+//! Handles PostgreSQL statements such as `SET fencegate.token = '34'` under `scope: session`. They change the token, its lock
+//! or the resource of an open session. Each of them takes effect, or ends the session with an error. The server also gets
+//! those that take effect, and answers them.
 //!
 //! The gate reads a `SET` before the server does. It doesn't take the value back if the query then fails.
 

@@ -1,4 +1,5 @@
-//! PostgreSQL's part of `scope: transaction`.
+//! PostgreSQL's part of `scope: transaction`, where each transaction presents its own token (`SET LOCAL fencegate.token`).
+//! The relay that both databases share is in `sql/transaction/`.
 //!
 //! A refused transaction is replaced by one that has failed at the server, so the server itself runs nothing more
 //! until the client ends it. The gate gives the errors, and then skips messages up to a Sync as the server would.
@@ -47,7 +48,7 @@ impl Postgres {
 /// See [`TransactionDialect::Task`].
 #[derive(Debug)]
 pub(crate) enum PostgresTask {
-    /// Answers a Sync that ends nothing. The server's answer would belong to no batch.
+    /// Answers a Sync that ends nothing. The server's response would belong to no batch.
     Ready,
     /// Answers the message of this type and length with an error. With `ends`, the transaction is over after that.
     Fail {
@@ -245,7 +246,7 @@ impl TransactionDialect for Postgres {
     }
 }
 
-/// Reads the answers to all that the server has got, and ends a batch that the client has left open. With
+/// Reads the responses to all that the server has got, and ends a batch that the client has left open. With
 /// `cancelled`, such a batch fails, because its Sync could commit.
 async fn finish_batch(
     server: &mut PostgresSideChannel<'_>,

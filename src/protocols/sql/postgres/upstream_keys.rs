@@ -1,4 +1,5 @@
-//! The keys of `upstream` that the released struct has no field for.
+//! Configuration keys of a PostgreSQL `upstream` that were added after [`PostgresServerKeys`] became public API. That struct
+//! can't get new fields, so this section wraps it.
 
 use super::{PostgresServer, PostgresServerKeys};
 use crate::config::{ConfigReader, Flag, List, Optional, Text};

@@ -1,8 +1,8 @@
-//! Decides whether a session's requests may go to the server ahead of their answers.
+//! Decides whether a database session may pipeline: send requests to the server before the earlier ones are answered.
 //!
-//! After a lost connection, the server goes on with all the requests that it has got, and `settle_after` covers only one
-//! (A4). So requests go ahead only if a login can end the session before the next holder writes. That is the gate's own
-//! user, or else the next holder's login, if all holders have the same account.
+//! After a lost connection, the server goes on with all requests that it has got, and `settle_after` covers only one (A4 in
+//! `docs/guarantees.md`). So a session may pipeline only if some login could kill it before the next holder writes. That is
+//! the gate's own user, or else the next holder's login, if all holders have the same account.
 
 use std::marker::PhantomData;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,7 @@ struct SiblingListeners<D> {
 }
 
 impl<D: DatabaseDialect> SqlHolder<'_, D> {
-    /// The first session of a core for which this is false says so in the log.
+    /// Whether the session may pipeline. The first session of a core for which this is false says so in the log.
     pub(in crate::protocols::sql) fn may_send_ahead(&self) -> bool {
         let may = !self.may_lack_proof() && (self.is_in_reach_of_own_user() || self.has_only_account());
         if !may && !self.parts().0.has_logged_slow_batches.swap(true, Relaxed) {

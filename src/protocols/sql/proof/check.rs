@@ -1,8 +1,10 @@
-//! Looks for old sessions over the connection of a client, so that proof needs no user of the gate's own.
+//! Probes orphaned sessions over a client's own database connection, so that the gate needs no user of its own for that. A
+//! session is *orphaned* if a lost response or a crash has left its writes in doubt. A *probe* kills it, and asks whether it
+//! is gone. If it is, new holders need not wait for `settle_after`.
 //!
-//! A client whose token may be new looks before it comes to its fences, because a case whose time is over holds
-//! a raise only if it is seen alive. It looks again while it waits, and raises wait for its look at each new case.
-//! Every other client looks once at a new case.
+//! A client whose token may be new probes before its token is compared, because an orphan whose `settle_after` is over delays
+//! a raise only if it is seen alive. The client probes again while it waits, and raises wait for its probe of each new
+//! orphan. Every other client probes a new orphan once.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -38,14 +40,14 @@ impl ProofState {
         None
     }
 
-    /// Whether a case has opened since the session's last look.
+    /// Whether a session has been orphaned since this session's last probe.
     #[inline]
     pub fn has_new_orphans<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> bool {
         holder.proof_state.seen != holder.parts().1.orphans().count()
     }
 }
 
-/// Learns who a new session is. `skip_reason` is a reason not to ask.
+/// Queries the identity of a new session. `skip_reason` is a reason not to ask.
 ///
 /// # Errors
 /// The connection broke.
@@ -88,7 +90,7 @@ pub(super) async fn identify<D: SessionQueries>(
     Ok(())
 }
 
-/// Looks at the open cases, if one is new to the session.
+/// Probes the unresolved orphans, if one of them is new to the session.
 ///
 /// # Errors
 /// The connection broke.
@@ -129,7 +131,7 @@ async fn admit_while_probing<'k, D: SessionQueries>(
     client: &NetStream,
     conn: &mut impl SqlConnection,
 ) -> Result<Flight<'k>, SqlSessionEnd> {
-    // Without a token, the client's next statement could be one that asks about its last one.
+    // A client without a token doesn't probe: its next statement could ask about its last one.
     let (mut prober, probes) = (OrphanProber::new(holder), holder.has_token());
     if probes {
         if ProofState::has_new_orphans(holder) {
@@ -159,13 +161,13 @@ async fn admit_while_probing<'k, D: SessionQueries>(
         prober.first_probe::<D>(conn).await?;
     }
     if admitted.is_err() && !conn.is_free() {
-        // The session's next transaction looks before it begins.
+        // The session's next transaction probes before it begins.
         holder.proof_state.seen = 0;
     }
     admitted
 }
 
-/// The looks of one session.
+/// Probes orphaned sessions over the connection of one client.
 struct OrphanProber {
     keeper: Arc<Keeper>,
     upstream: String,
@@ -200,8 +202,9 @@ impl OrphanProber {
         }
     }
 
-    /// A session that was ended just now gets a moment to go, because this connection may not be free again. It gets more
-    /// if its time is over: a raise without a login may have passed it, and then nothing else makes this client wait.
+    /// Probes all unresolved orphans, and waits briefly for those that it has just killed, because this connection may not be
+    /// free again. It waits longer if an orphan's `settle_after` is over: a raise without a login may have passed that orphan,
+    /// and then nothing else makes this client wait.
     async fn first_probe<D: SessionQueries>(
         &mut self,
         conn: &mut impl SqlConnection,
@@ -245,7 +248,8 @@ impl OrphanProber {
         Ok(())
     }
 
-    /// Another user may see what this one can't. So only with `is_last_resort`, a case is left to the time.
+    /// Probes these orphans, and reports the findings. Another user may see a session that this one can't. So an unseen
+    /// orphan is left to `settle_after` only with `is_last_resort`.
     async fn probe<D: SessionQueries>(
         &self,
         conn: &mut impl SqlConnection,
@@ -280,7 +284,7 @@ impl OrphanProber {
         Ok(())
     }
 
-    /// Lets the raises go on that have waited for this session's look. None has before the registry knows of it.
+    /// Lets the raises go on that have waited for this session's probe. No raise waits before the registry knows this prober.
     fn release(&self) {
         if Arc::weak_count(&self.checker) > 0 {
             self.keeper.close_orphans();
@@ -320,7 +324,7 @@ impl OrphanProber {
         }
     }
 
-    /// The cases to look at. `upstream.username` has the first look.
+    /// The orphans to probe. If the gate has `upstream.username`, that user probes each orphan first.
     fn unresolved(&mut self) -> Vec<Arc<OrphanedSession>> {
         self.seen = self.keeper.orphans().count();
         let (mut orphans, has_prover) = (self.recognize_orphans(), self.has_prover());
@@ -328,7 +332,7 @@ impl OrphanProber {
         orphans
     }
 
-    /// The open cases of the session's upstream. That includes those of its server that were recorded under another URL.
+    /// The unresolved orphans of the session's upstream. That includes those of its server under another URL.
     fn recognize_orphans(&self) -> Vec<Arc<OrphanedSession>> {
         let mut orphans = self.keeper.orphans().unresolved();
         for orphan in &orphans {
@@ -346,7 +350,7 @@ impl OrphanProber {
     }
 }
 
-/// For a session at this upstream. It looks for the sessions with the same URL, and those with the same server.
+/// Selects the orphans that a session at this upstream probes: those with the same URL, or with the same server.
 fn checker<D: SessionQueries>(upstream: String, own: Option<SqlSessionId>) -> Arc<ClientProber> {
     ClientProber::new(move |session| {
         let has_its_server =
@@ -366,7 +370,7 @@ impl Drop for OrphanProber {
 }
 
 const NOT_ASKED: &str = "upstream.proof was off when the new holder logged in";
-/// How often a client that waits has its connection do something.
+/// How often the connection of a waiting client is used to stop older statements, or to probe.
 const ROUND: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 const LINGER: Duration = Duration::from_millis(10);

@@ -1,10 +1,11 @@
-//! Proof for databases: who a session is at its server, and how the gate ends an old one and sees that it is gone.
+//! Proof for PostgreSQL and MySQL. A session is *orphaned* if a lost response or a crash has left its writes in doubt. The
+//! gate kills it at its server, and confirms that it is gone. With this *proof*, a new holder need not wait for `settle_after`.
 //!
-//! The questions go over a [`SqlConnection`]. That is a connection of `upstream.username`, or the connection of a client
-//! (`check.rs`). Only a server in the run that had the session is asked about it, and only its clear word that
-//! the session is gone is proof. `remote.rs` finds the databases where even that is none.
+//! The queries go over a [`SqlConnection`]. That is a connection of `upstream.username`, or the connection of a client
+//! (`check.rs`). A server is asked only if it has not restarted since it had the session, and only its explicit statement
+//! that the session is gone is proof. `remote.rs` finds the databases where even that proves nothing.
 //!
-//! The gate's questions add two round trips to a login to PostgreSQL, and four to MySQL; one less with `proof: false`.
+//! The gate's queries add two round trips to a login to PostgreSQL, and four to MySQL; one less with `proof: false`.
 
 mod ahead;
 mod check;
@@ -59,7 +60,7 @@ pub(crate) trait SqlConnection: Send {
     }
 }
 
-/// Why a question has no answer.
+/// Why a query of the gate has failed.
 #[derive(Debug)]
 pub(crate) enum SqlQueryError {
     /// The connection can still be used. `code` is the number of MySQL's error, or else 0.
@@ -68,19 +69,19 @@ pub(crate) enum SqlQueryError {
     Broken(SqlSessionEnd),
 }
 
-/// A dialect's questions about sessions.
+/// A dialect's queries about sessions.
 pub(crate) trait SessionQueries: DatabaseDialect {
-    /// Asks for the names of the parts through which a session can give work to another process or server. Every user
-    /// may run it.
+    /// The query for the *remote parts*: the extensions or engines through which a session can give work to another process
+    /// or server. Every user may run it.
     const REMOTE_PARTS: &'static str;
-    /// Whether its answer holds only for the connection's database.
+    /// Whether its response holds only for the connection's database.
     const HAS_PARTS_PER_DATABASE: bool;
     /// Whether one run of a server can give a number to several sessions. An identity then has a `start`.
     const REUSES_NUMBERS: bool;
-    /// The cure if the gate may not end a session.
+    /// The hint for the operator if the gate may not end a session.
     const RIGHTS: &'static str;
 
-    /// Asks who the connection's own session is.
+    /// Queries the identity of the connection's own session.
     fn identify(
         conn: &mut impl SqlConnection,
     ) -> impl Future<Output = Result<SqlSessionId, SqlQueryError>> + Send;
@@ -157,7 +158,7 @@ impl From<SqlSessionEnd> for SqlQueryError {
     }
 }
 
-/// A finding for each case, from the server that `open` leads to.
+/// A finding for each orphan, from the server that `open` leads to.
 async fn findings_at<D: SessionQueries, L: SqlConnection, F: Future<Output = Result<L, PollError>>>(
     open: impl Fn(Option<&str>) -> F,
     cover: &ProofCoverage,
@@ -191,8 +192,8 @@ async fn probe_as_own_user<D: SessionQueries, L: SqlConnection>(
     probing.await.map_err(|_| BROKE.into())
 }
 
-/// Takes proof back if a session's database has got a part since the login. If the gate's user may not log in there,
-/// the record counts.
+/// Revokes the proof for a session if its database has gained a remote part since the session's login. If the gate's user
+/// may not log in to that database, the parts in the session's record count.
 async fn recheck_in_databases<
     D: SessionQueries,
     L: SqlConnection,
@@ -226,7 +227,7 @@ async fn recheck_in_databases<
     Ok(())
 }
 
-/// One look at each case, over a connection whose own session is `own`. `None` if the connection is not free for a question.
+/// Probes each orphan once, over a connection whose own session is `own`. `None` if the connection is not free for a query.
 async fn probe<D: SessionQueries>(
     conn: &mut impl SqlConnection,
     own: &Result<SqlSessionId, Arc<str>>,
@@ -309,6 +310,6 @@ const ELSEWHERE: NoProofReason =
     NoProofReason::Elsewhere("the old session was on another server, or the server has been restarted");
 const BROKE: &str = "the connection broke";
 const FORMAT: u32 = 1;
-/// The same record, for a session whose work may outlive it. Gates before 0.7.0 would take its end for proof, and they
-/// don't read this format.
+/// The format for a session whose work may outlive it. Gates before 0.7.0 would take the end of such a session for proof,
+/// so it gets a format that they can't read.
 const FORMAT_UNCOVERED: u32 = 2;

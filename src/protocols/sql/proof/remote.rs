@@ -1,7 +1,8 @@
-//! Work that a session gives to another process or server, for example through `postgres_fdw`.
+//! Finds out whether a database can hand a session's work to another process or server, for example through `postgres_fdw`.
+//! The extensions and storage engines that can do so are called *remote parts*.
 //!
-//! Such work can go on after its statement was interrupted, and after its session is gone. So where a database has
-//! the parts for it, neither an error nor the end of the session settles a statement. Only time does.
+//! Such work can go on after its statement was interrupted, and after its session is gone. So in a database with remote
+//! parts, neither an error nor the end of the session settles a statement. New holders wait for `settle_after` instead.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,7 +24,7 @@ use crate::protocols::sql::session::SqlSession;
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 
 impl RemoteWork {
-    /// Whether these bytes of the client may start work that their answer doesn't wait for.
+    /// Whether these bytes of the client may start work that their response doesn't wait for.
     #[inline]
     pub fn detaches(&mut self, piece: &[u8]) -> bool {
         if !self.parts.is_empty() && !self.detaches {
@@ -41,7 +42,7 @@ impl RemoteWork {
     }
 }
 
-/// Learns whether work can outlive a new session, and who the session is. `skip_reason` is a reason not to ask.
+/// Queries the remote parts of a new session's database, and the session's identity. `skip_reason` is a reason not to ask.
 ///
 /// # Errors
 /// The connection broke.
@@ -61,7 +62,7 @@ pub(crate) async fn identify<D: SessionQueries>(
     check::identify(holder, conn, skip_reason).await
 }
 
-/// The names of these parts in the connection's database.
+/// The names of the remote parts in the connection's database.
 pub(super) async fn parts<D: SessionQueries>(
     conn: &mut impl SqlConnection,
 ) -> Result<Vec<String>, SqlSessionEnd> {
@@ -72,7 +73,7 @@ pub(super) async fn parts<D: SessionQueries>(
     }
 }
 
-/// The same after a request to cancel, which may still hit the question. Empty if the server refuses it twice.
+/// Like [`parts`], after a cancel request that may still hit this query. Empty if the server refuses the query twice.
 pub(crate) async fn parts_after_cancel<D: SessionQueries>(
     conn: &mut impl SqlConnection,
 ) -> Result<Vec<String>, SqlSessionEnd> {
@@ -191,5 +192,5 @@ const DETACHING: [(&str, &str); 2] = [
     ("dblink", "dblink_send_query"),
     ("pg_background", "pg_background_"),
 ];
-/// A new holder waits meanwhile, and a pooler may have no connection for the question.
+/// The timeout for the query. A new holder waits meanwhile, and a pooler may have no connection for it.
 const QUERY_MAX: Duration = Duration::from_secs(5);

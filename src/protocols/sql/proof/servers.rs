@@ -1,5 +1,7 @@
-//! Which of an upstream's servers the gate's own user asks about which sessions. The password goes only to servers of the
-//! configuration, whatever a record says.
+//! Kills orphaned database sessions as the gate's own user, and decides which of an upstream's servers is asked about which
+//! session. A session is *orphaned* if a lost response or a crash has left its writes in doubt.
+//!
+//! The user's password goes only to servers of the configuration, whatever server a session's record names.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -54,7 +56,7 @@ pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output 
 /// The sessions that one server is asked about.
 struct ServerProbe {
     server: UpstreamUrl,
-    /// Their places among the cases.
+    /// Their indices in the list of orphans.
     indices: Vec<usize>,
     addresses: Vec<Option<RecordedAddress>>,
 }

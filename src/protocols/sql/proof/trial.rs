@@ -1,4 +1,5 @@
-//! Tries the rights for proof. For `fencegate verify`, the gate ends the session that asks, as it would end a lost one.
+//! Tests in advance whether the gate could kill a database session whose response is lost. One test checks the rights of
+//! the gate's own user. The other is for `fencegate verify`: the gate really kills the session that asks.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! Messages that come before the server has answered the earlier ones. `proof/ahead.rs` says when they may go on.
+//! Pipelining in a PostgreSQL or MySQL session: handles the messages that arrive before the server has answered the earlier
+//! ones. They are sent at once only if the session could be killed after a lost connection (`proof/ahead.rs` decides that).
+//! Otherwise a fenced session's messages wait for the earlier responses.
 
 use super::SqlSession;
 use crate::protocols::sql::DatabaseDialect;
@@ -21,7 +23,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
         }
     }
 
-    /// Whether the client's next `len` bytes have to wait for answers, although their protocol would let them go.
+    /// Whether the client's next `len` bytes have to wait for responses, although their protocol would let them go.
     #[inline]
     pub(in crate::protocols::sql) fn holds_back(&self, len: usize) -> bool {
         let piece = &self.link.client.inbox.filled()[..len];
@@ -34,7 +36,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
         matches!(upcoming, Ok(ClientInput::Piece(len)) if self.holds_back(len))
     }
 
-    /// The server may keep these answers until it gets the message that is held back. So the gate asks for them, as
+    /// The server may keep these responses until it gets the message that is held back. So the gate asks for them, as
     /// the client could have. False if there is no need.
     pub(in crate::protocols::sql) fn request_responses(&mut self) -> bool {
         let Some(flush) = self.link.conversation.due_flush() else {

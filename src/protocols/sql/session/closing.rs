@@ -1,8 +1,8 @@
-//! Chooses the moment at which a stop with `version: 2` closes a session.
+//! Chooses the moment at which a graceful shutdown closes a database session, with `version: 2` in the configuration.
 //!
-//! Right after an answer is a bad moment. Many pools reset a connection after its `COMMIT`. If that fails, they report an
+//! Right after a response is a bad moment. Many pools reset a connection after its `COMMIT`. If that fails, they report an
 //! error for work that is committed. Others have just tested the connection, and now rely on it. So the session ends in
-//! a pause, when it probably lies in its pool. The longer that takes, the shorter the pause may be.
+//! a pause, when it probably lies idle in its pool. The longer the gate has waited for a pause, the shorter the pause may be.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ pub(super) enum SessionWaitState {
     AtRest,
     /// For its client, inside a transaction.
     InTransaction,
-    /// For the end of a statement, or of its answer.
+    /// For the end of a statement, or of its response.
     AtWork { in_transaction: bool },
 }
 
@@ -58,7 +58,7 @@ impl GracefulClose {
     }
 }
 
-/// It fits into the moment that sessions get after their listener has closed.
+/// How long the gate waits for a pause. It fits into the grace period that sessions get after their listener has closed.
 const SEARCH_MAX: Duration = Duration::from_millis(400);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 

@@ -1,4 +1,5 @@
-//! What a session waits for when it can't move anything, and for how long.
+//! The waits of a PostgreSQL or MySQL session. When no bytes can be moved, it sleeps until a socket is ready, a newer holder
+//! arrives, `idle_timeout` expires, or a shutdown ends it. It also frees the session's empty buffers while it waits.
 
 use std::task::{Context, Poll};
 use std::time::Instant;
@@ -23,7 +24,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
         }
         let owes_nothing = is_at_rest && self.is_flushed();
         let is_stopping = self.holder.is_stopping();
-        // A session that looks for its moment is awaited until it has ended.
+        // A shutdown waits for a session that is choosing its moment to close, until that session has ended.
         self.holder.tracked.set_idle(owes_nothing && !is_stopping);
         let stop_at = is_stopping.then(|| self.stop_at(owes_nothing)).flatten();
         let gate = self.holder.gate();
@@ -84,7 +85,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
         self.alarm = DeadlineTimer::default();
     }
 
-    /// When the stop ends the session, if nothing moves until then.
+    /// When the shutdown ends the session, if nothing moves until then.
     #[cold]
     fn stop_at(&mut self, owes_nothing: bool) -> Option<Instant> {
         let gate = self.holder.gate();
@@ -132,7 +133,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
     }
 }
 
-/// `None` is never.
+/// The earlier of two deadlines. `None` means no deadline.
 #[inline]
 fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
     match (one, other) {

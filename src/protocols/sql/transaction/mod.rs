@@ -1,7 +1,7 @@
-//! Relays a session whose transactions present their own tokens: `scope: transaction`.
+//! Relays a pooled PostgreSQL or MySQL session in which each transaction presents its own token (`scope: transaction`).
 //!
-//! A transaction has one flight, from its token until the server reports its end. So a newer holder waits until
-//! `refusal.rs` has rolled it back. The next transaction's messages wait for that report too, so they inherit nothing.
+//! A transaction has one *flight* (its permit to write), from its token until the server reports its end. A newer holder waits
+//! until `refusal.rs` has rolled it back. The next transaction's messages wait for that report too, so they inherit nothing.
 
 mod refusal;
 mod side_channel;
@@ -30,7 +30,7 @@ use crate::wire::steps::HarmlessStatements;
 pub(crate) trait TransactionDialect: DatabaseDialect {
     /// The usual name of the token.
     const TOKEN: &'static str;
-    /// How a client presents a token.
+    /// The hint that tells a client how to present a token.
     const HINT: &'static str;
     /// Whether a transaction takes its snapshot when a statement is prepared.
     const PREPARING_READS: bool;
@@ -52,7 +52,7 @@ pub(crate) trait TransactionDialect: DatabaseDialect {
     ) -> Result<RelayAction<Self::Task>, SqlSessionEnd>;
 
     /// A statement of the gate that goes in front of the message that [`TransactionDialect::next_action`] has just let go,
-    /// without a wait for its answer. Only a message that finds the outbox empty can have one.
+    /// without a wait for its response. Only a message that finds the outbox empty can have one.
     fn preface(&mut self, _conversation: &mut Self::Conversation) -> Option<Vec<u8>> {
         None
     }
@@ -73,7 +73,7 @@ pub(crate) trait TransactionDialect: DatabaseDialect {
         channel: &mut SideChannel<'_, Self::Conversation>,
     ) -> impl Future<Output = Result<usize, SqlSessionEnd>> + Send;
 
-    /// The task that asks whether a transaction is open, if the server's last answer has not said it.
+    /// The task that asks whether a transaction is open, if the server's last response has not said it.
     fn status_task(conversation: &Self::Conversation) -> Option<Self::Task>;
 
     /// Whether the client takes its next statement for a part of a transaction, although it has begun none.
@@ -88,14 +88,14 @@ pub(crate) trait TransactionDialect: DatabaseDialect {
         transaction: &SqlTransaction,
     ) -> impl Future<Output = Result<Flight<'k>, SqlSessionEnd>> + Send;
 
-    /// Looks at new cases before a transaction begins, if that may not be possible when its token comes.
+    /// Probes new orphaned sessions before a transaction begins, if that may not be possible when its token comes.
     fn check_new_orphans(
         _session: &mut SqlSession<'_, Self>,
     ) -> impl Future<Output = Result<(), SqlSessionEnd>> + Send {
         async { Ok(()) }
     }
 
-    /// Reads the answers to all that the server has got, and breaks off what the client has not finished. The error
+    /// Reads the responses to all that the server has got, and breaks off what the client has not finished. The error
     /// of a cancelled statement is replaced.
     fn quiesce(
         channel: &mut SideChannel<'_, Self::Conversation>,
@@ -131,7 +131,7 @@ pub(crate) enum RelayAction<T> {
 
 /// The error for a statement that the gate has cancelled.
 pub(crate) struct CancelErrors {
-    /// See [`SqlConversation::is_aborted`].
+    /// See [`Conversation::is_aborted`].
     pub if_aborted: TransactionRefusal,
     pub otherwise: TransactionRefusal,
 }
@@ -224,7 +224,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
         }
         session.record_move();
         poll_fn(|cx| {
-            // A pool has to learn that before its next transaction. A bound one learns it from its fences.
+            // A pool has to learn of a lost lease before its next transaction. A bound transaction learns it from its fences.
             let expiry = self.expiry.as_mut().filter(|_| !self.transaction.is_bound());
             if expiry.is_some_and(|expiry| expiry.poll_expired(cx).is_ready()) && session.holder.is_enforced()
             {
@@ -429,7 +429,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
         Ok(())
     }
 
-    /// Whether the server has got all messages, and the client all answers so far.
+    /// Whether the server has got all messages, and the client all responses so far.
     fn flush<D: TransactionDialect<Conversation = C>>(
         &mut self,
         session: &mut SqlSession<'_, D>,

@@ -1,4 +1,5 @@
-//! Refuses a transaction and keeps its session: cancels its statement, rolls it back, and prepares its error.
+//! Refuses one database transaction under `scope: transaction`, for example for a stale token, and keeps its connection
+//! usable for the pool. It cancels the running statement, rolls the transaction back, and prepares the client's error.
 //!
 //! If one of these steps is not possible, the session ends as it would under `scope: session`.
 
@@ -23,7 +24,8 @@ use crate::protocols::sql::session::SqlSession;
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 
 impl<C: SqlConversation> TransactionRelay<C> {
-    /// `is_asked` says that the refusal is about the client's next message, and doesn't come from elsewhere.
+    /// Refuses the present transaction because of `end`. `is_asked` says that the client's next message has caused the
+    /// refusal, and not an outside event such as a newer holder.
     ///
     /// # Errors
     /// The session ends.
@@ -195,7 +197,7 @@ async fn quiesce<D: TransactionDialect>(
     }
 }
 
-/// A refusal would tell the client that its cancelled statement had no effect.
+/// Adds a possible effect to an error. A plain refusal would tell the client that its cancelled statement had none.
 fn with_effect(failure: &TransactionRefusal, effect: StatementOutcome) -> TransactionRefusal {
     let (reason, text) = effect.error(failure.reason, failure.text.to_string(), "transaction");
     TransactionRefusal {

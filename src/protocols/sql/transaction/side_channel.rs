@@ -1,12 +1,13 @@
-//! The gate's own words on the connections of a session: statements for the server whose answers the client doesn't
-//! see, and answers for the client that the server didn't send.
+//! Lets the gate talk on a database session's connections itself, while the relay is paused. It can send statements whose
+//! responses the client doesn't see, such as a `ROLLBACK`. It can also give the client responses that the server didn't send,
+//! such as the error for a refused transaction.
 
 use crate::base::Reason;
 use crate::gate::upstream::UpstreamConn;
 use crate::protocols::sql::connections::{SqlSessionEnd, drop_own_response, put_before, send_server};
 use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 
-/// The server's side of a session while nothing is relayed. When it is dropped, the relay gets the answers.
+/// The server's side of a session while nothing is relayed. When it is dropped, the relay gets the responses.
 pub(crate) struct SideChannel<'a, C: SqlConversation> {
     server: &'a mut UpstreamConn,
     pub conversation: &'a mut C,
@@ -50,11 +51,11 @@ impl<'a, C: SqlConversation> SideChannel<'a, C> {
         send_server(self.server, &messages[..messages.len() - rest.len()]).await
     }
 
-    /// Adds the server's next message to the answers, and returns where it begins there. `None` for the rest of a
+    /// Adds the server's next message to the responses, and returns where it begins there. `None` for the rest of a
     /// message that had begun before. If the caller gives up the wait, no byte is lost.
     ///
     /// # Errors
-    /// The connection broke, or there are too many answers.
+    /// The connection broke, or there are too many responses.
     pub async fn next(&mut self) -> Result<Option<usize>, SqlSessionEnd> {
         let start = (!self.conversation.is_receiving()).then_some(self.responses.len());
         while self.responses.len() <= RESPONSES_MAX {
@@ -73,7 +74,7 @@ impl<'a, C: SqlConversation> SideChannel<'a, C> {
         ))
     }
 
-    /// Sends messages of the gate to a server at rest, and returns the answers. The client gets only those for
+    /// Sends messages of the gate to a server at rest, and returns the responses. The client gets only those for
     /// which `is_async_message` is true.
     ///
     /// # Errors
@@ -116,5 +117,5 @@ impl<C: SqlConversation> Drop for SideChannel<'_, C> {
     }
 }
 
-/// So many bytes of answers wait for a client whose statement is cancelled. With more, its session ends.
+/// So many bytes of responses wait for a client whose statement is cancelled. With more, its session ends.
 const RESPONSES_MAX: usize = 8 * 1024 * 1024;

@@ -1,4 +1,7 @@
-//! What a session's present transaction has presented and done, and what follows from that for its next message.
+//! The state of the current database transaction under `scope: transaction`, where each transaction presents its own token.
+//!
+//! It tracks which token and resource the transaction has set, and whether it has taken a snapshot or done any work. From that
+//! it decides what happens to the next message: it passes as harmless, passes under the fences, or gets an error.
 
 use std::sync::Arc;
 
@@ -25,7 +28,7 @@ pub(crate) struct SqlTransaction {
     settings: Option<Vec<(Vec<u8>, Vec<u8>)>>,
     /// What the server may have done before the token.
     sent: TransactionHistory,
-    /// The same for the messages that the server has not got yet.
+    /// Like `sent`, but including the messages that the server has not got yet.
     queued: TransactionHistory,
     /// The last statement ends it if it succeeds, even if the server then reports an open transaction.
     is_replaced: bool,
@@ -356,7 +359,7 @@ impl SqlTransaction {
         }
     }
 
-    /// The server has answered everything. `is_open` is its status, or `None` if the last answer had none.
+    /// The server has answered everything. `is_open` is its status, or `None` if the last response had none.
     pub(super) fn record_rest<D: TransactionDialect>(
         &mut self,
         holder: &mut SqlHolder<'_, D>,

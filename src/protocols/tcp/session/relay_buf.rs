@@ -1,5 +1,5 @@
-//! Bytes that were read from one side and not taken by the other. They are in a buffer, or, for a long stream
-//! between plain sockets, in a pipe of the kernel's.
+//! The buffer for one direction of a raw TCP session: bytes that were read from one side, and not yet written to the other.
+//! For a long stream between sockets without TLS, a kernel pipe replaces the buffer, so that the bytes are not copied.
 
 use std::io;
 
@@ -60,7 +60,7 @@ impl RelayBuf {
         client.try_read(&mut self.buf, usize::MAX)
     }
 
-    /// The same from the backend.
+    /// One read from the backend. All earlier bytes must have been taken.
     pub fn read_backend(&mut self, conn: &mut UpstreamConn) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
             return pipe.fill(conn.stream(), usize::MAX);

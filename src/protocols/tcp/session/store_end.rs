@@ -1,4 +1,8 @@
-//! What it proves that the backend has closed its side of a session: `after_close` and `store_may_close`.
+//! Decides whether a raw TCP session is settled or in doubt when the backend closes its side.
+//!
+//! A close after the gate's own EOF settles the session, unless `after_close` is `in_doubt`. If the backend closes first, that
+//! settles it only with `store_may_close`, and only if the backend has taken all bytes. While a session is in doubt, new
+//! holders wait for `settle_after`.
 
 use std::time::Instant;
 

@@ -1,4 +1,5 @@
-//! Waits until bytes can be moved, a fence shuts, or a deadline is over.
+//! The waits and timeouts of a raw TCP session. When no bytes can be moved, it sleeps until a socket is ready, a higher token
+//! shuts one of its fences, this gate stops being the owner, or the nearest deadline passes.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -15,7 +16,7 @@ use crate::observe::CutReason;
 
 /// What ended a wait.
 enum TcpWakeup {
-    /// Bytes can be moved, or a stop has begun.
+    /// Bytes can be moved, or a shutdown has begun.
     Ready,
     /// A fence of the flight has shut.
     Shut,

@@ -1,11 +1,13 @@
-//! Compares what the catalogue of MySQL or MariaDB has with the guard's triggers.
+//! Checks for `verify --guard` that a table in MySQL or MariaDB has an intact guard: the triggers that refuse a
+//! change of a row without its token. The triggers in the server's catalogue must have the code that fencegate
+//! generates.
 
 use serde::Deserialize;
 
 use super::{TRIGGERS, TriggerSpec, literal, schema};
 use crate::setup::guard::{GuardError, GuardPolicy, PREFIX, TableName, TriggerVersion, is_same_code};
 
-/// A row of the answer.
+/// One row of the result of the catalogue query.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum CatalogRow {
@@ -17,7 +19,7 @@ enum CatalogRow {
 #[derive(Deserialize)]
 struct CatalogTable {
     transactions: Option<String>,
-    /// A variable of the session that lets changes pass.
+    /// The name of a session variable that is set, and that turns the guard off.
     switch: Option<String>,
 }
 

@@ -1,11 +1,13 @@
-//! The guard in MySQL and MariaDB. Their DDL can't be rolled back, so all checks come before the first change.
+//! The SQL of a table's guard in MySQL and MariaDB: triggers that refuse a change of a row without that row's token.
+//! These servers can't roll DDL back, so the installation makes all its checks before its first change.
 //!
-//! The old row is checked before its change. The new row is checked after it, when no other trigger can alter the key
-//! and `AUTO_INCREMENT` has its value.
+//! The old row is checked before the change. The new row is checked after the change, when no other trigger can alter
+//! the key and `AUTO_INCREMENT` has its value.
 //!
-//! A trigger can't tell which transaction has written a row, so a new row needs its lock like any other. But Hibernate
-//! sets a child's key to NULL before it deletes the row. So the session notes which tokens have cleared a key, and
-//! these may delete rows without a key. They gain nothing by it: they could give such a row their own key first.
+//! A trigger can't tell which transaction has written a row, so a new row needs its lock like any other row. There
+//! is one exception, because Hibernate sets a child's key to NULL before it deletes the row. The session records
+//! the tokens that have cleared a key, and these tokens may delete rows without a key. That gives their holder no
+//! new power: it could give such a row its own key first.
 
 mod installed;
 
@@ -28,7 +30,7 @@ pub(super) fn install(TableGuard { table, policy }: &TableGuard, product: SqlPro
     let can_replace = product == SqlProduct::Mariadb;
     let mut statements = vec![check_table(table), check_not_renamed(table)];
     statements.extend(policy.pattern.columns().map(|column| check_column(table, column)));
-    // A trigger keeps the mode in which it was made.
+    // A trigger keeps the `sql_mode` under which it was created.
     statements.push("SET @mode_before_guard = @@sql_mode, sql_mode = 'NO_ENGINE_SUBSTITUTION'".into());
     // No write may come between a DROP and its CREATE.
     statements.extend((!can_replace).then(|| format!("LOCK TABLES {target} WRITE")));
@@ -84,7 +86,7 @@ impl TriggerSpec {
         format!("DROP TRIGGER IF EXISTS {}", self.name(table))
     }
 
-    /// It has no comment, no escape and no `_utf8mb4`, because the catalogue would not show them.
+    /// The trigger's code. It has no comment, no escape and no `_utf8mb4`, because the catalogue would not show them.
     fn body(&self, policy: &GuardPolicy, format: TriggerVersion) -> String {
         let old = resource(&policy.pattern, "OLD");
         let new = resource(&policy.pattern, "NEW");
@@ -103,7 +105,7 @@ impl TriggerSpec {
                 format!("CAST(@fencegate_guard_cleared_by AS BINARY) = {TOKENS}"),
                 None,
             ),
-            // The trigger after the update decides, because it knows the new key.
+            // The trigger after the update decides, because only that trigger knows the new key.
             ("BEFORE", _) => (old, "TRUE".into(), None),
             _ => (
                 format!("COALESCE({new}, {old})"),
@@ -169,7 +171,8 @@ fn check_table(table: &TableName) -> String {
     )
 }
 
-/// The triggers keep their names when their table is renamed. A new table with the old name would take them away.
+/// A statement that fails if a guarded table was renamed. Triggers keep their names in a rename, so the guard of a
+/// new table with the old name would take them away from the renamed table.
 fn check_not_renamed(table: &TableName) -> String {
     let triggers = format!(
         "FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = {}",
@@ -188,7 +191,7 @@ fn check_not_renamed(table: &TableName) -> String {
     )
 }
 
-/// Only types with one text under all settings pass.
+/// A statement that fails unless the column exists, and its type gives the same text under all session settings.
 fn check_column(table: &TableName, (name, encoding): (&str, ColumnEncoding)) -> String {
     let (fits, types) = match encoding {
         ColumnEncoding::Plain => (
@@ -216,7 +219,8 @@ fn check_column(table: &TableName, (name, encoding): (&str, ColumnEncoding)) -> 
     )
 }
 
-/// Outside a routine, MySQL has no `IF` around a `SIGNAL`. But its error for a wrong mode repeats the value, up to a comma.
+/// A statement that fails with `message` unless the condition is true. Outside a routine, MySQL has no `IF`
+/// around a `SIGNAL`. But its error for a wrong `sql_mode` repeats the value, up to the first comma.
 fn assertion(condition: &str, message: &str) -> String {
     format!("SET sql_mode = IF({condition},\n  @@sql_mode, 'fencegate guard: {message}')")
 }
@@ -233,7 +237,7 @@ fn schema(table: &TableName) -> String {
     table.schema.as_deref().map_or("DATABASE()".into(), literal)
 }
 
-/// A name inside a complaint.
+/// A name for use in an error message, with `_` in place of each special character.
 fn shown(name: &str) -> String {
     name.replace(|character| !is_plain(character), "_")
 }
@@ -245,7 +249,7 @@ fn literal(text: &str) -> String {
     }
 }
 
-/// The same bytes under each `sql_mode` and character set.
+/// A literal that gives the same bytes under every `sql_mode` and character set.
 fn bytes(text: &str) -> String {
     match text.chars().all(is_plain) {
         true => format!("'{text}'"),

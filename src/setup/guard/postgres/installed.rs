@@ -1,18 +1,19 @@
-//! Compares what PostgreSQL's catalogue has with the guard that `create.sql` makes.
+//! Checks for `verify --guard` that a table in PostgreSQL has an intact guard: the triggers that refuse a change of a
+//! row without its token. The triggers in the server's catalogue must be those that `create.sql` makes.
 
 use serde::Deserialize;
 
 use super::{TREE, body, table_literal};
 use crate::setup::guard::{GuardError, GuardPolicy, PREFIX, TableName, TriggerVersion, is_same_code};
 
-/// The named table, which comes first, or one below it.
+/// The guarded table, one of its partitions, or a table that inherits from it. The guarded table comes first.
 #[derive(Deserialize)]
 struct CatalogRelation {
     name: String,
     has_moves: bool,
     columns: Vec<String>,
     is_replica: bool,
-    /// A setting of the session that lets changes pass.
+    /// The name of a session setting that is set, and that turns the guard off.
     switch: Option<String>,
     triggers: Vec<PostgresTrigger>,
 }
@@ -24,7 +25,7 @@ struct PostgresTrigger {
     firing: char,
     body: String,
     settings: Vec<String>,
-    /// It has a condition or a list of columns, or can be deferred.
+    /// Whether the trigger has a condition or a list of columns, or can be deferred.
     is_limited: bool,
 }
 
@@ -81,7 +82,7 @@ impl CatalogRelation {
             return Err(GuardError::Incomplete(shown));
         };
         let has_function = trigger.settings == SETTINGS && is_same_code(&trigger.body, body);
-        // A condition of `notes` can only make the guard refuse more.
+        // A condition on the trigger `notes` is harmless: it can only make the guard refuse more.
         let has_gap = trigger.is_limited && suffix != "notes";
         if trigger.kind != kind || has_gap || !has_function {
             return Err(GuardError::Changed(shown));
@@ -95,7 +96,7 @@ impl CatalogRelation {
 }
 
 const SETTINGS: [&str; 2] = ["search_path=pg_catalog, pg_temp", "DateStyle=iso"];
-/// The server cuts longer names.
+/// PostgreSQL truncates longer identifiers.
 const NAME_BYTES_MAX: usize = 63;
 
 // The bits of `pg_trigger.tgtype`.

@@ -1,16 +1,20 @@
-//! The guard in PostgreSQL 13 and later. One `DO` block installs it, so the table is never without one.
+//! The SQL of a table's guard in PostgreSQL 13 and later: triggers that refuse a change of a row without that row's
+//! token. One `DO` block replaces the old guard with the new one, so the table is never unguarded.
 //!
-//! Rows are checked after their change, because then no other trigger can alter the key. The trigger `moves` runs before
-//! it. A generated column is still NULL there, so that trigger leaves NULL keys to the later one.
+//! Rows are checked after their change, because then no other trigger can alter the key. Only the trigger `moves`
+//! runs before the change. A generated column is still NULL at that time, so `moves` leaves NULL keys to the later
+//! trigger.
 //!
-//! A row is the transaction's *own* if the transaction has inserted it, or has set its key to NULL. A change of it needs
-//! no lock for the old key. `xmin` can't prove that: an updated row has the same one, and so can a frozen row after a
-//! wraparound. So the trigger notes the `ctid` of each own row in local settings, as `;TABLE/FILE/PAGE:,ITEM,ITEM,`.
-//! The server drops the notes with their savepoint or transaction, and gives no other row that place until then.
-//! A full setting takes no more notes, and a row without a note needs its lock.
+//! A row is the transaction's *own* if the transaction has inserted it, or has set its key to NULL. A change of an
+//! own row needs no lock for the old key. `xmin` can't prove that a row is own: an updated row has the same
+//! `xmin`, and so can a frozen row after a wraparound. So the trigger records the `ctid` of each own row in a
+//! *note*. The notes are kept in local settings, as `;TABLE/FILE/PAGE:,ITEM,ITEM,`. The server drops them with
+//! their savepoint or transaction, and gives that `ctid` to no other row until then. A full setting takes no more
+//! notes, and a row without a note needs its lock.
 //!
-//! A move to another partition fires `DELETE` and then `INSERT`. `moved_at` keeps that `INSERT` from making an existing
-//! row an own one. `moves` notes a row that gets its first key, because that `DELETE` sees only the NULL.
+//! A move to another partition fires `DELETE` and then `INSERT`. `moved_at` keeps that `INSERT` from turning an
+//! existing row into an own row. `moves` records a row that gets its first key, because the `DELETE` sees only the
+//! NULL.
 
 mod installed;
 
@@ -21,7 +25,7 @@ use super::{GuardPolicy, PREFIX, RowPattern, TableGuard, TableName, TriggerVersi
 pub(super) fn install(TableGuard { table, policy }: &TableGuard) -> String {
     let body = body(policy, TriggerVersion::Second);
     let (events, notes) = match policy.covers_inserts {
-        // The transaction has the lock of each key that it inserts, so these rows need no notes.
+        // The transaction holds the lock of each key that it inserts, so inserted rows need no notes.
         true => ("INSERT OR UPDATE OR DELETE", String::new()),
         false => (
             "UPDATE OR DELETE",
@@ -30,7 +34,7 @@ pub(super) fn install(TableGuard { table, policy }: &TableGuard) -> String {
     };
     let creation = format!(
         include_str!("create.sql"),
-        // A renamed table keeps its function. A new table with the old name must not give it another body.
+        // A renamed table keeps its function. The guard of a new table with the old name must not change that body.
         function = object_name(table, &format!("{}\n{body}", table.name)),
         body = body,
         events = events,
@@ -45,7 +49,7 @@ pub(super) fn remove(table: &TableName) -> String {
     block(table, "", "")
 }
 
-/// Between the two parts, it removes the present guard.
+/// The `DO` block that runs `checks`, removes the table's present guard, and then runs `creation`.
 fn block(table: &TableName, checks: &str, creation: &str) -> String {
     let block = format!(
         include_str!("block.sql"),
@@ -58,7 +62,8 @@ fn block(table: &TableName, checks: &str, creation: &str) -> String {
     block.trim_end().to_owned()
 }
 
-/// Only types with one text under all settings pass. A domain has the output function of its base type.
+/// SQL that fails unless the column exists, and its type gives the same text under all session settings. Domains work
+/// too, because a domain has the output function of its base type.
 fn check_column((name, encoding): (&str, ColumnEncoding)) -> String {
     let (condition, types) = match encoding {
         ColumnEncoding::Plain => (
@@ -76,7 +81,8 @@ fn check_column((name, encoding): (&str, ColumnEncoding)) -> String {
     )
 }
 
-/// `OLD` is NULL for `TRUNCATE`, so that passes only under a pattern without columns.
+/// The body of the trigger function. `OLD` is NULL for `TRUNCATE`, so a `TRUNCATE` passes only under a pattern
+/// without columns.
 fn body(policy: &GuardPolicy, format: TriggerVersion) -> String {
     let label = policy.label();
     let old = resource(&policy.pattern, "OLD");
@@ -110,7 +116,7 @@ fn table_literal(table: &TableName) -> String {
     literal(&table.qualify(&table.name, |name| format!("\"{}\"", name.replace('"', "\"\""))))
 }
 
-/// It is ASCII, and has no `$`, which could end the block or begin a placeholder of Flyway.
+/// A string literal in ASCII. It has no `$`, which could end the `DO` block or begin a placeholder of Flyway.
 fn literal(text: &str) -> String {
     let escaped: String = text
         .chars()
@@ -122,7 +128,7 @@ fn literal(text: &str) -> String {
     format!("{}'{escaped}'", if escaped == text { "" } else { "E" })
 }
 
-/// As [`literal`].
+/// The expression for a column of `row`. Like [`literal`], it is in ASCII and has no `$`.
 fn field(row: &str, name: &str) -> String {
     let escaped: String = name
         .chars()
@@ -133,15 +139,17 @@ fn field(row: &str, name: &str) -> String {
         .collect();
     match escaped == name {
         true => format!("{row}.\"{name}\""),
-        // PL/pgSQL doesn't know such names. With the parentheses, it leaves them to the main parser.
+        // PL/pgSQL doesn't know `U&` identifiers. With the parentheses, it leaves them to the main parser.
         false => format!("({row}).U&\"{escaped}\""),
     }
 }
 
-/// The heading of a page's notes. A rewrite of the table, as by `CLUSTER`, moves the rows and changes the file.
+/// The SQL for the prefix of a page's notes. It includes the table's file, because a rewrite such as `CLUSTER`
+/// moves the rows and changes that file.
 const PAGE: &str =
     "';' || TG_RELID || '/' || pg_relation_filenode(TG_RELID) || '/' || place[0]::bigint || ':'";
-/// Each note copies its whole setting, so the pages are spread over several.
+/// The SQL for the name of the setting with a page's notes. Each new note copies its whole setting, so the pages are
+/// spread over several settings.
 const SETTING: &str = "'fencegate_guard.own_' || place[0]::bigint % 64";
 /// A query for `target`, its partitions, and the tables that inherit from it.
 const TREE: &str = include_str!("tree.sql").trim_ascii_end();

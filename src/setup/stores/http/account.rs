@@ -1,4 +1,5 @@
-//! Asks an S3 store, past the gate, about the job's own user.
+//! Reads the policies of the job's own user directly from an S3 store, past the gate. `bypass` and `verify` learn
+//! from them what the job may write, and which header fields a write must have.
 
 use bytes::Bytes;
 use hyper::Response;
@@ -9,7 +10,7 @@ use crate::clients::{ClientError, connect};
 use crate::endpoint::Endpoint;
 use crate::setup::stores::s3::S3Product;
 
-/// All policies of the user as one. Only MinIO shows them, so this is null elsewhere.
+/// All policies of the user, merged into one. Only MinIO shows them, so this is null at other stores.
 pub(super) async fn policy(server: &Endpoint, login: &HttpStoreLogin) -> Result<Value, ClientError> {
     if !matches!(login, HttpStoreLogin::S3(_)) || S3Product::at(server, "").await? != S3Product::Minio {
         return Ok(Value::Null);

@@ -1,7 +1,8 @@
-//! Tries the tokens at a store that takes no scratch file, such as git, a registry or a search engine. The gate judges a
-//! claim as it would judge the write, and sends nothing to the store.
+//! Lets `verify` try its tokens at an HTTP store that accepts no scratch file, such as git, a registry or a search
+//! engine. In place of each write it sends a *claim*: a HEAD with the field `Fencegate-Claim`. The gate judges a
+//! claim as it would judge the write, but sends nothing to the store.
 //!
-//! A claim doesn't show that the job may write. A read-only store can answer a PUT just as these stores do.
+//! A claim doesn't show that the job may write. A read-only store can answer a PUT in the same way as these stores.
 
 use hyper::StatusCode;
 
@@ -14,8 +15,9 @@ use crate::report::GateReport;
 use crate::setup::target::TargetGate;
 use crate::wire::report::{FencingStatus, QUESTION_FIELD, REPORT_FIELD};
 
-/// Whether claims may stand in for a PUT that got this status. S3 and WebDAV do take files, so there it is a fault.
-/// But WebDAV has 409 only for a missing folder. A store that gives it in one that exists takes no plain PUT, as Subversion.
+/// Whether claims may replace a PUT that has failed with this status. S3 and WebDAV do accept files, so a failed
+/// PUT is a real error there. The exception is 409, which WebDAV uses only for a missing folder. If the folder
+/// exists, a 409 shows a store that accepts no plain PUT, such as Subversion.
 ///
 /// # Errors
 /// The store refuses the login. Some stores check it only for the paths that they know.
@@ -40,7 +42,7 @@ pub(super) async fn may_stand_in(
     Ok(!file.is_dav || status == StatusCode::CONFLICT && has_folder)
 }
 
-/// Each kind of write must pass with this token.
+/// Claims each fenced method with this token. All claims must pass.
 pub(super) async fn raise(file: &mut ScratchFile<'_>, token: &HolderTokens) -> Result<(), ClientError> {
     let gate = &file.target.gates[0];
     for method in fenced_methods(file, gate).await? {
@@ -49,7 +51,7 @@ pub(super) async fn raise(file: &mut ScratchFile<'_>, token: &HolderTokens) -> R
     Ok(())
 }
 
-/// Succeeds if any kind of write passes with this token.
+/// Claims each fenced method with this stale token. Succeeds if the gate lets any of them pass.
 pub(super) async fn try_late(
     file: &mut ScratchFile<'_>,
     gate: &TargetGate,
@@ -65,8 +67,8 @@ pub(super) async fn try_late(
     last
 }
 
-/// The methods that the gate neither refuses anyway nor exempts. Each must have the resources of the first report, because the user has
-/// confirmed only these.
+/// The write methods that the gate neither always refuses nor exempts. Each must have the same resources as the
+/// gate's first report, because the user has agreed to raise only these.
 async fn fenced_methods(
     file: &mut ScratchFile<'_>,
     gate: &TargetGate,
@@ -121,5 +123,5 @@ fn unclaimable_error(method: &str, why: &str) -> ClientError {
 pub(in crate::setup) const WRITES: [&str; 4] = ["PUT", "POST", "PATCH", "DELETE"];
 /// Subversion commits with MERGE.
 const DAV_WRITES: [&str; 5] = ["MERGE", "MKCOL", "PROPPATCH", "COPY", "MOVE"];
-/// How stores say that they take no such path, method or body.
+/// The status codes with which stores say that they don't support a path, a method or a body.
 pub(super) const UNKNOWN_REQUEST: [u16; 11] = [400, 404, 405, 406, 409, 410, 412, 415, 422, 428, 501];

@@ -1,5 +1,7 @@
-//! The attempt at an HTTP, WebDAV or S3 store: a new, empty file, which is removed again. It is tried without
-//! credentials first, and the refusal shows whether the store is S3. No redirect is followed.
+//! The probe of `fencegate bypass` for an HTTP, WebDAV or S3 store: can a job write there directly, past the gate?
+//!
+//! The probe creates an empty file, and removes it again. It first tries without credentials, and the refusal shows
+//! whether the store is S3. It follows no redirect.
 
 use std::io;
 
@@ -14,7 +16,7 @@ use crate::clients::http::{HttpStoreLogin, OutgoingHead, PASSWORD, field, s3_cod
 use crate::clients::{ClientError, connect, with_step_timeout};
 use crate::setup::probe::{BypassProbe, BypassVerdict};
 
-/// The file that the attempt writes.
+/// The file that the probe writes.
 struct ProbeUpload<'p> {
     probe: &'p BypassProbe<'p>,
     path: String,
@@ -24,7 +26,7 @@ struct ProbeUpload<'p> {
 
 pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
     let mut upload = ProbeUpload::new(probe);
-    // Every gate refuses this malformed claim, whatever its rules are. For a store it is a normal HEAD.
+    // Every gate refuses this malformed claim, whatever its rules are. A store sees a normal HEAD.
     let response = upload
         .request("HEAD", &upload.path, &[("fencegate-claim", "?")])
         .await?;
@@ -80,8 +82,9 @@ impl<'p> ProbeUpload<'p> {
         response.map_err(|error| io::Error::other(format!("{error}. Remove {} if it exists", self.path)))
     }
 
-    /// After a denial by S3: the first answer to a PUT with further fields that shows more. The store asks its KMS only
-    /// for a write that it allows. Any other error says that it lacks such a feature.
+    /// If S3 has denied the plain PUT, retries it with the fields that a policy may require. Returns the first
+    /// response that shows the write to be allowed: a success, or an error of the KMS, which the store asks only
+    /// for an allowed write. Any other error only says that the store lacks such a feature.
     async fn put_with_required_headers(
         &mut self,
         plain: &Response<Bytes>,
@@ -107,7 +110,7 @@ impl<'p> ProbeUpload<'p> {
         Ok(None)
     }
 
-    /// The verdict for the answer to the PUT. A file that was written is removed.
+    /// Turns the response to the PUT into a verdict, and removes the file if it was written.
     async fn judge(&self, response: &Response<Bytes>) -> BypassVerdict {
         let status = response.status();
         let code = s3_code(response);
@@ -163,7 +166,7 @@ impl<'p> ProbeUpload<'p> {
         offers.any(|offer| scheme(offer.as_bytes()) != scheme(sent.as_bytes()))
     }
 
-    /// In a bucket with versions, a DELETE without the version would only hide the file.
+    /// Removes the file. It names the version, because in a versioned bucket a plain DELETE would only hide the file.
     async fn remove(&self, created: &Response<Bytes>) -> bool {
         let version = field(created, "x-amz-version-id").map(|id| format!("?versionId={}", encoded(id)));
         let target = format!("{}{}", self.path, version.unwrap_or_default());

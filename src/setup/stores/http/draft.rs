@@ -1,5 +1,7 @@
-//! A folder of WebDAV or of another HTTP store. A URL without a path stands for all folders. The gate lends no
-//! login here, so the store checks the job's too.
+//! Drafts the listener, the rules and the lock-down that `init` gives to folders of WebDAV or of another HTTP store.
+//! A URL without a path stands for all folders.
+//!
+//! The gate has no login of its own at such a store, so the store still checks the job's login.
 
 use std::io;
 
@@ -16,7 +18,7 @@ use crate::setup::stores::drafting::{source_address_for_store, upstream_tls};
 use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::location::{HttpLocation, own_listeners};
 
-/// The folders have the same server.
+/// Adds the folders to the draft. They must all be on the same server.
 pub(super) async fn add(draft: &mut ConfigDraft, folders: &[HttpLocation<'_>]) -> io::Result<()> {
     let Some(HttpLocation { url, .. }) = folders.first() else {
         return Ok(());
@@ -90,24 +92,24 @@ fn user_of<'f>(folder: &'f HttpLocation<'_>) -> Option<&'f str> {
     }
 }
 
-/// `None` if the store is closed by its network.
+/// The web server whose settings make the lock-down. `None` if a firewall closes the store.
 fn web_server(draft: &ConfigDraft, folder: &HttpLocation<'_>) -> Option<WebServer> {
     WebServer::named(folder.server()).filter(|_| !draft.locks_down_network(false))
 }
 
-/// Returns its name, and its address for the jobs.
+/// Adds a new listener. Returns its name, and the address at which the jobs reach it.
 async fn add_listener(draft: &mut ConfigDraft, folders: &[HttpLocation<'_>]) -> io::Result<(String, String)> {
     let url = folders[0].url;
     let name = draft.unique_name("files");
     let commit_point = Yaml::from("first_byte")
         .commented("a store may keep half an upload. Without this line, verify finds out");
-    // A store that asks this host for no login may trust its address, also for other folders.
+    // If the store lets this host read without a login, it may trust this address for other folders too.
     let opens_others =
         |folder: &HttpLocation<'_>| !folder.path.is_empty() && folder.anonymous.status() != 401;
     let keeps_reads_inside = draft.serves_other_hosts() && folders.iter().any(opens_others);
     let upstream = yaml! {
         url: url.for_upstream(""),
-        // Another name could choose another site, and an empty one answers alike.
+        // Another host name could select another site, and the trial read can't tell two empty sites apart.
         host: url.host(),
         tls: upstream_tls(draft, url)?,
         commit_point: commit_point,
@@ -116,7 +118,7 @@ async fn add_listener(draft: &mut ConfigDraft, folders: &[HttpLocation<'_>]) -> 
     let keys = yaml! {
         clients: login::clients(draft, &name, folders).await?,
         upstream: upstream,
-        // In an API, an id may have a slash. The part of a path that a rule names stays strict.
+        // In an API, an id may contain a slash. The part of a path that a rule names is still checked strictly.
         paths: (!folders[0].is_separate).then_some("lenient"),
         unmatched: keeps_reads_inside.then(|| yaml! { reads: "deny" }),
         rules: all_rules(draft, &name, folders),
@@ -138,7 +140,7 @@ async fn add_listener(draft: &mut ConfigDraft, folders: &[HttpLocation<'_>]) -> 
     Ok((name, address))
 }
 
-/// No read of `init` can show whether these hold.
+/// Warns of the gate's assumptions that `init` can't check with a read.
 fn add_assumption_risks(draft: &mut ConfigDraft, store: &str) {
     draft.steps.add_risk(format!(
         "{store}: the gate assumes that a read changes nothing. If a GET can write there, give the listener safe_methods: []."
@@ -165,12 +167,12 @@ fn rules(draft: &mut ConfigDraft, listener: &str, folder: &HttpLocation<'_>) -> 
         yaml! {
             name: draft.unique_name(name),
             match: yaml! { path: path, methods: methods.to_vec() },
-            // No read shows whether the store ignores case.
+            // No read shows whether the store ignores letter case.
             fold_case: (pattern == "{folder}").then_some("true"),
         }
     };
     vec![
-        // `check` takes the name `move` for a sign that nobody has seen whether the folders are separate.
+        // Not `move`: `fencegate check` takes that name as a sign that the folders were never shown to be separate.
         rule("move_or_copy", &below, &["MOVE", "COPY"]).with("fences", vec![fence.clone(), destination]),
         rule("job", &below, &[]).and(fence.clone()),
         rule("folder", &format!("/{pattern}"), &[]).and(fence),

@@ -1,4 +1,5 @@
-//! The scratch file of `verify`. The store's first refusal shows which login it wants.
+//! The scratch file that `fencegate verify` writes, reads and removes through a gate, to test an HTTP, WebDAV or S3
+//! store. If the file's requests have no login yet, the store's first refusal shows which kind of login it needs.
 
 use bytes::Bytes;
 use hyper::Response;
@@ -15,20 +16,20 @@ use crate::setup::target::{TargetGate, VerifyTarget};
 pub(super) struct ScratchFile<'p> {
     pub target: &'p VerifyTarget,
     pub is_s3: bool,
-    /// Known only after a PUT has failed.
+    /// Whether the store is WebDAV. This is known only after a PUT has failed.
     pub is_dav: bool,
     pub login: HttpStoreLogin,
-    /// In a bucket with versions, each write leaves one.
+    /// The version ids that the writes have created in a versioned bucket.
     pub versions: Vec<String>,
-    /// No such file can be written, so claims stand in for the writes.
+    /// Whether claims replace the writes, because no scratch file can be written.
     pub is_claimed: bool,
-    /// What the bucket's policy demands of a write.
+    /// The header fields that the bucket's policy requires on a write.
     pub required_headers: RequiredHeaders,
     /// The token of the first write, for a listener at which a GET needs one too.
     token: Option<HolderTokens>,
 }
 
-/// The store's answer. A refusal of the gate is an error.
+/// The store's response. A refusal of the gate is an error.
 type StoreResponse = Result<Response<Bytes>, ClientError>;
 
 impl<'p> ScratchFile<'p> {
@@ -45,7 +46,7 @@ impl<'p> ScratchFile<'p> {
         }
     }
 
-    /// Also finds out what the bucket's policy demands.
+    /// Creates the file. After a denial, it retries with the header fields that the bucket's policy may require.
     pub async fn first_put(&mut self, token: &HolderTokens) -> StoreResponse {
         let VerifyTarget {
             gates, name, subject, ..
@@ -63,7 +64,7 @@ impl<'p> ScratchFile<'p> {
             let server = store.first().with_path(&self.target.path);
             policies.extend(with_step_timeout(account::policy(&server, &self.login)).await);
         }
-        // The gate may have TLS to the store.
+        // `true`, because the gate may use TLS to the store.
         for required_headers in RequiredHeaders::all(&policies, true) {
             self.required_headers = required_headers;
             let response = self.put(&gates[0], token, name).await?;
@@ -80,7 +81,7 @@ impl<'p> ScratchFile<'p> {
             .await
     }
 
-    /// Removes each version.
+    /// Removes the file, with each of its versions.
     pub async fn delete(&mut self, token: &HolderTokens) -> Result<(), ClientError> {
         loop {
             let version = self
@@ -101,13 +102,13 @@ impl<'p> ScratchFile<'p> {
         }
     }
 
-    /// Whether this target has the content of the first write.
+    /// Whether a read of this path returns the content of the first write.
     pub async fn is_at(&mut self, request_target: &str) -> Result<bool, ClientError> {
         let content = self.read(request_target).await?;
         Ok(content.is_some_and(|content| content == self.target.name))
     }
 
-    /// `None` if there is no such file.
+    /// Reads a file through the first gate. `None` if there is no such file.
     pub async fn read(&mut self, request_target: &str) -> Result<Option<Bytes>, ClientError> {
         match with_step_timeout(self.request(&self.target.gates[0], None, "GET", request_target, "")).await? {
             response if response.status() == 404 => Ok(None),
@@ -128,7 +129,7 @@ impl<'p> ScratchFile<'p> {
         Ok(())
     }
 
-    /// A read goes without a token, unless the gate takes it for a write.
+    /// Sends a request. A read is sent without a token first, and again with one if the gate counts it as a write.
     pub async fn request(
         &mut self,
         gate: &TargetGate,
@@ -167,7 +168,7 @@ impl<'p> ScratchFile<'p> {
         self.send(gate, &port, head, body).await
     }
 
-    /// A claim or a question about the file.
+    /// Sends a HEAD for the file with one further field, which makes it a claim or a request for the gate's report.
     pub async fn head(
         &mut self,
         gate: &TargetGate,

@@ -1,6 +1,7 @@
-//! The lock-down of a web server: only the gates' addresses may write to the job's folders. With `lock_down: account`,
-//! that holds only for the job's users. Everybody may still read there, with the methods that the gate
-//! counts as reads. Other servers get a firewall.
+//! The lock-down of nginx and Apache: lines for their configuration that let only the gates' addresses write to the
+//! job's folders. With `lock_down: account`, the lines refuse only the job's users. Other servers get a firewall.
+//!
+//! Every client may still read these folders directly, with the methods that the gate counts as reads.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,14 +16,14 @@ use crate::setup::stores::location::HttpLocation;
 use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions, format_network};
 use crate::setup::stores::step::LockDownStep;
 
-/// The servers whose settings we know.
+/// The web servers for which fencegate can write configuration lines.
 #[derive(Clone, Copy)]
 pub(super) enum WebServer {
     Nginx,
     Apache,
 }
 
-/// Whose direct writes the server refuses.
+/// The clients whose direct writes the server is to refuse.
 pub(super) enum BlockedWriters {
     All,
     Users(Vec<String>),
@@ -30,9 +31,9 @@ pub(super) enum BlockedWriters {
 
 /// A folder that only the gates may write to.
 pub(super) struct ProtectedFolder {
-    /// It has a slash at both ends.
+    /// The folder's path, with a slash at both ends.
     path: String,
-    /// The methods that stay open.
+    /// The methods that all clients may still use.
     reads: Vec<String>,
 }
 
@@ -72,7 +73,8 @@ pub(super) async fn of_listener(
     Ok(format!("{step}\nThese lines replace those of an earlier lock-down for this listener.").into())
 }
 
-/// The fixed start of each rule's path. One inside another is left out, unless it has fewer reads.
+/// The folders to protect: the fixed prefix of each rule's path. A folder inside another one is left out, unless it
+/// allows fewer read methods.
 fn folders_of(listener: &ExistingListener) -> Vec<ProtectedFolder> {
     let mut all = Vec::from_iter(listener.fenced_rules().map(|rule| {
         let segments = rule.condition("path").unwrap_or_default().split('/');
@@ -95,7 +97,7 @@ impl ProtectedFolder {
         reads: impl IntoIterator<Item = &'t str>,
     ) -> ProtectedFolder {
         let segments = segments.filter(|segment| !segment.is_empty());
-        // A method with other signs would need quoting. It stays closed.
+        // A method with other characters would need quoting, so it stays closed.
         let is_plain = |method: &&str| {
             method
                 .bytes()
@@ -107,14 +109,15 @@ impl ProtectedFolder {
         }
     }
 
-    /// Whether its lines refuse all that those of `other` would.
+    /// Whether the lines for this folder refuse all requests that the lines for `other` would refuse.
     fn closes(&self, other: &ProtectedFolder) -> bool {
         other.path.starts_with(&self.path) && self.reads.iter().all(|read| other.reads.contains(read))
     }
 }
 
 impl BlockedWriters {
-    /// `users` has an entry for each of the job's logins. A web server knows the user only of Basic.
+    /// The job's users. `users` has an entry for each of its logins. A web server knows the user only with Basic
+    /// authentication, so any other login is an error.
     pub fn of_job<'u>(users: impl Iterator<Item = Option<&'u str>>) -> io::Result<BlockedWriters> {
         let is_plain = |user: &&str| {
             user.chars()
@@ -155,7 +158,7 @@ impl BlockedWriters {
 }
 
 impl WebServer {
-    /// `server` is that field of an answer.
+    /// Recognizes the server by the `Server` field of a response.
     pub fn named(server: &str) -> Option<WebServer> {
         let product = server.split('/').next();
         [WebServer::Nginx, WebServer::Apache]
@@ -210,7 +213,8 @@ impl WebServer {
     }
 }
 
-/// `limit_except` would turn off checks of the location, such as an `if`. These lines can only refuse.
+/// The lines for nginx. They can only refuse requests. `limit_except` is not used, because it would turn off other
+/// checks of the location, such as an `if`.
 fn in_nginx(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWriters) -> io::Result<String> {
     if gates.iter().any(|gate| gate.prefix_len() < gate.max_prefix_len()) {
         return Err(io::Error::other(
@@ -218,7 +222,7 @@ fn in_nginx(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWrite
         ));
     }
     let gates = Vec::from_iter(gates.iter().map(|gate| format!(r"\Q{}\E ", format_network(gate)))).join("|");
-    // The user stands first, and ends at a colon, which it can't contain.
+    // The user comes first in the matched text. It ends at a colon, which a user's name can't contain.
     let (variable, user) = writers
         .pattern()
         .map_or(Default::default(), |users| ("$remote_user:", users + ":"));
@@ -233,7 +237,8 @@ fn in_nginx(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWrite
         )
     };
     let denials = String::from_iter(folders.iter().map(denial));
-    // Apache checks the target of a MOVE or COPY by itself. The field is not decoded, and may begin with a host.
+    // nginx needs lines for the destination of a MOVE or COPY, which Apache checks by itself. The field `Destination`
+    // is not decoded, and may begin with a host.
     let of_target = |folder: &ProtectedFolder| {
         let signs = String::from_iter(folder.path.bytes().map(|byte| match byte {
             b'/' => "/+".into(),
@@ -254,7 +259,8 @@ fn in_nginx(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWrite
     ))
 }
 
-/// `Require method` takes only the methods that a module has registered.
+/// The lines for Apache. They test the method in an expression, because `Require method` accepts only the methods
+/// that a module has registered.
 fn in_apache(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWriters) -> String {
     let others = writers
         .pattern()
@@ -267,7 +273,7 @@ fn in_apache(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWrit
             true => String::new(),
             false => format!("\n    Require expr \"%{{REQUEST_METHOD}} in {{{reads}}}\""),
         };
-        // With the last slash, the section would miss the folder itself, to which Subversion sends its commits.
+        // With a trailing slash, the section would miss the folder itself, to which Subversion sends its commits.
         let path = &path[..(path.len() - 1).max(1)];
         format!(
             "\n    <Location \"{path}\">\n    AuthMerging And{readers}\n    Require ip {gates}{others}\n    </Location>"

@@ -1,4 +1,5 @@
-//! Finds out whether the gate can check the job's login at an HTTP store.
+//! Finds out for `init` whether the gate can check the job's login for an HTTP store, and drafts the listener's
+//! `clients` if it can. Without that check, every program on the job's hosts can raise marks.
 
 use std::io;
 
@@ -9,7 +10,7 @@ use crate::setup::draft::existing::ExistingListener;
 use crate::setup::draft::{ConfigDraft, Yaml, yaml};
 use crate::setup::stores::location::HttpLocation;
 
-/// The entries of `clients`. There are none unless the gate can check the login of each folder.
+/// The entries of the listener's `clients`. The list is empty unless the gate can check the login of each folder.
 pub(super) async fn clients(
     draft: &mut ConfigDraft,
     listener: &str,
@@ -47,7 +48,7 @@ pub(super) async fn clients(
     logins.into_iter().map(client).collect()
 }
 
-/// Whether a listener of the file asks the right site, and takes the logins of these folders.
+/// Whether an existing listener leads to the site of these folders, and accepts their logins.
 pub(super) fn is_accepted_by(listener: &ExistingListener, folders: &[HttpLocation<'_>]) -> bool {
     let clients = listener.clients.as_array().map(Vec::as_slice).unwrap_or_default();
     let is_taken = |folder: &HttpLocation<'_>| match &folder.login {
@@ -65,13 +66,14 @@ pub(super) fn is_accepted_by(listener: &ExistingListener, folders: &[HttpLocatio
     listener.has_url_of(url) && listener.upstream["host"] == url.host() && folders.iter().all(is_taken)
 }
 
-/// Why the gate can't check the login for this folder.
+/// The reason why the gate can't check the login for this folder. `None` if it can.
 async fn why_login_is_unchecked(
     draft: &mut ConfigDraft,
     folder: &HttpLocation<'_>,
 ) -> io::Result<Option<String>> {
     let HttpStoreLogin::Password { user, password } = &folder.login else {
-        // A second run could not replace the service's configuration, which would check no login.
+        // With `--service` this is an error: the configuration would check no login, and a second run can't
+        // replace it.
         if draft.options.is_for_unit && folder.anonymous.status() == 401 && folder.url.login().user.is_some()
         {
             return Err(io::Error::other(format!(
@@ -98,7 +100,8 @@ async fn why_login_is_unchecked(
             false => Ok(Some("the store takes neither Basic nor Bearer".into())),
         };
     }
-    // Either all hosts may read, or the store trusts this one. No read tells which, and the gate checks the login anyway.
+    // Either all hosts may read, or the store trusts this host. No read can tell these cases apart, and the gate
+    // checks the login in both.
     if response.status() == folder.anonymous.status() {
         draft.steps.add_note(format!(
             "{}: the store lets this host read without a login, so init could not test the job's.",
@@ -108,7 +111,7 @@ async fn why_login_is_unchecked(
     Ok(None)
 }
 
-/// Whether this is a JSON Web Token with an end.
+/// Whether this is a JSON Web Token with an expiry time.
 fn expires(token: &str) -> bool {
     let claims = token
         .split('.')

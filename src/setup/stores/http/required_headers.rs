@@ -1,5 +1,7 @@
-//! The fields that a bucket's policy can demand of a write, such as one for encryption. The store denies a write without
-//! them in the same words as a lock-down does, so a denial counts only after these were tried.
+//! The header fields that an S3 policy can require on a write, for example for server-side encryption.
+//!
+//! S3 answers `AccessDenied` both if such a field is missing and if the store is locked down. So `bypass` and
+//! `verify` believe a denial only after they have retried the write with each likely set of fields.
 
 use bytes::Bytes;
 use hyper::Response;
@@ -7,19 +9,20 @@ use serde_json::Value;
 
 use crate::clients::http::s3_code;
 
-/// The fields of one try.
+/// One set of header fields to try a write with.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct RequiredHeaders(Vec<(String, String)>);
 
 impl RequiredHeaders {
-    /// The tries, in their order. `policies` are those of the bucket and of the job's user, as far as the job may read them.
+    /// The sets of fields to try, in their order. `policies` are those of the bucket and of the job's user, as far as
+    /// the job may read them.
     pub fn all(policies: &[Value], has_tls: bool) -> Vec<RequiredHeaders> {
         let named = named_in(policies);
         let usual: [&[_]; 3] = [&[], &[(ENCRYPTION, "AES256")], &[(ENCRYPTION, "aws:kms")]];
-        // Stores take a key of the client only over TLS.
+        // Stores accept a client's own encryption key only over TLS.
         let usual = usual.into_iter().chain(has_tls.then_some(&OWN_KEY[..]));
         let mut all = Vec::new();
-        // A statement may be about other places.
+        // A statement may be about other objects, so each usual set is also tried without the policy's fields.
         let plain = usual.clone().map(|fields| RequiredHeaders::default().and(fields));
         for required_headers in usual.map(|fields| named.and(fields)).chain(plain) {
             if !required_headers.0.is_empty() && !all.contains(&required_headers) {
@@ -29,20 +32,21 @@ impl RequiredHeaders {
         all
     }
 
-    /// A write needs all fields, and a read only the client's key.
+    /// The fields for a request with this method. A PUT needs all, and a GET only those of the client's encryption
+    /// key.
     pub fn fields(&self, method: &str) -> impl Iterator<Item = (&str, &str)> {
         let all = self.0.iter().map(|(name, value)| (&**name, &**value));
         let (writes, reads) = (method == "PUT", method == "GET");
         all.filter(move |(name, _)| writes || reads && OWN_KEY.iter().any(|(own, _)| own == name))
     }
 
-    /// For a sentence about a PUT.
+    /// The names of the fields as " and NAME, NAME", for a sentence about a PUT. Empty if there are no fields.
     pub fn in_words(&self) -> String {
         let names = Vec::from_iter(self.0.iter().map(|(name, _)| &**name));
         String::from_iter(names.first().map(|_| format!(" and {}", names.join(", "))))
     }
 
-    /// These fields, in place of any with the same names.
+    /// This set with `fields` added. They replace any fields with the same names.
     fn and(&self, fields: &[(&str, &str)]) -> RequiredHeaders {
         let mut all = self.0.clone();
         all.retain(|(name, _)| fields.iter().all(|(other, _)| other != name));
@@ -59,12 +63,12 @@ pub(super) fn is_denied(response: &Response<Bytes>) -> bool {
     s3_code(response) == Some("AccessDenied")
 }
 
-/// The target that reads the policy of the bucket in which this path lies.
+/// The request target that reads the policy of this path's bucket.
 pub(super) fn policy_of(encoded_path: &str) -> String {
     format!("/{}?policy", encoded_path.split('/').nth(1).unwrap_or_default())
 }
 
-/// Null unless the answer has JSON.
+/// The policy in the response's body. Null after an error, or if the body is not JSON.
 pub(super) fn policy_in<E>(response: Result<Response<Bytes>, E>) -> Value {
     let policy = response
         .ok()
@@ -72,7 +76,8 @@ pub(super) fn policy_in<E>(response: Result<Response<Bytes>, E>) -> Value {
     policy.unwrap_or_default()
 }
 
-/// Each field for which a statement denies all other values, or allows only these, with the first value.
+/// The fields that the policies restrict to certain values, each with the first of these values. A statement
+/// restricts a field if it denies all other values, or allows only these.
 fn named_in(policies: &[Value]) -> RequiredHeaders {
     let mut found = RequiredHeaders::default();
     for statement in policies
@@ -104,14 +109,14 @@ fn one_or_more(value: &Value) -> &[Value] {
 }
 
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
-/// None of these makes a write touch another object.
+/// The fields that may be taken from a policy. None of them makes a write touch another object.
 const FIELDS: [&str; 4] = [
     ENCRYPTION,
     "x-amz-server-side-encryption-aws-kms-key-id",
     "x-amz-acl",
     "x-amz-storage-class",
 ];
-/// The key has 32 zeros. It protects only a scratch file.
+/// The fields for a client's own encryption key. The key is 32 zero bytes, because it protects only a scratch file.
 const OWN_KEY: [(&str, &str); 3] = [
     ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
     (

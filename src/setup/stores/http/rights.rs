@@ -1,6 +1,8 @@
-//! Compares what the job's keys for S3 get through the gate with what the store gives them. It only reads.
+//! The check `rights` of `fencegate verify` for S3: does the job get more rights through the gate than the store
+//! gives to its own keys? The check only reads.
 //!
-//! The two can differ only if the gate signs as another user. That is a fault if this user is meant to have the job's rights.
+//! The rights can differ only if the gate signs requests as another user. A difference is a failure if that user is
+//! meant to be a copy of the job's user, and a warning otherwise.
 
 use regex::Regex;
 use serde_json::Value;
@@ -13,7 +15,7 @@ use crate::endpoint::Endpoint;
 use crate::setup::outcome::CheckOutcome;
 use crate::setup::target::VerifyTarget;
 
-/// The gate has taken a write of the scratch file.
+/// Compares the rights. Call this only after the gate has accepted a write of the scratch file.
 pub(super) async fn compare(target: &VerifyTarget, server: &Endpoint) -> Result<CheckOutcome, ClientError> {
     let mut file = ScratchFile::new(target);
     let reads_through_gate = file.read(&target.subject).await.is_ok();
@@ -57,7 +59,7 @@ async fn lost_right(
         }
         _ => {}
     }
-    // The lock-down denies a direct write, so only the job's policies show whether it would be allowed.
+    // The lock-down denies a direct write, so only the job's policies show whether it would otherwise be allowed.
     let policy = account::policy(&server.with_path(&target.path), login).await?;
     let object = format!("arn:aws:s3:::{}/{}", target.path, target.name);
     let may_write = !policy.is_object() || may_allow(&policy, "s3:PutObject", &object);
@@ -65,7 +67,7 @@ async fn lost_right(
         .then_some("the job may write here through the gate, but none of its policies allows that"))
 }
 
-/// A condition, a variable or a missing list counts as fitting.
+/// Whether a statement may allow the action. Conditions, variables and missing lists count as matching.
 fn may_allow(policy: &Value, action: &str, resource: &str) -> bool {
     let has = |patterns: &Value, text: &str| {
         let fits = |pattern: &Value| pattern.as_str().is_none_or(|pattern| may_fit(pattern, text));

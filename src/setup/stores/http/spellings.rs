@@ -1,4 +1,6 @@
-//! The other spellings of a path that some store takes for the same file.
+//! The check `spellings` of `fencegate verify` for HTTP stores. Some stores take another spelling of a path, such
+//! as other letter case or `%2F` for a slash, for the same file. If the gate's rules don't, that spelling gets
+//! past the fence.
 
 use super::file::ScratchFile;
 use crate::base::percent::encoded_path;
@@ -33,7 +35,8 @@ pub(super) async fn check(file: &mut ScratchFile<'_>) -> Result<CheckOutcome, Cl
     .await
 }
 
-/// With the key `s3`, a gate reads a bucket in the host or refuses that host.
+/// A hint if the store is S3 and a gate's listener lacks the key `s3`. Only with that key does a gate recognize a
+/// bucket in the host name, or refuse such a host.
 pub(super) async fn lacks_s3(file: &mut ScratchFile<'_>) -> Option<&'static str> {
     let mut reports = file.target.gates.iter().filter_map(TargetGate::report);
     reports.find(|report| !report.knows_s3)?;
@@ -41,7 +44,8 @@ pub(super) async fn lacks_s3(file: &mut ScratchFile<'_>) -> Option<&'static str>
     file.is_s3.then_some(WITHOUT_S3)
 }
 
-/// Other targets for a path, each with the cure if it gets past the fence. Each differs in one segment or slash.
+/// Other spellings of a path, each with a hint for the case that it gets past the fence. Each spelling differs
+/// from the path in one segment or one slash.
 fn of_path(path: &str) -> Vec<AlternativeSpelling> {
     let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
     let mut all = Vec::new();

@@ -1,5 +1,7 @@
-//! Checks that the store drops an upload that lacks its last byte. The client breaks off, and so the gate cuts the
-//! upload as it does for a new holder.
+//! The check `cut-upload` of `fencegate verify`: the store must discard an upload that lacks its last byte. The gate
+//! relies on that when it cuts an old holder's upload for a new holder.
+//!
+//! Here the client breaks off before the last byte, and the gate then cuts the upload in the same way.
 
 use std::io;
 use std::time::Duration;
@@ -21,9 +23,9 @@ use crate::wire::http1::{HeaderStorage, find_head_end, parse_response};
 enum UploadFraming {
     Length,
     Chunked,
-    /// S3's own chunks, with a checksum behind them.
+    /// The `aws-chunked` encoding of S3, with a checksum in a trailer.
     AwsTrailer,
-    /// The same with a signature in each.
+    /// The `aws-chunked` encoding of S3, with a signature in each chunk.
     AwsSigned,
 }
 
@@ -62,7 +64,7 @@ pub(super) async fn check(
             "the scratch file can't be removed, so no larger one is written".into(),
         ));
     }
-    // Some stores replace a file at once, but write a new one in place.
+    // Some stores replace an existing file atomically, but write a new file in place.
     if has_effect(file, token, UploadFraming::Length).await? {
         return fails("one that was cut has left a new file".into());
     }
@@ -116,7 +118,7 @@ async fn content(file: &mut ScratchFile<'_>) -> Result<Option<Bytes>, ClientErro
     }
 }
 
-/// Uploads a file that has only this byte. With [`CUT`], the upload ends before the last one.
+/// Uploads a file that is filled with `byte`. If that is [`CUT`], the upload ends before its last byte.
 async fn upload(
     file: &mut ScratchFile<'_>,
     token: &HolderTokens,
@@ -162,7 +164,8 @@ fn request(
         ("x-amz-decoded-content-length", &*len),
         ("x-amz-trailer", CHECKSUM),
     ];
-    // A hash would make the store refuse what it might keep from another client.
+    // The payload has no hash. A hash would make the store refuse a cut upload that it might keep from another
+    // client.
     let (fields, payload): (&[_], _) = match framing {
         UploadFraming::Length => (&[], "UNSIGNED-PAYLOAD"),
         UploadFraming::Chunked => (&[("transfer-encoding", "chunked")], "UNSIGNED-PAYLOAD"),
@@ -219,17 +222,17 @@ fn chunked(content: &[u8], mut extension: impl FnMut(&[u8]) -> String, trailer: 
     body
 }
 
-/// Each has its name, and the byte of its whole upload.
+/// Each framing, with its name for the user and the byte that fills its complete upload.
 const FRAMINGS: [(UploadFraming, &str, u8); 4] = [
     (UploadFraming::Length, "Content-Length", b'a'),
     (UploadFraming::Chunked, "chunked", b'b'),
     (UploadFraming::AwsTrailer, "aws-chunked", b'c'),
     (UploadFraming::AwsSigned, "signed chunks", b'd'),
 ];
-/// No framing has this byte.
+/// The byte that fills a cut upload. It occurs in no framing, so its last occurrence is the end of the content.
 const CUT: u8 = b'~';
 const CHUNK: usize = 64 * 1024;
 const CHUNKS: usize = 4;
 const CHECKSUM: &str = "x-amz-checksum-crc32c";
-/// The store's time to take the bytes, and then to act on the cut.
+/// How long the store gets to take the bytes, and then again to react to the cut.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -1,4 +1,5 @@
-//! A session with the job's login, as the program `mysql` finds it.
+//! The MySQL sessions of `init`, `lock-down`, `verify` and `bypass`. They use the job's login, which they find
+//! where the program `mysql` finds it: in the URL, in `MYSQL_PWD` or in `~/.my.cnf`.
 
 use std::path::PathBuf;
 
@@ -66,7 +67,8 @@ async fn rows_of(connection: &mut Conn, statements: &[&str]) -> mysql_async::Res
 
 async fn open(route: SessionRoute<'_>, url: &Endpoint) -> Result<Conn, ClientError> {
     let options = match route {
-        // A local port won't do: over TLS, only a gate takes a password that is encrypted for a connection without TLS.
+        // This can't use a local port that adds TLS. The client would encrypt its password as for a connection
+        // without TLS, and only a gate accepts such a password over TLS.
         SessionRoute::ToStore => options_for(url),
         SessionRoute::Through { port, query } => match query {
             Some(query) => at_local_port(port.number).connect_attribute(QUESTION_ATTRIBUTE, query),
@@ -101,8 +103,8 @@ pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoi
     url.with_login(&user.unwrap_or_default(), password.as_deref())
 }
 
-/// The client certificate and its key in `~/.my.cnf`, whichever program they are for and whoever can read the file.
-/// Without them, the server would refuse the login as a closed one does.
+/// The client certificate and its key that `~/.my.cnf` names, in any section and whatever the file's mode is. Without
+/// them, the server would refuse the login, and that would look like a locked-down server.
 pub(super) fn client_cert_from_my_cnf() -> Option<(PathBuf, PathBuf)> {
     let bytes = std::fs::read(at_home(".my.cnf", &variable)).ok()?;
     let text = String::from_utf8_lossy(&bytes);

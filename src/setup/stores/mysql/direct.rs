@@ -1,5 +1,7 @@
-//! The attempt at MySQL and MariaDB: it drops a table that doesn't exist. A new table could not be rolled
-//! back. If that is refused, the user's grants say whether it may change existing tables.
+//! The probe of `fencegate bypass` for MySQL and MariaDB: can a job write there directly, past the gate?
+//!
+//! The probe drops a table that doesn't exist, because the creation of a table could not be rolled back. If the
+//! server refuses that, the user's grants show whether the user may change existing tables.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{DriverError, Error, Opts, OptsBuilder, SslOpts};
@@ -14,10 +16,10 @@ use crate::report::GateRefusal;
 use crate::setup::probe::{BypassProbe, BypassVerdict};
 use crate::setup::stores::sql::login_of;
 
-/// Tries without TLS and with it, because an account with `REQUIRE SSL` is refused like an unknown one.
+/// Probes without TLS and with it, because without TLS an account with `REQUIRE SSL` is refused like an unknown one.
 pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
     let login = login_of(probe.server)?;
-    // The library would ask the server for these two.
+    // Without these two values, the library would query the server for them.
     let options = options_for(probe.server)
         .max_allowed_packet(Some(16 << 20))
         .wait_timeout(Some(0));
@@ -33,7 +35,7 @@ pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, Cl
     };
     Ok(without_tls.max(match write_over_tls(probe, &secure).await {
         Ok(verdict) => verdict,
-        // An empty reason is the least, so the first verdict stays.
+        // The server has no TLS. `Closed` with an empty reason sorts lowest, so the first verdict stays.
         Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) => BypassVerdict::Closed(String::new()),
         Err(Error::Io(error)) => BypassVerdict::Unknown(format!(
             "TLS fails: {error}. Name the server's authority with ?ssl-ca=FILE"
@@ -59,8 +61,9 @@ fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
     )
 }
 
-/// No file can vouch for MariaDB's automatic certificate. An impostor gains nothing from this exception: it has
-/// had the same login without TLS, and could also have said that it has no TLS.
+/// Probes over TLS. MariaDB's automatic certificate is accepted unchecked, because no CA file can vouch for it. An
+/// impostor gains nothing from that: it has got the same login without TLS, and could also have said that it has
+/// no TLS.
 async fn write_over_tls(probe: &BypassProbe<'_>, login: &Opts) -> Result<BypassVerdict, Error> {
     let checked = write(probe, login).await;
     if probe.server.asks_for_check() || !checked.as_ref().is_err_and(mysql::is_of_tls) {
@@ -102,7 +105,7 @@ async fn write(probe: &BypassProbe<'_>, login: &Opts) -> Result<BypassVerdict, E
         }
         Err(error) => return Err(error),
     };
-    // A failed goodbye doesn't change the verdict.
+    // A failed disconnect doesn't change the verdict.
     drop(with_step_timeout(connection.disconnect()).await);
     Ok(verdict)
 }
@@ -133,8 +136,8 @@ fn judge(probe: &BypassProbe<'_>, login: &Opts, error: &Error) -> BypassVerdict 
     }
 }
 
-/// `None` if this line of `SHOW GRANTS` allows no write in the database. The end of a line is never shown,
-/// because it may have the hash of a password.
+/// Judges one line of `SHOW GRANTS`. `None` if it allows no write in the database. The verdict never shows the end of
+/// the line, which may have the hash of a password.
 pub(super) fn judge_grant(line: &str, database: &str) -> Option<BypassVerdict> {
     let (grant, _user) = line.strip_prefix("GRANT ")?.split_once(" TO ")?;
     let unclear = BypassVerdict::Unknown(format!(
@@ -143,7 +146,7 @@ pub(super) fn judge_grant(line: &str, database: &str) -> Option<BypassVerdict> {
     let columns = Regex::new(r" \([^)]*\)").expect("the pattern is valid");
     let without_columns = columns.replace_all(grant, "");
     let Some((rights, scope)) = without_columns.split_once(" ON ") else {
-        // A role.
+        // A grant without `ON` is the grant of a role.
         return Some(unclear);
     };
     let rights: Vec<&str> = rights
@@ -155,7 +158,7 @@ pub(super) fn judge_grant(line: &str, database: &str) -> Option<BypassVerdict> {
         return None;
     }
     if !covers(scope, database) {
-        // The database `mysql` holds the grants.
+        // The database `mysql` holds the grants, so a user who may write there may be able to gain more.
         return covers(scope, "mysql").then_some(unclear);
     }
     Some(match rights.iter().find(|right| WRITES.contains(right)) {
@@ -166,7 +169,7 @@ pub(super) fn judge_grant(line: &str, database: &str) -> Option<BypassVerdict> {
     })
 }
 
-/// Whether the scope of a grant may include the database. In its name, `%` and `_` are wildcards.
+/// Whether the scope of a grant may include the database. In the scope's name, `%` and `_` are wildcards.
 fn covers(scope: &str, database: &str) -> bool {
     let Some(name) = scope.strip_prefix('`').and_then(|rest| rest.split('`').next()) else {
         return true;

@@ -1,4 +1,7 @@
-//! MySQL and MariaDB. An account is a user at certain hosts, so the gate's host must have the same one as the job's.
+//! Drafts the listener, the rules and the lock-down that `init` gives to MySQL and MariaDB.
+//!
+//! A MySQL account is a user at certain hosts, and the server sees the job's logins come from the gate. So the gate's
+//! host must get the same account as the job's hosts.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +14,7 @@ use crate::setup::draft::{ConfigDraft, RulePosition, Yaml, shell_quote, yaml};
 use crate::setup::probe::BypassVerdict;
 use crate::setup::stores::sql::{ExistingJobs, SqlAccount};
 
-/// The URLs have the same server.
+/// Adds the databases to the draft. The URLs must all have the same server.
 pub(super) async fn add(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()> {
     let accounts = SqlAccount::all_of(&MysqlStore, urls, &[lock_down::ANY_DATABASE]).await?;
     let existing_jobs = ExistingJobs::of(draft, &accounts).await?;
@@ -35,7 +38,7 @@ pub(super) async fn add(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Resu
     for (account, info) in accounts.iter().zip(&info) {
         account.add_steps(draft, (&name, &listener), info.product.as_deref());
     }
-    // Without a login, the product is unknown.
+    // Without a login the product is unknown, so the server may be MariaDB.
     if info[0].is_mariadb() || info[0].product.is_none() {
         add_skip_ssl_note(draft, &listener);
     }
@@ -46,7 +49,7 @@ pub(super) async fn add(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Resu
     Ok(())
 }
 
-/// Returns its name, and its address for the jobs.
+/// Adds a new listener. Returns its name, and the address at which the jobs reach it.
 fn add_listener(
     draft: &mut ConfigDraft,
     accounts: &[SqlAccount<'_>],
@@ -74,7 +77,8 @@ fn add_listener(
     Ok((name, address))
 }
 
-/// These clients insist on TLS. `hold` offers it under `--via`, if the listener has TLS or a loopback address.
+/// Tells the user when MariaDB's newer clients need `--skip-ssl`, because they insist on TLS. `hold` offers TLS under
+/// `--via` if the listener has TLS or a loopback address.
 fn add_skip_ssl_note(draft: &mut ConfigDraft, listener: &str) {
     let is_job = draft.options.guards.is_empty();
     let is_loopback = listener.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback());
@@ -92,7 +96,8 @@ fn fence(draft: &ConfigDraft, resource: &str) -> Yaml {
     draft.database_fence(resource, "connection_attribute", "fencing_")
 }
 
-/// No rule can keep a session out of another job's database, so the user must say that both jobs share it.
+/// Refuses an account that may write to another job's database. No rule can keep a session out of that database,
+/// so the user must revoke the grant, or say that both jobs share the database.
 async fn refuse_grants_for(account: &SqlAccount<'_>, other_jobs: &[String]) -> io::Result<()> {
     if other_jobs.is_empty() {
         return Ok(());

@@ -1,5 +1,9 @@
-//! The steps for MySQL's administrator. Each one decides at the server what is left to do, so it can be run twice. At a
-//! terminal, the client goes on after an error, so the one statement that concerns the job looks at the earlier ones itself.
+//! The lock-down of MySQL and MariaDB: SQL for the administrator that moves the job's account to the gate's
+//! address, so that the job can log in only through the gate. A locked *stand-in* account takes the old name.
+//!
+//! Each step finds out at the server what is left to do, so it can be run twice. At a terminal, the client goes on
+//! after an error. So the one statement that changes the job's account checks first that the earlier statements
+//! have succeeded.
 
 use std::io;
 
@@ -23,7 +27,8 @@ pub(super) async fn of_listener(
     if listener.lock_down == Some(LockDown::Network) {
         return Firewall::of(url).step(url, options).await;
     }
-    // The step concerns whole accounts, and the job may have lost its right to a database.
+    // The step is about whole accounts, and the job may have lost its right to a database. So use one that is open
+    // to all.
     let urls = urls_of(listener, url, &[], Some(ANY_DATABASE))?;
     let urls = Vec::from_iter(urls.iter().map(|url| url.with_path(ANY_DATABASE)));
     let gates = options.gates_at(url, None).await?;
@@ -43,7 +48,7 @@ pub(super) async fn of_listener(
     Ok(steps.join("\n").into())
 }
 
-/// An account has one host, or one network of IPv4.
+/// The host part of an account for these gates. MySQL allows only one host, or one IPv4 network.
 fn host_of(gates: &[IpNet]) -> io::Result<String> {
     match gates {
         [one] if one.prefix_len() == one.max_prefix_len() => Ok(format_network(one)),
@@ -63,11 +68,11 @@ pub(super) async fn close(account: &SqlAccount<'_>, info: &MysqlServerInfo) -> i
     })
 }
 
-/// Views, triggers and routines run as the old name. So a locked account with the job's grants takes that name, in the
-/// statement that moves the job's.
+/// The SQL that moves the job's account to the gate's address. Views, triggers and routines still run under the old
+/// name. So the same statement gives that name to a locked stand-in with the job's grants.
 fn move_account(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> String {
     let MysqlServerInfo { gate, hosts, .. } = info;
-    // A gate that has moved can come back to an address at which it has left such an account.
+    // A gate that has moved may come back to an address at which an earlier move has left a stand-in.
     let make_room = match hosts.contains('%') {
         true => String::new(),
         false => format!(
@@ -96,7 +101,8 @@ fn move_account(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> String {
     )
 }
 
-/// Through a view or a routine of the old name, the job would keep a right that it has lost.
+/// The SQL for an account that has been moved already: it gives the stand-ins the job's present grants. Otherwise the
+/// job would keep a revoked right through a view or a routine that runs under the old name.
 fn copy_grants_again(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> String {
     let stand_ins = stand_ins(user, info);
     let is_unclear = format!(
@@ -139,7 +145,8 @@ fn copy_grants_again(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> Str
     )
 }
 
-/// Each move has left a locked account. The first one has the job's hosts, which are usually a pattern.
+/// The SQL that undoes the lock-down. Each move has left a stand-in. The first stand-in has the job's original hosts,
+/// which are usually a pattern.
 fn open(user: &str, info: &MysqlServerInfo) -> String {
     let spare = "'fencegate_locked'@'%'";
     let rename = [
@@ -150,7 +157,7 @@ fn open(user: &str, info: &MysqlServerInfo) -> String {
         "EXISTS (SELECT 1 FROM mysql.user WHERE user = '{user}' AND host = '{}')",
         info.hosts
     );
-    // With such hosts, the account is open already.
+    // If the account's host has a `%`, the account is open already.
     let stop = (!info.hosts.contains('%')).then(|| {
         let is_unknown = format!("{is_still_there} AND NOT EXISTS (SELECT 1 {})", stand_ins(user, info));
         let why = "fencegate: no account of the lock-down shows the earlier hosts of the job. Drop any locked account with these hosts and use RENAME USER";
@@ -168,7 +175,7 @@ fn open(user: &str, info: &MysqlServerInfo) -> String {
     )
 }
 
-/// Puts the accounts that this end of a query finds into `@locked`.
+/// The SQL that puts a list of accounts into `@locked`. `found` is the `FROM … WHERE …` that selects them.
 fn list_accounts(found: &str) -> String {
     format!("SET @locked = NULL; SET @locked = (SELECT GROUP_CONCAT(QUOTE(user), '@', QUOTE(host)) {found});")
 }
@@ -180,7 +187,8 @@ fn drop_accounts(found: &str) -> String {
     )
 }
 
-/// Fails with this message, which must have no comma. Plain SQL has no other way to that.
+/// A statement that fails with `message` if the condition is true. Plain SQL can do that only by setting a wrong
+/// `sql_mode`, so the message must have no comma.
 fn stop_if(condition: &str, message: &str) -> String {
     format!(
         "SET sql_mode = IF({condition}, {}, @@sql_mode);",
@@ -188,7 +196,7 @@ fn stop_if(condition: &str, message: &str) -> String {
     )
 }
 
-/// The end of a query for the accounts that a lock-down has left. Up to version 0.9, they had no [`SUBJECT`].
+/// The `FROM … WHERE …` that selects the user's stand-ins. Up to version 0.9, they had no [`SUBJECT`].
 fn stand_ins(user: &str, info: &MysqlServerInfo) -> String {
     let is_old = format!("authentication_string = '' AND {}", is_locked(info));
     accounts(user, info, &format!("(x509_subject = '{SUBJECT}' OR {is_old})"))
@@ -209,7 +217,8 @@ fn is_locked(info: &MysqlServerInfo) -> &'static str {
     }
 }
 
-/// The lock's account gets the job's password from the server, so that none stands in the step.
+/// The SQL that creates the lock's account and its database. The server copies the job's password to that account, so
+/// the printed step contains no password.
 pub(super) async fn account_for_lock(
     account: &SqlAccount<'_>,
     (name, database): (&str, &str),
@@ -221,14 +230,14 @@ pub(super) async fn account_for_lock(
     } else {
         ""
     };
-    // Without this setting of Oracle's server, a grant has wildcards.
+    // Unless Oracle's server has this setting, `_` and `%` are wildcards in a grant.
     let pattern = match account.query("SELECT @@partial_revokes").await {
         Ok(response) if response == ["1"] => database.to_owned(),
         _ => database.replace('_', r"\_").replace('%', r"\%"),
     };
     let own = format!("'{name}'@'{hosts}'");
     let create = string_literal(&format!("CREATE USER IF NOT EXISTS {own} IDENTIFIED WITH "));
-    // MariaDB's GRANT can make an account without a password, so it runs only if there is one.
+    // MariaDB's GRANT can create an account without a password, so it runs only if the account exists.
     let grant = string_literal(&format!("GRANT {LOCK_RIGHTS} ON `{pattern}`.* TO {own}"));
     format!(
         "SET @step = NULL; SET @step = (SELECT CONCAT({create}, plugin, ' AS ', QUOTE(authentication_string), '{tls}') FROM mysql.user \
@@ -238,7 +247,8 @@ pub(super) async fn account_for_lock(
     )
 }
 
-/// A line of `SHOW GRANTS`, up to its account. MariaDB also lists the grants of roles, and the hash of the password.
+/// A line of `SHOW GRANTS`, cut off before the account's name. MariaDB also lists the grants of roles and the hash
+/// of the password, which are dropped here.
 fn without_account(line: &str) -> Option<&str> {
     let line = line.split(" IDENTIFIED ").next()?;
     let (word, at) = [" TO ", " FROM ", " FOR "]
@@ -248,7 +258,7 @@ fn without_account(line: &str) -> Option<&str> {
     is_own.then(|| &line[..at + word.len()])
 }
 
-/// A text that is the same in each `sql_mode`, also with a backslash.
+/// A string literal that means the same in every `sql_mode`, even if it contains a backslash.
 fn string_literal(statement: &str) -> String {
     let quoted = format!("'{}'", statement.replace('\'', "''"));
     match statement.contains('\\') {
@@ -257,13 +267,15 @@ fn string_literal(statement: &str) -> String {
     }
 }
 
-/// The certificate that a stand-in demands, and nobody has. Later steps know the account by it, because `ALTER USER job`
-/// without a host can give it a password, or unlock it.
+/// The certificate subject that a stand-in requires, and that no client has. Later steps recognize a stand-in by it,
+/// because `ALTER USER job` without a host can give the stand-in a password, or unlock it.
 const SUBJECT: &str = "/CN=fencegate-locked";
-/// Each account may log in to it.
+/// A database that every account may log in to.
 pub(super) const ANY_DATABASE: &str = "information_schema";
-/// Not `ALL`, which grows with the server's version. An administrator can grant only the rights that it has.
+/// The rights of the lock's account. `ALL` would grow with the server's version, and an administrator can grant
+/// only the rights that it has.
 const LOCK_RIGHTS: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP";
 const COUNT_ERRORS: &str = "SET @failed = @failed + @@error_count;";
-/// If the statement can't be prepared, an earlier one of this name is gone too.
+/// Runs the statement in `@step`. A failed `PREPARE` also drops an earlier statement of this name, so none runs
+/// twice.
 const RUN: &str = "PREPARE step FROM @step; EXECUTE step;";

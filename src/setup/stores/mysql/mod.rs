@@ -1,4 +1,5 @@
-//! MySQL and MariaDB.
+//! The code of `init`, `lock-down`, `verify` and `bypass` for MySQL and MariaDB. This file implements [`StoreDriver`], and
+//! leaves most of the work to the other files here and to `../sql/`.
 
 mod client;
 mod direct;
@@ -76,14 +77,15 @@ impl StoreDriver for MysqlStore {
         sql::proof(self, gate).await
     }
 
-    /// A failed login could lock the job's account.
+    /// Leaves out the job's user if it has a password, because a failed login could lock its account.
     fn accounts_to_try(&self, job: &UrlLogin) -> Option<Vec<String>> {
         let mut users: Vec<_> = job.user.iter().cloned().chain(["root".into()]).collect();
         users.retain(|user| job.password.is_none() || job.user.as_ref() != Some(user));
         Some(users)
     }
 
-    /// With the question about proof, a gate lets the server check a login that has no token.
+    /// The login asks for the gate's report on proof, because a gate then lets the server check a login without a
+    /// token.
     async fn try_anonymous(
         &self,
         client: AnonymousClient<'_>,
@@ -107,5 +109,6 @@ impl StoreDriver for MysqlStore {
     }
 }
 
-/// For the login, the database, the host and a login by socket, and for a locked account in MySQL and in MariaDB.
+/// The error codes of a refused client: for the login, the database, the host, a login by socket, and a locked
+/// account in MySQL and in MariaDB.
 const REFUSALS: [u16; 6] = [LOGIN_DENIED, 1044, 1130, 1698, 3118, 4151];

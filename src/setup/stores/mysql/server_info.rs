@@ -1,4 +1,5 @@
-//! Asks the server which account it gives this host.
+//! Queries a MySQL server for `init` and `lock-down`: its product, its identity, and the account that it gives to the
+//! job's user from this host. An account is a user at certain hosts, so it may differ from that of the job's hosts.
 
 use std::io;
 
@@ -6,19 +7,20 @@ use crate::setup::draft::ConfigDraft;
 use crate::setup::stores::drafting::{any_password_error, source_address_for_store};
 use crate::setup::stores::sql::{ExistingJobs, SqlAccount};
 
-/// What the server says about a login from this host. Without a login, these are the usual values.
+/// The server's view of a login from this host. If `init` can't log in, the fields have default values.
 pub(super) struct MysqlServerInfo {
     pub product: Option<String>,
-    /// It tells servers apart. A replica or a cluster's node has none, because it has the data of another.
+    /// An id that tells servers apart. A replica or a cluster node has none, because it has another server's data.
     pub server: Option<String>,
-    /// This host, as the server sees it.
+    /// This host's name or address, as the server sees it.
     pub gate: String,
-    /// The pattern for the account's hosts.
+    /// The host part of the account, which may be a pattern such as `%`.
     pub hosts: String,
 }
 
 impl MysqlServerInfo {
-    /// For `init`. It is an error if the gate would lend an account that the job's hosts lack.
+    /// Queries the server for `init`. It is an error if the job's hosts would gain this host's account through the
+    /// gate.
     pub async fn of(
         draft: &ConfigDraft,
         account: &SqlAccount<'_>,
@@ -35,7 +37,7 @@ impl MysqlServerInfo {
                 hosts: "%".into(),
             });
         };
-        // After its lock-down, that is as it should be.
+        // After the job's lock-down, its account is only for this host on purpose.
         let is_known = existing_jobs.own.is_some();
         let (user, hosts) = (&account.user, &info.hosts);
         if draft.serves_other_hosts() && !is_known && !hosts.contains(['%', '_', '/']) {
@@ -47,8 +49,8 @@ impl MysqlServerInfo {
         Ok(info)
     }
 
-    /// `None` without a login. It sends no wrong password, because that could lock the account. A server that checks none
-    /// names no account.
+    /// Queries the server. `None` without a login. It doesn't test the server with a wrong password, which could
+    /// lock the account. Instead, a server that checks no passwords is recognized because it names no account.
     pub async fn query(account: &SqlAccount<'_>) -> io::Result<Option<MysqlServerInfo>> {
         let response = account.query(SERVER_INFO_QUERY).await?.concat();
         let [product, gate, current, server] = response.splitn(4, '\n').collect::<Vec<_>>()[..] else {

@@ -1,4 +1,7 @@
-//! Begins a login, and sees what the server demands. It sends no password, so no login fails.
+//! Finds out which authentication PostgreSQL demands from this host for a user and a database. Only the server can
+//! tell, because the job can't read `pg_hba.conf`.
+//!
+//! The code sends a startup message and reads the authentication request. It sends no password, so no login fails.
 
 use std::io;
 
@@ -14,19 +17,20 @@ use crate::setup::stores::sql::SqlAccount;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ServerAuthRequest {
-    /// The login can still fail, for example because the database doesn't exist.
+    /// The server asks for no password. The login can still fail, for example because the database doesn't exist.
     Nothing {
         is_logged_in: bool,
     },
     Md5,
     Scram,
-    /// Several methods ask for a plain password, and they have options.
+    /// Any other method. Several methods ask for a plain password and have options, so the request doesn't show
+    /// which.
     Other,
     Refusal,
 }
 
 impl ServerAuthRequest {
-    /// The demand of all servers of the account. A failover can make any of them the primary.
+    /// The combined request of all servers of the account, because a failover can make any of them the primary.
     pub(super) async fn at_each(account: &SqlAccount<'_>, database: &str) -> io::Result<ServerAuthRequest> {
         let mut all = Vec::new();
         for server in account.server.for_each_host() {
@@ -70,7 +74,7 @@ impl ServerAuthRequest {
                         is_logged_in: kind == b'Z',
                     });
                 }
-                // The server's invalid_authorization_specification, or a gate's refusal.
+                // These are the server's `invalid_authorization_specification`, and a gate's refusal.
                 (b'E', _) if matches!(&*field(&body, b'C'), "28000" | "ZF001") => {
                     return Ok(ServerAuthRequest::Refusal);
                 }
@@ -80,7 +84,7 @@ impl ServerAuthRequest {
         }
     }
 
-    /// The method in `pg_hba.conf`, if the demand shows one that checks a password.
+    /// The name of the method in `pg_hba.conf`, if the request shows a method that checks a password.
     pub(super) fn method(self) -> Option<&'static str> {
         match self {
             ServerAuthRequest::Md5 => Some("md5"),

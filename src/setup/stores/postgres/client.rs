@@ -1,4 +1,8 @@
-//! A session with the job's login, as libpq finds it.
+//! The PostgreSQL sessions of `init`, `lock-down`, `verify` and `bypass`. They use the job's login, which they
+//! find where libpq finds it, for example in `~/.pgpass`.
+//!
+//! The scratch table of `verify` is `UNLOGGED`, because logical replication would stop at a row of a table that the
+//! subscriber lacks.
 
 use async_trait::async_trait;
 use tokio_postgres::{Config, SimpleQueryMessage};
@@ -57,7 +61,7 @@ impl SqlDriver for PostgresStore {
         SqlProduct::Postgres
     }
 
-    /// Logical replication would stop at a row of a table that the subscriber lacks.
+    /// The roles that a user needs to see and end the sessions of other users.
     fn rights_for_proof(&self) -> &'static str {
         "pg_read_all_stats and pg_signal_backend"
     }
@@ -116,7 +120,7 @@ pub(super) fn config(login: &UrlLogin) -> Config {
     config
         .user(login.user.as_deref().unwrap_or_default())
         .dbname(&login.path);
-    // A pooler may refuse this parameter.
+    // A pooler may refuse this parameter, so it is sent only if necessary.
     if !login.options.is_empty() {
         config.options(&login.options);
     }
@@ -126,14 +130,15 @@ pub(super) fn config(login: &UrlLogin) -> Config {
     config
 }
 
-/// TLS with the client certificate that libpq would show.
+/// The TLS settings for this URL, with the client certificate that libpq would show.
 pub(super) fn tls(url: &Endpoint) -> DatabaseTls {
     let mut tls = url.forced_tls();
-    // A URL of JDBC has not read this variable.
+    // The parser has not read this variable for a JDBC URL.
     let inherited = variable("PGSSLROOTCERT").filter(|file| file != "system");
     tls.authorities = tls.authorities.or(inherited.map(named_file));
     let usual = |end| at_home(".postgresql/postgresql", &variable).with_extension(end);
-    // Without a certificate that it needs, the server says so, and that is no proof of a closed store.
+    // An unusable certificate is left out. If the server needs one, it says so, and the store doesn't count as
+    // closed.
     let pair = tls.pair.take().unwrap_or_else(|| (usual("crt"), usual("key")));
     tls.pair = check_pair(&pair).is_ok().then_some(pair);
     tls

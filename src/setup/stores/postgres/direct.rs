@@ -1,5 +1,7 @@
-//! The attempt at PostgreSQL: a new table in a transaction that is never committed. If that is refused, the
-//! catalog says whether the user may change existing tables. No statement touches them, so no trigger runs.
+//! The probe of `fencegate bypass` for PostgreSQL: can a job write there directly, past the gate?
+//!
+//! The probe creates a table in a transaction that is never committed. If the server refuses that, the catalogue
+//! shows whether the user may change existing tables. No statement touches these tables, so no trigger runs.
 
 use std::io;
 
@@ -16,7 +18,7 @@ use crate::report::GateRefusal;
 use crate::setup::probe::{BypassProbe, BypassVerdict};
 use crate::setup::stores::sql::login_of;
 
-/// Tries with TLS and without, because `pg_hba.conf` can have different lines for the two.
+/// Probes with TLS and without, because `pg_hba.conf` can have different lines for the two.
 pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
     let mut config = config(&login_of(probe.server)?);
     config.application_name("fencegate bypass");
@@ -49,7 +51,7 @@ pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, Cl
 
 async fn session(probe: &BypassProbe<'_>, config: &Config, stream: NetStream) -> BypassVerdict {
     let writing = async {
-        // The connection ends with this block, and the server rolls back what is open.
+        // The connection ends with this block, and the server then rolls back any open transaction.
         let connection = log_in(config, stream).await?;
         write(&connection.client, &probe.name).await
     };
@@ -60,7 +62,7 @@ async fn session(probe: &BypassProbe<'_>, config: &Config, stream: NetStream) ->
 }
 
 async fn write(client: &Client, table: &str) -> Result<BypassVerdict, Error> {
-    // A gate refuses this token, even if it lets sessions without a token pass. The server takes any text.
+    // A gate refuses this token, even if it lets sessions without a token pass. The server accepts any text.
     client.batch_execute("SET fencegate.token = 'none'").await?;
     match client
         .batch_execute(&format!("BEGIN READ WRITE; CREATE TABLE {table} (); ROLLBACK"))
@@ -103,7 +105,8 @@ async fn write(client: &Client, table: &str) -> Result<BypassVerdict, Error> {
     })
 }
 
-/// A wrong password is no proof: the job has the right one, because it needs it at the gate too.
+/// Turns an error into a verdict. A wrong password doesn't show a closed store: the job has the right password,
+/// because it needs that at the gate too.
 fn judge(error: &Error) -> BypassVerdict {
     let Some(error) = error.as_db_error() else {
         return BypassVerdict::Unknown(text_of(error));
@@ -120,25 +123,26 @@ fn judge(error: &Error) -> BypassVerdict {
     }
 }
 
-/// Neon's proxy has no codes of its own for an address outside its allow list, and for a connection without TLS.
+/// The messages with which Neon's proxy refuses an address outside its allow list, and a connection without TLS.
+/// It has no error codes of its own for them.
 const REFUSALS_OF_PROXIES: [&str; 2] = [
     "is not allowed to connect to this endpoint",
     "connection is insecure",
 ];
 const MAY_NOT_CREATE: [SqlState; 2] = [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_SCHEMA_NAME];
 
-/// A table, view or sequence that the user may change, also after `SET ROLE`. Everybody may update
-/// `pg_settings`, which only changes the own session.
+/// Finds a table, view or sequence that the user may change, also after `SET ROLE`. `pg_settings` is left out: every
+/// user may update it, but that changes only the user's own session.
 const WRITABLE: &str = "SELECT c.oid::regclass::text FROM pg_class c, pg_roles r
     WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S')
     AND c.oid <> 'pg_catalog.pg_settings'::regclass AND c.relpersistence <> 't'
     AND (c.relowner = r.oid OR has_table_privilege(r.oid, c.oid, 'DELETE, TRUNCATE')
         OR has_any_column_privilege(r.oid, c.oid, 'INSERT, UPDATE')) LIMIT 1";
-/// A schema in which the user may create tables. Its owner may also drop the tables of others.
+/// Finds a schema in which the user may create tables. The owner of a schema may also drop the tables of others.
 const SCHEMA: &str = "SELECT n.nspname::text FROM pg_namespace n, pg_roles r
     WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND (n.nspowner = r.oid OR has_schema_privilege(r.oid, n.oid, 'CREATE')) LIMIT 1";
-/// A role of the user that may grant other roles.
+/// Finds a role of the user that may grant other roles.
 const GRANTOR: &str = "SELECT rolname::text FROM pg_roles WHERE pg_has_role(session_user, oid, 'MEMBER') AND rolcreaterole LIMIT 1";
-/// A function that could write in the user's place.
+/// Finds a `SECURITY DEFINER` function that the user may call. It could write on the user's behalf.
 const DEFINER: &str = "SELECT p.oid::regproc::text FROM pg_proc p, pg_roles r
     WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND p.prosecdef AND has_function_privilege(r.oid, p.oid, 'EXECUTE') LIMIT 1";

@@ -1,5 +1,7 @@
-//! PostgreSQL. `pg_hba.conf` decides by the address and the database, and the job can't read that file. So `init` asks
-//! the server what it demands from this host.
+//! Drafts the listener, the rules and the lock-down that `init` gives to PostgreSQL.
+//!
+//! `pg_hba.conf` decides by the client's address and the database, and the server sees the job's logins come from the
+//! gate. The job can't read that file, so `init` asks the server which authentication it demands from this host.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,14 +15,14 @@ use crate::setup::draft::{ConfigDraft, RulePosition, Yaml, shell_quote, yaml};
 use crate::setup::stores::drafting::source_address_for_store;
 use crate::setup::stores::sql::{ExistingJobs, SqlAccount};
 
-/// The databases that an account reaches through the gate.
+/// The databases that an account may reach through the gate.
 enum ReachableDatabases {
     Only(Vec<String>),
-    /// For an account that may create databases, as a restore or a test run does.
+    /// All databases except these. This suits an account that may create databases, as a restore or a test run does.
     AllBut(Vec<String>),
 }
 
-/// The URLs have the same server.
+/// Adds the databases to the draft. The URLs must all have the same server.
 pub(super) async fn add(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()> {
     let accounts = SqlAccount::all_of(&PostgresStore, urls, &MAINTENANCE).await?;
     let first = &accounts[0];
@@ -47,7 +49,7 @@ pub(super) async fn add(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Resu
     add_lock_down(draft, &accounts, info, &existing_jobs.lock_database(first)).await
 }
 
-/// Returns its name, and its address for the jobs.
+/// Adds a new listener. Returns its name, and the address at which the jobs reach it.
 async fn add_listener(
     draft: &mut ConfigDraft,
     accounts: &[SqlAccount<'_>],
@@ -65,7 +67,8 @@ async fn add_listener(
         let reachable = ReachableDatabases::of(draft, account, &existing_jobs.databases).await?;
         rules.extend(reachable.rules(draft, account, &resource));
     }
-    // The gate's own session must not keep the job from dropping its database.
+    // The gate's own session uses another database if it can. Otherwise it would keep the job from dropping its
+    // database.
     let own = first
         .log_in(MAINTENANCE[0])
         .await
@@ -85,8 +88,8 @@ async fn add_listener(
     Ok((name, address))
 }
 
-/// Opens more databases in the job's listener. A rule that has closed just such a database goes. One with a list stays,
-/// behind the new rules.
+/// Adds rules for more databases to the job's existing listener. A rule that denies exactly one of these databases is
+/// removed. A rule that denies a list of databases stays, after the new rules.
 fn extend(
     draft: &mut ConfigDraft,
     listener: &ExistingListener,
@@ -151,7 +154,8 @@ fn fence(draft: &ConfigDraft, resource: &str) -> Yaml {
 }
 
 impl ReachableDatabases {
-    /// Another application's database may be open to this host, and closed to those of the job. Those of `other_jobs` have
+    /// Chooses the databases. Another application's database may be open to this host but closed to the job's
+    /// hosts, so the gate must not open it to them. The databases in `other_jobs` are closed because they have
     /// their own locks.
     async fn of(
         draft: &mut ConfigDraft,
@@ -207,7 +211,7 @@ impl ReachableDatabases {
     }
 }
 
-/// Names a few of the databases for a note. The rule in the file has all of them.
+/// Names the first few databases, for a note to the user. The rule in the file has all of them.
 fn first_of(databases: &[String]) -> String {
     match databases.split_at_checked(NAMED_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),

@@ -1,4 +1,6 @@
-//! The steps for PostgreSQL's administrator. They are written for psql, which stops at the first error.
+//! The lock-down of PostgreSQL: lines for `pg_hba.conf` that let the job's user log in only from the gates, and
+//! SQL that applies them. The steps are for the administrator. They are written for psql, which stops at the first
+//! error.
 
 use std::io;
 
@@ -50,7 +52,7 @@ pub(super) async fn of_listener(
     Ok(steps.join("\n").into())
 }
 
-/// The gates' lines demand what the server demands from this host now.
+/// The step that closes the server. The gates' lines demand the same authentication that this host gets now.
 pub(super) async fn close(
     account: &SqlAccount<'_>,
     gates: &[IpNet],
@@ -79,7 +81,7 @@ pub(super) async fn close(
                 .map(|gate| format!("    {kind} \"{names}\" \"{user}\" {gate} {method}\n")),
         );
     }
-    // From those for maintenance, the job could drop its database.
+    // The maintenance databases are closed too, because the job could drop its database from there.
     let mut closed = account.databases.clone();
     closed.extend(maintenance(account).map(str::to_owned));
     lines += &format!("    host \"{}\" \"{user}\" all reject\n", closed.join("\",\""));
@@ -101,7 +103,8 @@ pub(super) async fn close(
     ))
 }
 
-/// The databases that the gate gets a line for. It gets none for maintenance where it has none now.
+/// The databases for which the gate gets a line in `pg_hba.conf`, each with its method. A maintenance database is
+/// left out if the gate can't use it now.
 async fn methods<'a>(
     account: &'a SqlAccount<'_>,
     requires_password: bool,
@@ -131,8 +134,9 @@ fn open(account: &SqlAccount<'_>) -> String {
     )
 }
 
-/// The administrator owns the database, because only a superuser can always give one away. Each account that may connect
-/// could take the lock. The last statement is needed because `GRANT` and `REVOKE` only warn if a right is missing.
+/// The SQL that creates the lock's database. The administrator owns it, because only a superuser can always give a
+/// database away. Only `user` may connect, because each account that may connect could acquire the lock. The last
+/// statement checks the result, because `GRANT` and `REVOKE` only warn if the administrator lacks a right.
 pub(super) fn database_for_lock(database: &str, user: &str) -> String {
     let is_right = format!(
         "has_database_privilege('{user}', '{database}', 'CONNECT') AND NOT has_database_privilege('public', '{database}', 'CONNECT') \
@@ -152,7 +156,8 @@ fn assertion(condition: &str, hint: &str) -> String {
     format!("DO $step$ BEGIN IF ({condition}) IS NOT TRUE THEN RAISE '{hint}'; END IF; END $step$;")
 }
 
-/// At a terminal, psql then drops only the rest of the line. So a statement stands on the line of the one that it relies on.
+/// Makes psql stop at an error. At a terminal, psql drops only the rest of the line. So a statement must stand on the
+/// same line as the statement that it relies on.
 const STOP: &str = r"\set ON_ERROR_STOP on";
 const REMOVE_EARLIER: &str =
     "\nLast, remove the lines of an earlier lock-down for this user, and run the same SQL again.";

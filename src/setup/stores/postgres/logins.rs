@@ -1,4 +1,5 @@
-//! What the server must demand from the gate's host, and the databases that tools log in to.
+//! Checks for `init` that PostgreSQL asks the gate's host for a password. A server that trusts this host would let in
+//! every client of the gate. This file also names the maintenance databases, which tools log in to.
 
 use std::io;
 
@@ -7,7 +8,7 @@ use crate::setup::draft::ConfigDraft;
 use crate::setup::stores::drafting::any_password_error;
 use crate::setup::stores::sql::SqlAccount;
 
-/// An error if the server trusts this host, or refuses it.
+/// The authentication that the server demands. It is an error if the server refuses this host, or trusts it unsafely.
 pub(super) async fn checked_auth_request(
     draft: &ConfigDraft,
     account: &SqlAccount<'_>,
@@ -27,19 +28,20 @@ pub(super) async fn checked_auth_request(
     }
 }
 
-/// The gate checks this for each login, because `pg_hba.conf` may trust its host for other databases, or later.
+/// Whether the listener gets `require_password`. The gate then checks at each login that the server asks for a
+/// password, because `pg_hba.conf` may trust the gate's host for other databases, or after a later change.
 pub(super) fn requires_password(draft: &ConfigDraft, account: &SqlAccount<'_>) -> bool {
     account.password.is_some() || draft.serves_other_hosts()
 }
 
-/// Those of [`MAINTENANCE`] that the account's URLs don't name.
+/// The databases in [`MAINTENANCE`] that the account's URLs don't name.
 pub(super) fn maintenance(account: &SqlAccount<'_>) -> impl Iterator<Item = &'static str> {
     MAINTENANCE
         .into_iter()
         .filter(|database| !account.databases.iter().any(|own| own == database))
 }
 
-/// Tools log in to these when they create or drop a database.
+/// The databases that tools log in to when they create or drop another database.
 pub(super) const MAINTENANCE: [&str; 2] = ["postgres", "template1"];
-/// In the gate's rules, this stands for the connections of `pg_basebackup`.
+/// The database name that stands for the connections of `pg_basebackup` in the gate's rules.
 pub(super) const REPLICATION: &str = "replication";

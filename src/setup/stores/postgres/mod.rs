@@ -1,4 +1,5 @@
-//! PostgreSQL.
+//! The code of `init`, `lock-down`, `verify` and `bypass` for PostgreSQL. This file implements [`StoreDriver`], and leaves
+//! most of the work to the other files here and to `../sql/`.
 
 mod auth_request;
 mod client;

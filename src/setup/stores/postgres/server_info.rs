@@ -1,4 +1,5 @@
-//! Asks the server about itself, and about the job's account.
+//! Queries a PostgreSQL server for `init` and `lock-down`: its version, its identity, its databases, and the
+//! rights of the job's account.
 
 use std::io;
 use std::net::IpAddr;
@@ -7,24 +8,25 @@ use serde::Deserialize;
 
 use crate::setup::stores::sql::SqlAccount;
 
-/// The answer to [`SERVER_INFO_QUERY`].
+/// The result of [`SERVER_INFO_QUERY`].
 #[derive(Deserialize)]
 pub(super) struct PostgresServerInfo {
     pub product: String,
-    /// It tells servers apart. A standby has none, because it has the data of another.
+    /// The server's start time, which tells servers apart. A standby has none, because it has another server's data.
     pub started_at: Option<String>,
     /// This host's address, as the server sees it.
     pub seen_as: Option<IpAddr>,
     pub may_create: bool,
     pub may_replicate: bool,
-    /// A provider keeps the superuser and the files for itself, and gives its customers a role with such a name.
+    /// Whether a provider runs the server, and keeps the superuser and the files for itself. It is recognized by the
+    /// name of the role that such providers give to their customers.
     pub is_hosted: bool,
-    /// All that take connections.
+    /// All databases that accept connections.
     pub all: Vec<String>,
 }
 
 impl PostgresServerInfo {
-    /// `None` without the job's password.
+    /// Queries the server. `None` if the login needs the job's password, and that is unknown.
     pub async fn of(account: &SqlAccount<'_>) -> io::Result<Option<PostgresServerInfo>> {
         let response = account.query(SERVER_INFO_QUERY).await?.pop();
         Ok(response.map(|json| serde_json::from_str(&json)).transpose()?)

@@ -1,4 +1,5 @@
-//! A connection to Redis with the login of a URL.
+//! The Redis connection of `init`, `lock-down` and `verify`. It logs in as a URL says, and turns error replies
+//! into errors.
 
 use crate::clients::redis::{PASSWORD, RedisClientConnection};
 use crate::clients::{ClientError, StoreErrorKind, variable};
@@ -10,12 +11,12 @@ use crate::wire::resp::RespValue;
 pub(super) struct RedisSetupClient {
     user: String,
     connection: RedisClientConnection,
-    /// The password that the server has taken.
+    /// The password that the server has accepted.
     pub password: Option<String>,
 }
 
 impl RedisSetupClient {
-    /// A server that needs no login is used without one, as Sentinels often are.
+    /// Logs in if possible. A failed login is no error here, because the server may need none, as Sentinels often do.
     pub async fn open(stream: NetStream, url: &Endpoint) -> RedisSetupClient {
         let login = url.login();
         let mut redis = RedisSetupClient {
@@ -32,13 +33,13 @@ impl RedisSetupClient {
             // The error is not shown, because it may repeat the password.
             redis.password = redis.command(&words).await.is_ok().then_some(password);
         } else if let Some(user) = &login.user {
-            // A user with `nopass` takes any password.
+            // A user with `nopass` accepts any password.
             let _refused_later = redis.command(&["AUTH", user, ""]).await;
         }
         redis
     }
 
-    /// An error of the server is an error.
+    /// Sends a command and reads its reply. An error reply becomes an `Err`.
     pub async fn command(&mut self, words: &[&str]) -> Result<RespValue, ClientError> {
         self.connection.send(&[words]).await?;
         self.reply().await

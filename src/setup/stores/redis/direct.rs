@@ -1,5 +1,7 @@
-//! The attempt at Redis: a new key that expires by itself. A user who may not set this key may still have
-//! other keys or commands, so only a refused login counts as closed.
+//! The probe of `fencegate bypass` for Redis: can a job write there directly, past the gate?
+//!
+//! The probe sets a new key that expires by itself. A user who may not set this key may still have rights for
+//! other keys or commands. So only a refused login counts as closed.
 
 use std::io;
 
@@ -10,7 +12,7 @@ use crate::setup::probe::{BypassProbe, BypassVerdict};
 use crate::wire::resp::RespValue;
 
 pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
-    // No option of the URL turns this check off, because the attempt sends the job's password.
+    // No option of the URL turns the certificate check off, because the probe sends the job's password.
     let server = probe.server.checking_certificate()?;
     let connection = &mut RedisClientConnection::new(connect(&server).await?, REPLY_BYTES_MAX);
     // Only a gate knows this command. Without an argument it changes nothing.
@@ -30,7 +32,7 @@ pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, Cl
     if matches!(without_login, BypassVerdict::Open(_)) {
         return Ok(without_login);
     }
-    // A user with `nopass` takes any password.
+    // Log in even without a password, because a user with `nopass` accepts any.
     let mut login = vec!["AUTH"];
     login.extend(user.as_deref());
     login.push(password.as_deref().unwrap_or_default());
@@ -77,7 +79,7 @@ async fn write(
             "Redis refuses to set {key} {how}, but it may allow other keys or commands. \
                 Name the beginning of the job's keys with --prefix, or look at ACL LIST"
         )),
-        // A node checks the rights before the slot.
+        // A cluster node checks the rights before the slot, so a redirect shows that the write is allowed.
         "MOVED" => BypassVerdict::Open(format!(
             "this node of a cluster allows a write {how}. Nothing was written"
         )),

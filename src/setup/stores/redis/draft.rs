@@ -1,7 +1,9 @@
-//! Redis alone, with Sentinel or as a cluster. One resource covers all its databases.
+//! Drafts the listeners, the rules and the lock-down that `init` gives to Redis: alone, with Sentinel or as a
+//! cluster. One resource covers all databases of the store.
 //!
-//! The gate checks the job's password, and logs in as the job's user with a second file, which the lock-down changes. A hosted
-//! server allows no such change, and is closed by its network.
+//! The gate has two password files. It checks the job's login against the first, and logs in as the job's user
+//! with the second. The lock-down then changes the password in Redis and in the second file. A hosted server
+//! allows no such change, so a firewall closes it.
 
 use std::io;
 
@@ -16,7 +18,7 @@ use crate::setup::draft::{ConfigDraft, RuleTarget, TrialRead, Yaml, shell_quote,
 use crate::setup::stores::drafting::{any_password_error, check_store, grouped, upstream_tls};
 use crate::setup::stores::lock_down_options::LockDownDirection;
 
-/// The URLs have the same server. A listener logs in as one user, so each user gets its own.
+/// Adds the URLs of one server to the draft. A listener logs in as one user, so each user gets its own listener.
 pub(super) async fn add(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()> {
     for urls in grouped(urls.iter().copied(), |url| user_of(url)) {
         add_user(draft, &urls).await?;
@@ -89,7 +91,8 @@ async fn add_user(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()>
     Ok(())
 }
 
-/// The resource that the file has for this server, if another user of the same job has it.
+/// The resource that the existing file has for this server, under another user of the same job. It is an error if the
+/// file has the server for another job, or for this user.
 async fn known_resource(
     draft: &ConfigDraft,
     url: &Endpoint,
@@ -130,7 +133,7 @@ fn close_by_password(
     listener: &str,
     file_of_job: &str,
 ) -> io::Result<()> {
-    // `verify` would look for a node's address in its certificate.
+    // Nodes that are known only by address are not listed: `verify` would look for that address in their certificate.
     let has_names = topology
         .upstreams(url)?
         .iter()
@@ -154,7 +157,8 @@ async fn close_by_network(
     url: &Endpoint,
     topology: &RedisTopology,
 ) -> io::Result<()> {
-    // Behind a firewall, `verify` can tell only the gate's own upstream from a mistyped address.
+    // Behind a firewall, a server looks like a mistyped address. `verify` can rule that out only for the gate's
+    // upstream.
     let others = match topology.servers.len() {
         1 => String::new(),
         _ => format!(
@@ -169,11 +173,11 @@ async fn close_by_network(
     Ok(())
 }
 
-/// The keys that depend on the job's login.
+/// The keys of a listener that depend on the job's login.
 struct RedisLoginKeys {
     clients: Vec<Yaml>,
     upstream: Yaml,
-    /// It has the job's password.
+    /// The path of the file with the job's password.
     file_of_job: Option<String>,
 }
 
@@ -209,7 +213,7 @@ impl RedisLoginKeys {
         draft.steps.is_anonymous = true;
         draft.steps.without_password.push(url.address());
         let upstream = match url.login().user {
-            // For the gate's own questions. A user without a password takes any.
+            // The gate needs a login for its own commands. A user without a password accepts any password.
             Some(user) => {
                 yaml! { username: user, password_file: draft.add_secret(&format!("{name}-password"), &random_id())? }
             }
@@ -223,7 +227,7 @@ impl RedisLoginKeys {
     }
 }
 
-/// The job's password, if the server needs one.
+/// The job's password, after a check that the server demands it. `None` if the server needs no password.
 async fn checked_password(url: &Endpoint, topology: &RedisTopology) -> io::Result<Option<String>> {
     let mut server = open(url, &topology.servers[0]).await?;
     let user = user_of(url);

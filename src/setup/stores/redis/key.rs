@@ -1,4 +1,5 @@
-//! The scratch key of `verify`. It expires by itself.
+//! The scratch key that `fencegate verify` sets, reads and deletes through a gate, to test a Redis. The key
+//! expires by itself, in case `verify` can't delete it.
 
 use async_trait::async_trait;
 
@@ -44,7 +45,8 @@ impl ScratchKey<'_> {
         self.command(gate, Some(token), &words).await.map(drop)
     }
 
-    /// Follows one redirect of a cluster. The local port has made that the address of another local port.
+    /// Sends a command through the gate, and follows one redirect of a cluster. The local port has rewritten that
+    /// redirect to the address of another local port.
     pub async fn command(
         &self,
         gate: &TargetGate,
@@ -71,7 +73,7 @@ impl ScratchKey<'_> {
     }
 }
 
-/// Returns the reply to `EXEC`.
+/// Runs the command in a transaction that presents the token. Returns the reply to `EXEC`.
 async fn in_transaction(
     redis: &mut RedisSetupClient,
     token: &HolderTokens,

@@ -1,7 +1,9 @@
-//! The lock-downs of a Redis, for all its servers and Sentinels.
+//! The lock-down of Redis, which closes all its servers to the job's direct writes: by password, or else by a
+//! firewall.
 //!
-//! An ACL can't name an address. So the job's user gets a password that only the gate knows, and `password.sh` makes that
-//! change. The user keeps its rights, and the job's own password then counts only at the gate.
+//! A Redis ACL can't name an address. So the job's user gets a new password that only the gate knows, and
+//! `password.sh` makes that change. The user keeps its rights, and the job's own password then works only at the
+//! gate.
 
 use std::io;
 
@@ -18,10 +20,10 @@ use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions};
 use crate::setup::stores::step::{LockDownStep, script};
 
-/// A user whose login the gate both checks and makes.
+/// A Redis user whose login the gate checks, and as whom the gate also logs in.
 struct RedisAccount<'l> {
     user: &'l str,
-    /// The files with its two passwords. They are the same until the lock-down.
+    /// The files with the job's password and with the gate's. Both have the same password until the lock-down.
     of_job: &'l str,
     of_gate: &'l str,
 }
@@ -39,14 +41,15 @@ pub(super) async fn of_listener(
     let Some(account) = RedisAccount::of(listener).filter(|_| !is_by_network) else {
         return firewall(&found?).step(url, options).await;
     };
-    // Each node of a cluster has a listener.
+    // Each node of a cluster has its own listener.
     let has_account =
         |one: &&ExistingListener| RedisAccount::of(one).is_some_and(|own| own.of_gate == account.of_gate);
     let nodes = Vec::from_iter(options.existing.listeners().iter().filter(has_account));
     let mut servers = match found {
         Ok(topology) => firewall(&topology),
         Err(error) if url.master_name.is_some() => return Err(error),
-        // The password at the store may be in none of the files. The script logs in as the administrator.
+        // None of the files may have the store's present password. The script still works: it logs in as the
+        // administrator.
         Err(_) => Firewall {
             servers: nodes
                 .iter()
@@ -82,7 +85,8 @@ pub(super) fn by_password(user: &str, direction: LockDownDirection, run_line: &s
     format!("Redis: give the user {user} {what}. On this host{login}:\n{run_line}")
 }
 
-/// Tries each login that the listener has. After a change at the store, the first one may be refused.
+/// Discovers the topology. It tries each login that the listener has, because after a change at the store the first
+/// one may be refused.
 async fn find_topology(listener: &ExistingListener, url: &Endpoint) -> io::Result<RedisTopology> {
     let upstream = &listener.upstream;
     let login = |keys: &Value, user: &str, file: &str| {
@@ -129,8 +133,9 @@ impl RedisAccount<'_> {
     ) -> String {
         let upstream = &listener.upstream;
         let authority = url.authority().unwrap_or_default();
-        // Up to version 0.8, the gate's password had no prefix, so it can't be told from an earlier one of the job. But other
-        // gates would not learn of a new one.
+        // Up to version 0.8, the gate's password had no prefix, so it can't be told from an earlier password of
+        // the job. With several gates it is kept all the same, because the other gates would not learn of a new
+        // password.
         let form_to_keep = match options.existing.may_have_several_gates() {
             true => "(fencegate-)?[0-9a-f]{40}",
             false => "fencegate-[0-9a-f]{40}",

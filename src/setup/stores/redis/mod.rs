@@ -1,4 +1,5 @@
-//! Redis and Valkey: alone, with Sentinel or as a cluster.
+//! The code of `init`, `lock-down`, `verify` and `bypass` for Redis and Valkey: alone, with Sentinel or as a cluster.
+//! This file implements [`StoreDriver`], and leaves most of the work to the other files here.
 
 mod client;
 mod direct;
@@ -113,7 +114,7 @@ impl StoreDriver for RedisStore {
             .await?
             .error()
         {
-            // A node checks the rights before the slot.
+            // A cluster node checks the rights before the slot, so a redirect shows that the read is allowed.
             None | Some(("MOVED" | "ASK", _)) => Ok(AnonymousAccess::Admitted),
             Some(("NOAUTH" | "NOPERM" | "DENIED", _)) => Ok(AnonymousAccess::Refused),
             Some((code, text)) => Err(ClientError::Rejected {
@@ -124,7 +125,7 @@ impl StoreDriver for RedisStore {
     }
 }
 
-/// The first Sentinel of a URL that is spelled as for a lock.
+/// Parses a URL of Sentinels, which is written as for a lock. Returns the first Sentinel.
 pub(super) fn of_sentinels(parts: UrlParts<'_>) -> Result<Endpoint, UrlError> {
     let found = sentinel_service(UrlParts { login: "", ..parts });
     let (has_tls, hosts, master) = found.ok_or(UrlError::NoMaster)?;

@@ -1,4 +1,5 @@
-//! Finds the servers and the Sentinels of a Redis.
+//! Discovers the topology of a Redis from one URL: a single server, a cluster, or a primary with replicas and
+//! Sentinels. `init` needs it to draft the listeners, and the lock-down must close all the servers.
 
 use std::io;
 use std::net::IpAddr;
@@ -12,24 +13,24 @@ use crate::endpoint::Endpoint;
 use crate::wire::resp::RespValue;
 use crate::wire::resp::addresses::NodeLine;
 
-/// The addresses of a store.
+/// The servers and the Sentinels of one Redis.
 pub(super) struct RedisTopology {
-    /// It tells stores apart, whichever address leads to them.
+    /// An id that tells stores apart, whichever address leads to them.
     pub id: Option<String>,
     pub kind: &'static str,
-    /// With the replicas.
+    /// The `HOST:PORT` of each server, including the replicas.
     pub servers: Vec<String>,
-    /// It lacks the commands for a lock-down by password.
+    /// Whether the server lacks `ACL` or `CONFIG`, which a lock-down by password needs.
     pub is_hosted: bool,
     sentinels: Option<SentinelGroup>,
 }
 
-/// Where one listener leads.
+/// The upstream of one listener.
 pub(super) struct ListenerUpstream {
     pub url: String,
-    /// The name in the certificate of a node that is known only by its address.
+    /// The name in the node's certificate, if the node is known only by its address.
     pub certified_name: Option<String>,
-    /// The server that answers there now.
+    /// The server that this upstream leads to now.
     pub direct: Endpoint,
 }
 
@@ -40,7 +41,7 @@ struct SentinelGroup {
 }
 
 impl RedisTopology {
-    /// `service` is the name that a URL of Sentinels has.
+    /// Discovers the topology. For a URL of Sentinels, `service` is the name of the primary that it has.
     pub async fn find(url: &Endpoint, service: Option<String>) -> io::Result<RedisTopology> {
         let mut redis = open(url, &url.address()).await?;
         let info = redis
@@ -158,12 +159,12 @@ impl RedisTopology {
             .map_or(&[], |sentinels| &sentinels.addresses)
     }
 
-    /// The name that the Sentinels have for it.
+    /// The name under which the Sentinels know the primary.
     pub fn service(&self) -> Option<&str> {
         Some(&self.sentinels.as_ref()?.service)
     }
 
-    /// One for each listener.
+    /// The upstream of each listener: one for all Sentinels, or else one for each server.
     pub fn upstreams(&self, url: &Endpoint) -> io::Result<Vec<ListenerUpstream>> {
         let scheme = scheme(url);
         let query = url.query_for_upstream();
@@ -191,8 +192,8 @@ impl RedisTopology {
     }
 }
 
-/// The address of each node, and first that of the node which has answered. The URL's name may lead to any node, so it
-/// stands for none, unless this node doesn't know its own address.
+/// The address of each cluster node. The node that has answered comes first. A host name in the URL may lead to any
+/// node, so it is used only if that node doesn't know its own address.
 fn addresses_of(url: &Endpoint, nodes: &[NodeLine<'_>]) -> Vec<String> {
     let announced = |node: &NodeLine<'_>| {
         address(node.address.0, node.address.1).filter(|_| !node.is("noaddr") && !node.address.0.is_empty())
@@ -207,7 +208,8 @@ fn addresses_of(url: &Endpoint, nodes: &[NodeLine<'_>]) -> Vec<String> {
     [own].into_iter().chain(others).collect()
 }
 
-/// The address of a Sentinel that watches this server, and its name for it. Each one announces both every two seconds.
+/// The address of a Sentinel that monitors this server, and its name for the service. Each Sentinel publishes both at
+/// the server every two seconds.
 async fn announcing_sentinel(redis: &mut RedisSetupClient) -> Option<(String, String)> {
     const CHANNEL: &str = "__sentinel__:hello";
     redis
@@ -224,7 +226,7 @@ async fn announcing_sentinel(redis: &mut RedisSetupClient) -> Option<(String, St
     Some((address(words[0], words.get(1)?)?, (*words.get(4)?).to_owned()))
 }
 
-/// The same URL for the server at this `HOST:PORT`.
+/// A copy of the URL for the server at this `HOST:PORT`.
 fn url_for_server(url: &Endpoint, address: &str) -> io::Result<Endpoint> {
     let host = UrlHost::read(address).ok_or(io::ErrorKind::InvalidData)?;
     let other = url.for_sibling_listener(&host.name, host.port.unwrap_or_default());

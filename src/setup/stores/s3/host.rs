@@ -1,4 +1,5 @@
-//! Finds out whether a URL has its bucket in the host name. The gate would then send that bucket a second time, in the path.
+//! Refuses an S3 URL with its bucket in the host name (virtual-hosted style) as an argument of `init`. With such an
+//! upstream, the gate would name the bucket a second time, in the path.
 
 use std::io;
 use std::net::IpAddr;
@@ -8,7 +9,7 @@ use crate::clients::http::{s3_bucket, s3_code};
 use crate::locks::random_id;
 use crate::setup::draft::shell_quote;
 
-/// The error names the URL to use.
+/// Fails if the host name contains the bucket. The error names the URL to use instead.
 pub(super) async fn refuse_bucket_in_host(location: &HttpLocation<'_>) -> io::Result<()> {
     let url = location.url;
     let name = url.server_name().to_ascii_lowercase();
@@ -27,7 +28,8 @@ pub(super) async fn refuse_bucket_in_host(location: &HttpLocation<'_>) -> io::Re
     )))
 }
 
-/// Reads a file of a bucket that doesn't exist. The error shows which bucket the store has looked for.
+/// Splits the host name into a bucket and a domain, if it has a bucket. It reads a file of a bucket that doesn't
+/// exist, and the error shows which bucket the store has looked for.
 async fn bucket_in<'n>(name: &'n str, location: &HttpLocation<'_>) -> io::Result<Option<(&'n str, &'n str)>> {
     let missing = format!("fencegate-init-{}", random_id()).to_ascii_lowercase();
     let response = location.get(&location.login, &format!("/{missing}/file")).await?;
@@ -48,7 +50,7 @@ async fn lists_files(location: &HttpLocation<'_>) -> io::Result<bool> {
     Ok(memchr::memmem::find(root.body(), b"<ListBucketResult").is_some() || root.status() == 403)
 }
 
-/// `BUCKET.s3.…` or `BUCKET.s3-…`.
+/// Splits a host name of Amazon's form, `BUCKET.s3.…` or `BUCKET.s3-…`, into the bucket and the domain.
 fn as_at_amazon(name: &str) -> Option<(&str, &str)> {
     let at = name.rfind(".s3.").max(name.rfind(".s3-"))?;
     Some((&name[..at], &name[at + 1..]))

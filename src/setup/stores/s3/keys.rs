@@ -1,4 +1,5 @@
-//! The keys with which the store gets a job's requests.
+//! The S3 keys in a listener's configuration: the files with the job's keys, which the gate checks, and the keys
+//! or the role with which the gate signs requests to the store.
 
 use std::io;
 
@@ -9,14 +10,14 @@ use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::ExistingListener;
 use crate::setup::draft::{ConfigDraft, Yaml, absolute_path, yaml};
 
-/// The paths of two files with keys.
+/// The paths of the files with an access key and its secret key.
 #[derive(Clone)]
 pub(super) struct KeyFiles {
     pub access: String,
     pub secret: String,
 }
 
-/// The value of `upstream.credentials`, for the files of the gate's keys. Without files, the gate has the role of the wishes.
+/// The value of `upstream.credentials`. `files` have the gate's keys. With `None`, the gate uses the options' role.
 pub(super) fn credentials(
     draft: &mut ConfigDraft,
     files: Option<&KeyFiles>,
@@ -60,12 +61,12 @@ impl KeyFiles {
         })
     }
 
-    /// `None` if the gate doesn't sign, or has a role.
+    /// The files with the gate's own keys. `None` if the gate doesn't sign, or has a role.
     pub fn of_gate(listener: &ExistingListener) -> Option<KeyFiles> {
         KeyFiles::read(&listener.upstream["credentials"]["s3"])
     }
 
-    /// Those of each client that may write.
+    /// The key files of each client that may write.
     pub fn of_clients(listener: &ExistingListener) -> impl Iterator<Item = KeyFiles> {
         listener
             .writers()
@@ -79,7 +80,7 @@ impl KeyFiles {
         })
     }
 
-    /// Whether a client has the very same files, also by a link.
+    /// Whether a client of the listener has these very files, also through a symbolic link.
     pub fn are_those_of_a_client(&self, listener: &ExistingListener) -> bool {
         let real =
             |files: &KeyFiles| [&files.access, &files.secret].map(|path| std::fs::canonicalize(path).ok());

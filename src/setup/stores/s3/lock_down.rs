@@ -1,8 +1,9 @@
-//! The lock-downs of S3.
+//! The lock-down of S3: the instructions that close buckets to the job's direct writes. There are three methods:
 //!
-//! MinIO and Amazon have conditions in their policies. There, one policy denies the job's writes unless they have the gate's
-//! secret in `Referer`. Any other store must give the gate a user of its own. Without permanent keys, the default is a
-//! lock-down by address.
+//! - By secret, at MinIO and Amazon, whose policies have conditions. One policy denies the job's writes unless
+//!   they have the gate's secret in `Referer`.
+//! - By a second user, at any other store. The job's user loses its writes, and the gate gets a user of its own.
+//! - By address. This is the default if the job has no permanent keys.
 
 use std::io;
 
@@ -29,7 +30,7 @@ pub(in crate::setup::stores) async fn of_listener(
     let region = listener.upstream["credentials"]["s3"]["region"].as_str();
     let product = S3Product::at(url, region.unwrap_or_default()).await;
     if is_by_network(listener) {
-        // A new gate's host may not reach the store yet.
+        // An unknown product is no error here, because a new gate's host may not reach the store yet.
         return match (product, options.direction) {
             (Ok(product @ S3Product::Amazon(_)), LockDownDirection::Close) => Ok(by_bucket_policy(
                 &PolicyResources::of_listener(listener),
@@ -63,7 +64,7 @@ pub(in crate::setup::stores) async fn of_listener(
     ))
 }
 
-/// Gives the listener a secret, if its store can demand one.
+/// Gives the listener a secret for `Referer`, if its store can demand one.
 pub(in crate::setup::stores) async fn migrate(
     listener: &ExistingListener,
     url: &Endpoint,
@@ -91,7 +92,7 @@ pub(super) fn by_secret(places: &PolicyResources, product: S3Product, secret: &s
     )
 }
 
-/// `files` have the gate's keys, unless it has a role.
+/// The instructions for a lock-down by a second user. `files` have the gate's keys, unless the gate has a role.
 pub(super) fn by_own_user(places: &PolicyResources, files: Option<&KeyFiles>) -> String {
     let start = files.map_or("S3:".into(), |files| {
         format!(
@@ -107,7 +108,8 @@ pub(super) fn by_own_user(places: &PolicyResources, files: Option<&KeyFiles>) ->
     )
 }
 
-/// A request has one of the two addresses: the second one if it comes through a VPC endpoint.
+/// The instructions for a lock-down by address at Amazon. A request has `aws:VpcSourceIp` if it comes through a VPC
+/// endpoint, and `aws:SourceIp` otherwise, so the condition names both.
 pub(super) fn by_bucket_policy(places: &PolicyResources, product: S3Product, gates: &[IpNet]) -> String {
     let gates = match gates {
         [one] => json!(format_network(one)),

@@ -1,4 +1,5 @@
-//! Which lock-down `init` gives a listener for S3, and its step.
+//! Chooses how `init` closes an S3 store to the job's direct writes (the lock-down), and adds the instructions to the
+//! draft. The method depends on the S3 product, and on whether the job has permanent keys.
 
 use std::io;
 
@@ -19,11 +20,11 @@ use crate::setup::stores::location::HttpLocation;
 use crate::setup::stores::lock_down_options::ALIAS;
 
 pub(super) enum S3LockDownMethod {
-    /// The store denies each write of the job that lacks the secret in this file.
+    /// A policy denies each write of the job that lacks the secret in this file. Only the gate sends that secret.
     Secret {
         file: String,
     },
-    /// The job's user loses its writes, and the gate gets another user. It has no files if it has a role.
+    /// A policy denies all writes of the job's user, and the gate gets another user. `of_gate` is `None` for a role.
     OwnUser {
         of_gate: Option<KeyFiles>,
     },
@@ -31,7 +32,8 @@ pub(super) enum S3LockDownMethod {
 }
 
 impl S3LockDownMethod {
-    /// `keys` are the job's permanent ones. Without them, the policy must go to a role that we don't know.
+    /// Chooses the method for a new listener. `keys` are the job's permanent keys. Without them, a policy would
+    /// have to go to a role that `init` doesn't know, so the default is a lock-down by network.
     pub fn of_new(
         draft: &mut ConfigDraft,
         listener: &str,
@@ -44,7 +46,7 @@ impl S3LockDownMethod {
                 file: draft.referer_file()?,
             },
             (_, None) => S3LockDownMethod::Network,
-            // Such a store may have no policy for all buckets.
+            // Such a store may not support a policy for all buckets.
             (None, _) if bucket.path.is_empty() => S3LockDownMethod::Network,
             (_, Some(_)) if draft.options.role.source().is_some() => {
                 S3LockDownMethod::OwnUser { of_gate: None }
@@ -55,7 +57,7 @@ impl S3LockDownMethod {
         })
     }
 
-    /// A listener of an earlier version gets the secret that it lacks.
+    /// The method of an existing listener. A listener from an earlier version gets the secret that it lacks.
     pub fn of_existing(
         draft: &mut ConfigDraft,
         listener: &ExistingListener,
@@ -138,7 +140,7 @@ impl S3LockDownMethod {
     }
 }
 
-/// MinIO and Ceph give out keys at the address of S3.
+/// Whether the job may get its temporary keys from the store's own address, as MinIO and Ceph allow.
 fn may_have_sts(bucket: &HttpLocation<'_>) -> bool {
     sts_of(bucket).is_none_or(|sts| sts.address() == bucket.url.address())
 }

@@ -1,7 +1,8 @@
-//! The script that makes MinIO's policies agree with the file. `minio.sh` has its functions.
+//! Generates the lock-down script for MinIO. The script changes MinIO's policies to match the configuration, so
+//! that the job can write only through the gate. `minio.sh` has the functions that it calls.
 //!
-//! Each listener has one policy. Its name begins with a hash of the file's secret, so a second run finds the policies of
-//! this file, also those of a listener that is gone.
+//! Each listener has one policy. The policy's name begins with a hash of the configuration's secret. So a second
+//! run finds all policies of this configuration, also those of a listener that was removed.
 
 use std::io;
 use std::path::Path;
@@ -20,14 +21,14 @@ use crate::setup::stores::drafting::read_secret_file;
 use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions};
 use crate::setup::stores::step::{LockDownStep, call, script};
 
-/// What the script must know of a listener.
+/// The facts about one listener that the script needs.
 struct MinioJob<'l> {
     listener: &'l ExistingListener,
-    /// Those of its clients that may write.
+    /// The access keys of the listener's clients that may write.
     access_keys: Vec<String>,
 }
 
-/// The policies of all listeners at one server are made in one run, because a place can move from one to another.
+/// The step with the script. One run covers all listeners of a server, because a bucket can move between listeners.
 pub(super) fn step(
     listener: &ExistingListener,
     url: &Endpoint,
@@ -52,7 +53,7 @@ pub(super) fn step(
         .collect::<io::Result<Vec<_>>>()?;
     let mut steps = Vec::new();
     if options.direction == LockDownDirection::Close {
-        // It stops before the first change if another set-up is in the way.
+        // These calls stop the script before its first change if the denial of another set-up is in the way.
         steps.extend(
             jobs.iter()
                 .flat_map(|job| job.for_each_key("find_earlier", options)),
@@ -68,7 +69,7 @@ pub(super) fn step(
         steps.extend(job.end_earlier_lock_down(options)?);
     }
     steps.push(call("echo", [done(options.direction)]));
-    // No policy has this name.
+    // Without a secret, use a prefix that no policy has.
     let prefix = prefix(jobs[0].listener)?.unwrap_or("fencegate-none-".into());
     let variables = [
         ("URL", &*usual_url(url)),
@@ -107,7 +108,8 @@ impl MinioJob<'_> {
         Ok(format!("{} <<'POLICY'\n{policy:#}\nPOLICY", call("deny", words)))
     }
 
-    /// The calls of a function that looks at the denials of other set-ups.
+    /// One call of a shell function for each access key. The function handles the denials that other set-ups have
+    /// left.
     fn for_each_key(&self, function: &str, options: &LockDownOptions) -> Vec<String> {
         let kind = match options.direction {
             LockDownDirection::Close => "all",
@@ -124,8 +126,9 @@ impl MinioJob<'_> {
         self.access_keys.iter().map(line).collect()
     }
 
-    /// Up to version 0.8, the job's user lost all writes, and the gate got a user with a copy of its rights. The old denial
-    /// goes before the gate takes the job's keys, so the job can write at each moment.
+    /// The calls that remove a lock-down of version 0.8 or earlier. There the job's user lost all writes, and the
+    /// gate got a user with a copy of its rights. The old denial is removed before the gate takes over the job's
+    /// keys, so the job can write at every moment.
     fn end_earlier_lock_down(&self, options: &LockDownOptions) -> io::Result<Vec<String>> {
         let copy = self.copy_of_keys()?;
         let is_closing = options.direction == LockDownDirection::Close;
@@ -157,7 +160,8 @@ impl MinioJob<'_> {
         Ok(steps)
     }
 
-    /// `None` if the gate reads the job's own files, or has a user or a role that an operator has given it.
+    /// The key files that an earlier `init` has made for the gate. `None` if the gate reads the job's own files,
+    /// or if an operator has given it a user or a role.
     fn copy_of_keys(&self) -> io::Result<Option<CopiedKeys>> {
         let (Some(of_gate), Some(of_job)) = (
             KeyFiles::of_gate(self.listener),
@@ -177,15 +181,16 @@ impl MinioJob<'_> {
     }
 }
 
-/// The gate has files of its own, which an earlier `init` has made.
+/// The gate's own key files from an earlier `init`, and the job's files that are to replace them.
 struct CopiedKeys {
-    /// The access key in them.
+    /// The access key in the gate's files.
     user: String,
     of_job: KeyFiles,
     of_gate: KeyFiles,
 }
 
-/// A link inside one folder still works after that folder has moved.
+/// The target for a symbolic link. Within one folder it is relative, so that it still works after the folder has
+/// moved.
 fn link_target(target: &str, link: &str) -> io::Result<String> {
     let target = Path::new(target);
     match target.file_name() {
@@ -205,7 +210,7 @@ fn prefix(listener: &ExistingListener) -> io::Result<Option<String>> {
     Ok(hash.map(|hash| format!("fencegate-{}-", hex(&hash.as_ref()[..4]))))
 }
 
-/// As people write it for `mc alias set`.
+/// The store's URL without a default port, as people write it for `mc alias set`.
 fn usual_url(url: &Endpoint) -> String {
     let (scheme, usual_port) = if url.checks_certificate() {
         ("https", ":443")

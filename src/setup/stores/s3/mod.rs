@@ -1,7 +1,11 @@
-//! Buckets of S3. The gate checks the job's signature, and signs again for the store's own name. It uses the job's keys
-//! for that, unless it has a role, or the store's lock-down needs a second user. A URL without a path stands for all buckets.
+//! Drafts the listener, the rules and the lock-down that `init` gives to buckets of S3. A URL without a path
+//! stands for all buckets.
 //!
-//! The gate can't check temporary keys. Such a job keeps its own signature, and the gate lends it nothing.
+//! The gate checks the job's signature, and signs the request again for the store's own host name. It signs with
+//! the job's keys, unless it has a role, or the store's lock-down needs a second user.
+//!
+//! The gate can't check temporary keys. A job with such keys keeps its own signature, and gets no rights from the
+//! gate.
 
 mod host;
 mod keys;
@@ -26,15 +30,15 @@ use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::ExistingListener;
 use crate::setup::draft::{ConfigDraft, RulePosition, Yaml, yaml};
 
-/// The listener for some buckets.
+/// The new or extended listener for some buckets.
 struct S3Listener {
     name: String,
-    /// The `HOST:PORT` at which the jobs reach it.
+    /// The `HOST:PORT` at which the jobs reach the listener.
     address: String,
     lock_down_method: S3LockDownMethod,
 }
 
-/// The buckets have the same server. A job has one address for all of them.
+/// Adds the buckets of one server to the draft. The job gets one address for all of them.
 pub(super) async fn add(draft: &mut ConfigDraft, buckets: &[HttpLocation<'_>]) -> io::Result<()> {
     let Some(first @ HttpLocation { url, .. }) = buckets.first() else {
         return Ok(());
@@ -49,7 +53,7 @@ pub(super) async fn add(draft: &mut ConfigDraft, buckets: &[HttpLocation<'_>]) -
     };
     let product = S3Product::of(first, region).await?;
     let keys = permanent_keys(draft, first)?;
-    // The `Host` that the job must sign, if the name of the local port won't do.
+    // The `Host` that the job must sign, if the store doesn't accept the address of `hold`'s local port.
     let host = match keys {
         Some(_) => None,
         None => own_signature::needed_host(first).await?,
@@ -60,7 +64,7 @@ pub(super) async fn add(draft: &mut ConfigDraft, buckets: &[HttpLocation<'_>]) -
     };
     let via = match &host {
         Some(host) => own_signature::by_proxy(draft, first, host, &s3_listener.address)?,
-        // `AWS_ENDPOINT_URL` would send each other service to the gate too, also STS.
+        // `AWS_ENDPOINT_URL` would send the requests for all other services to the gate too, including STS.
         None => draft.add_via(VARIABLE, &url.without_path(), &s3_listener.address, ""),
     };
     for bucket in buckets {
@@ -148,7 +152,8 @@ fn extend(
     })
 }
 
-/// A job has one endpoint for a server, so its further buckets belong to the listener that it has there.
+/// The job's existing listener at this server, if it has one. A job has one endpoint for a server, so its further
+/// buckets belong to that listener.
 fn listener_to_extend(
     draft: &mut ConfigDraft,
     buckets: &[HttpLocation<'_>],
@@ -182,7 +187,8 @@ fn listener_to_extend(
     Ok(found.cloned())
 }
 
-/// For two URLs that lead to the same address. The first part of a name with a dot may be a bucket.
+/// Whether two URLs with the same IP address also select the same site. The first label of a host name with a dot
+/// may be a bucket, so such names must be equal.
 fn is_same_site(one: &Endpoint, other: &Endpoint) -> bool {
     let names = [one.server_name(), other.server_name()];
     let has_no_bucket = |name: &&str| !name.contains('.') || name.parse::<IpAddr>().is_ok();
@@ -190,8 +196,9 @@ fn is_same_site(one: &Endpoint, other: &Endpoint) -> bool {
         && (names[0].eq_ignore_ascii_case(names[1]) || names.iter().all(has_no_bucket))
 }
 
-/// Under `--catch` or a proxy, the job keeps the store's own name. A store other than Amazon's may not look for a bucket in
-/// the host. So either the gate signs, and moves such a bucket into the path, or `upstream.host` refuses it.
+/// The value of `s3.domains`. Under `--catch` or a proxy, the job keeps the store's own host name. A store other than
+/// Amazon's may not look for a bucket in the host name. So either the gate signs, and moves such a bucket into the
+/// path, or `upstream.host` refuses the request.
 fn domains(draft: &ConfigDraft, store: Option<&Endpoint>) -> Vec<String> {
     let of_store = store.map(|url| url.server_name().to_ascii_lowercase());
     let mut names: Vec<_> = of_store
@@ -203,7 +210,7 @@ fn domains(draft: &ConfigDraft, store: Option<&Endpoint>) -> Vec<String> {
     names
 }
 
-/// The store must take the job's keys, and no wrong ones.
+/// Checks that the store accepts the job's keys, and refuses wrong ones.
 async fn check(bucket: &HttpLocation<'_>) -> io::Result<()> {
     let response = bucket.read(&bucket.login).await?;
     match s3_code(&response) {
@@ -252,7 +259,7 @@ fn permanent_keys<'p>(
     Ok(None)
 }
 
-/// The holder of a whole bucket may also change its settings, or remove it.
+/// The rules for these buckets. The holder of a whole bucket may also change its settings, or remove it.
 fn rules(draft: &mut ConfigDraft, listener: &str, buckets: &[HttpLocation<'_>]) -> Vec<Yaml> {
     let mut rules = Vec::new();
     for bucket in buckets {

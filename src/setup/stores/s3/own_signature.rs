@@ -1,7 +1,9 @@
-//! A job that keeps its own signature. That covers `Host`, so nobody on the way can change this field.
+//! The part of `init` for an S3 job without permanent keys. The gate can't sign for such a job, so the job's own
+//! signature reaches the store. That signature covers `Host`, so neither `hold` nor the gate can change this
+//! field.
 //!
-//! Under `--via`, the job signs the name of the local port. If the store needs its own name, as Amazon's does, the job
-//! keeps that name, and takes the local port as its HTTP proxy.
+//! Under `--via`, the job signs the address of `hold`'s local port. Some stores, such as Amazon's, need their own
+//! name. The job then keeps that name, and uses the local port as its HTTP proxy.
 
 use std::io;
 use std::net::IpAddr;
@@ -12,12 +14,12 @@ use crate::clients::http::{HttpStoreLogin, field};
 use crate::setup::draft::{ConfigDraft, ProxySetup};
 use crate::setup::stores::location::{HttpLocation, summarize_response};
 
-/// The store's own `Host`, unless the same store is shown to answer under the name of a local port.
+/// The `Host` that the job must sign. `None` if the same store is shown to answer under the address of a local port.
 pub(super) async fn needed_host(bucket: &HttpLocation<'_>) -> io::Result<Option<String>> {
     Ok((!takes_any_name(bucket).await?).then(|| bucket.url.host().to_owned()))
 }
 
-/// Equal answers are not enough, because two empty stores look alike.
+/// Whether the same store answers under another `Host`. Equal responses don't show that: two empty stores look alike.
 async fn takes_any_name(bucket: &HttpLocation<'_>) -> io::Result<bool> {
     const LOCAL: &str = "127.0.0.1:49152";
     let named = bucket.read(&bucket.login).await?;
@@ -25,13 +27,13 @@ async fn takes_any_name(bucket: &HttpLocation<'_>) -> io::Result<bool> {
         Ok(local) if summarize_response(&local) == summarize_response(&named) => local,
         Ok(_) | Err(_) => return Ok(false),
     };
-    // Each node of MinIO has its own value. Amazon's are random.
+    // Each node of MinIO has its own value in this field. Amazon's values are random.
     let [own_node, node] = [&named, &local].map(|response| field(response, "x-amz-id-2"));
     let name = bucket.url.server_name();
     if node.is_some() && node == own_node || name == "localhost" || name.parse::<IpAddr>().is_ok() {
         return Ok(true);
     }
-    // Only the store that has given out temporary keys can tell them from wrong ones.
+    // Only the store that has issued temporary keys can tell them from wrong ones.
     let HttpStoreLogin::S3(keys) = &bucket.login else {
         return Ok(false);
     };
@@ -41,7 +43,7 @@ async fn takes_any_name(bucket: &HttpLocation<'_>) -> io::Result<bool> {
     Ok(summarize_response(&wrong) != summarize_response(&local))
 }
 
-/// Adds the options for the proxy. Returns the gate's URL.
+/// Sets the job up to use `hold`'s local port as its HTTP proxy. Returns the gate's URL.
 pub(super) fn by_proxy(
     draft: &mut ConfigDraft,
     bucket: &HttpLocation<'_>,
@@ -84,7 +86,7 @@ pub(super) fn by_proxy(
     Ok(gate)
 }
 
-/// Where the job gets its keys, if that is known.
+/// The STS endpoint from which the job gets its keys, if that is known.
 pub(super) fn sts_of<'b>(bucket: &'b HttpLocation<'_>) -> Option<&'b StsUrl> {
     let HttpStoreLogin::S3(keys) = &bucket.login else {
         return None;
@@ -95,5 +97,6 @@ pub(super) fn sts_of<'b>(bucket: &'b HttpLocation<'_>) -> Option<&'b StsUrl> {
     }
 }
 
-/// The other local ports, and where machines and containers get the keys of their roles.
+/// The hosts that the job must reach without the proxy: the other local ports, and the metadata services from which
+/// machines and containers get the keys of their roles.
 const NOT_BY_PROXY: &str = "127.0.0.1,169.254.169.254,169.254.170.2,169.254.170.23";

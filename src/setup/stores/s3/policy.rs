@@ -1,4 +1,5 @@
-//! The policy that denies writes to the places of some rules.
+//! Builds the S3 policy of a lock-down. It denies the job's direct writes to the buckets and folders that the
+//! gate's rules fence.
 
 use std::collections::BTreeSet;
 
@@ -7,16 +8,17 @@ use serde_json::{Value, json};
 use super::S3Product;
 use crate::setup::draft::existing::ExistingListener;
 
-/// Buckets and folders, as a policy names them behind the start of an ARN.
+/// Buckets and folders, as a policy names them after `arn:aws:s3:::`.
 pub(super) struct PolicyResources(BTreeSet<String>);
 
 impl PolicyResources {
-    /// Each path is the `match.path` of a rule. A wildcard stands for each capture, so no fenced object is left out.
+    /// Converts the `match.path` of some rules. Each capture becomes a wildcard, so no fenced object is left out.
     pub fn of<'p>(paths: impl IntoIterator<Item = &'p str>) -> PolicyResources {
         let mut names = BTreeSet::new();
         for path in paths {
             let name = with_wildcards(path.trim_matches('/'));
-            // A change of the bucket can change each object. With a wildcard, this name would stand for all objects too.
+            // The bucket itself is included, because a change of it can change each object. A name with a wildcard is
+            // left out, because it would also match all objects.
             names.extend(
                 name.split('/')
                     .next()
@@ -36,7 +38,7 @@ impl PolicyResources {
         )
     }
 
-    /// Without the buckets themselves.
+    /// The patterns for objects, without the buckets themselves.
     pub fn of_objects(&self) -> impl Iterator<Item = &str> {
         self.0
             .iter()
@@ -44,7 +46,8 @@ impl PolicyResources {
             .filter(|name| name.contains('/'))
     }
 
-    /// The policy for the job's user or role. With a secret, it lets the gate's writes pass. It allows nothing.
+    /// The policy for the job's user or role. It only denies. With a secret, it exempts writes that have it in
+    /// `Referer`.
     pub fn denial(&self, product: S3Product, secret: Option<&str>) -> Value {
         let actions = WRITES
             .split(' ')
@@ -59,7 +62,8 @@ impl PolicyResources {
     }
 }
 
-/// `{{` and `}}` are braces. A dollar sign could begin a variable of the policy, and `?` stands for any one character.
+/// Replaces each capture in a rule's path with `*`. `{{` and `}}` are literal braces. A dollar sign could begin a
+/// policy variable, so it becomes `?`, which matches any one character.
 fn with_wildcards(path: &str) -> String {
     let mut name = String::new();
     let mut signs = path.chars().peekable();

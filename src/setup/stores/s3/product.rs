@@ -1,4 +1,5 @@
-//! Which S3 store this is. Its lock-down depends on that.
+//! Detects whether an S3 store is MinIO, Amazon S3 or another product. The lock-down depends on that, because their
+//! policies have different features.
 
 use std::io;
 
@@ -9,18 +10,18 @@ use crate::endpoint::Endpoint;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::setup::stores) enum S3Product {
     Minio,
-    /// With the partition that its ARNs name.
+    /// Amazon S3, with the partition for its ARNs, such as `aws-cn`.
     Amazon(&'static str),
     Other,
 }
 
 impl S3Product {
-    /// `region` is the one that requests to this store are signed for, or empty.
+    /// Detects the product at this URL. `region` is the region that requests to the store are signed for, or empty.
     pub async fn at(url: &Endpoint, region: &str) -> io::Result<S3Product> {
         S3Product::of(&HttpLocation::anonymous(url).await?, region).await
     }
 
-    /// A proxy may have replaced the field `Server`, so MinIO is also asked for what only it has.
+    /// Detects the product by the field `Server`. A proxy may have replaced it, so there are further tests for MinIO.
     pub(super) async fn of(location: &HttpLocation<'_>, region: &str) -> io::Result<S3Product> {
         if location.server() == "AmazonS3" {
             let region = field(&location.anonymous, "x-amz-bucket-region").unwrap_or(region);
@@ -34,7 +35,7 @@ impl S3Product {
         })
     }
 
-    /// Whether its policies are known to have `aws:Referer`.
+    /// Whether the product's policies are known to support the condition `aws:Referer`.
     pub(super) fn has_conditions(self) -> bool {
         self != S3Product::Other
     }
@@ -60,14 +61,15 @@ async fn answers_as_minio(location: &HttpLocation<'_>) -> io::Result<bool> {
     if names.any(|name| name.as_str().starts_with("x-minio-")) {
         return Ok(true);
     }
-    // The proxy itself may answer any path.
+    // A proxy may itself answer any path with 200, so the response must have a field of S3 too.
     let health = location
         .get(&HttpStoreLogin::Anonymous, "/minio/health/live")
         .await?;
     Ok(health.status() == 200 && health.body().is_empty() && field(&health, "x-amz-request-id").is_some())
 }
 
-/// Each partition has its own beginning for the names of regions. A host name has its region, unless that is `us-east-1`.
+/// The AWS partition of a store. Each partition has its own prefix for the names of regions. A host name contains its
+/// region, unless that is `us-east-1`.
 fn partition(host: &str, region: &str) -> &'static str {
     let host = host.to_ascii_lowercase();
     let is_in = |start: &str| {

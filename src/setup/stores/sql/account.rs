@@ -1,8 +1,11 @@
-//! The job's accounts in a draft. One resource covers a server, because a session can change other databases than its
-//! own. The rules take only the job's accounts, and the server checks their passwords.
+//! The job's accounts at a PostgreSQL or MySQL server: `init` tests their logins, and drafts rules and steps for
+//! them.
 //!
-//! The lock-down ties these accounts to the gate's address. The lock gets a database that the job still reaches directly.
-//! If the whole server is closed by its network, the lock needs another one.
+//! One resource covers a whole server, because a session can change other databases than its own. The rules match
+//! only the job's accounts, and the server checks their passwords.
+//!
+//! The lock-down ties these accounts to the gate's address. The job's lock gets a database that the job can still
+//! reach directly. If a firewall closes the whole server, the lock needs another server.
 
 use std::io;
 
@@ -17,21 +20,22 @@ use crate::setup::stores::firewall::Firewall;
 pub(in crate::setup::stores) struct SqlAccount<'u> {
     pub(super) database: &'static dyn SqlDriver,
     pub user: String,
-    /// The gate's host needn't know it.
+    /// The job's password. It may be unknown on the gate's host.
     pub password: Option<String>,
     urls: Vec<&'u Endpoint>,
-    /// That of each URL.
+    /// The database of each URL.
     pub databases: Vec<String>,
-    /// The gate's way to the server, with this login.
+    /// The URL by which the gate reaches the server, with this account's login.
     pub server: Endpoint,
     /// A database in which the login has worked.
     login_database: Option<String>,
-    /// Those of `databases` that the server lacks.
+    /// The entries of `databases` that don't exist at the server.
     missing: Vec<String>,
 }
 
 impl<'u> SqlAccount<'u> {
-    /// Tries the logins of these URLs. `fallbacks` are for a job that has yet to create its database.
+    /// Groups the URLs by user, and tries each login. `fallbacks` are databases to log in to if the job has not
+    /// created its own yet.
     pub async fn all_of(
         database: &'static dyn SqlDriver,
         urls: &[&'u Endpoint],
@@ -78,7 +82,8 @@ impl<'u> SqlAccount<'u> {
         Ok(())
     }
 
-    /// A client may use TLS without checking the certificate, but the gate can't.
+    /// Finds out whether the gate can connect with TLS, or must do without. A client may use TLS without checking the
+    /// certificate, but the gate always checks it.
     async fn choose_tls(&mut self) -> io::Result<()> {
         let Some(endpoints) = self.server.with_and_without_tls() else {
             return Ok(());
@@ -135,7 +140,7 @@ impl<'u> SqlAccount<'u> {
     }
 
     async fn run(&self, database: &str, statement: &str) -> Result<Vec<String>, ClientError> {
-        // A file can have a password for each database.
+        // A password file can have a different password for each database.
         let url = self
             .database
             .with_account(&self.server.with_path(database), &mut Vec::new());
@@ -151,7 +156,7 @@ impl<'u> SqlAccount<'u> {
         is_denied && self.password.is_none()
     }
 
-    /// The first column of a result. It is empty if `init` can't log in.
+    /// Runs a query, and returns the first column of its result. The list is empty if `init` can't log in.
     pub async fn query(&self, query: &str) -> io::Result<Vec<String>> {
         match &self.login_database {
             Some(database) => Ok(self.run(database, query).await?),
@@ -159,7 +164,8 @@ impl<'u> SqlAccount<'u> {
         }
     }
 
-    /// `id` is that of the server that has answered, so it says nothing about a URL's other hosts.
+    /// The whole server as the data of a new rule. `id` comes from the one host that has answered, so it is
+    /// ignored if the URL has several hosts.
     pub fn target<'t>(&'t self, id: Option<&'t str>) -> RuleTarget<'t> {
         RuleTarget::server(
             &self.server,
@@ -167,7 +173,8 @@ impl<'u> SqlAccount<'u> {
         )
     }
 
-    /// To find the primary among several servers, the gate logs in to `database` by itself. `gate_user` has the keys for that.
+    /// The listener's `upstream`. To find the primary among several servers, the gate logs in to `database` by
+    /// itself. It uses the keys in `gate_user` for that, or else the job's account.
     pub fn upstream(
         &self,
         draft: &mut ConfigDraft,
@@ -188,9 +195,10 @@ impl<'u> SqlAccount<'u> {
         Ok(keys.and(yaml! { username: &*self.user, password_file: file.transpose()? }))
     }
 
-    /// The rules for the databases of its URLs. The one in the resource's name needs none beside a rule for all databases.
+    /// The rules for the databases in the account's URLs. The database in the name of `resource` is left out, because
+    /// the caller adds a rule for all databases.
     pub fn named_rules(&self, draft: &mut ConfigDraft, fence: &Yaml, resource: Option<&str>) -> Vec<Yaml> {
-        // The rules of a service don't have that name.
+        // The rules of a service (`--guard`) don't contain that resource's name.
         let resource = resource.filter(|_| draft.options.guards.is_empty());
         let in_resource = resource.and_then(|name| Some(name.split_once('/')?.1));
         let named = self
@@ -202,7 +210,7 @@ impl<'u> SqlAccount<'u> {
             .collect()
     }
 
-    /// The start of a rule for this account.
+    /// The keys `name` and `match` of a rule for this account.
     pub fn rule(&self, draft: &mut ConfigDraft, name: &str, database: Option<&str>) -> Yaml {
         yaml! { name: draft.unique_name(name), match: yaml! { user: &*self.user, database: database } }
     }
@@ -218,13 +226,14 @@ impl<'u> SqlAccount<'u> {
         Some(yaml! { name: draft.unique_name("closed"), match: logins, action: "deny" })
     }
 
-    /// `listener` is its name and its address. `product` is `None` if `init` can't log in.
+    /// Adds the account's `--via`, `--store` and trial reads to the draft. The pair is the listener's name and
+    /// address. `product` is `None` if `init` can't log in.
     pub fn add_steps(&self, draft: &mut ConfigDraft, (name, listener): (&str, &str), product: Option<&str>) {
         let SqlAccount { user, server, .. } = self;
         for (url, database) in self.urls.iter().zip(&self.databases) {
             let via = draft.add_via("DATABASE_URL", url, listener, user);
             draft.steps.stores.push(url.for_job(user, database));
-            // A database that doesn't exist yet is tried in another one.
+            // If the database doesn't exist yet, the trial read uses another one.
             let is_missing = self.missing.contains(database);
             if is_missing {
                 draft.steps.add_note(format!(
@@ -273,7 +282,7 @@ impl<'u> SqlAccount<'u> {
         Ok(())
     }
 
-    /// The first store with a place for the lock gets it.
+    /// Suggests a database at this server for the job's lock, unless an earlier store has suggested one.
     pub fn suggest_lock(
         &self,
         draft: &mut ConfigDraft,

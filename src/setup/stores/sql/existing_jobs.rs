@@ -1,5 +1,8 @@
-//! What the file of `init --add` has at a database server. A session can write wherever its account may, so each lock needs
-//! its own accounts. Jobs can share a database: each has its own resource there, and they don't exclude each other.
+//! For `init --add`: finds the jobs that the existing configuration has at a PostgreSQL or MySQL server, and
+//! checks that the new URLs fit beside them.
+//!
+//! A session can write wherever its account may, so each lock needs its own accounts. Jobs can share a database,
+//! but each job then has its own resource there, and they don't exclude each other.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,20 +13,21 @@ use crate::setup::draft::{ConfigDraft, Yaml, yaml};
 
 #[derive(Default)]
 pub(in crate::setup::stores) struct ExistingJobs {
-    /// The resource that this job has at the server.
+    /// The resource that this job already has at the server.
     pub resource: Option<String>,
-    /// The listener that takes all accounts of this job.
+    /// The existing listener that accepts all accounts of this job.
     pub own: Option<ExistingListener>,
     /// The databases that only other jobs have named.
     pub databases: Vec<String>,
-    /// Those that this job has named too.
+    /// The databases that both this job and another job have named.
     shared: BTreeSet<String>,
     /// The keys of `upstream` with the gate's own user, if a listener at the server has one.
     pub gate_user: Option<Yaml>,
 }
 
 impl ExistingJobs {
-    /// It is an error if another lock has one of these accounts.
+    /// Searches the existing listeners at the accounts' server. It is an error if another lock has one of the
+    /// accounts.
     pub async fn of(draft: &mut ConfigDraft, accounts: &[SqlAccount<'_>]) -> io::Result<ExistingJobs> {
         let server = &accounts[0].server;
         let addresses: Vec<_> = server.for_each_host().iter().map(|one| one.address()).collect();
@@ -78,7 +82,8 @@ impl ExistingJobs {
         Ok(found)
     }
 
-    /// Each account that may use a lock's database could take all its locks, so no two jobs get the same one.
+    /// A name for the job's lock database. No two jobs get the same name, because each account that may use such a
+    /// database could acquire all locks in it.
     pub fn lock_database(&self, account: &SqlAccount<'_>) -> String {
         match &account.databases[0] {
             shared if self.shared.contains(shared) => format!("{shared}_{}_locks", account.user),
@@ -117,7 +122,8 @@ fn has(rule: &ExistingRule, database: &str) -> bool {
     }
 }
 
-/// To find a primary, `init` gives the gate the job's own account. That can't end the sessions of another job.
+/// The keys of `upstream` with the gate's own user. A job's account, which `init` gives the gate to find a primary,
+/// doesn't count: it can't end the sessions of another job.
 fn gate_user(listener: &ExistingListener) -> Option<Yaml> {
     let user = listener.upstream["username"].as_str()?;
     let is_of_job = listener
@@ -136,7 +142,8 @@ fn advice_for_crashes(accounts: &[SqlAccount<'_>]) -> String {
     )
 }
 
-/// A rule for all databases of an account has the job's first one in its resource.
+/// The database of a rule. A rule for all databases of an account has the job's first database in its resource's
+/// name.
 pub(super) fn named_database(rule: &ExistingRule) -> Option<&str> {
     let in_resource = || Some(rule.resource()?.split_once('/')?.1);
     rule.condition("database").or_else(in_resource)

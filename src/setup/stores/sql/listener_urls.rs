@@ -1,4 +1,5 @@
-//! The accounts and databases that a listener of the file takes.
+//! Recovers the accounts and databases of a PostgreSQL or MySQL listener from its rules. `fencegate lock-down` needs
+//! them, because it has only the configuration, and not the URLs that `init` got.
 
 use std::io;
 
@@ -6,8 +7,8 @@ use super::existing_jobs::named_database;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::{ExistingListener, ExistingRule};
 
-/// A URL for each user and database of the rules. Those in `of_tools` count only if a resource is named after them.
-/// A rule without a database gets `fallback`, if there is one.
+/// A URL for each user and database in the listener's rules. A maintenance database in `of_tools` counts only if a
+/// resource is named after it. A rule without a database gets `fallback`, if there is one.
 pub(in crate::setup::stores) fn urls_of(
     listener: &ExistingListener,
     server: &Endpoint,
@@ -41,7 +42,8 @@ pub(in crate::setup::stores) fn urls_of(
     Ok(named.into_iter().map(url).collect())
 }
 
-/// Only in the names of `init` does a resource end with a database.
+/// The rule's database. A resource's name counts only if it has the form that `init` writes, which ends with a
+/// database.
 fn database_of<'r>(rule: &'r ExistingRule, server: &Endpoint) -> Option<&'r str> {
     let is_of_init = rule
         .resource()

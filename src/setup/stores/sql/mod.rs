@@ -1,4 +1,5 @@
-//! What PostgreSQL and MySQL share: the job's accounts in a draft, and the scratch table.
+//! The code of `init`, `lock-down` and `verify` that PostgreSQL and MySQL share: the job's accounts, and the
+//! scratch table that `verify` writes. The trait [`SqlDriver`] has what differs between the two.
 
 mod account;
 mod existing_jobs;
@@ -32,37 +33,38 @@ pub(super) trait SqlDriver: StoreDriver {
         statements: &[&str],
     ) -> Result<Vec<String>, SqlSessionError>;
 
-    /// The text that gives these names their values in an open transaction. None of them needs an escape.
+    /// The SQL that sets these variables in an open transaction. The names and values must need no escapes.
     fn set_for_transaction(&self, values: &[(&str, &str)]) -> String;
 
-    /// Where a transaction presents the tokens of several locks.
+    /// The name of the variable in which a transaction presents the tokens of several locks.
     fn name_of_token_list(&self) -> &'static str;
 
-    /// Whose catalogue it has.
+    /// The product, which decides how the catalogue is queried.
     fn product(&self) -> SqlProduct;
 
-    /// What a user needs to end the sessions of others, in words.
+    /// The rights that a user needs to end the sessions of other users, as a phrase for the user.
     fn rights_for_proof(&self) -> &'static str;
 
-    /// The words before the name of a new scratch table.
+    /// The SQL keywords before the name of a new scratch table.
     fn create_table(&self) -> &'static str;
 
-    /// A query that gives 0 if the server tells databases apart by their case. `None` if each server does.
+    /// A query that returns 0 if the server's database names are case-sensitive. `None` if they always are.
     fn query_about_case(&self) -> Option<&'static str>;
 }
 
-/// How a session reaches its URL.
+/// The route by which a session reaches its server.
 #[derive(Clone, Copy)]
 pub(super) enum SessionRoute<'w> {
     ToStore,
-    /// The port makes the TLS that the URL asks for. A gate answers the question in the login's error.
+    /// Through a local port, which adds the TLS that the URL asks for. `query` asks a gate for a report, which
+    /// comes back in the login's error.
     Through {
         port: &'w InternalPort,
         query: Option<&'w str>,
     },
 }
 
-/// Where a session has failed.
+/// The error of a session, by the phase in which it happened.
 pub(super) enum SqlSessionError {
     Login(ClientError),
     Statement(ClientError),
@@ -104,7 +106,8 @@ pub(super) async fn proof(
     }
 }
 
-/// `query` gives one value that tells accounts and databases apart. Of several servers, the gate chooses one.
+/// The trial read of `init`, directly and through the gate. `query` returns one value that tells accounts and
+/// databases apart. Each server is read directly, because the gate may choose any of them.
 pub(super) async fn read_direct_and_via_gate(
     database: &dyn SqlDriver,
     route: &draft::TrialRead,

@@ -1,4 +1,6 @@
-//! The scratch table of `verify`. A user who may create none only presents the tokens, and the gate compares them.
+//! The scratch table that `fencegate verify` creates, changes and drops through a gate, to test PostgreSQL or
+//! MySQL. If the job's user may not create tables, `verify` only presents its tokens, and the gate still compares
+//! them.
 
 use async_trait::async_trait;
 
@@ -72,7 +74,7 @@ impl ScratchObject for ScratchTable<'_> {
             return CheckOutcome::failure(NO_GUARD_NAMED.into());
         }
         let mut tries = Vec::new();
-        // Gates can lead to different servers.
+        // Each gate is asked, because gates can lead to different servers.
         for gate in &self.target.gates {
             if tries.is_empty() || gate.report().is_some_and(|report| !report.is_standby) {
                 tries.push(self.guards_behind(gate, token).await);
@@ -113,7 +115,8 @@ impl<'p> ScratchTable<'p> {
         }
     }
 
-    /// False if the gate has let the session in, and the user lacks the right for this statement.
+    /// Runs a write. Returns `false` if the gate has let the session in, but the user lacks the right for the
+    /// statement.
     async fn write(
         &self,
         gate: &TargetGate,

@@ -1,4 +1,5 @@
-//! What a transaction of `verify` presents under a rule with `scope: transaction`.
+//! Builds the statement with which a transaction of `fencegate verify` presents its resource and its token. A rule
+//! with `scope: transaction` needs that in each transaction, in place of a token at the login.
 
 use std::io;
 
@@ -8,7 +9,7 @@ use crate::hold::HolderTokens;
 use crate::report::PerTransaction;
 use crate::setup::target::VerifyTarget;
 
-/// The statement that follows `BEGIN`.
+/// The statement that presents the token. It follows `BEGIN`.
 pub(super) fn token_statement(
     database: &dyn SqlDriver,
     target: &VerifyTarget,
@@ -18,7 +19,7 @@ pub(super) fn token_statement(
     let own = &*target.own_resource;
     let mut values: Vec<_> = wanted.resource_names.iter().map(|name| (&**name, own)).collect();
     let number = match token.list() {
-        // Only the gate knows which of several locks guards a resource of the user.
+        // Only the gate knows which of several locks guards one of the user's resources, so it gets all tokens.
         Some(list) if target.resources().iter().any(|resource| resource.name != own) => {
             values.push((database.name_of_token_list(), list));
             BY_LOCK

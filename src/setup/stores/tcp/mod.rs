@@ -1,4 +1,7 @@
-//! Plain TCP. Its bytes could mean anything, so none are sent: a token is only claimed.
+//! The code of `lock-down`, `verify` and `bypass` for a store behind plain TCP. `init` doesn't support such a store.
+//!
+//! Any bytes could change the store's data, so no payload is sent. `verify` only presents its tokens to the gate, and
+//! `bypass` only connects.
 
 use std::io::{self, ErrorKind};
 

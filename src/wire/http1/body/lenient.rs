@@ -1,5 +1,6 @@
-//! The chunks and trailers of an old server's answer. This code gets only the bytes that the strict reader has refused, and takes
-//! what both haproxy and nginx pass on.
+//! Tolerates malformed chunks and trailers in the response of an old server. This code gets only the bytes that the
+//! strict parser has refused, and accepts the defects that both HAProxy and nginx pass on. Requests are always
+//! parsed strictly.
 
 use std::borrow::Cow;
 
@@ -7,7 +8,7 @@ use super::{BodyFramingError, BodyPiece, BodyReader, BodyReaderState, TRAILERS_M
 use crate::wire::http1::BodyFraming;
 use crate::wire::http1::loose_lines::{is_folded, lines, split_at_colon, without_blanks, write_field};
 
-/// Whether a reader takes defects that have only one reading.
+/// Whether a reader accepts defects whose meaning is unambiguous.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Leniency {
     Forbidden,
@@ -17,7 +18,7 @@ pub(super) enum Leniency {
 }
 
 impl BodyReader {
-    /// A reader for the body of a store's answer. Its trailers must pass [`BodyReader::plain_trailers`].
+    /// A reader for the body of a store's response. Its trailers must pass [`BodyReader::plain_trailers`].
     pub(crate) fn lenient(framing: BodyFraming, trailer_bytes_max: usize) -> BodyReader {
         BodyReader {
             leniency: Leniency::Allowed,

@@ -1,4 +1,5 @@
-//! The codec against tables of good and bad messages, each fed whole and in pieces, and against seeded noise.
+//! Helpers for the tests of the HTTP/1 codec. The tests feed it tables of valid and invalid messages, whole and in
+//! pieces, and randomly mutated ones.
 
 mod bodies;
 mod noise;
@@ -11,7 +12,7 @@ use super::{
     parse_request,
 };
 
-/// What is to be known of a request, owned.
+/// The parsed facts of a request, in owned form.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Reading {
     method: String,

@@ -1,5 +1,5 @@
-//! Seeded noise: mutated messages never panic the codec, and what it takes has one reading, also in the form
-//! in which it goes on. A seed that finds something becomes a named test.
+//! Feeds the HTTP/1 codec randomly mutated messages. It must never panic, and an accepted message must parse the same
+//! after it was forwarded. A seed that finds a bug becomes a named test.
 
 use super::super::{
     BodyFraming, BodyFramingError, BodyPiece, BodyReader, HeaderStorage, HttpVersion, ResponseOptions,
@@ -110,7 +110,7 @@ fn a_mutated_request_is_refused_or_goes_on_with_the_same_reading() {
     );
 }
 
-/// A reading of its own: lines by CRLF, names before the colon, no help from the parser.
+/// Checks the framing fields with a simple parser of its own, which shares no code with the codec.
 fn assert_one_framing(out: &[u8]) {
     let text = String::from_utf8_lossy(out).to_ascii_lowercase();
     let lines: Vec<&str> = text.strip_suffix("\r\n\r\n").unwrap().split("\r\n").collect();

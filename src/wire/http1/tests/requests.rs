@@ -1,4 +1,4 @@
-//! Request heads: which are taken, which are refused and how, and what goes on to the backend.
+//! Request heads: which are accepted, which are refused and how, and what is forwarded to the backend.
 
 use super::super::{
     ForwardedFields, HeaderStorage, HttpVersion, find_head_end, parse_request, write_request_head,

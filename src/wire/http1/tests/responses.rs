@@ -1,4 +1,4 @@
-//! Answers: which are taken, how their bodies end, and what reaches the client.
+//! Responses: which are accepted, how their bodies end, and what reaches the client.
 
 use super::super::{
     BodyFraming, HeaderStorage, HttpVersion, ResponseError, ResponseOptions, find_head_end, parse_response,

@@ -1,5 +1,8 @@
-//! The prepared statements at the server that set one of the gate's names. A message that creates or removes one
-//! can fail, so the gate keeps both possibilities until the server has answered.
+//! Tracks the prepared statements of a PostgreSQL session that set a *reserved name*, such as `fencegate.token`. A
+//! later Bind or `EXECUTE` names only the statement, so the gate has to remember what it assigns.
+//!
+//! A message that creates or removes a statement can fail. So the gate keeps both outcomes until the server has
+//! answered.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +11,7 @@ use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::postgres::PostgresConversation;
 use crate::wire::postgres::scanner::{AssignmentKind, SettingAssignment};
 
-/// These statements of one session, by their names.
+/// The prepared statements of one session that set reserved names, by the statements' names.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PreparedStatements {
     prepared: BTreeMap<Vec<u8>, PreparedAssignments>,
@@ -18,15 +21,16 @@ pub(super) struct PreparedStatements {
     removed: BTreeMap<Vec<u8>, RemovedStatement>,
 }
 
-/// A statement at the server that sets one of the gate's names, or may do so.
+/// A prepared statement that sets a reserved name, or may do so.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PreparedAssignments {
     pub(super) assignments: Vec<SettingAssignment>,
-    /// See `ScanFinding::TakesName`.
+    /// A bit for each parameter that can be the name of a setting. Bit 0 stands for `$1`.
     pub(super) parameters: u64,
     /// It does nothing else, and the server surely has no other statement under its name.
     pub(super) only_assigns: bool,
-    /// A statement has removed it. That can fail, so it is forgotten only when its room or its name is needed.
+    /// A `DEALLOCATE` or `DISCARD` has removed it. That can fail, so the entry stays until its room or its name is
+    /// needed.
     is_released: bool,
 }
 
@@ -41,7 +45,7 @@ struct RemovedStatement {
 }
 
 impl PreparedAssignments {
-    /// The server may have `other` under this name instead. Then no assignment can take effect for certain.
+    /// Records that the server may have `other` under this name instead. No assignment is then certain to take effect.
     fn add_alternative(&mut self, other: &PreparedAssignments) {
         self.assignments.extend(other.assignments.iter().cloned());
         self.assignments
@@ -68,8 +72,8 @@ impl PreparedStatements {
         prepared
     }
 
-    /// The start of a Parse was read. `only_assigns` says that its statement does nothing else. False if the
-    /// statement is remembered as one that may do more.
+    /// Records the start of a Parse. `only_assigns` says that its statement does nothing but assign. Returns false
+    /// if the statement is remembered as one that may do more.
     pub(super) fn record_parse(
         &mut self,
         name: &[u8],
@@ -112,7 +116,7 @@ impl PreparedStatements {
         all
     }
 
-    /// The statement `PREPARE`. The server keeps an older statement with this name, if it still has one.
+    /// Records the statement `PREPARE`. The server keeps an older statement with this name, if it still has one.
     pub(super) fn prepare(&mut self, name: &[u8], parameters: u64) -> Result<(), MalformedError> {
         if self.prepared.get(name).is_some_and(|older| older.is_released) {
             self.prepared.remove(name);
@@ -134,7 +138,7 @@ impl PreparedStatements {
         Ok(self.prepared.entry(name.to_vec()).or_default())
     }
 
-    /// A Parse or a Close removes the statement with this name, unless it fails.
+    /// Records that a Parse or a Close removes the statement with this name, unless that message fails.
     pub(super) fn remove(
         &mut self,
         name: &[u8],
@@ -169,7 +173,8 @@ impl PreparedStatements {
         Ok(())
     }
 
-    /// If a Parse or a Close fails, the server may keep an older statement under its name.
+    /// Applies the server's responses so far. If a Parse or a Close has failed, the server may still have the older
+    /// statement with that name.
     pub(super) fn confirm(&mut self, conversation: &PostgresConversation) {
         if self.unconfirmed.is_empty() && self.removed.is_empty() {
             return;

@@ -1,5 +1,5 @@
-//! What a real server can't show: the effects of messages, and the limits. `tests/databases` compares the
-//! scanner with the server.
+//! Tests what a real server can't show: the effects of messages, and the limits. `tests/databases` compares the scanner
+//! with a real server.
 
 use super::prepared::PREPARED_MAX;
 use super::*;

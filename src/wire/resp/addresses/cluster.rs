@@ -1,4 +1,7 @@
-//! The lists of a cluster's nodes. A primary with slots must have a route. Other nodes without one are left out.
+//! Rewrites the node addresses in Redis's replies to `CLUSTER NODES`, `CLUSTER SLOTS` and `CLUSTER SHARDS`. Clients
+//! connect to the nodes that these list, and would bypass the gate. So each address is replaced by its *route*: the
+//! address that the client has to use instead. A primary with slots must have a route. Other nodes without one are
+//! left out.
 
 use super::tree::RespTree;
 use super::{ClientEndpoint, ClusterNode, NodeRoute, NodeRouter, RewriteError};
@@ -7,9 +10,9 @@ use super::{ClientEndpoint, ClusterNode, NodeRoute, NodeRouter, RewriteError};
 pub(crate) struct NodeLine<'l> {
     pub(crate) node: ClusterNode,
     pub(crate) id: &'l str,
-    /// Its host name, or else its IP address, and its port.
+    /// The node's host name, or else its IP address, and its port.
     pub(crate) address: (&'l str, &'l str),
-    /// When the ping was sent that has no answer yet, or 0.
+    /// When the ping was sent that has no response yet, or 0.
     pub(crate) ping_at: Option<u64>,
     pub(crate) pong_at: Option<u64>,
     pub(crate) epoch: Option<u64>,
@@ -47,7 +50,7 @@ impl<'l> NodeLine<'l> {
         self.words.get(3) == Some(&id)
     }
 
-    /// Each is `7`, `7-9`, `[7->-ID]` for a slot that leaves, or `[7-<-ID]` for one that comes.
+    /// The node's slots. Each is `7`, `7-9`, `[7->-ID]` for a migrating slot, or `[7-<-ID]` for an importing one.
     pub(crate) fn slots(&self) -> &[&'l str] {
         self.words.get(8..).unwrap_or_default()
     }
@@ -61,7 +64,7 @@ impl<'l> NodeLine<'l> {
         if let Some(name) = parts.next() {
             address.extend([",", if name.is_empty() { "" } else { &endpoint.host }]);
         }
-        // The other keys have ports and addresses.
+        // The other keys are dropped, because they have ports and addresses.
         for part in parts.filter(|part| part.starts_with("shard-id=") || part.starts_with("nodename=")) {
             address.extend([",", part]);
         }
@@ -77,7 +80,7 @@ pub(crate) fn has_slot(slots: &[impl AsRef<str>], slot: u16) -> bool {
     })
 }
 
-/// A text with a line for each node, or a list of such lines.
+/// Rewrites a text with a line for each node, or a list of such lines.
 pub(super) fn nodes(reply: &mut RespTree, route: NodeRouter<'_>) -> Result<(), RewriteError> {
     if let Some(lines) = reply.items_mut() {
         return retain(lines, |_, line| {

@@ -1,4 +1,6 @@
-//! Takes the values that may have addresses out of a stream of replies. All other bytes pass as they come.
+//! Filters a stream of Redis replies for the values that may contain server addresses: redirects, and replies to
+//! commands such as `CLUSTER NODES`. Such a value is buffered until it is complete, so that its addresses can be
+//! rewritten to lead through a gate. All other bytes pass on as they arrive.
 
 use super::{AddressListing, is_redirect};
 use crate::wire::resp::{ReplyParser, RespError};
@@ -43,16 +45,16 @@ pub(crate) enum ReplyPiece<'b> {
     Listing(AddressListing, Vec<u8>),
 }
 
-/// So many bytes show whether an error is a redirect.
+/// This many bytes show whether an error is a redirect.
 const ERROR_START_BYTES: usize = 64;
-/// A cluster in which each slot is a range of its own needs about half of this.
+/// The largest buffered value. A cluster in which each slot is a range of its own needs about half of this.
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl AddressExtractor {
-    /// As [`ReplyParser::read`]. `give` gets the pieces in their order.
+    /// Like [`ReplyParser::read`]. `give` gets the pieces in their order.
     ///
     /// # Errors
-    /// Also if a value that may have addresses is too large.
+    /// The reply is malformed, or a value that may have addresses is too large.
     pub(crate) fn read(
         &mut self,
         parser: &mut ReplyParser,
@@ -91,7 +93,7 @@ impl AddressExtractor {
         Ok((taken, ended))
     }
 
-    /// What the value may list that begins with this type.
+    /// The kind of addresses that a value may have, given its type byte and its depth.
     #[inline]
     fn listing_of(&mut self, kind: u8, depth: usize, awaited: AwaitedReply) -> Option<AddressListing> {
         let listing = match (depth, awaited, &mut self.element) {
@@ -118,7 +120,7 @@ impl AddressExtractor {
         }
     }
 
-    /// Passes bytes on, or adds them to the held value. `ends`: that value ends with them.
+    /// Passes bytes on, or adds them to the buffered value. `ends` says whether that value ends with them.
     fn pass(&mut self, bytes: &[u8], ends: bool, give: &mut impl FnMut(ReplyPiece<'_>)) {
         let Some(mut held) = self.held.take() else {
             return give(ReplyPiece::Plain(bytes));
@@ -134,7 +136,7 @@ impl AddressExtractor {
         }
     }
 
-    /// Notes a reply that has ended.
+    /// Tracks the commands that a transaction queues. It runs when a reply has ended.
     fn follow_transaction(&mut self, parser: &ReplyParser, awaited: AwaitedReply) {
         if parser.frame().starts_with(b"+QUEUED\r\n") {
             if let AwaitedReply::Listing(listing) = awaited {

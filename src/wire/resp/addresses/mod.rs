@@ -1,4 +1,6 @@
-//! The addresses of servers in replies, by which a client finds other servers.
+//! Rewrites the server addresses in Redis replies. Clients of a cluster or of replicas connect to the addresses
+//! that they learn from replies, and would bypass the gate. So each address is replaced by one that leads through a
+//! gate.
 //!
 //! An [`AddressExtractor`] takes the values that may have addresses out of a stream of replies, and [`rewrite`] replaces the
 //! addresses in one of them. A value counts only if it is an error, or the reply to a command that lists servers.
@@ -42,9 +44,9 @@ pub(crate) struct ClusterNode {
     /// Its port, and perhaps another one for TLS.
     pub(crate) ports: Vec<u16>,
     pub(crate) id: Option<String>,
-    /// The slot for which a client is sent to it.
+    /// The hash slot of the redirect that names this node.
     pub(crate) slot: Option<RedirectSlot>,
-    /// It is the server that has replied.
+    /// Whether this is the server that has replied.
     pub(crate) is_myself: bool,
 }
 
@@ -87,7 +89,7 @@ pub(crate) enum RewriteError {
 /// Gives the route to each node.
 type NodeRouter<'r> = &'r mut dyn FnMut(&ClusterNode) -> NodeRoute;
 
-/// A command without an effect. Its reply tells a gate from a server: see [`is_from_gate`].
+/// A command without an effect. Its reply distinguishes a gate from a server: see [`is_from_gate`].
 pub(crate) const GATE_PROBE: &[u8] = b"*1\r\n$5\r\nFENCE\r\n";
 
 /// Whether a gate has given this reply to [`GATE_PROBE`].
@@ -178,7 +180,7 @@ fn redirect(error: &mut RespTree, route: NodeRouter<'_>) -> Result<(), RewriteEr
 }
 
 impl ClusterNode {
-    /// Takes the hosts and ports that lead somewhere. A server writes an unknown host as `?` or as nothing.
+    /// Keeps only the usable hosts and ports. A server writes an unknown host as `?` or as an empty text.
     fn new(hosts: &[&str], ports: &[&str]) -> ClusterNode {
         let hosts = hosts.iter().map(|host| host.trim_matches(['[', ']']));
         let hosts = hosts.filter(|host| !matches!(*host, "" | "?"));

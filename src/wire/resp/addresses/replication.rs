@@ -1,5 +1,6 @@
-//! `ROLE` and `INFO`, by which some clients find a primary or its replicas. Monitoring reads them too. So they never
-//! fail and keep all entries, and a server without a route gets an address that leads nowhere.
+//! Rewrites the server addresses in Redis's replies to `ROLE` and `INFO`. Some clients find a primary or its replicas
+//! there, and would bypass the gate. Monitoring tools read these replies too. So the rewrite never fails and keeps all
+//! entries: a server that no gate leads to gets an address that leads nowhere.
 
 use super::tree::RespTree;
 use super::{ClusterNode, NodeRoute, NodeRouter};

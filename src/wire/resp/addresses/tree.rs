@@ -1,4 +1,5 @@
-//! A value that can be changed and written again. The parts that are not changed keep their bytes.
+//! An editable tree for one Redis (RESP) value. The gate parses a reply into it, replaces server addresses, and
+//! writes it again. Every part keeps its RESP type, and the unchanged parts keep their bytes.
 
 use std::borrow::Cow;
 use std::io::Write as _;
@@ -10,14 +11,14 @@ pub(super) enum RespTree {
     Line(u8, Vec<u8>),
     /// A text with a length.
     Bulk(u8, Vec<u8>),
-    /// An array or a set; of a map its keys and values in turn.
+    /// An array, a set or a map. In a map, keys and values alternate.
     List(u8, Vec<RespTree>),
 }
 
 const DEPTH_MAX: usize = 16;
 
 impl RespTree {
-    /// `None` for a value that is not whole, or has a type that no list of servers has.
+    /// Parses a value. `None` if it is incomplete, or has a type that no list of servers has.
     pub(super) fn read(mut bytes: &[u8]) -> Option<RespTree> {
         read(&mut bytes, DEPTH_MAX).filter(|_| bytes.is_empty())
     }

@@ -1,4 +1,6 @@
-//! Requests that are about all keys below a folder, or about the folder itself. A bucket is a folder too.
+//! Finds the rules for an S3 request that concerns a whole *folder*: all keys with a common prefix up to a slash. A
+//! bucket is a folder too. Examples are a listing, a forced delete, and the empty *marker* object that tools create to
+//! stand for a folder.
 
 use super::super::ids::IdCombination;
 use super::super::path::PathSegments;
@@ -10,11 +12,11 @@ use crate::decide::rules::verdict::RuleObjection;
 
 /// The rules for the keys below a folder.
 pub(super) struct FolderRules<'r> {
-    /// All that can take such a key, in order.
+    /// All rules that can match such a key, in order.
     pub(super) rules: Vec<&'r HttpRule>,
-    /// They take every key.
+    /// Whether these rules match every key below the folder.
     pub(super) cover_all_keys: bool,
-    /// There is such a rule, and all keys that they take have the same resources. None is denied.
+    /// Whether there is such a rule, none of them denies, and all keys that they match have the same resources.
     pub(super) share_resources: bool,
 }
 
@@ -46,8 +48,8 @@ impl HttpRules {
         }
     }
 
-    /// The rule for the object that stands for a folder. It belongs to the resource of the keys in the folder,
-    /// unless an earlier rule takes its own path. `marker` is left in the form that the rule has matched.
+    /// The rule for a folder's marker object. The marker belongs to the resource of the keys in the folder, unless an
+    /// earlier rule matches its own path. `marker` is left in the form that the rule has matched.
     pub(super) fn find_for_marker(
         &self,
         view: &RequestView<'_>,
@@ -72,7 +74,7 @@ impl HttpRule {
         fences.all(|fence| fence.resource.needs_only(folder.count()))
     }
 
-    /// The resources of the keys below the folder that this rule takes, if they are the same for all.
+    /// The resources of this rule's keys below the folder, if all of these keys have the same ones.
     fn names_below(&self, view: &RequestView<'_>, folder: &PathSegments) -> Option<Vec<String>> {
         if self.action == RuleAction::Deny || !self.is_named_by(folder) {
             return None;

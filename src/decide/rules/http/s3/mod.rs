@@ -1,5 +1,6 @@
-//! Judges a request to an S3 store as the objects that it touches. Rules see each of them in path style, as
-//! `/BUCKET/KEY`.
+//! Applies the HTTP rules to a request for an S3 store. One request can touch several objects, or name its bucket in
+//! the host. So this file translates it into one access for each object, with the path `/BUCKET/KEY`, and collects the
+//! claims (resources with their tokens) of all of them.
 //!
 //! | the request | what the rules see |
 //! | --- | --- |
@@ -37,23 +38,23 @@ pub(crate) struct S3Extraction<'r, 'a> {
     pub(crate) write: bool,
     /// The bucket, if it is in the host name.
     pub(crate) bucket: Option<&'a str>,
-    /// It is a `DeleteObjects`. Unless it is refused already, it has to be judged again with its keys.
+    /// The request is a `DeleteObjects`. Unless it is refused already, it has to be judged again with its keys.
     pub(crate) needs_keys: bool,
-    /// If it is refused for one of its keys, the index of the first such key.
+    /// If the request is refused because of a key in its body, the index of the first such key.
     pub(crate) key: Option<usize>,
 }
 
-/// The judgement of one request, in the making.
+/// The state while the claims of one S3 request are extracted.
 struct S3Extractor<'r, 'a, 's> {
     rules: &'r HttpRules,
     special: &'s SpecialFields<'a>,
     scratch: &'s mut RuleScratch,
-    /// The first rule that takes an object, or the first of them that enforces.
+    /// The first enforcing rule that matches an object, or else the first rule that matches one.
     rule: Option<&'r HttpRule>,
     needs_keys: bool,
     /// The index of the latest key that was judged while nothing refused the request.
     key: Option<usize>,
-    /// No rule takes some written key, if its backslashes are slashes.
+    /// Some written key matches no rule if its backslashes are read as slashes.
     is_unmatched_with_slashes: bool,
 }
 
@@ -208,7 +209,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         found: Option<&'r HttpRule>,
         view: &RequestView<'_>,
     ) -> Result<(), RuleObjection> {
-        // `unmatched` has had its say about the key as it is written, and this reading reaches no fence.
+        // The first pass has applied `unmatched` to the key as written, and this second reading reaches no fence.
         if found.is_none() && self.scratch.segments.backslashes == BackslashMode::Slashes {
             self.is_unmatched_with_slashes |= view.write;
             return Ok(());
@@ -274,8 +275,8 @@ impl<'r> S3Extractor<'r, '_, '_> {
         }
     }
 
-    /// SeaweedFS deletes a bucket with all its keys, also if the query asks for something that it doesn't know.
-    /// A rule for the bucket says who may do that.
+    /// SeaweedFS deletes a bucket with all its keys, even if the query asks for an operation that it doesn't know. So
+    /// without a rule for the bucket itself, the request counts as a write to all of its keys.
     fn delete_bucket(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
         match self.find(view)? {
             None if self.rules.unmatched.writes == UnmatchedPolicy::Pass => {
@@ -349,7 +350,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         Ok(())
     }
 
-    /// Tools make sure that the bucket and the folders above their objects exist. That changes no data, so it
+    /// Judges the creation of a bucket or a folder. Tools do that before they upload objects. It changes no data, so it
     /// needs no rule of its own.
     fn make_folder(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
         if let Some(rule) = self.find(view)? {

@@ -1,8 +1,8 @@
-//! Reads a bucket and a key as the path that rules see: `/BUCKET/KEY`.
+//! Turns the bucket and the key of an S3 request into the path that rules see: `/BUCKET/KEY`.
 //!
-//! A store decodes the whole path, so `%2F` is a slash. A backslash is one only for some stores. Some
-//! stores drop empty segments or control characters, so these begin the tail (see `url/path.rs`). Some keep objects as files, so `.`
-//! and `..` are refused, also between backslashes.
+//! A store decodes the whole path, so `%2F` is a slash. A backslash is a slash only for some stores. Some stores drop
+//! empty segments or control characters, so these begin the path's *tail*, which no rule compares (see `url/path.rs`).
+//! Some stores keep objects as files, so `.` and `..` are refused, also between backslashes.
 
 use super::super::PathStrictness;
 use super::super::path::{
@@ -57,7 +57,7 @@ impl PathSegments {
     /// Reads the source of a copy: `BUCKET/KEY`, percent-encoded, with or without a slash before it.
     pub(super) fn read_source(&mut self, source: &str, paths: PathStrictness) -> Result<(), &'static str> {
         self.text.clear();
-        // Some SDKs encode all slashes here, and some clients no spaces.
+        // Some SDKs encode all slashes here, and some clients leave spaces unencoded.
         self.push_decoded(&source.replace(' ', "%20"), true)?;
         if !self.text.starts_with('/') {
             self.text.insert(0, '/');
@@ -87,7 +87,7 @@ impl PathSegments {
         self.count() > 1 && self.tail.is_none() && self.text.ends_with('/')
     }
 
-    /// Makes it stand for the keys up to `depth` segments below its firm part.
+    /// Makes the path stand for all keys that lie up to `depth` segments below its firm segments.
     pub(super) fn descend(&mut self, depth: usize) {
         self.tail = Some(PathTail {
             least: 1,
@@ -139,7 +139,7 @@ impl PathSegments {
             .retain(|c| std::mem::replace(&mut before, c) != '/' || c != '/');
     }
 
-    /// The segment with the byte at `first_control` begins the tail.
+    /// Splits the text into segments. The segment with the control character at `first_control` begins the tail.
     #[inline]
     fn split(&mut self, paths: PathStrictness, first_control: usize) -> Result<(), &'static str> {
         if self.text.ends_with("__XLDIR__") {
@@ -167,8 +167,8 @@ impl PathSegments {
             }
             start = end + 1;
         }
-        // Ceph, for one, takes `:lake` and `tenant:lake` for the same bucket as `lake`. Arrow asks for a bucket
-        // with `$`, and tells the kind of store by the error.
+        // Ceph, for example, treats `:lake` and `tenant:lake` as the bucket `lake`. `$` is allowed because Arrow
+        // requests a bucket with `$`, and recognises the kind of store by the error.
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'$');
         match self.text == "/" || !self.firm.is_empty() && self.at(0).bytes().all(is_plain) {
             true => Ok(()),

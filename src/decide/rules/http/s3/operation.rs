@@ -1,4 +1,5 @@
-//! Which objects a write touches, as far as its head tells.
+//! Reads the header fields and the query of an S3 write, to learn which objects it touches besides the one in its
+//! path. Copies, batch deletes, form uploads and vendors' extensions all reach other keys, which need fencing too.
 
 use httparse::Header;
 use memchr::memmem;
@@ -12,7 +13,7 @@ use crate::decide::rules::RawFieldValue;
 #[derive(Default)]
 pub(super) struct S3WriteFields<'a> {
     pub(super) copy_source: RawFieldValue<'a>,
-    /// The same in the query, where it is encoded once more.
+    /// The source of a copy in the query, where it is percent-encoded once more.
     pub(super) copy_source_in_query: RawFieldValue<'a>,
     /// Tigris removes the source of the copy.
     pub(super) moves_source: bool,
@@ -21,7 +22,7 @@ pub(super) struct S3WriteFields<'a> {
     pub(super) hides_keys: bool,
     /// MinIO deletes all keys below the path.
     pub(super) deletes_folder: bool,
-    /// The body of a POST is not what it seems to be.
+    /// The body of a POST has a `Content-Encoding` or signed chunks, so the gate can't read it directly.
     pub(super) is_encoded: bool,
     is_form: bool,
 }
@@ -34,7 +35,7 @@ pub(super) enum S3PostKind {
     Form,
     /// A query that only reads the object.
     Select,
-    /// It is about the object or the bucket in its path.
+    /// The request concerns only the object or the bucket in its path.
     Other,
 }
 
@@ -89,7 +90,7 @@ impl<'a> S3WriteFields<'a> {
         Ok(())
     }
 
-    /// Notes a field `x-VENDOR-…`. Many stores have the fields of Amazon also under their own name.
+    /// Records a field `x-VENDOR-…`. Many stores also accept Amazon's fields under their own vendor name.
     fn record_extension(&mut self, name: &str, value: &'a [u8], in_query: bool) {
         let word = name
             .splitn(3, |c: char| !c.is_ascii_alphanumeric())
@@ -106,11 +107,11 @@ impl<'a> S3WriteFields<'a> {
         self.hides_keys |= is("rename-source") || is("move-source") || is("meta-snowball-auto-extract");
     }
 
-    /// MinIO runs the operations of a bucket also for the path of an object in it.
+    /// Classifies a POST. MinIO runs a bucket's operations even if the path names an object in that bucket.
     pub(super) fn post(&self, query: &str, is_bucket: bool) -> Result<S3PostKind, &'static str> {
         let has = |name| matches!(query::find(query, name), QueryField::Once(_));
         match query::find(query, "delete") {
-            // The type of a multipart upload is that of its object.
+            // In a multipart upload, `Content-Type` describes the object, so it doesn't indicate a form.
             _ if self.is_form && (is_bucket || !has("uploads") && !has("uploadId")) => Ok(S3PostKind::Form),
             QueryField::Once(_) if is_bucket => Ok(S3PostKind::DeleteObjects),
             QueryField::Once(_) | QueryField::Unclear => {

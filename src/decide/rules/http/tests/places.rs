@@ -37,7 +37,7 @@ fn a_move_claims_the_resources_of_both_paths() {
         ("http://store.test.:8080/b/k", "share/a=7 share/b=7"),
         ("HTTP://STORE.test:8080/%62/k/", "share/a=7 share/b=7"),
         ("/a/l", "share/a=7"),
-        // Another rule takes the destination, or no rule.
+        // The destination matches another rule, or no rule.
         ("/locked/k", "unmatched-write"),
         ("/b", "unmatched-write"),
         ("/", "unmatched-write"),
@@ -55,7 +55,7 @@ fn a_move_claims_the_resources_of_both_paths() {
     }
     assert_eq!(moved(&rules, "/a/k", &[]), "bad-request");
     assert_eq!(moved(&rules, "/a/k", &["/b/k", "/b/k"]), "ambiguous-path");
-    // The first rule takes these requests, and it has no fence for a second path.
+    // The first rule matches these requests, and it has no fence for a second path.
     assert_eq!(moved(&rules, "/locked/k", &["/b/k"]), "unmatched-write");
     assert_eq!(moved(&rules, "/locked/k", &["/locked/l"]), "locked=7");
     let gone = [

@@ -1,4 +1,5 @@
-//! The name of a resource, filled in with the captures of a Redis key.
+//! The template from which a Redis rule builds a resource's name, such as `orders/{id}`. Its placeholders are filled
+//! with the captures of the rule's key pattern.
 
 use super::{KeyCaptures, KeyPattern};
 use crate::decide::rules::fold::fold;
@@ -23,7 +24,7 @@ impl KeyTemplate {
     /// Reads a template for the captures of `pattern`. Without a pattern, the name is a fixed text.
     ///
     /// # Errors
-    /// What is wrong, and how to write it.
+    /// The text says what is wrong, and how to write the template.
     pub fn parse(text: &str, pattern: Option<&KeyPattern>) -> Result<KeyTemplate, String> {
         let parts = split(text)?.into_iter().map(|piece| match piece {
             TemplatePiece::Text(text) => Ok(KeyTemplatePart::Text(text.into())),

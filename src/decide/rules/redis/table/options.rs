@@ -1,6 +1,8 @@
-//! The commands whose keys stand among options. Their key specifications are not enough, and the server's
-//! answer to `COMMAND GETKEYS` can be wrong too: both can take a key or a value for the name of an option, or
-//! miss a repeated option. So the options are read here in the same way as the command itself reads them.
+//! Finds the keys of the Redis commands that name keys among their options, such as `SORT … STORE key`.
+//!
+//! The server's key specifications are not enough for these, and its reply to `COMMAND GETKEYS` can be wrong too. Both
+//! can mistake a key or a value for the name of an option, or miss a repeated option. So this file parses the options
+//! in the same way as the command itself.
 
 use super::{KeyAccess, KeyPositions};
 
@@ -54,7 +56,7 @@ impl CommandOptions {
             .into_iter()
             .filter(|(at, _)| *at < words.len())
             .collect();
-        // An option of a newer server may have values. After it, each word can be the name of an option.
+        // An unknown option of a newer server may have values. After it, any word could be the name of an option.
         let mut is_in_step = true;
         let mut at = self.from;
         while let Some(word) = words.get(at) {
@@ -96,7 +98,7 @@ fn with_written(mut keys: KeyPositions, first: usize, count: usize) -> KeyPositi
     keys
 }
 
-/// Whether the server takes this word for the keyword. It compares them as texts of C, which end at a NUL.
+/// Whether the server reads this word as the keyword. It compares them as C strings, which end at a NUL.
 pub(super) fn is_keyword(word: &[u8], keyword: &[u8]) -> bool {
     let parts = word.split_at_checked(keyword.len());
     parts.is_some_and(|(start, rest)| matches!(rest, [] | [0, ..]) && start.eq_ignore_ascii_case(keyword))

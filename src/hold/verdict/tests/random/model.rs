@@ -1,4 +1,5 @@
-//! What has become of a job's writes. It keeps each one whole, and shares no code with the judge.
+//! The reference model for the random tests of the verdict. It knows what has really become of each write of a job, and
+//! shares no code with the judge.
 
 #[derive(Default, Debug)]
 pub(super) struct Model {
@@ -22,7 +23,7 @@ pub(super) struct Write {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// Each write begins so.
+    /// The initial state of each write.
     Lost,
     /// The store has committed it, or has answered it with an error of its own.
     Reached,
@@ -30,7 +31,7 @@ pub(super) enum State {
 }
 
 impl Model {
-    /// Whether exit code 0 is true.
+    /// Whether the job deserves exit code 0.
     pub(super) fn is_complete(&self) -> bool {
         let is_repeated = |(index, lost): (usize, Write)| {
             let mut later = self.writes[index..].iter();

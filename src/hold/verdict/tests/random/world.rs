@@ -1,5 +1,5 @@
-//! Plays a random job with several connections, pipelines and transactions, and with a second way for plain TCP.
-//! It tells the judge what a local port would see, and the model what has really happened.
+//! Simulates a random job with several connections, pipelines and transactions, and with a second route for plain TCP.
+//! It reports to the judge what a local port would see, and to the reference model what has really happened.
 
 use std::collections::VecDeque;
 
@@ -135,7 +135,7 @@ impl World {
         let command = self.below(COMMANDS);
         self.begin_login(command);
         match self.below(5) {
-            // The store's own refusal is the job's business.
+            // A refusal by the store itself doesn't count against the job.
             0 => return self.job.answer(RequestOutcome::NoSession),
             1 => self.job.refuse("draining"),
             2 => self.job.refuse("upstream-unreachable"),

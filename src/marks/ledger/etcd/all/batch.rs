@@ -1,4 +1,5 @@
-//! What one transaction of the writer carries.
+//! The contents of one etcd transaction of a gate with `store.active: all`: planned operations for resources, leaves,
+//! new and lost sessions, and keys to delete. The gate's writer collects all work that is due into one batch.
 
 use super::unpublished::UnpublishedSessions;
 use crate::decide::membership::PlannedOp;
@@ -17,7 +18,7 @@ pub(super) struct TransactionBatch {
 }
 
 impl TransactionBatch {
-    /// How many operations it has side by side. The leaves share one.
+    /// The number of top-level operations, without the leaves. All leaves share one further operation.
     pub(super) fn len(&self) -> usize {
         self.memberships.len() + self.sessions.len() + self.lost.len() + self.erased.len()
     }

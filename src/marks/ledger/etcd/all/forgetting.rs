@@ -1,9 +1,12 @@
-//! Forgets the marks that no gate has used for their `forget_after`. The oldest gate does it for all.
+//! Deletes (*forgets*) the marks that no gate has used for their rule's `forget_after`, with `store.active: all`. The
+//! oldest gate does this for all gates. A floor then refuses stale tokens in place of the deleted marks.
 //!
-//! It watches the leaves, and reads through the marks four times in each `forget_after`. Safety doesn't rest on that:
-//! a transaction deletes only a mark that is unchanged, unused, unwanted, and covered by the floors.
+//! To find idle marks, the task watches the deletions of usage records, and scans the marks four times in each
+//! `forget_after`. Safety doesn't depend on that. A transaction deletes a mark only if it is unchanged and covered by
+//! the floors, and has neither a usage record nor a pending change.
 //!
-//! The floors rise before, once for many marks, because each change fails the first marks that are on their way.
+//! The floors are raised first, and once for many marks. The reason is that each change of the floors fails the
+//! transactions in flight that create a resource's first mark.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -33,7 +36,7 @@ use crate::marks::ledger::etcd::values::read_mark;
 use crate::marks::ledger::{Floor, FloorLimit, Floors};
 use crate::observe::paced;
 
-/// Never returns.
+/// Runs one sweeper for each `forget_after` while this gate is the oldest. Never returns.
 pub(super) async fn run(registration: &Registration) -> WriterExit {
     let mut pause = Backoff::new(TICK, DEADLINE);
     loop {
@@ -73,8 +76,8 @@ fn is_responsible(registration: &Registration, rules: &Arc<ForgetPolicy>) -> boo
         && registration.rank() == Some(0)
 }
 
-/// Runs the sweepers while the leaves after `known_at` are watched. Returns if etcd has compacted some that were
-/// missed, so that all times have to begin again.
+/// Runs the sweepers while watching the leaves after the revision `known_at`. Returns if etcd has compacted leaves
+/// that the watch missed. All idle times must then start again.
 async fn follow(registration: &Registration, sweepers: &[GroupSweeper<'_>], mut known_at: i64) {
     let mut pause = Backoff::new(TICK, DEADLINE);
     loop {
@@ -126,16 +129,16 @@ async fn watch(
     Ok(())
 }
 
-/// Forgets the marks of one `forget_after`.
+/// Forgets the marks of all rules with the same `forget_after`.
 struct GroupSweeper<'m> {
     registration: &'m Registration,
     rules: &'m Arc<ForgetPolicy>,
-    /// Held by the sweeper that rests on the present floors.
+    /// Lets only one sweeper at a time raise the floors and delete marks, because its deletions compare the floors.
     deleting: &'m Mutex<()>,
     idle_tracker: RefCell<IdleTracker>,
 }
 
-/// A mark whose time is over, unless a gate uses it now.
+/// A mark that has been idle for its `forget_after`. It is deleted unless a gate uses it now.
 struct IdleMark<'m> {
     name: Arc<str>,
     id: ResourceId,
@@ -146,7 +149,7 @@ struct IdleMark<'m> {
 
 impl<'m> GroupSweeper<'m> {
     async fn run(&self) {
-        // After a break, the watch first has to catch up.
+        // After an interruption, the watch needs time to catch up.
         let mut pause = match self.idle_tracker.borrow().has_begun() {
             true => self.period().min(DEADLINE),
             false => Duration::ZERO,
@@ -164,7 +167,7 @@ impl<'m> GroupSweeper<'m> {
         (self.idle_tracker.borrow().after / 4).max(TICK)
     }
 
-    /// Reads through the marks once, and says how long to wait then.
+    /// Scans the marks once, and returns the pause before the next scan.
     async fn sweep(&self) -> Result<Duration, EtcdReadError> {
         let (cluster, after) = (&self.registration.cluster, self.idle_tracker.borrow().after);
         let (revision, began) = (latest_revision(cluster).await?, Instant::now());
@@ -200,7 +203,7 @@ impl<'m> GroupSweeper<'m> {
             .max(PAUSE_PER_MARK * staying))
     }
 
-    /// `None` if the mark is not this sweeper's.
+    /// Decodes an old mark. Returns `None` if its rule doesn't have this sweeper's `forget_after`.
     fn as_idle_mark(&self, kv: &KeyValue) -> Option<IdleMark<'m>> {
         let name = self.registration.cluster.keys.strip_folder("mark/", kv.key())?;
         let mark = read_mark(kv.value()).ok()?;
@@ -223,7 +226,8 @@ impl<'m> GroupSweeper<'m> {
         let floors = self.raise_floors(&mut due).await?;
         let mut batches = due.chunks(count_fitting(&due, DELETIONS_MAX)).peekable();
         while batches.peek().is_some() {
-            // Requests wait behind a deletion. But marks must go faster than any number of gates makes them.
+            // Deletions delay requests, so few run at once. But they must outpace the new marks of any number of
+            // gates, so more run at once when the sweep is late.
             let lateness = 2 * began.elapsed().as_millis() / self.period().as_millis();
             let at_once = batches.by_ref().take(1 << lateness.min(4));
             let deleted = join_all(at_once.map(|batch| self.delete(batch, floors))).await;
@@ -232,8 +236,8 @@ impl<'m> GroupSweeper<'m> {
         Ok(())
     }
 
-    /// Makes the floors cover these marks, and gives their revision. A mark that is in use must not lift its floor, so
-    /// the highest ones are tested first. Those that fail are taken out.
+    /// Raises the floors until they cover these marks, and returns the floors' revision. A mark that is in use must not
+    /// raise its floor, so the highest marks are checked in etcd first. Marks that fail the check are removed from `due`.
     async fn raise_floors(&self, due: &mut Vec<IdleMark<'_>>) -> Result<Revision, EtcdReadError> {
         let (cluster, keys) = (&self.registration.cluster, &self.registration.cluster.keys);
         let mut held = StoredFloors::read(cluster, 0).await?;
@@ -266,7 +270,7 @@ impl<'m> GroupSweeper<'m> {
         Ok(Revision(response.origin()?.revision))
     }
 
-    /// Takes out the marks that would move their floor by more than `max_step`.
+    /// Removes from `due` the marks that would raise their floor by more than `max_step`.
     async fn exclude_beyond_max_step(
         &self,
         due: &mut Vec<IdleMark<'_>>,
@@ -300,7 +304,7 @@ impl<'m> GroupSweeper<'m> {
         Ok(())
     }
 
-    /// Deletes marks that the floors of this revision cover.
+    /// Deletes these marks. `floors` is the revision of the floors that cover them.
     async fn delete(&self, batch: &[IdleMark<'_>], floors: Revision) -> Result<(), EtcdError> {
         let keys = &self.registration.cluster.keys;
         let idle: Vec<&IdleMark<'_>> = batch
@@ -330,7 +334,7 @@ impl<'m> GroupSweeper<'m> {
         Ok(())
     }
 
-    /// Fails if the floors have changed: an operator may have lowered them.
+    /// Sends `writes` unless the floors have changed since that revision, because an operator may have lowered them.
     async fn write(&self, floors: Revision, writes: Vec<TxnOp>) -> Result<TxnResponse, EtcdError> {
         let (registration, cluster) = (self.registration, &self.registration.cluster);
         if !is_responsible(registration, self.rules) || registration.is_blocked(None, RaiseWait::Unchecked) {
@@ -350,7 +354,7 @@ impl<'m> GroupSweeper<'m> {
         ])
     }
 
-    /// If the tests have failed, the mark's time begins again.
+    /// Whether the mark has passed the comparisons of [`GroupSweeper::tests`]. If not, its idle time starts again.
     fn has_passed(&self, mark: &IdleMark<'_>, tested: &TxnResponse) -> bool {
         if !tested.succeeded() {
             self.idle_tracker.borrow_mut().record_use(mark.id);
@@ -373,18 +377,19 @@ impl IdleMark<'_> {
     }
 }
 
-/// How many of these marks fit into one request, whichever they are.
+/// How many marks fit into one request, even if all have the longest name in `due`.
 fn count_fitting(due: &[IdleMark<'_>], at_most: usize) -> usize {
     let longest = due.iter().map(|mark| mark.name.len()).max().unwrap_or(0);
     (NAMES_BYTES_MAX / (2 * longest + 1)).clamp(1, at_most)
 }
 
 const TICK: Duration = Duration::from_millis(100);
-/// etcd limits the operations on the longest way into a transaction, so groups make room for more.
+/// Deletions per nested transaction. etcd limits the operations along one path of nesting, so groups allow more.
 const GROUP: usize = 32;
 const DELETIONS_MAX: usize = 16 * GROUP;
 const NAMES_BYTES_MAX: usize = 512 * 1024;
 const DUE_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Many marks of other rules below the same prefix make the reads rarer, so that they don't keep etcd busy.
+/// The least pause after a scan, for each old mark of another rule below the same prefix. With many such marks the
+/// scans become rarer, so that they don't keep etcd busy.
 const PAUSE_PER_MARK: Duration = Duration::from_micros(100);
 const EVENTS_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -1,4 +1,7 @@
-//! What this gate tells the others about itself, and whether etcd has it yet.
+//! This gate's own record among the active gates: the values of the keys `all:gate/ID` and `about:ID` in etcd.
+//!
+//! The other gates read it to compare rules, and to learn how long they must wait if this gate crashes. A change is
+//! kept here until a transaction has stored it.
 
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
@@ -24,7 +27,7 @@ pub(super) struct OwnGateRecord {
 }
 
 impl OwnGateRecord {
-    /// For values that etcd has.
+    /// Starts from values that are already stored in etcd.
     pub(super) fn new(gate: GateValue, about: AboutValue) -> OwnGateRecord {
         OwnGateRecord {
             gate,
@@ -47,7 +50,7 @@ impl OwnGateRecord {
         !self.waiters.is_empty()
     }
 
-    /// Makes the others wait at least for this time after a crash.
+    /// Makes the other gates wait for at least `settle_after` if this gate crashes.
     pub(super) fn extend_settle_after(&mut self, settle_after: Duration) {
         if self.gate.settle_after() < settle_after {
             (self.gate.settle_after_ms, self.is_dirty) = (ceil_millis(settle_after), true);
@@ -71,7 +74,7 @@ impl OwnGateRecord {
         }
     }
 
-    /// Publishes new rules, unless another gate's don't go with them.
+    /// Publishes new rules, unless they conflict with those of another gate.
     pub(super) async fn declare(
         &mut self,
         registration: &Registration,
@@ -117,7 +120,7 @@ impl OwnGateRecord {
         }
         match outcome {
             Ok(()) => registration.group_state.declared.lock().0 = Some(declared),
-            // The new rules may stand in etcd.
+            // The new rules may have reached etcd, so the old ones are written again.
             Err(_) => self.is_dirty = true,
         }
         outcome
@@ -130,7 +133,7 @@ impl OwnGateRecord {
         }
     }
 
-    /// About how many bytes [`OwnGateRecord::writes`] has.
+    /// Estimates the bytes of [`OwnGateRecord::writes`].
     pub(super) fn bytes(&self) -> usize {
         if self.is_dirty { json(&self.about).len() } else { 0 }
     }
@@ -143,7 +146,7 @@ impl OwnGateRecord {
         values.into_iter().flatten().map(put).collect()
     }
 
-    /// Takes the outcome of a transaction with [`OwnGateRecord::writes`].
+    /// Applies the outcome of a transaction with [`OwnGateRecord::writes`], and answers the callers that wait for it.
     pub(super) fn finish_write(&mut self, outcome: &Result<(), LedgerError>) {
         self.is_dirty &= outcome.is_err();
         for reply in self.waiters.drain(..) {

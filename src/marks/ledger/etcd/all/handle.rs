@@ -1,4 +1,7 @@
-//! What the other threads see of the crew, and how they give orders to the agent's thread.
+//! The interface between the thread that talks to etcd and the rest of a gate, with `store.active: all`.
+//!
+//! The keeper calls a [`GroupLedgerHandle`], which sends each call as an [`WriterCommand`] to the transaction writer on that thread. In the
+//! other direction, [`GroupState`] shows the other threads what is known about the active gates.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +23,7 @@ use crate::marks::ledger::{
     SessionRecorder,
 };
 
-/// One gate of the crew, for people.
+/// One of the active gates, as it is shown to operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GateStatus {
     pub(crate) id: GateId,
@@ -36,29 +39,30 @@ pub(crate) struct GateStatus {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum GateStatusKind {
     Active,
-    /// It has stopped cleanly. Its record goes soon.
+    /// The gate has stopped cleanly. Its record will soon be deleted.
     Stopped,
-    /// New holders of the resources that it used wait for at most so long, unless a session is seen alive.
+    /// The gate has not stopped cleanly. New holders of the resources that it used wait for at most `wait_left`,
+    /// unless one of its sessions is seen alive.
     Retired {
         wait_left: Duration,
         why: Option<String>,
     },
 }
 
-/// A change of a mark that etcd has as a want.
+/// A pending change of a mark in etcd, as it is shown to operators.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingChange {
     pub(crate) resource: String,
     pub(crate) mark: Option<MarkLevel>,
     pub(crate) pending_change: PendingChange,
-    /// The gates that it waits for, in words.
+    /// A description of the gates that the change waits for.
     pub(crate) why: Option<String>,
 }
 
-/// Why this gate can't serve beside one with these rules, if it can't.
+/// Takes another gate's rules. If this gate can't serve beside that one, it returns the reason.
 pub(crate) type RulesCheck = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// How this gate names resources.
+/// This gate's rules for naming resources, and the check of other gates' rules against them.
 #[derive(Clone)]
 pub(super) struct PublishedRules {
     pub rules: String,
@@ -66,7 +70,7 @@ pub(super) struct PublishedRules {
 }
 
 impl PublishedRules {
-    /// Compares on another thread. Many rules take long, and this thread renews the lease.
+    /// Runs the check on a blocking thread, because many rules take long and this thread renews the lease.
     pub(super) async fn conflict_with(&self, rules: String) -> Option<String> {
         let check = Arc::clone(&self.check);
         let compared = tokio::task::spawn_blocking(move || check(&rules)).await;
@@ -74,19 +78,19 @@ impl PublishedRules {
     }
 }
 
-/// What outlasts the memberships.
+/// State that the gate's threads share. It outlasts each registration among the active gates.
 #[derive(Default)]
 pub(in crate::marks::ledger::etcd) struct GroupState {
     pub(in crate::marks::ledger::etcd) gates: Mutex<Vec<GateStatus>>,
-    /// The rules, and the way to the present membership. A membership begins only with the latest rules.
+    /// The latest rules, and the channel to the current registration. A registration starts only with the latest rules.
     pub(super) declared: Mutex<(Option<PublishedRules>, Option<WeakUnboundedSender<WriterCommand>>)>,
     /// See [`SessionRecorder::keep_after_stop`].
     pub(super) keeps_sessions: AtomicBool,
-    /// The process was told to stop.
+    /// Whether the process was told to stop.
     pub(super) is_stopping: AtomicBool,
     /// See [`GroupLedger::has_unsettled_gate`].
     pub(super) has_unsettled_gate: AtomicBool,
-    /// For each resource whose change waits, what it waits for.
+    /// For each resource with a waiting change, a description of what the change waits for.
     pub(super) wait_reasons: Mutex<HashMap<Arc<str>, String>>,
 }
 
@@ -141,7 +145,7 @@ impl GroupState {
     }
 }
 
-/// A request to the writer.
+/// A command for the task that writes this gate's transactions.
 pub(super) enum WriterCommand {
     Attach(Weak<dyn KeeperHandle>),
     Join(Arc<str>, JoinPurpose, RaisedBy, JoinWaiter),
@@ -165,7 +169,7 @@ pub(super) enum WriterCommand {
     Declare(PublishedRules, SyncSender<Result<(), String>>),
 }
 
-/// A fence that waits for its standing. If this is dropped, the fence hears that the membership is over.
+/// The callback of a fence that waits for a join result. If it is dropped, the fence gets [`LedgerError::NotOwner`].
 pub(super) struct JoinWaiter(pub Option<JoinCallback>);
 
 impl Drop for JoinWaiter {
@@ -176,15 +180,15 @@ impl Drop for JoinWaiter {
     }
 }
 
-/// The calls of [`SessionRecorder::settle`] that etcd doesn't have yet.
+/// The calls of [`SessionRecorder::settle`] that are not yet stored in etcd, by the session's number.
 pub(super) type SettledSessions = Arc<Mutex<BTreeMap<u64, bool>>>;
 
-/// The way from a keeper to its membership.
+/// The keeper's handle to one registration of this gate.
 pub(in crate::marks::ledger::etcd) struct GroupLedgerHandle {
     group_state: Arc<GroupState>,
     term: Arc<OwnerTerm>,
     commands: UnboundedSender<WriterCommand>,
-    /// Whether the keeper may have got a resource.
+    /// Whether the keeper may have joined a resource.
     has_joined: AtomicBool,
     pub(super) settled: SettledSessions,
 }
@@ -205,7 +209,7 @@ impl GroupLedgerHandle {
         }
     }
 
-    /// If the membership is over, the order is dropped here, which answers it.
+    /// If the registration has ended, the command is dropped here. Its caller then gets an error.
     fn send(&self, command: WriterCommand) {
         let _refused = self.commands.send(command);
     }
@@ -282,7 +286,8 @@ impl GroupLedger for GroupLedgerHandle {
 
 impl SessionRecorder for GroupLedgerHandle {
     fn record_reaches(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError> {
-        // The writer stores a description with the next join at the latest. So only a gate that has joined must wait.
+        // The writer stores the reaches with the next join at the latest. So the call has to wait for etcd only if
+        // the gate has already joined a resource.
         self.send(WriterCommand::RecordReaches(reaches.to_vec(), None));
         if !self.has_joined.load(Ordering::SeqCst) {
             return Ok(());

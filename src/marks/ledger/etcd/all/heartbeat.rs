@@ -1,8 +1,10 @@
-//! Keeps the membership valid, shows the others that this gate lives, and follows what they do.
+//! The heartbeat of a gate with `store.active: all`. It keeps the gate's registration valid, renews the lease that
+//! shows the other gates that it is alive, and watches their keys.
 //!
-//! Only the *listing* matters for safety: a request through etcd's log, and then a read that finds `turn:ID`. It lets
-//! this gate send for `owner_ttl`, counted from before both. The lease of `all:alive/ID` and the watch only make things
-//! quick. If the watch misses something, the next listing has it.
+//! Only the periodic *listing* matters for safety. That is a request through etcd's Raft log, followed by a read of
+//! all watched keys and of this gate's key `turn:ID`, which a retirement deletes. If `turn:ID` exists, the gate may
+//! send writes for `owner_ttl`, counted from before both requests. The lease on `all:alive/ID` and the watch only
+//! speed things up. If the watch misses an event, the next listing shows the change.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -27,7 +29,7 @@ use crate::marks::ledger::etcd::leases::keep_alive;
 use crate::marks::ledger::etcd::member_choice::MemberCursor;
 use crate::marks::ledger::etcd::term::{GrantedLease, RenewalError, ValidityMonitor};
 
-/// Runs until the membership is over, and gives the reason.
+/// Runs until the registration has ended, and returns the reason.
 pub(super) async fn run(
     registration: &Registration,
     validity: LeaseValidity,
@@ -75,11 +77,11 @@ struct GateHeartbeat<'m> {
     next_listing: Instant,
 }
 
-/// Renews the lease until that fails. It runs beside the watch, so that a slow renewal delays no news.
+/// Renews the lease until a renewal fails. It runs beside the watch, so that a slow renewal delays no event.
 type KeepAliveLoop<'m> = Pin<Box<dyn Future<Output = EtcdError> + 'm>>;
 
 impl<'m> GateHeartbeat<'m> {
-    /// Does what is due next. After a listing, it gives the moment before that was sent.
+    /// Does the next step that is due. After a listing, returns the moment just before the listing was sent.
     async fn step(&mut self) -> Result<Option<Moment>, RenewalError> {
         if self.cursor.follow_preferred() {
             (self.streams, self.next_listing) = (None, Instant::now());
@@ -137,7 +139,8 @@ impl<'m> GateHeartbeat<'m> {
             registration.term.record_retirement();
             return Err(RenewalError::Over(RETIRED.to_owned()));
         }
-        // The floors may have been read before a reset that is listed, and which the watch therefore skips.
+        // The floors may have been read before a reset that the listing includes. The watch skips such a reset, so
+        // its revision must count here.
         let reset = response
             .kvs()
             .iter()
@@ -159,7 +162,7 @@ impl<'m> GateHeartbeat<'m> {
         Ok(sent_at)
     }
 
-    /// A plain read, because some versions of etcd refuse all transactions while the database is full.
+    /// Reads without a transaction, because some versions of etcd refuse all transactions while the database is full.
     async fn read(&self, key: String, options: GetOptions) -> Result<GetResponse, RenewalError> {
         let cluster = &self.registration.cluster;
         let read = async |client: Client| {
@@ -170,7 +173,7 @@ impl<'m> GateHeartbeat<'m> {
         Box::pin(request).await.map_err(RenewalError::Failure)
     }
 
-    /// Watches from the latest listing on, and renews the lease.
+    /// Starts the watch after the revision of the latest listing, and starts the renewals of the lease.
     async fn connect(&mut self) -> Result<(), EtcdError> {
         let cluster = &self.registration.cluster;
         let from = self.registration.roster.borrow().listed_at + 1;
@@ -181,7 +184,7 @@ impl<'m> GateHeartbeat<'m> {
                 .max_decoding_message_size(RESPONSE_BYTES_MAX);
             watcher.watch(cluster.keys.at(WATCHED), Some(options)).await
         };
-        // The lease must not depend on a watch that fails at once.
+        // Renew first. Otherwise a watch that always fails at once would let the lease expire.
         renew_alive_lease(self.registration, self.cursor.at(), self.lease).await?;
         self.streams = Some((
             cluster
@@ -230,7 +233,7 @@ impl<'m> GateHeartbeat<'m> {
         Ok(())
     }
 
-    /// The lease has ended. Takes a new one, unless the others have retired this gate already.
+    /// Replaces a lease that has expired, unless the other gates have already retired this one.
     async fn replace_lease(&mut self) -> Result<(), EtcdError> {
         let (cluster, keys, me) = (
             &self.registration.cluster,
@@ -250,7 +253,7 @@ impl<'m> GateHeartbeat<'m> {
         Ok(())
     }
 
-    /// Turns to the next member of etcd.
+    /// Switches to the next member of etcd after a failure.
     async fn recover(&mut self) {
         self.cursor.skip();
         (self.streams, self.next_listing) = (None, Instant::now());
@@ -258,7 +261,7 @@ impl<'m> GateHeartbeat<'m> {
     }
 }
 
-/// One sign of life.
+/// Renews the lease on `all:alive/ID` once.
 async fn renew_alive_lease(
     registration: &Registration,
     at: usize,
@@ -271,12 +274,12 @@ async fn renew_alive_lease(
     Ok(())
 }
 
-/// So short that another member can be asked before the lease ends.
+/// The timeout of one renewal. It is short enough to try another member of etcd before the lease expires.
 fn deadline(lease: GrantedLease) -> Duration {
     lease.ttl / RENEWALS_PER_LEASE
 }
 
-/// How many signs of life fit into one lease.
+/// How often the lease is renewed within its time to live.
 const RENEWALS_PER_LEASE: u32 = 4;
 const LISTING_PAUSE_MAX: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;

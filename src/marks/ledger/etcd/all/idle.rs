@@ -1,7 +1,7 @@
-//! Which marks no gate has used for one `forget_after`. Nothing here talks to etcd, or keeps a name.
+//! Tracks which marks no gate has used for one `forget_after`, so that they can be deleted. It does no I/O.
 //!
-//! A mark's revision shows when it was written. For each leave, this keeps four bytes of the resource's hash. If two
-//! resources share them, a mark only stays longer.
+//! A mark's revision in etcd shows when the mark was written. For each time that a gate leaves a resource, the tracker
+//! keeps four bytes of the hash of the resource's name. If two resources collide, a mark only stays longer.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use crate::decide::proof::ResourceId;
 
 pub(super) struct IdleTracker {
     pub after: Duration,
-    /// The oldest first. They reach back for `after` at least, once so much time has passed.
+    /// The oldest period comes first. Together they cover at least `after`, once that much time has passed.
     periods: VecDeque<IdlePeriod>,
 }
 
@@ -19,7 +19,7 @@ struct IdlePeriod {
     revision: i64,
     began: Instant,
     left: Vec<u32>,
-    /// How many entries of `left` are in order.
+    /// How many entries at the start of `left` are sorted.
     sorted: usize,
 }
 
@@ -35,7 +35,7 @@ impl IdleTracker {
         !self.periods.is_empty()
     }
 
-    /// Begins a period, and drops those that are too old. False if no mark can be idle yet.
+    /// Begins a period, and drops those that are too old. Returns false if it is too early for any mark to be idle.
     pub(super) fn begin_period(&mut self, revision: i64, now: Instant) -> bool {
         if let Some(last) = self.periods.back_mut() {
             last.sort();
@@ -54,25 +54,25 @@ impl IdleTracker {
         old > 0
     }
 
-    /// A gate has used the resource until now.
+    /// Records that a gate has used the resource until now.
     pub(super) fn record_use(&mut self, id: ResourceId) {
         if let Some(period) = self.periods.back_mut() {
             period.left.push(short_hash(id));
-            // A few resources that are left again and again take little room.
+            // Sorting removes duplicates, so resources that are left again and again take little memory.
             if period.left.len() > 2 * period.sorted {
                 period.sort();
             }
         }
     }
 
-    /// Whether a mark of this revision was written long enough ago.
+    /// Whether a mark with this revision was written at least `after` ago.
     pub(super) fn is_old(&self, revision: i64) -> bool {
         self.periods
             .front()
             .is_some_and(|period| revision <= period.revision)
     }
 
-    /// Whether a gate has left the resource too recently.
+    /// Whether a gate has left the resource so recently that its mark must stay.
     pub(super) fn was_used(&mut self, id: ResourceId) -> bool {
         self.periods.iter_mut().any(|period| {
             period.sort();
@@ -84,7 +84,7 @@ impl IdleTracker {
 impl IdlePeriod {
     fn sort(&mut self) {
         if self.sorted < self.left.len() {
-            // This sort is quick if only the end is new.
+            // The stable sort is fast if only the end is unsorted.
             self.left.sort();
             self.left.dedup();
             self.sorted = self.left.len();

@@ -1,5 +1,7 @@
-//! The leaves that nobody waits for. They go with the gate's next write. A transaction has room for more leaves than
-//! joins, so they never pile up.
+//! Batches the leaves that no other gate waits for. A gate *leaves* a resource by deleting its usage record in etcd.
+//!
+//! These deletions are added to the gate's next write. A transaction has room for more leaves than joins, so leaves
+//! never pile up.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,9 +20,9 @@ use crate::marks::ledger::etcd::values::PrefixKeys;
 #[derive(Default)]
 pub(super) struct LazyLeaves {
     ids: BTreeSet<ResourceId>,
-    /// After a failure, they get no transaction of their own before this moment.
+    /// After a failure, the leaves get no transaction of their own before this moment.
     retry_at: Option<Instant>,
-    /// When the keeper is asked for more, if no transaction comes before.
+    /// When the writer polls the keeper for eager releases, unless a transaction comes first.
     poll_at: Option<Instant>,
 }
 
@@ -33,7 +35,8 @@ impl LazyLeaves {
         self.retry_at = Some(until);
     }
 
-    /// Takes the age of the youngest brief use. The longer they last, the rarer the looks get.
+    /// Schedules the next poll of the keeper. `age` is that of the youngest resource that awaits its eager release.
+    /// The older that is, the rarer the polls get.
     pub(super) fn schedule_poll(&mut self, age: Option<Duration>) {
         self.poll_at = age.map(|age| Instant::now() + POLL_PAUSE_MIN.max(age / 4));
     }
@@ -55,7 +58,7 @@ impl LazyLeaves {
     }
 }
 
-/// One operation that deletes these uses, and reads the wants of their resources.
+/// One operation that deletes this gate's usage records for these resources, and reads their pending changes.
 pub(super) fn operation(keys: &PrefixKeys, me: GateId, ids: &[ResourceId]) -> Option<TxnOp> {
     let group = |operations: Vec<TxnOp>| TxnOp::txn(Txn::new().and_then(operations));
     let leave = |id: &ResourceId| {
@@ -70,7 +73,8 @@ pub(super) fn operation(keys: &PrefixKeys, me: GateId, ids: &[ResourceId]) -> Op
     (!ids.is_empty()).then(|| group(groups.collect()))
 }
 
-/// The wants in the answer to [`operation`]. One that can't be read is left to its own gate.
+/// Decodes the pending changes in the response to [`operation`]. An unreadable one is ignored, and left to the gate
+/// that wrote it.
 pub(super) fn pending_changes(response: Option<TxnOpResponse>) -> Vec<ResourceOutcome> {
     let Some(TxnOpResponse::Txn(all)) = response else {
         return Vec::new();
@@ -97,6 +101,6 @@ fn outcome_with_pending_change(kv: &KeyValue) -> Option<ResourceOutcome> {
     })
 }
 
-/// etcd limits the operations on the longest way into a transaction, so groups make room for more.
+/// Leaves per nested transaction. etcd limits the operations along one path of nesting, so groups allow more.
 const GROUP: usize = 8;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(5);

@@ -1,20 +1,21 @@
-//! How long a small transaction waits for more requests while etcd is busy.
+//! Decides how long a small transaction waits (lingers) for more requests while etcd is busy.
 //!
-//! A transaction costs etcd far more than one more resource in it, and each further gate makes them smaller. So a gate
-//! waits for as many requests as it has lately had at once, but only while its transactions queue in etcd.
+//! A transaction costs etcd far more than one more resource in it. And the more gates share the load, the smaller
+//! their transactions get. So a gate waits for as many requests as it has lately had at once, but only while its
+//! transactions queue in etcd.
 
 use std::time::{Duration, Instant};
 
 #[derive(Default)]
 pub(super) struct TransactionLinger {
-    /// The time of a transaction that doesn't queue. It creeps up, so that it follows a slower network.
+    /// The latency of a transaction that doesn't queue. The estimate rises slowly, so that it adapts to a slower network.
     quickest: Option<Duration>,
     /// How many requests the next transaction waits for, and until when.
     expected: Option<(usize, Instant)>,
 }
 
 impl TransactionLinger {
-    /// A transaction has ended after `took`. So many `requests` were in it, or have come meanwhile.
+    /// Records a transaction that has taken `took`. `requests` counts those in it and those that have arrived meanwhile.
     pub(super) fn record(&mut self, took: Duration, requests: usize, now: Instant) {
         let quickest = self
             .quickest
@@ -24,12 +25,12 @@ impl TransactionLinger {
         self.expected = Some((requests.min(FULL_BATCH), now + wait));
     }
 
-    /// The time of a transaction that doesn't queue.
+    /// The estimated latency of a transaction that doesn't queue.
     pub(super) fn round_trip(&self) -> Duration {
         self.quickest.unwrap_or_default()
     }
 
-    /// Before which moment no transaction for so many requests should begin.
+    /// The earliest start of a transaction with this many requests. `None` if it need not wait.
     pub(super) fn waits_until(&self, requests: usize) -> Option<Instant> {
         self.expected
             .filter(|(expected, _)| requests < *expected)
@@ -37,7 +38,7 @@ impl TransactionLinger {
     }
 }
 
-/// A transaction with so many requests never waits. `benches/peers/run orders-` shows no gain from more.
+/// A transaction with this many requests never waits. `benches/peers/run orders-` shows no gain from more.
 pub(super) const FULL_BATCH: usize = 8;
 const WAIT_MAX: Duration = Duration::from_millis(10);
 

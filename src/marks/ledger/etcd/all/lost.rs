@@ -1,7 +1,9 @@
-//! Sessions whose answer a gate has lost, and which it can't look for itself. The new holder may log in at another
-//! gate, so all gates get the case, and share their findings through its key.
+//! Makes raises at all active gates wait for one gate's *lost sessions*. These are sessions at the store in which a
+//! response was lost, so a write may still take effect, and which their gate can't probe by itself.
 //!
-//! A mark is written only by a gate that knows all these keys: its transaction compares their revisions.
+//! The new holder, whose login allows a probe, may connect to another gate. So a lost session gets a key
+//! `all:lost/ID/NUMBER`. Every gate tracks it as an orphaned session, and shares its probe results through that key.
+//! A gate can write a mark only if it knows all these keys, because the transaction compares their revisions.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -43,14 +45,14 @@ impl LostSessionValue {
     }
 }
 
-/// As [`Registration::is_blocked`], but lost sessions count too.
+/// Whether a change of the mark has to wait, either by [`Registration::is_blocked`] or for a lost session.
 pub(super) fn is_blocked(registration: &Registration, name: &str, tolerated: RaiseWait) -> bool {
     registration.is_blocked(Some(name), tolerated)
         || wait_for(registration, name).is_some_and(|(wait, _)| wait > tolerated)
 }
 
-/// The longest wait for a lost session that may write this resource, and its reason for people. The session's gate
-/// may have left the resource.
+/// The longest wait for a lost session that may write this resource, and a description of the reason. The session
+/// counts even if its gate has left the resource.
 pub(super) fn wait_for(registration: &Registration, name: &str) -> Option<(RaiseWait, String)> {
     let (roster, own) = (registration.roster.borrow(), registration.own_lost.borrow());
     if roster.lost.is_empty() && own.is_empty() {
@@ -96,19 +98,19 @@ fn wait_of(registration: &Registration, id: LostSessionId, stored: StoredProbeRe
         (Some(ProbeResult::Alive), _) => RaiseWait::Proof,
         (_, Some((known, _))) if known.agreement.has_to_take(stored) => RaiseWait::Proof,
         (_, Some((known, keeper))) => known.orphan.wait(keeper.orphans(), Instant::now()),
-        // The keeper has the case, and holds its own changes back.
+        // This gate's keeper tracks its own orphaned session, and delays its own changes for it.
         (_, None) if id.0 == registration.id => RaiseWait::Unchecked,
         (_, None) => RaiseWait::Proof,
     }
 }
 
-/// Reads all lost sessions, if one was written after the revision `known`.
+/// An operation that reads all lost sessions, if any of them was written after the revision `known`.
 pub(super) fn read_operation(keys: &PrefixKeys, known: i64) -> TxnOp {
     let all = TxnOp::get(keys.at(LOST), Some(GetOptions::new().with_prefix()));
     TxnOp::txn(Txn::new().when([none_newer(keys.at(LOST), known)]).or_else([all]))
 }
 
-/// Takes the answer to [`read_operation`], which came after all writes of the transaction of this revision.
+/// Applies the response to [`read_operation`]. That read must come after all writes in the transaction of `revision`.
 pub(super) fn apply_response(
     registration: &Registration,
     response: Option<TxnOpResponse>,
@@ -126,7 +128,7 @@ pub(super) fn apply_response(
     Ok(())
 }
 
-/// Gives this gate a case for each lost session in the roster.
+/// Makes this gate track an orphaned session for each lost session in the roster, and drops the others.
 pub(super) fn open_orphans(registration: &Registration) {
     let (roster, mut orphans) = (
         registration.roster.borrow(),
@@ -153,7 +155,8 @@ pub(super) fn open_orphans(registration: &Registration) {
     }
 }
 
-/// The case has no time of its own: the session's gate waits for that, and keeps its uses for so long.
+/// Tracks another gate's lost session, without a timed wait. The session's own gate does the timed wait, and keeps its
+/// usage records until that is over.
 fn open_orphan(
     registration: &Registration,
     keeper: &dyn KeeperHandle,

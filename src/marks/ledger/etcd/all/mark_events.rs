@@ -1,5 +1,8 @@
-//! Tells the keeper of the marks that other gates make and forget, while it watches lock services. So every gate can
-//! shut a holder out, also after the gate has gone that the holder used. What this misses, a later scan finds.
+//! Watches the marks in etcd, and reports to the keeper which ones the active gates write or delete. This runs only
+//! while the gate watches lock services.
+//!
+//! So every gate can raise the mark when a lock's holder is gone, even if the gate that the holder used has ended.
+//! If this watch misses a mark, a later scan finds it.
 
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::jobs::WriterExit;
 use crate::marks::ledger::etcd::settings::DEADLINE;
 
-/// Never returns.
+/// Runs the watch whenever the keeper needs it. Never returns.
 pub(super) async fn run(registration: &Registration) -> WriterExit {
     let mut pause = Backoff::new(PAUSE, PAUSE_MAX);
     loop {
@@ -31,7 +34,7 @@ fn is_needed(registration: &Registration) -> bool {
     registration.keeper().is_some_and(|keeper| keeper.follows_marks())
 }
 
-/// Returns also when another member of etcd is preferred.
+/// Forwards events until the watch fails or is no longer needed, or until another member of etcd is preferred.
 async fn follow(registration: &Registration, pause: &mut Backoff) -> Result<(), EtcdError> {
     let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
     let next = registration

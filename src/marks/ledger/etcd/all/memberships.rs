@@ -1,4 +1,5 @@
-//! This gate's seats, and when each of them is due. Nothing here talks to etcd.
+//! This gate's *memberships*, one for each resource that it joins or changes (`store.active: all`), and when each is
+//! due for a transaction. The writer takes their planned operations, and returns etcd's responses. There is no I/O here.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -32,7 +33,7 @@ pub(super) struct MembershipTable {
     due_queue: BTreeSet<(Instant, ResourceId)>,
     pub leaves: LazyLeaves,
     waiting: BTreeSet<ResourceId>,
-    /// The time of a transaction that doesn't queue.
+    /// The latency of a transaction that doesn't queue in etcd.
     pub round_trip: Duration,
 }
 
@@ -41,21 +42,21 @@ pub(super) struct MembershipSlot {
     pub audit: Option<ResetAudit>,
     pub raisers: ResourceRaisers,
     membership: Membership,
-    /// The format of this gate's own token, for its floor.
+    /// The format of this gate's own token, which selects the floor.
     format: TokenFormat,
-    /// The gate's join has just written a want.
+    /// Whether this gate's join has just written a pending change.
     wrote_pending_change: bool,
     waiter: Option<JoinWaiter>,
     due: Option<Instant>,
-    /// How long the seat waits before it reads its view again.
+    /// How long a waiting membership pauses before it reads the resource from etcd again.
     pause: Duration,
 }
 
-/// A transaction that has an answer.
+/// When a successful transaction was sent, and its revision.
 #[derive(Clone, Copy)]
 pub(super) struct TransactionCommit {
     pub sent_at: Instant,
-    /// The store's revision after it.
+    /// etcd's revision after the transaction.
     pub revision: Revision,
 }
 
@@ -76,7 +77,7 @@ impl MembershipSlot {
         is_new
     }
 
-    /// Drops the raisers that the seat has no use for after a new view. A token can come again after a reset.
+    /// Drops the raisers that a new view has made obsolete. They must not stay, as a token can return after a reset.
     fn update_raisers(&mut self, of_highest: RaisedBy) {
         self.raisers.pending = self.pending_change().and(of_highest);
         if !self.membership.has_own() && self.membership.proposed_token().is_none() {
@@ -128,7 +129,8 @@ impl MembershipTable {
         slot.audit = audit.or(slot.audit.take());
         slot.raisers.add_own(raised_by);
         slot.membership.conclude_change(own);
-        // The users have heard of the want when this gate has. If they leave first, its next transaction joins.
+        // The other gates hear of the pending change at about the same time as this one. If a short wait lets them
+        // leave first, this gate's next transaction can already join.
         let wait = match std::mem::take(&mut slot.wrote_pending_change) {
             true => self.round_trip / 8,
             false => Duration::ZERO,
@@ -156,7 +158,7 @@ impl MembershipTable {
             pause: PAUSE_MIN,
         });
         slot.format = format.unwrap_or(slot.format);
-        // A read that is under way would delay the answer to news.
+        // Don't poll too soon: a read in flight would delay the reaction to an event of the watch.
         let pause = (4 * self.round_trip).clamp(PAUSE_MIN, PAUSE_MAX);
         (slot.waiter, slot.pause) = (Some(waiter), pause);
         (id, slot)
@@ -170,7 +172,7 @@ impl MembershipTable {
         slot.raisers.add_own(raised_by);
         slot.membership.announce(level);
         slot.format = level.format;
-        // Most drains are so short that one transaction does it all.
+        // Most drains end within this wait, so that one transaction is enough for the whole raise.
         let wait = if slot.membership.is_joined() {
             DRAIN_USUAL
         } else {
@@ -189,7 +191,7 @@ impl MembershipTable {
         }
     }
 
-    /// Takes the news of the other tasks.
+    /// Schedules the memberships that an event of the watch, or the end of a wait, may affect.
     pub(super) fn process_events(&mut self) {
         let changed_resources = std::mem::take(&mut self.registration.roster.borrow_mut().changed_resources);
         for id in changed_resources {
@@ -217,7 +219,7 @@ impl MembershipTable {
         }
     }
 
-    /// Tells the seat and its fence of the latest want.
+    /// Passes the roster's pending change of this resource on to the membership and to the keeper.
     fn forward_pending_change(&mut self, id: ResourceId) {
         let Some(slot) = self.slots.get_mut(&id) else {
             return;
@@ -253,12 +255,12 @@ impl MembershipTable {
         }
     }
 
-    /// When the next seat is due that somebody waits for.
+    /// When the next membership is due. Leaves that no gate waits for don't count.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.due_queue.first().map(|(at, _)| *at)
     }
 
-    /// How many seats are due, as far as that matters for the pace.
+    /// How many memberships are due, counted up to [`FULL_BATCH`].
     pub(super) fn count_due(&self, now: Instant) -> usize {
         self.due_queue
             .iter()
@@ -267,7 +269,7 @@ impl MembershipTable {
             .count()
     }
 
-    /// Takes the next seat that only deletes its use. The caller must answer as after [`MembershipTable::next`].
+    /// Takes the next membership that only deletes its usage record. Report the outcome as for [`MembershipTable::next`].
     pub(super) fn next_leave(&mut self) -> Option<ResourceId> {
         loop {
             let id = self.leaves.pop()?;
@@ -278,7 +280,7 @@ impl MembershipTable {
         }
     }
 
-    /// Takes the want that a leave has found. The mark is the one that the gate has used.
+    /// Applies the pending change that a leave has read. A leave doesn't read the mark, so the known one stays.
     pub(super) fn apply_leave_outcome(
         &mut self,
         id: ResourceId,
@@ -297,8 +299,8 @@ impl MembershipTable {
         self.with_membership(id, |membership, context| membership.plan(context))
     }
 
-    /// Takes the next seat that is due, with its acts. Without acts it only reads. The caller must answer with
-    /// [`MembershipTable::apply_outcome`], [`MembershipTable::retry`] or [`MembershipTable::fail`] before anything else changes the seat.
+    /// Takes the next due membership and its operations. With no operations, it only reads. Report the outcome with
+    /// [`MembershipTable::apply_outcome`], [`MembershipTable::retry`] or [`MembershipTable::fail`] before anything else changes the membership.
     pub(super) fn next(&mut self, now: Instant) -> Option<(ResourceId, Vec<PlannedOp>)> {
         loop {
             let (_, id) = *self.due_queue.first().filter(|(at, _)| *at <= now)?;
@@ -310,12 +312,12 @@ impl MembershipTable {
         }
     }
 
-    /// The seat's acts had no effect.
+    /// Schedules the membership again, because its operations had no effect.
     pub(super) fn retry(&mut self, id: ResourceId) {
         self.schedule(id, Duration::ZERO);
     }
 
-    /// Takes the view after a transaction.
+    /// Applies the response to a transaction, answers the waiting fence if possible, and plans the next step.
     pub(super) fn apply_outcome(
         &mut self,
         id: ResourceId,
@@ -364,7 +366,7 @@ impl MembershipTable {
         }
     }
 
-    /// Nothing is known of the seat's acts.
+    /// Reports an error to the waiting fence. It is unknown whether the membership's operations took effect.
     pub(super) fn fail(&mut self, id: ResourceId, error: &LedgerError) {
         let Some(slot) = self.slots.get_mut(&id) else {
             return;
@@ -378,14 +380,14 @@ impl MembershipTable {
         self.notify_waiter(id, Err(error.clone()));
     }
 
-    /// The seat's acts were carried out, but its view can't be read.
+    /// Handles a response that can't be decoded. The membership's operations did take effect.
     pub(super) fn fail_unreadable(&mut self, id: ResourceId, error: &LedgerError) {
         if self
             .slots
             .get(&id)
             .is_some_and(|slot| slot.waiter.is_none() && !slot.membership.is_joined())
         {
-            // It has left.
+            // The gate has left the resource.
             self.slots.remove(&id);
         } else {
             self.fail(id, error);
@@ -408,7 +410,7 @@ impl MembershipTable {
         }
     }
 
-    /// News usually ends the wait. The view is read again in case none comes.
+    /// Lets a change wait for other gates. An event usually ends the wait; in case none comes, the resource is polled.
     fn wait(&mut self, id: ResourceId) {
         let Some(slot) = self.slots.get_mut(&id) else {
             return;
@@ -450,7 +452,8 @@ impl MembershipTable {
             &*slot.name,
             slot.membership.has_own() || slot.membership.proposed_token().is_some(),
         );
-        // The new holder's login looks for old sessions. A gate that only waits with it must not be faster.
+        // The new holder's login lets its gate probe old sessions. A gate without such a holder must not finish the
+        // raise before that probe.
         let tolerated = || match has_own
             || registration
                 .keeper()
@@ -483,7 +486,7 @@ impl MembershipTable {
     }
 }
 
-/// The gates that a change waits for, in words.
+/// Describes the gates and the sessions that a change waits for.
 pub(super) fn why_waiting(registration: &Registration, name: &str, view: &ResourceView) -> String {
     const SHOWN_MAX: usize = 3;
     let roster = registration.roster.borrow();

@@ -1,9 +1,16 @@
-//! The ledger in etcd if all instances are active. [`crate::decide::membership`] has the protocol.
+//! The ledger in etcd with `store.active: all`, where several gates admit writes at the same time.
+//! [`crate::decide::membership`] and `contributing/marks.md` explain the protocol.
 //!
-//! A tenure is here one membership in the crew, under an id of its own. `registering.rs` begins it. Then these tasks
-//! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `writer.rs` carries out
-//! this gate's transactions, `retiring.rs` deals with gates that have ended, `probe_results.rs` with lost answers,
-//! `settling.rs` with waits that are over, `forgetting.rs` with idle marks, and `mark_events.rs` with the marks of other gates.
+//! In this mode a term is one *registration* among the active gates, under a new id. [`registering`] creates it. Then
+//! these tasks run on the agent's thread until the registration ends:
+//!
+//! - [`heartbeat`] keeps the registration valid, and watches the other gates.
+//! - [`writer`] sends this gate's transactions.
+//! - [`retiring`] declares silent gates dead, and cleans up after gates that have ended.
+//! - [`probe_results`] shares the probe results for sessions whose response was lost.
+//! - [`settling`] records in etcd which waits are over.
+//! - [`forgetting`] deletes idle marks.
+//! - [`mark_events`] reports the marks of other gates to the keeper.
 
 mod batch;
 mod forgetting;
@@ -50,7 +57,7 @@ use super::jobs::{AgentJob, WriterExit};
 use super::term::OwnerTerm;
 use crate::decide::owner::ValidityChange;
 
-/// One membership that is ready to serve.
+/// The tasks of one registration, ready to run.
 pub(super) struct RegistrationTasks {
     registration: Rc<Registration>,
     writer: TransactionWriter,
@@ -89,7 +96,7 @@ impl RegistrationTasks {
         &self.registered.term
     }
 
-    /// Serves until the membership is over or the ledger is closed.
+    /// Runs all tasks until the registration ends or the ledger is closed.
     pub(super) async fn run(
         &mut self,
         jobs: &mut UnboundedReceiver<AgentJob>,
@@ -111,14 +118,15 @@ impl RegistrationTasks {
         }
     }
 
-    /// For a membership that is over while the process goes on: spares the others their wait, once it can.
+    /// Call this if the registration has ended but the process goes on. It starts a task that records a clean stop
+    /// once all writes have settled. That ends the other gates' wait early.
     pub(super) fn report_settled(&self) {
         if let Some(keeper) = self.registration.keeper() {
             tokio::task::spawn_local(unjoined::report_settled(Rc::clone(&self.registration), keeper));
         }
     }
 
-    /// False if a reload has come while this gate entered.
+    /// Whether the registered rules are still current. A reload during the registration can have replaced them.
     pub(super) fn has_latest_rules(&self) -> bool {
         let declared = self.registration.group_state.declared.lock();
         declared
@@ -127,7 +135,7 @@ impl RegistrationTasks {
             .is_some_and(|declared| declared.rules == self.registered.about.rules)
     }
 
-    /// Tells the others that this gate sends nothing any more. Unless `clean`, writes may be in doubt.
+    /// Tells the other gates that this gate sends no more writes. Unless `clean` is set, writes may be in doubt.
     pub(super) async fn resign(&mut self, clean: bool) {
         let _known = self.writer.resign(clean).await;
     }

@@ -1,4 +1,5 @@
-//! The changes of marks that wait for a gate, for operators. Any gate can tell them, also one that has no part in them.
+//! Lists the pending changes for operators: the raises and resets in etcd that wait until other gates have left their
+//! resources. Any active gate can list them, even one that has no part in them.
 
 use std::rc::Rc;
 use std::sync::mpsc::SyncSender;
@@ -11,7 +12,7 @@ use super::registration::Registration;
 use super::resource_txn::ResourceTxn;
 use crate::decide::owner::Revision;
 
-/// Sends the first `limit` changes of resources whose names start with `prefix`. It sends nothing if etcd fails.
+/// Sends `reply` the first `limit` changes of resources whose names start with `prefix`. Sends nothing if etcd fails.
 pub(super) async fn list(
     registration: Rc<Registration>,
     prefix: String,

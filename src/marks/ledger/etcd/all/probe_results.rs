@@ -1,4 +1,7 @@
-//! Keeps this gate's cases and the keys of the lost sessions in agreement; see [`ProbeSync`].
+//! Shares probe results between the active gates, for sessions at the store whose response was lost.
+//!
+//! Any gate may probe whether such a session is still alive, and raises wait while it is. This task writes the gate's
+//! own results to the session's key in etcd, and applies those of the other gates. [`ProbeSync`] decides the direction.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +20,7 @@ use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::jobs::WriterExit;
 use crate::marks::ledger::etcd::values::json;
 
-/// Never returns.
+/// Synchronizes each lost session with its key, again and again. Never returns.
 pub(super) async fn run(registration: &Registration) -> WriterExit {
     let mut pause = Backoff::new(TICK, RETRY_PAUSE_MAX);
     loop {
@@ -66,7 +69,8 @@ fn adopt_result(keeper: Arc<dyn KeeperHandle>, orphan: &Arc<OrphanedSession>, pr
         ProbeResult::Gone => ProbeFinding::Gone,
         ProbeResult::Alive => ProbeFinding::Alive,
         ProbeResult::OutOfSight => {
-            // This gate may have missed that it was alive, and `settle_after` counts from then.
+            // This gate may have missed the result `Alive`. Record it now, because `settle_after` counts from the
+            // last time that the session was alive.
             orphan.record(ProbeFinding::Alive, Instant::now());
             ProbeFinding::Unprovable("another gate has lost sight of the session".into())
         }
@@ -74,7 +78,7 @@ fn adopt_result(keeper: Arc<dyn KeeperHandle>, orphan: &Arc<OrphanedSession>, pr
     keeper.on_probe_finding(Arc::clone(orphan), finding);
 }
 
-/// Gives the key's new revision, or `None` if another gate was faster.
+/// Writes a probe result to the session's key. Returns the new revision, or `None` if another gate was faster.
 async fn write(
     registration: &Registration,
     (gate, number): LostSessionId,

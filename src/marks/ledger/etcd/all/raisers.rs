@@ -1,5 +1,6 @@
-//! Which raiser a gate writes with a mark or a want. The gate that finishes a raise may be another one than the gate
-//! that its token came to, so the raiser travels in the want.
+//! Chooses the *raiser* that a gate stores with a mark or a pending change. The raiser tells operators where the token
+//! came from. One gate may receive the token and another gate may complete the raise, so the pending change carries
+//! the raiser between them.
 
 use std::sync::Arc;
 
@@ -10,14 +11,14 @@ use crate::marks::ledger::{RaiseRecord, RaisedBy};
 /// The origins of the tokens that a gate may write for one resource.
 #[derive(Clone, Default)]
 pub(super) struct ResourceRaisers {
-    /// Of this gate's offer, or of its own raise.
+    /// The origin of the token that this gate proposes with a join, or raises the mark to.
     pub own: RaisedBy,
-    /// Of the want in the latest view.
+    /// The origin of the pending change that was last read from etcd.
     pub pending: RaisedBy,
 }
 
 impl ResourceRaisers {
-    /// The origin of a token that these acts write. A reset has none.
+    /// The origin of the token `level`, which `acts` write. A reset has none.
     pub(super) fn of(&self, level: MarkLevel, acts: &[PlannedOp]) -> Option<&Arc<RaiseRecord>> {
         if acts.contains(&PlannedOp::Audit) {
             return None;
@@ -32,7 +33,8 @@ impl ResourceRaisers {
             .find(|record| record.token == level.token)
     }
 
-    /// Takes the origin of a further own raise. The seat keeps the highest token, also if a lower one comes later.
+    /// Records the origin of a further raise at this gate. A lower token is ignored, because the membership keeps the
+    /// highest one.
     pub(super) fn add_own(&mut self, raised_by: RaisedBy) {
         let known = self.own.as_ref().map(|record| record.token);
         if raised_by.as_ref().map(|record| record.token) >= known {
@@ -40,7 +42,7 @@ impl ResourceRaisers {
         }
     }
 
-    /// How many bytes they add to a transaction at most. A join has the own one in each of its three branches.
+    /// The most bytes that the raisers add to a transaction. A join has `own` in each of its three branches.
     pub(super) fn bytes(&self) -> usize {
         3 * raisers::bytes(self.own.as_deref()) + raisers::bytes(self.pending.as_deref())
     }

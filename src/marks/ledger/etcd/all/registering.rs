@@ -1,7 +1,9 @@
-//! How a gate enters the crew, and how a prefix changes between one active instance and several.
+//! Registers a gate among the active gates (`store.active: all`), and converts a prefix in etcd between that mode and
+//! the mode with a single owner (`store.active: one`).
 //!
-//! The marker's format says which mode a prefix is in. Both an election and an entry compare the marker, so the two
-//! modes never run at the same time. Each mode takes over what the other one has to wait for.
+//! The `format` in the key `marker` says which mode a prefix is in. An election and a registration both compare that
+//! key, so the two modes never run at the same time. After a conversion, the new mode still waits for the unsettled
+//! writes of the old one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +32,7 @@ use crate::marks::ledger::etcd::values::{
     FORMAT_ALL, IdentityValue, MarkerValue, PrefixKeys, json, random_number,
 };
 
-/// This gate is a member.
+/// The result of a successful registration.
 pub(in crate::marks::ledger::etcd) struct NewRegistration {
     pub(super) id: GateId,
     pub(super) term: Arc<OwnerTerm>,
@@ -41,13 +43,13 @@ pub(in crate::marks::ledger::etcd) struct NewRegistration {
     pub(super) floors_revision: Revision,
 }
 
-/// Why this gate is no member, or no owner.
+/// Why a registration, or a conversion of the prefix, has failed.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::marks::ledger::etcd) enum RegisterError {
-    /// Another try may succeed.
+    /// Another attempt may succeed.
     #[error("the prefix has changed meanwhile")]
     Conflict,
-    /// Another gate is in the way.
+    /// Another gate's mode or rules conflict with those of this gate.
     #[error("{0}")]
     Blocked(String),
     #[error(transparent)]
@@ -65,7 +67,7 @@ impl From<EtcdReadError> for RegisterError {
     }
 }
 
-/// The gates and whether they are alive, at one revision.
+/// Reads the records of all gates, and which gates have a lease, at one revision.
 async fn read_roster(cluster: &EtcdCluster) -> Result<Roster, EtcdReadError> {
     let get = |folder| TxnOp::get(cluster.keys.at(folder), Some(GetOptions::new().with_prefix()));
     let response = cluster
@@ -77,7 +79,8 @@ async fn read_roster(cluster: &EtcdCluster) -> Result<Roster, EtcdReadError> {
     Ok(roster)
 }
 
-/// Compares these rules with those of all gates that may write. Gives a revision after which none was read.
+/// Checks that the rules `own` are compatible with those of all other gates that may write. Returns a revision:
+/// rules that were written after it may not have been checked.
 pub(super) async fn compare_rules(
     cluster: &EtcdCluster,
     own: &PublishedRules,
@@ -92,7 +95,8 @@ pub(super) async fn compare_rules(
         let Some((id, gate)) = id.and_then(|id| roster.gates.get_key_value(&id)) else {
             continue;
         };
-        // A gate that has died is retired by a running one. Without any, nobody would ever do that.
+        // A gate without a lease counts only while some gate runs. Otherwise no gate would ever retire it, and its
+        // rules would block the prefix for ever.
         let may_write = gate.value.state == RegistrationState::Active
             && (roster.alive.contains(id) || !roster.running().is_empty());
         if may_write && let Some(why) = own.conflict_with(values::read::<AboutValue>(&kv)?.rules).await {
@@ -105,7 +109,7 @@ pub(super) async fn compare_rules(
     Ok(roster.listed_at)
 }
 
-/// Tries to enter the crew of a prefix that has no owner. If the prefix is of the other mode, that changes it.
+/// Tries to register this gate in a prefix that has no owner. A prefix with `store.active: one` is converted.
 pub(in crate::marks::ledger::etcd) async fn register(
     cluster: &EtcdCluster,
     group_state: &GroupState,
@@ -174,7 +178,7 @@ pub(in crate::marks::ledger::etcd) async fn register(
     };
     let validity = LeaseValidity::granted(boot_now(), settings.owner_ttl);
     let response = cluster.write(entry).await?;
-    // The first copy of the transaction may have landed without an answer.
+    // An earlier attempt at this transaction may have taken effect without a response. Then `turn:ID` exists.
     let revision = match keys_read(&response).next() {
         None => response.origin()?.revision,
         Some(Some(turn)) => turn.mod_revision(),
@@ -207,7 +211,7 @@ pub(in crate::marks::ledger::etcd) async fn register(
     })
 }
 
-/// A lease for the key `all:alive/ID`.
+/// Gets a new lease for the key `all:alive/ID`.
 pub(super) async fn grant_alive_lease(cluster: &EtcdCluster) -> Result<GrantedLease, EtcdError> {
     let seconds = cluster
         .settings
@@ -220,7 +224,7 @@ pub(super) async fn grant_alive_lease(cluster: &EtcdCluster) -> Result<GrantedLe
     })
 }
 
-/// Marks without a marker are the rest of something else.
+/// Refuses a prefix that has marks but no marker. Such a prefix is not new, but has lost some of its keys.
 async fn refuse_stray_marks(cluster: &EtcdCluster) -> Result<(), RegisterError> {
     let keys = &cluster.keys;
     let first = GetOptions::new().with_prefix().with_limit(1).with_keys_only();
@@ -237,8 +241,8 @@ async fn refuse_stray_marks(cluster: &EtcdCluster) -> Result<(), RegisterError> 
     }
 }
 
-/// Changes the marker. If the last owner has not stopped cleanly, or has left sessions that it never saw end, a record
-/// stands for it from now on.
+/// The writes that convert the prefix to `store.active: all`. If the last owner has not stopped cleanly, or has left
+/// sessions that it never saw end, it gets the record of an ended gate. So the active gates wait for its writes.
 fn conversion_writes(
     cluster: &EtcdCluster,
     prefix_state: &PrefixState,
@@ -292,7 +296,7 @@ fn conversion_writes(
     vec![TxnOp::put(keys.marker(), json(&marker), None), earlier_run]
 }
 
-/// The gates that run, in words, and what an instance of the other mode would find.
+/// Returns the names of the running gates, and the marker that a gate with `store.active: one` would find.
 pub(in crate::marks::ledger::etcd) async fn others_running(
     cluster: &EtcdCluster,
 ) -> Result<(Option<String>, RunMarker), EtcdReadError> {
@@ -309,7 +313,7 @@ fn running_names(roster: &Roster) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// The marker for the next owner, and how long these gates may still send.
+/// The marker for a single owner that follows these gates, and how long they may still send writes.
 fn marker_after(roster: &Roster) -> (RunMarker, Duration) {
     let unsettled = || {
         roster
@@ -328,12 +332,12 @@ fn marker_after(roster: &Roster) -> (RunMarker, Duration) {
     )
 }
 
-/// Deletes the keys of this mode, which retires all its gates. The sessions stay for the next owner.
+/// Deletes the keys that only `store.active: all` has, which retires all gates. The sessions stay for the next owner.
 pub(in crate::marks::ledger::etcd) fn delete_group_keys(keys: &PrefixKeys) -> [TxnOp; 4] {
     [WATCHED, ABOUT, TURN, USE].map(|folder| delete_below(keys.at(folder)))
 }
 
-/// Makes a prefix of this mode one for a single active instance, unless a gate still runs.
+/// Converts the prefix to `store.active: one`, unless an active gate still runs.
 pub(in crate::marks::ledger::etcd) async fn convert_to_single_owner(
     cluster: &EtcdCluster,
     prefix_state: &PrefixState,

@@ -1,4 +1,7 @@
-//! What the tasks of one membership share.
+//! The state of this gate's *registration*: its entry among the active gates in etcd, with `store.active: all`.
+//!
+//! The heartbeat, the writer and the other tasks of the registration share this state on one thread. From it they
+//! learn how long a change of a mark has to wait for gates that have ended.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -27,25 +30,25 @@ pub(super) struct Registration {
     pub roster: RefCell<Roster>,
     pub renewal_gaps: Cell<RenewalGaps>,
     pub keeper: RefCell<Option<Weak<dyn KeeperHandle>>>,
-    /// This gate's cases for the lost sessions in the roster.
+    /// This gate's state for each lost session in the roster.
     pub lost_orphans: RefCell<HashMap<LostSessionId, LostSessionState>>,
-    /// This gate's lost sessions that the others are to look for, by their numbers.
+    /// This gate's lost sessions that the other gates should probe, by their numbers.
     pub own_lost: RefCell<HashMap<u64, LostSessionValue>>,
     pub forgetting: RefCell<Arc<ForgetPolicy>>,
     /// The revision of the floors in the latest listing.
     pub floors_listed: Cell<i64>,
-    /// A wait for another gate may have ended.
+    /// Set when a wait for another gate may have ended, so that the writer checks the waiting changes again.
     pub needs_recheck: Cell<bool>,
     /// Wakes the writer.
     pub wake_writer: Notify,
-    /// Limits the transactions beside the writer's.
+    /// Limits the concurrent transactions that don't go through the writer.
     pub side_transactions: Semaphore,
 }
 
-/// The gate of a lost session, and its number there.
+/// The gate that has lost a session's response, and the session's number at that gate.
 pub(super) type LostSessionId = (GateId, u64);
 
-/// What this gate knows of a lost session.
+/// A lost session as this gate tracks it: the local orphan, and how far that agrees with the session's key in etcd.
 #[derive(Clone)]
 pub(super) struct LostSessionState {
     pub orphan: Arc<OrphanedSession>,
@@ -86,7 +89,7 @@ impl Registration {
         self.wake_writer.notify_one();
     }
 
-    /// How many running gates are older than this one. The oldest does the work that one gate is enough for.
+    /// How many running gates are older than this one. The oldest gate does the tasks that only one gate has to do.
     pub(super) fn rank(&self) -> Option<usize> {
         self.roster
             .borrow()
@@ -95,7 +98,7 @@ impl Registration {
             .position(|id| *id == self.id)
     }
 
-    /// How long a change of a resource has to wait for a gate that has ended. `None` while it runs.
+    /// How long a change of a resource has to wait for a gate that has ended. `None` while that gate is active.
     pub(super) fn wait_for(&self, gate: &RosterGate, name: Option<&str>) -> Option<RaiseWait> {
         match (gate.value.state, gate.unclean_run.as_ref().zip(self.keeper())) {
             (RegistrationState::Active, _) => None,
@@ -111,14 +114,16 @@ impl Registration {
         }
     }
 
-    /// Whether a gate may still write this resource without a recorded use. A wait up to `tolerated` counts as over.
+    /// Whether a gate may still write this resource without having a usage record. A wait up to `tolerated` counts
+    /// as over.
     pub(super) fn is_blocked(&self, name: Option<&str>, tolerated: RaiseWait) -> bool {
         let roster = self.roster.borrow();
         roster.listed_at == 0 || self.unrecorded_users(&roster, name, tolerated).next().is_some()
     }
 
-    /// The gates of [`Registration::is_blocked`]. An owner that was active alone has recorded no uses. And a gate that doesn't
-    /// run can't tell under which name it has used a resource before a rename.
+    /// The gates that may still write this resource without having a usage record. An earlier owner with
+    /// `store.active: one` has written no usage records. And after a rename, a gate that no longer runs can't report
+    /// under which old name it has used the resource.
     pub(super) fn unrecorded_users(
         &self,
         roster: &Roster,

@@ -1,11 +1,13 @@
-//! Whether this gate has had etcd all along. If it has not, the other gates have probably lost etcd too, and the end of
-//! their leases says nothing about them.
+//! Tracks gaps between this gate's lease renewals, to decide how soon it may declare another gate dead (retire it).
+//!
+//! If this gate has lately lost etcd, the other gates have probably lost it too. Their expired leases then don't
+//! mean that they are dead, so they get a longer grace period.
 
 use std::time::Duration;
 
 use crate::base::Moment;
 
-/// The renewals of this gate's `all:alive/ID`.
+/// The timing of the renewals of the lease on this gate's key `all:alive/ID`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RenewalGaps {
     ttl: Duration,
@@ -15,7 +17,7 @@ pub(super) struct RenewalGaps {
 }
 
 impl RenewalGaps {
-    /// Begins with a lease of `ttl`.
+    /// Starts to track a lease of `ttl` that was granted at `now`.
     pub(super) fn new(ttl: Duration, now: Moment) -> RenewalGaps {
         RenewalGaps {
             ttl,
@@ -32,7 +34,7 @@ impl RenewalGaps {
         }
     }
 
-    /// For how long another gate may be without a lease before it is retired.
+    /// How long another gate may be without a lease before this gate retires it.
     pub(super) fn grace(&self, now: Moment) -> Duration {
         let long = 2 * self.ttl;
         let is_lately_back = self.regained_at.is_some_and(|at| now.since(at) < long);
@@ -42,13 +44,13 @@ impl RenewalGaps {
         }
     }
 
-    /// The change from a member that hangs to the next one takes half a lease, and is no gap.
+    /// A failover from a hanging member of etcd to the next one takes half a lease. That must not count as a gap.
     fn has_gap(&self, now: Moment) -> bool {
         now.since(self.renewed_at) > self.ttl * 3 / 5
     }
 }
 
-/// etcd can end all leases at once by mistake. So a gate leaves the others time to take new ones.
+/// The usual grace period. etcd can revoke all leases at once by mistake, so the other gates get time for new ones.
 const GRACE: Duration = Duration::from_millis(400);
 
 #[cfg(test)]

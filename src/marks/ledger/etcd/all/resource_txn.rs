@@ -1,4 +1,8 @@
-//! Turns the acts for one resource into a transaction of etcd, and its answer into a view.
+//! Translates the planned operations ([`PlannedOp`]) for one resource into a nested etcd transaction, and decodes the
+//! response into a [`ResourceView`]: the resource's mark, its pending change, and the gates that use it.
+//!
+//! This is for `store.active: all`. There each gate that uses a resource has a usage record in etcd, and a raise
+//! or reset waits as a *pending change* until the other gates have deleted theirs.
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
 
@@ -16,33 +20,33 @@ use crate::marks::ledger::etcd::cluster::ranges_read;
 use crate::marks::ledger::etcd::raisers::read_raiser;
 use crate::marks::ledger::etcd::values::{PrefixKeys, prefix_range_end};
 
-/// One resource, as one gate writes it.
+/// The inputs for one resource's part of a transaction.
 pub(super) struct ResourceTxn<'s> {
     pub keys: &'s PrefixKeys,
     pub name: &'s str,
     pub id: ResourceId,
     pub me: GateId,
-    /// The revision of the floors that the acts rest on.
+    /// The revision of the floors that the plan was based on.
     pub floors: Revision,
-    /// The revision up to which the acts rest on all lost sessions.
+    /// The plan has taken into account all lost sessions up to this revision.
     pub lost_at: i64,
-    /// The number and the value of the entry for [`PlannedOp::Audit`].
+    /// The sequence number and the value of the audit entry for [`PlannedOp::Audit`].
     pub audit: Option<(u64, Vec<u8>)>,
     pub raisers: ResourceRaisers,
 }
 
-/// What etcd has answered for one resource.
+/// The decoded response for one resource.
 #[derive(Default)]
 pub(super) struct ResourceOutcome {
     pub view: ResourceView,
-    /// The mark that an offer has raised.
+    /// The previous mark, if the token proposed with a join has raised it.
     pub before: Option<MarkLevel>,
-    /// The origin of the view's want, or of its mark if there is no want.
+    /// The origin of the view's pending change, or of its mark if no change is pending.
     pub raised_by: RaisedBy,
 }
 
 impl<'s> ResourceTxn<'s> {
-    /// For a look at a resource in which this gate counts like the others.
+    /// For a transaction outside any membership. This gate's usage record then counts like that of another gate.
     pub(super) fn for_non_member(keys: &'s PrefixKeys, name: &'s str) -> ResourceTxn<'s> {
         ResourceTxn {
             keys,
@@ -57,8 +61,8 @@ impl<'s> ResourceTxn<'s> {
         }
     }
 
-    /// Carries the acts out, and reads the view after them. A branch that writes the mark knows its view from its
-    /// tests, and reads none: each read makes etcd's work on a raise longer.
+    /// Builds the operation that executes `acts` and then reads the view. A branch that writes the mark skips these
+    /// reads, because its comparisons already imply the view. Each read would make a raise slower in etcd.
     pub(super) fn operation(&self, acts: &[PlannedOp]) -> TxnOp {
         match conditional_write(acts) {
             Some(conditional) => self.conditional_operation(&conditional),
@@ -95,7 +99,7 @@ impl<'s> ResourceTxn<'s> {
         operations
     }
 
-    /// Reads the answer to [`ResourceTxn::operation`] in the transaction of this revision.
+    /// Decodes the response to [`ResourceTxn::operation`]. `revision` is that of the whole transaction.
     pub(super) fn read(
         &self,
         mut acts: &[PlannedOp],
@@ -157,7 +161,7 @@ impl<'s> ResourceTxn<'s> {
     fn comparisons(&self, tests: &[TxnCondition], then: &[PlannedOp]) -> Vec<Compare> {
         let audit = self.audit.as_ref().filter(|_| then.contains(&PlannedOp::Audit));
         let is_free = audit.map(|(number, _)| revision_is(self.keys.audit(*number), 0));
-        // etcd stops at the first comparison that fails, and those of ranges cost most.
+        // etcd stops at the first comparison that fails. Comparisons of ranges cost most, so they come last.
         let (ranges, keys): (Vec<TxnCondition>, Vec<TxnCondition>) =
             tests.iter().partition(|test| **test == TxnCondition::NoOthers);
         keys.into_iter()
@@ -171,7 +175,7 @@ impl<'s> ResourceTxn<'s> {
         acts.iter().map(|act| self.act(act, acts)).collect()
     }
 
-    /// One of `acts`.
+    /// Translates `act`, which is an element of `acts`.
     fn act(&self, act: &PlannedOp, acts: &[PlannedOp]) -> TxnOp {
         let raiser = |level| self.raisers.of(level, acts).map(|record| &**record);
         let (keys, audit) = (self.keys, || self.audit.clone().expect("a reset has its entry"));
@@ -219,13 +223,13 @@ impl<'s> ResourceTxn<'s> {
             #[cfg(fence_mistakes)]
             TxnCondition::NoOthers if crate::mistakes::makes("raise-ignores-users") => Vec::new(),
             TxnCondition::NoOthers => {
-                // A comparison holds for all keys of its range, and takes an empty range for a missing key.
+                // etcd applies a comparison to all keys of its range, and treats an empty range as a missing key.
                 let (all, own) = (keys.usage_prefix(self.id), keys.usage_record(self.id, self.me));
                 let end = prefix_range_end(all.as_bytes());
                 vec![
                     revision_is(format!("{own}\0"), 0).with_range(end),
                     revision_is(all, 0).with_range(own),
-                    // A gate may have left a lost session in the place of its use.
+                    // Another gate may have replaced its usage record with a lost session that this gate doesn't know yet.
                     none_newer(keys.at(LOST), self.lost_at),
                 ]
             }
@@ -234,7 +238,7 @@ impl<'s> ResourceTxn<'s> {
     }
 }
 
-/// Tests on which a write of the mark depends.
+/// An [`PlannedOp::If`] in which at least one branch may write the mark.
 struct ConditionalWrite<'a> {
     tests: &'a [TxnCondition],
     then: &'a [PlannedOp],
@@ -253,7 +257,7 @@ fn conditional_write(acts: &[PlannedOp]) -> Option<ConditionalWrite<'_>> {
     })
 }
 
-/// The mark that these acts write. After that there is no want, and no other user.
+/// The mark that these operations write, if any. After that write no change is pending, and no other gate has joined.
 fn written_mark(acts: &[PlannedOp]) -> Option<MarkLevel> {
     acts.iter().find_map(|act| match act {
         PlannedOp::Mark(level) => Some(*level),
@@ -261,13 +265,13 @@ fn written_mark(acts: &[PlannedOp]) -> Option<MarkLevel> {
     })
 }
 
-/// Whether the acts may add to the audit trail.
+/// Whether the operations may add an entry to the audit trail.
 pub(super) fn audits(acts: &[PlannedOp]) -> bool {
     acts.iter()
         .any(|act| matches!(act, PlannedOp::If(_, then, _) if then.contains(&PlannedOp::Audit)))
 }
 
-/// About how many bytes the acts for this resource add to a request, with an entry for the audit trail.
+/// Estimates the bytes that the operations for this resource add to a request, including an audit entry.
 pub(super) fn bytes(name: &str) -> usize {
     14 * name.len() + 3072
 }

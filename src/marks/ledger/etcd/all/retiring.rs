@@ -1,9 +1,9 @@
-//! Deals with gates that have ended: retires one without a sign of life, waits for what it has left, and then deletes
-//! its keys.
+//! Handles other gates that have ended, with `store.active: all`. This task *retires* a gate whose lease has expired,
+//! which means to declare it dead in etcd. It then waits until that gate's writes have settled, and deletes its keys.
 //!
-//! Retiring a gate that still runs is safe. Its transactions fail from then on, and its wait begins only when this
-//! gate has seen the retirement, so it outlasts that gate's last renewal. But that gate then loses its sessions,
-//! so [`super::renewal_gaps`] says how long it may be silent.
+//! It is safe to retire a gate that still runs. That gate's transactions fail from then on. The wait for its writes
+//! starts only when this gate has seen the retirement, so it outlasts that gate's last renewal. But a retired gate
+//! loses its sessions, so [`super::renewal_gaps`] gives it a grace period first.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -29,7 +29,7 @@ use crate::marks::ledger::etcd::pages::{EtcdReadError, all_below};
 use crate::marks::ledger::etcd::values::{json, read_session};
 use crate::observe::paced;
 
-/// Never returns.
+/// Retires silent gates, deletes the keys of settled ones, and publishes the status of all. Never returns.
 pub(super) async fn run(registration: &Registration) -> WriterExit {
     let watching = async {
         let (mut silent_since, mut pause) = (HashMap::new(), Backoff::new(TICK, PAUSE_MAX));
@@ -41,7 +41,7 @@ pub(super) async fn run(registration: &Registration) -> WriterExit {
             sleep(pause.after(&outcome)).await;
         }
     };
-    // Apart, because it can take long.
+    // The cleanup has its own loop, because it can take long.
     let clearing = async {
         let (mut settled_since, mut pause) = (HashMap::new(), Backoff::new(5 * TICK, PAUSE_MAX));
         loop {
@@ -66,7 +66,7 @@ pub(super) async fn run(registration: &Registration) -> WriterExit {
     }
 }
 
-/// The gates for which `test` has held for `wait`.
+/// The gates for which `test` has been true for at least `wait`. `since` keeps the start times between calls.
 fn gates_matching_for(
     registration: &Registration,
     since: &mut HashMap<GateId, Instant>,
@@ -86,7 +86,7 @@ async fn retire_and_load(
     silent_since: &mut HashMap<GateId, Instant>,
 ) -> Result<(), EtcdReadError> {
     let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
-    // A gate first mends its own lease.
+    // A gate whose own lease has expired retires no other gate until it has a new lease.
     let alive = registration.roster.borrow().alive.clone();
     let is_silent = |id, gate: &RosterGate| {
         gate.value.state == RegistrationState::Active
@@ -138,7 +138,8 @@ async fn retire_and_load(
                 left,
                 known.seen_at,
                 wait,
-                // A clean stop records no time, but a session that is seen alive can get out of sight again.
+                // A clean stop records a `settle_after` of zero. But a session that is seen alive can get out
+                // of sight again, and then needs a timed wait.
                 match gate.settle_after() {
                     Duration::ZERO => cluster.settings.settle_after.get(),
                     recorded => recorded,
@@ -151,7 +152,7 @@ async fn retire_and_load(
     Ok(())
 }
 
-/// The keys of a gate's sessions. `revision` is that of its record.
+/// Reads the keys of a gate's sessions. `revision` is that of the gate's record.
 async fn sessions_of(
     registration: &Registration,
     id: GateId,
@@ -167,15 +168,15 @@ async fn sessions_of(
     Ok(all)
 }
 
-/// Reads what an ended gate has recorded, and how long the wait without proof is. Another gate may be deleting that, but
-/// only when all has settled.
+/// Reads the recovery record of a gate that has ended, and returns it with the time to wait if there is no proof.
+/// Another gate may be deleting these keys, but only after all writes have settled.
 async fn read_leftovers(
     registration: &Registration,
     id: GateId,
     gate: &GateValue,
     revision: i64,
 ) -> Result<(UncleanRunRecord, Duration), EtcdReadError> {
-    // The news of its end may have come from a watch, and a stale read could lack its last sessions.
+    // A watch may have reported the gate's end, and a stale read could then lack its last sessions.
     registration.cluster.catch_up().await?;
     let stored = sessions_of(registration, id, gate, revision).await?;
     let sessions: Vec<_> = stored
@@ -203,7 +204,8 @@ async fn read_leftovers(
     Ok((left, wait))
 }
 
-/// Deletes the keys of the gates that nothing waits for. The record goes last, because it explains the others.
+/// Deletes the keys of the ended gates whose writes have all settled. A gate's record is deleted last, because its
+/// other keys can't be interpreted without it.
 async fn delete_settled_gates(
     registration: &Registration,
     settled_since: &mut HashMap<GateId, Instant>,
@@ -246,7 +248,7 @@ async fn delete_settled_gates(
     Ok(())
 }
 
-/// Finishes raises that no gate attends to any more.
+/// Completes the pending raises that no gate works on any more.
 async fn finish_abandoned_raises(registration: &Registration) -> Result<(), EtcdReadError> {
     let mut names = Vec::new();
     for pending in registration.roster.borrow_mut().pending_changes.values_mut() {
@@ -261,7 +263,7 @@ async fn finish_abandoned_raises(registration: &Registration) -> Result<(), Etcd
     Ok(())
 }
 
-/// Shows the gates to the other threads, and tells the writer when a wait has changed.
+/// Publishes the status of the gates to the other threads, and wakes the writer when a wait has changed.
 fn publish_statuses(registration: &Registration, waits: &mut Vec<(GateId, Option<bool>)>) {
     let (roster, keeper, now) = (
         registration.roster.borrow(),
@@ -314,8 +316,8 @@ fn publish_statuses(registration: &Registration, waits: &mut Vec<(GateId, Option
 
 const TICK: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long a gate leaves the clearing up to each older one.
+/// How long a gate delays the cleanup for each older gate, so that usually only the oldest one does it.
 const DELAY_PER_RANK: Duration = Duration::from_secs(2);
 const ABANDONED_AFTER: Duration = Duration::from_secs(10);
-/// It fits also the least limit of operations that this mode works with.
+/// Deletions per transaction. They fit even the lowest `--max-txn-ops` that this mode works with.
 const DELETIONS_MAX: usize = 24;

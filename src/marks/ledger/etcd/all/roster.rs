@@ -1,5 +1,8 @@
-//! The gates and the wants, as this gate has last heard of them. It may lag, so only a transaction decides. But a
-//! gate that it shows as ended is ended for good.
+//! The *roster*: this gate's cached copy of the etcd keys that all active gates watch. It has the gates, the pending
+//! changes of marks, and the sessions whose response was lost. Periodic listings and a watch keep it up to date.
+//!
+//! The copy may lag, so every decision is checked again by a transaction. But a gate that it shows as ended never
+//! becomes active again.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Instant;
@@ -20,11 +23,11 @@ pub(super) struct Roster {
     pub gates: BTreeMap<GateId, RosterGate>,
     pub alive: BTreeSet<GateId>,
     pub pending_changes: HashMap<ResourceId, RosterChange>,
-    /// Each with the revision of its key.
+    /// The lost sessions, each with the revision of its key.
     pub lost: HashMap<(GateId, u64), (LostSessionValue, i64)>,
-    /// The revision up to which `lost` lacks nothing.
+    /// The revision up to which `lost` is complete.
     pub lost_at: i64,
-    /// The resources whose want has changed since the writer has last looked.
+    /// The resources whose pending change was written or deleted since the writer last took this list.
     pub changed_resources: Vec<ResourceId>,
     /// The revision of the latest listing.
     pub listed_at: i64,
@@ -36,7 +39,7 @@ pub(super) struct RosterGate {
     pub revision: i64,
     /// When this gate has first seen the record in its present state.
     pub seen_at: Instant,
-    /// What an ended gate has left, once that is read.
+    /// What the gate has left unsettled, once it has ended and its recovery record was read.
     pub unclean_run: Option<UncleanRun>,
 }
 
@@ -50,7 +53,7 @@ pub(super) struct RosterChange {
 }
 
 impl Roster {
-    /// Takes all keys that are watched, as they were at `revision`.
+    /// Replaces the roster with a listing of all watched keys at `revision`.
     pub(super) fn apply_listing(
         &mut self,
         keys: &PrefixKeys,
@@ -76,7 +79,7 @@ impl Roster {
         all.iter().try_for_each(|kv| self.put(keys, kv))
     }
 
-    /// Takes the lost sessions among these keys as all that there were at `revision`, unless it knows a later one.
+    /// Replaces the lost sessions with those in `all`, which was read at `revision`, unless the roster is newer.
     pub(super) fn apply_lost_listing(
         &mut self,
         keys: &PrefixKeys,
@@ -159,7 +162,7 @@ impl Roster {
             .is_some_and(|gate| gate.value.state != RegistrationState::Active)
     }
 
-    /// Whether one of `gates` seems to serve.
+    /// Whether the gate seems to serve: it has a lease, and has not ended.
     pub(super) fn runs(&self, id: GateId) -> bool {
         self.alive.contains(&id) && !self.has_ended(id)
     }

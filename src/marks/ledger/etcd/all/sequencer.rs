@@ -1,7 +1,8 @@
-//! The key `turn:ID`, which puts the transactions of one gate into one order.
+//! Puts the etcd transactions of one active gate into a strict order, by means of its key `turn:ID`.
 //!
-//! Each transaction compares the key's revision, and writes the key. So one that was given up lands before the
-//! next one, or never. Whoever retires the gate deletes the key, and then none lands any more.
+//! Each transaction compares the key's revision, and each writing one also writes the key. So a transaction that has
+//! timed out takes effect before the next one, or never. To retire a gate, another gate deletes this key. After that,
+//! no transaction of the retired gate takes effect.
 
 use etcd_client::{TxnOp, TxnOpResponse};
 
@@ -13,21 +14,22 @@ use crate::marks::ledger::etcd::stamps::RollbackError;
 pub(super) struct TxnSequencer {
     key: String,
     revision: i64,
-    /// A transaction without an answer may still land.
+    /// Whether a transaction without a response may still take effect.
     has_write_in_doubt: bool,
 }
 
-/// Why a transaction has no answers.
+/// Why a transaction has failed.
 pub(super) enum SequencerError {
-    /// It had no effect, because an earlier one has landed after all, or because its stamp was surplus.
+    /// The transaction had no effect. Either an earlier one has taken effect after all, or the
+    /// [stamp](crate::marks::ledger::etcd::stamps) that it compared was deleted as surplus.
     Overtaken,
-    /// It had no effect, because the gate is retired.
+    /// The transaction had no effect, because the gate is retired.
     Retired,
-    /// It may have had an effect.
+    /// The transaction may have taken effect.
     Failure(EtcdError),
 }
 
-/// What a transaction has answered for each operation, and the store's revision after it.
+/// The response to each operation of a transaction, and etcd's revision after it.
 pub(super) type OperationResponses = (std::vec::IntoIter<TxnOpResponse>, i64);
 
 impl TxnSequencer {
@@ -39,7 +41,7 @@ impl TxnSequencer {
         }
     }
 
-    /// Sends one transaction. If it only reads, it costs etcd no write.
+    /// Sends one transaction. Without `writes` it leaves the key alone, unless an earlier write is in doubt.
     pub(super) async fn transact(
         &mut self,
         cluster: &EtcdCluster,
@@ -57,7 +59,7 @@ impl TxnSequencer {
         Ok(responses)
     }
 
-    /// Sends the last transaction.
+    /// Sends the gate's last transaction, which also deletes the key.
     pub(super) async fn transact_last(
         &mut self,
         cluster: &EtcdCluster,
@@ -103,7 +105,7 @@ impl TxnSequencer {
                 undone.to_string(),
             )));
         }
-        // While the key is unchanged, an earlier transaction can still land.
+        // While the key is unchanged, an earlier transaction can still take effect.
         self.has_write_in_doubt &= found == self.revision;
         self.revision = found;
         Err(SequencerError::Overtaken)

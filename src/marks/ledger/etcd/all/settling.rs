@@ -1,8 +1,10 @@
-//! Notes in etcd what has settled although it was never seen to end. Such records stay for a while, so that new holders
-//! can look for their sessions. Without the note, each gate that finds one would begin its wait again.
+//! Records in etcd that a session has settled by time, although it was never seen to end (`store.active: all`).
 //!
-//! The note is a member `settled`: in `session:ID/NUMBER` for a lost session of this gate, and in `about:ID` for all
-//! writes of a gate that has ended. It is taken back if a session is seen alive.
+//! The key of such a session stays for a while, so that a new holder's login can still probe it. Without a flag,
+//! each gate that finds the key would start the wait again.
+//!
+//! The flag is the JSON field `settled`. In `session:ID/NUMBER` it covers one lost session of this gate. In `about:ID`
+//! it covers all writes of a gate that has ended. It is cleared if a session is seen alive.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -23,7 +25,7 @@ use crate::marks::ledger::etcd::pages::EtcdReadError;
 use crate::marks::ledger::etcd::values::json;
 use crate::observe::paced;
 
-/// Never returns.
+/// Writes the changed flags to etcd, a few times a second. Never returns.
 pub(super) async fn run(registration: &Registration, settled_sessions: &SettledSessions) -> WriterExit {
     let mut settled_gates = HashSet::new();
     let mut pause = Backoff::new(TICK, RETRY_PAUSE_MAX);
@@ -65,7 +67,7 @@ async fn record_gates(
     for (id, gate) in &registration.roster.borrow().gates {
         let Some(run) = &gate.unclean_run else { continue };
         let has_settled = run.settled(Instant::now()).is_all();
-        // If nothing at all waits for a gate, its keys are deleted.
+        // A gate that nothing waits for needs no flag, because its keys are about to be deleted.
         if has_settled != recorded.contains(id) && registration.wait_for(gate, None) != Some(RaiseWait::Over)
         {
             changes.push((*id, has_settled));
@@ -86,7 +88,8 @@ async fn record_gates(
     Ok(())
 }
 
-/// A transaction that comes late neither brings a deleted key back, nor overwrites a later note.
+/// Sets or clears the flag in one key. The transaction compares the key's revision. So if it arrives late, it neither
+/// recreates a deleted key nor overwrites a newer flag.
 async fn write(cluster: &EtcdCluster, key: String, has_settled: bool) -> Result<(), EtcdReadError> {
     let found = cluster.get(key.clone(), None).await?;
     let Some(kv) = found.kvs().first().filter(|kv| !(has_settled && is_settled(kv))) else {

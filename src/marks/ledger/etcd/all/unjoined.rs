@@ -1,5 +1,8 @@
-//! Changes that a gate makes without a seat. They don't take the gate's turn: each compares all that it rests on, so
-//! it is right whenever it lands.
+//! Changes that an active gate makes in etcd without joining a resource: a raise after a lock's holder is gone, the
+//! reset of a floor, and the late record of a clean stop.
+//!
+//! These transactions are not ordered by the gate's key `turn:ID`. Each one compares everything that it depends on,
+//! so it is correct whenever it takes effect.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,7 +28,7 @@ use crate::marks::ledger::etcd::values;
 use crate::marks::ledger::{FloorChange, KeeperHandle, LedgerError, RaiseRecord, RaiseTarget};
 use crate::observe::events::{LastRaise, RaiseSource};
 
-/// [`raise`], until it succeeds or the membership is over.
+/// Repeats [`raise`] until it succeeds or the registration has ended.
 pub(super) async fn raise_until_done(registration: Rc<Registration>, name: Arc<str>, target: RaiseTarget) {
     let _permit = registration.side_transactions.acquire().await;
     let mut pause = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
@@ -45,8 +48,9 @@ pub(super) async fn raise_until_done(registration: Rc<Registration>, name: Arc<s
     }
 }
 
-/// Raises a resource to what `target` makes of its highest token: at once if no gate uses it, else by a want. It also
-/// finishes a want without users. Gives the highest token before and after, if `target` has raised it.
+/// Raises a resource to the token that `target` computes from its highest one. If no gate uses the resource, this writes
+/// the mark, and otherwise a pending change. It also completes a pending raise whose resource no gate uses any more.
+/// If `target` has raised the resource, returns the highest token before and after.
 pub(super) async fn raise(
     registration: &Registration,
     name: &str,
@@ -127,8 +131,9 @@ fn by_watch(registration: &Registration, level: MarkLevel) -> Arc<RaiseRecord> {
     })
 }
 
-/// Records a clean stop for a membership that is over, as soon as all writes of its keeper have settled. Time doesn't
-/// settle a session that the others could still find. It gives up when their wait is over anyway.
+/// Records a clean stop for a registration that has ended, as soon as all writes of its keeper have settled. A session
+/// that the other gates could still find doesn't settle by time alone. The task gives up when the other gates' wait
+/// is over anyway.
 pub(super) async fn report_settled(registration: Rc<Registration>, keeper: Arc<dyn KeeperHandle>) {
     let (cluster, settings) = (&registration.cluster, &registration.cluster.settings);
     let key = cluster.keys.of_gate(GATE, registration.id);
@@ -158,7 +163,7 @@ pub(super) async fn report_settled(registration: Rc<Registration>, keeper: Arc<d
     let _late = tokio::time::timeout(settings.owner_ttl + settings.settle_after.get(), trying).await;
 }
 
-/// Sets a floor for an operator.
+/// Sets a floor at an operator's request, and adds the audit entry in the same transaction.
 pub(super) async fn reset_floor(
     registration: &Registration,
     change: &FloorChange,

@@ -1,5 +1,8 @@
-//! This gate's lost sessions on their way to etcd. Each key is written no later than the gate leaves a resource, so
-//! the other gates always find either the use or the session.
+//! The queue of this gate's *lost sessions* that still have to be written to etcd. These are sessions at the store in
+//! which a response was lost, so that a write may still take effect.
+//!
+//! Each session is written before the gate leaves a resource, or in the same transaction. So the other active gates
+//! always find either the usage record or the lost session, and wait for it.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +49,8 @@ impl UnpublishedSessions {
         self.0.extend(part.0);
     }
 
-    /// An attempt without an answer may have written a key, and another gate's sighting in it must stay.
+    /// Creates each key only if it doesn't exist. An attempt without a response may have created it, and another gate
+    /// may have stored a probe result there since.
     pub(super) fn writes(&self) -> impl Iterator<Item = TxnOp> {
         self.0.iter().map(|(key, value)| {
             let is_new = Txn::new().when([revision_is(key.clone(), 0)]);
@@ -55,5 +59,5 @@ impl UnpublishedSessions {
     }
 }
 
-/// This fits beside the most that the seats put into a transaction.
+/// The limit for one transaction. It fits beside the most bytes that the memberships add.
 const BYTES_MAX: usize = 128 * 1024;

@@ -1,4 +1,6 @@
-//! The keys and values that exist only while all instances are active. `contributing/marks.md` describes them.
+//! The etcd keys and JSON values that exist only with `store.active: all`: the records of the active gates, their
+//! usage records, the pending changes of marks, and the sessions whose response was lost.
+//! `contributing/marks.md` describes each key.
 
 use std::time::Duration;
 
@@ -15,14 +17,14 @@ use crate::marks::ledger::etcd::raiser_value::RaiserValue;
 use crate::marks::ledger::etcd::values::{self, FORMAT_ALL, PrefixKeys, ValueDecodeError};
 use crate::marks::ledger::{Mark, RaiseRecord, ceil_millis};
 
-// The colon keeps these folders apart from other stores whose prefixes begin with this one.
-/// What all gates watch.
+// The colon keeps these keys apart from those of other ledgers whose prefixes begin with this one's.
+/// The common beginning of the keys that all gates watch.
 pub(super) const WATCHED: &str = "all:";
 pub(super) const GATE: &str = "all:gate/";
 pub(super) const ALIVE: &str = "all:alive/";
 pub(super) const PENDING_CHANGE: &str = "all:want/";
 pub(super) const LOST: &str = "all:lost/";
-/// Written with each reset of a floor, so that the others hear of it.
+/// This key is written with each reset of a floor, so that the other gates' watches report the reset.
 pub(super) const FLOORS: &str = "all:floors";
 pub(super) const ABOUT: &str = "about:";
 pub(super) const TURN: &str = "turn:";
@@ -32,7 +34,7 @@ pub(super) const SESSION: &str = "session:";
 pub(super) const EMPTY: &[u8] = br#"{"format":3}"#;
 
 impl PrefixKeys {
-    /// The key of a gate in one of the folders above.
+    /// The key of a gate in a folder such as [`GATE`] or [`TURN`].
     pub(super) fn of_gate(&self, folder: &str, gate: GateId) -> String {
         self.at(&format!("{folder}{gate}"))
     }
@@ -41,7 +43,7 @@ impl PrefixKeys {
         self.at(&format!("{PENDING_CHANGE}{name}"))
     }
 
-    /// What the keys of all uses of a resource begin with.
+    /// The common beginning of all usage records of a resource.
     pub(super) fn usage_prefix(&self, name: ResourceId) -> String {
         self.at(&format!("{USE}{name}/"))
     }
@@ -68,12 +70,12 @@ impl PrefixKeys {
         GateId::parse(gate).zip(number.parse().ok())
     }
 
-    /// The rest of a key that lies in this folder.
+    /// The rest of a key after `folder`. `None` if the key is not in that folder.
     pub(super) fn strip_folder<'k>(&self, folder: &str, key: &'k [u8]) -> Option<&'k str> {
         std::str::from_utf8(key).ok()?.strip_prefix(&self.at(folder))
     }
 
-    /// The resource and the gate in the key of a use.
+    /// The resource and the gate in the key of a usage record.
     pub(super) fn parse_usage_key(&self, key: &[u8]) -> Option<(ResourceId, GateId)> {
         let (name, gate) = self.strip_folder(USE, key)?.split_once('/')?;
         ResourceId::parse(name).zip(GateId::parse(gate))
@@ -98,7 +100,7 @@ pub(super) fn delete_below(prefix: String) -> TxnOp {
     TxnOp::delete(prefix, Some(DeleteOptions::new().with_prefix()))
 }
 
-/// The answers of the transactions inside this one.
+/// The responses of the transactions that are nested directly in this one.
 pub(super) fn nested(response: &TxnResponse) -> impl Iterator<Item = TxnResponse> + use<> {
     response
         .op_responses()
@@ -119,7 +121,7 @@ pub(super) struct GateValue {
     pub since_ms: u64,
     pub owner_ttl_ms: u64,
     pub settle_after_ms: u64,
-    /// The record stands for an owner that was active alone, and has recorded no uses.
+    /// The record stands for an earlier owner with `store.active: one`. That owner may have used every resource.
     #[serde(default)]
     pub uses_all: bool,
     /// The gate was told to stop. It is only a hint for other gates that stop, and gates before 0.9.0 ignore it.
@@ -131,11 +133,11 @@ pub(super) struct GateValue {
 #[serde(rename_all = "lowercase")]
 pub(super) enum RegistrationState {
     Active,
-    /// It has stopped, and all its writes have settled.
+    /// The gate has stopped, and all its writes have settled.
     Stopped,
-    /// It has said that it sends nothing any more.
+    /// The gate has announced that it sends no more writes. Earlier writes may be in doubt.
     Ended,
-    /// Another gate has taken it for dead. It may send until its `owner_ttl` is over.
+    /// Another gate has declared this one dead. It may still send writes until its `owner_ttl` has passed.
     Retired,
 }
 
@@ -161,7 +163,7 @@ impl GateValue {
         }
     }
 
-    /// How long the gate may still send after its key `turn:ID` has gone.
+    /// How long the gate may still send writes after its key `turn:ID` was deleted.
     pub(super) fn overlap(&self) -> Duration {
         match self.state {
             RegistrationState::Active | RegistrationState::Retired => {
@@ -176,7 +178,7 @@ impl GateValue {
     }
 }
 
-/// The value of `about:ID`. It can be large, so nobody watches it.
+/// The value of `about:ID`. It can be large, so the gates don't watch this key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub(super) struct AboutValue {
     pub format: u32,
@@ -190,12 +192,12 @@ pub(super) struct AboutValue {
 pub(super) struct LostSessionValue {
     pub format: u32,
     pub session: StoreSession,
-    /// The hashes of the resources that its writes were for.
+    /// The hashes of the resources that the session has written to.
     pub resources: Vec<String>,
     pub sighting: Option<ProbeResult>,
 }
 
-/// The value of `all:want/HASH`.
+/// The value of `all:want/HASH`: a pending change of a mark.
 #[derive(Serialize, Deserialize)]
 struct PendingChangeValue {
     format: u32,
@@ -203,7 +205,7 @@ struct PendingChangeValue {
     token: String,
     token_format: String,
     vacant: bool,
-    /// The gate at which an operator has ordered a reset.
+    /// The gate at which an operator has ordered the reset. `None` for a raise.
     reset_by: Option<String>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     raiser: Option<RaiserValue>,
@@ -229,7 +231,7 @@ pub(super) fn write_pending_change(
     })
 }
 
-/// The want, and the name of its resource.
+/// Decodes a pending change, and the name of its resource.
 pub(super) fn read_pending_change(kv: &KeyValue) -> Result<(PendingChange, String), EtcdOpenError> {
     values::read_key(kv, |value| {
         let value: PendingChangeValue = values::read_up_to(FORMAT_ALL, value)?;
@@ -250,7 +252,7 @@ pub(super) fn read_pending_change(kv: &KeyValue) -> Result<(PendingChange, Strin
     })
 }
 
-/// What a mark's value has in addition in this mode. Other readers ignore it.
+/// The additional fields of a mark's value with `store.active: all`. Other readers ignore them.
 #[derive(Deserialize)]
 struct MarkExtras {
     #[serde(default)]
@@ -265,8 +267,8 @@ pub(super) fn mark_of(level: MarkLevel) -> Mark {
     }
 }
 
-/// The usual value of a mark, but with a beginning whose bytes have the order of the tokens. So etcd can compare a
-/// token with it.
+/// Encodes a mark. The usual JSON object gets the field `order_prefix` in front, so that the values sort like their tokens.
+/// A transaction can then compare the mark with a token.
 pub(super) fn write_level(level: MarkLevel, raised_by: Option<&RaiseRecord>) -> Vec<u8> {
     let vacant = if level.is_vacant { r#""vacant":true,"# } else { "" };
     let head = format!(r#"{}",{vacant}"#, order_prefix(level.format, level.token));
@@ -277,7 +279,7 @@ pub(super) fn write_level(level: MarkLevel, raised_by: Option<&RaiseRecord>) -> 
     .concat()
 }
 
-/// Sorts before the value of a mark with this token, and after all with lower ones.
+/// The beginning of a mark's value. It sorts before the value with this token, and after all with lower tokens.
 pub(super) fn order_prefix(format: TokenFormat, token: Token) -> String {
     let kind = if format == TokenFormat::Pair { 'p' } else { 'n' };
     format!(r#"{{"order":"{kind}{:032x}"#, { token.0 })

@@ -1,5 +1,5 @@
-//! Carries out this gate's transactions, one at a time. All that is due at one moment shares a transaction: the
-//! acts of many seats, the records of sessions, and the gate's own record.
+//! Sends a gate's etcd transactions one at a time, with `store.active: all`. All work that is due shares a transaction:
+//! joins, leaves and changes of marks for many resources, the records of sessions, and the gate's own record.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -50,11 +50,11 @@ pub(super) struct TransactionWriter {
     lost: UnpublishedSessions,
     /// The keys to delete.
     erased: Vec<String>,
-    /// Work that nobody waits for begins no transaction before this moment.
+    /// Work that no caller waits for starts no transaction before this moment.
     lazy_at: Instant,
-    /// It grows while transactions fail.
+    /// The backoff after failed transactions.
     retry: Backoff,
-    /// How many operations etcd takes side by side. The rest of its limit is for those inside them.
+    /// The most top-level operations in a transaction. The rest of etcd's limit is for the nested ones.
     width: usize,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
 }
@@ -87,7 +87,7 @@ impl TransactionWriter {
         }
     }
 
-    /// Works until the membership is over or the ledger is closed.
+    /// Runs until the registration ends or the ledger is closed.
     pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<AgentJob>) -> WriterExit {
         loop {
             let due = self
@@ -170,7 +170,7 @@ impl TransactionWriter {
                     async move { caller.notify(unjoined::reset_floor(&registration, &change).await) },
                 );
             }
-            // The keeper changes marks by its seats, so this answers a wrong call.
+            // In this mode the keeper changes marks through memberships. Dropping a wrong job fails its caller.
             Some(_) => {}
         }
         Ok(())
@@ -241,7 +241,7 @@ impl TransactionWriter {
         }
     }
 
-    /// Takes what is due, as far as it fits into one transaction.
+    /// Takes as much of the due work as fits into one transaction.
     fn next_batch(&mut self) -> TransactionBatch {
         let (mut batch, now) = (TransactionBatch::default(), Instant::now());
         batch.lost = self.lost.take(self.width.div_ceil(2));
@@ -252,7 +252,7 @@ impl TransactionWriter {
             batch.sessions.push(session);
         }
         let mut bytes = self.record.bytes();
-        // No use may go before etcd has all lost sessions.
+        // No usage record may be deleted before etcd has all lost sessions.
         while self.lost.is_empty()
             && batch.len() < self.width
             && let Some((id, acts)) = self.memberships.next(now)
@@ -277,7 +277,7 @@ impl TransactionWriter {
         batch
     }
 
-    /// Sends one transaction, and passes its answers on. An error ends the membership.
+    /// Sends one transaction, and passes its responses on. An error ends the registration.
     async fn transact(&mut self) -> Result<(), WriterExit> {
         let (batch, started) = (self.next_batch(), Instant::now());
         let writes = batch.writes() || self.record.is_dirty();
@@ -334,13 +334,13 @@ impl TransactionWriter {
         }
     }
 
-    /// First the floors if they have changed, then one operation for each seat, one for the leaves, the other writes, and
-    /// the lost sessions.
+    /// The operations, in this order: a read of the floors if they have changed, one operation for each membership,
+    /// one for all leaves, the other writes, and the lost sessions.
     async fn operations(&self, batch: &TransactionBatch) -> Result<Vec<TxnOp>, EtcdError> {
         let (keys, me) = (&self.registration.cluster.keys, self.registration.id);
         let floors = Txn::new().when([revision_is(keys.floors(), self.floors_revision.0)]);
         let mut operations = vec![TxnOp::txn(floors.or_else([TxnOp::get(keys.floors(), None)]))];
-        // A reset that has to wait leaves a gap in the numbers.
+        // A reset that has to wait leaves a gap in the numbers of the audit trail.
         let mut number = match batch
             .memberships
             .iter()
@@ -434,7 +434,7 @@ impl TransactionWriter {
         self.erased.extend(batch.erased);
     }
 
-    /// Fails the batch, and all that has queued up behind it.
+    /// Fails the batch, and all work that is queued behind it.
     fn fail_batch(&mut self, batch: TransactionBatch, error: &LedgerError) {
         let now = Instant::now();
         let queued: Vec<_> = std::iter::from_fn(|| self.memberships.next(now)).collect();
@@ -461,10 +461,10 @@ impl TransactionWriter {
         self.memberships.leaves.defer(self.lazy_at);
     }
 
-    /// Ends the membership, and tells the others. `clean` says that all writes have settled.
+    /// Ends the registration, and records that in etcd. `clean` says that all writes have settled.
     pub(super) async fn resign(&mut self, clean: bool) -> Result<(), LedgerError> {
         let registration = Rc::clone(&self.registration);
-        // This comes first, because the others rely on it as soon as the transaction takes effect.
+        // Stop sending first, because the other gates rely on that as soon as the transaction takes effect.
         registration.term.end("the ledger was closed");
         registration.group_state.declared.lock().1 = None;
         registration.group_state.wait_reasons.lock().clear();
@@ -479,7 +479,7 @@ impl TransactionWriter {
             RegistrationState::Ended
         });
         if clean {
-            // At most a session that is seen alive makes the others wait.
+            // The other gates then wait only if they see a session alive.
             last.settle_after_ms = 0;
         }
         let mut operations = vec![
@@ -526,10 +526,10 @@ fn refuse_long(name: &str, mut waiter: JoinWaiter) {
     }
 }
 
-/// By default, etcd takes 128 operations on the longest way into a transaction, and 1.5 MiB.
+/// By default, etcd accepts 128 operations along one path of nested transactions, and 1.5 MiB.
 const WIDTH_USUAL: usize = 84;
 const BYTES_MAX: usize = 1024 * 1024;
-/// So many records of sessions can go also with a full transaction.
+/// Even a full transaction can delete this many records of sessions.
 const ERASED_MIN: usize = 4;
 const LAZY_PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);

@@ -1,5 +1,7 @@
-//! The changes on their way into one transaction, and what this owner knows of each mark. Nothing here talks
-//! to etcd.
+//! Builds the etcd transaction for a batch of raises and resets, with `store.active: one`. This file does no I/O.
+//!
+//! The owner caches each mark with its revision, and the transaction compares these revisions. So a transaction whose
+//! response was lost can't take effect after a later one.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -16,8 +18,8 @@ use crate::marks::ledger::etcd::raisers;
 use crate::marks::ledger::etcd::values::{self, PrefixKeys};
 
 impl QueuedChange {
-    /// About how many bytes this change adds to a request. The name is in the comparison, in the write and in
-    /// the read.
+    /// Estimates the bytes that this change adds to a request. The name occurs three times: in the comparison, in the
+    /// write and in the read.
     fn bytes(&self) -> usize {
         let audit = self.change.audit();
         let audit = audit.map_or(0, |audit| audit.from.len() + audit.reason.len() + audit.by.len());
@@ -25,7 +27,7 @@ impl QueuedChange {
     }
 }
 
-/// The largest transaction that the server takes. If it refuses one, the bounds shrink, and stay so.
+/// The largest transaction that the server accepts. If it refuses one, the limits shrink and never grow again.
 #[derive(Debug)]
 pub(super) struct TransactionLimits {
     pub(super) count: usize,
@@ -33,13 +35,13 @@ pub(super) struct TransactionLimits {
 }
 
 impl TransactionLimits {
-    /// By default, etcd takes 128 operations and 1.5 MiB. Three comparisons are for the owner, the floors and the stamp.
+    /// By default, etcd accepts 128 operations and 1.5 MiB. Three comparisons are for the owner, the floors and the stamp.
     pub(super) const USUAL: TransactionLimits = TransactionLimits {
         count: 125,
         bytes: 1024 * 1024,
     };
 
-    /// How many of these names fit into one transaction: at least one.
+    /// How many of these names fit into one transaction. The result is at least one.
     pub(super) fn fit<'n>(&self, names: impl Iterator<Item = &'n str>) -> usize {
         let mut bytes = 0;
         let fits = |name: &&str| {
@@ -49,7 +51,7 @@ impl TransactionLimits {
         names.take(self.count).take_while(fits).count().max(1)
     }
 
-    /// Takes the next changes that fit into one transaction. It can change each mark only once.
+    /// Takes the next changes that fit into one transaction. A transaction can change each mark only once.
     pub(super) fn take(&self, queue: &mut VecDeque<QueuedChange>) -> Vec<QueuedChange> {
         let mut batch: Vec<QueuedChange> = Vec::new();
         let mut names = HashSet::new();
@@ -68,8 +70,8 @@ impl TransactionLimits {
     }
 }
 
-/// The marks as etcd holds them, as far as this owner knows. To save memory, the keys are random hashes of
-/// the names. If two names had the same hash, a comparison would fail, and the mark would be read again.
+/// The owner's cache of the marks in etcd. To save memory, its keys are randomly seeded hashes of the names.
+/// If two names had the same hash, a comparison would fail, and the mark would be read again.
 pub(super) struct KnownMarks {
     known: HashMap<[u64; 2], StoredMark>,
     keys: (u64, u64),
@@ -103,7 +105,7 @@ impl KnownMarks {
         [hash.h1, hash.h2]
     }
 
-    /// What a transaction with this change would attempt now.
+    /// The token that a transaction with this change would write now, and the revision that it would compare.
     pub(super) fn attempt(&self, change: &MarkChange) -> MarkWriteAttempt {
         let known = self.get(change.name());
         MarkWriteAttempt {
@@ -119,8 +121,8 @@ impl KnownMarks {
         change.sets_mark(self.get(change.name()).map(|known| known.token))
     }
 
-    /// One transaction. It takes effect only if the keys of `guards` and each mark are as this owner knows
-    /// them; otherwise it reads them. `audit` is the number of its first entry in the audit trail.
+    /// Builds one transaction. It takes effect only if `guards` hold and each mark has its cached revision. Otherwise it
+    /// reads these keys. `audit` is the number of its first entry in the audit trail.
     pub(super) fn transaction(
         &self,
         keys: &PrefixKeys,
@@ -158,7 +160,7 @@ impl KnownMarks {
     }
 }
 
-/// A mark that a refused transaction has read.
+/// Decodes a mark that a refused transaction has read.
 pub(super) fn stored_mark(kv: &KeyValue) -> Result<StoredMark, EtcdOpenError> {
     Ok(StoredMark {
         token: values::read_key(kv, values::read_mark)?.token,
@@ -166,7 +168,7 @@ pub(super) fn stored_mark(kv: &KeyValue) -> Result<StoredMark, EtcdOpenError> {
     })
 }
 
-/// The bytes of a change beside its texts: the prefixes of the keys, the values, and what the protocol adds.
+/// The bytes of a change besides its texts: the key prefixes, the values, and the protocol's framing.
 const OVERHEAD_BYTES: usize = 512;
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! How an instance becomes the owner of a prefix that has none.
+//! The leader election among gates with `store.active: one`: a standby becomes the owner of a key prefix in etcd by
+//! creating the key `owner` with a lease.
 //!
-//! Only transactions decide. The one that makes an instance the owner verifies that there is no other owner,
-//! and that the marker and the identity have not changed since they were read.
+//! One transaction decides. It verifies that there is no other owner, and that the keys `marker` (how the last run
+//! has ended) and `identity` (which cluster the prefix belongs to) have not changed since they were read.
 
 use std::time::{Duration, Instant};
 
@@ -19,26 +20,26 @@ use crate::marks::ledger::etcd::prefix_state::{PrefixState, unchanged};
 use crate::marks::ledger::etcd::term::{GrantedLease, OwnerTerm};
 use crate::marks::ledger::etcd::values::{self, IdentityValue, MarkerValue, OwnerValue};
 
-/// This instance has become the owner.
+/// The result of an election that this gate has won.
 pub(in crate::marks::ledger::etcd) struct ElectionWin {
     pub(in crate::marks::ledger::etcd) term: OwnerTerm,
     pub(in crate::marks::ledger::etcd) validity: LeaseValidity,
-    /// What the earlier run has left.
+    /// How the previous run has ended. `None` if the prefix is new.
     pub(in crate::marks::ledger::etcd) found: Option<RunMarker>,
-    /// The marker that this instance has written.
+    /// The marker that this gate has written.
     pub(in crate::marks::ledger::etcd) written: RunMarker,
-    /// When the answer to the transaction came.
+    /// When the response to the transaction arrived.
     pub(in crate::marks::ledger::etcd) answered_at: Instant,
 }
 
-/// Tries to become the owner of a prefix that had none. `None` if another instance was faster.
+/// Tries to become the owner of a prefix that had none. Returns `None` if another gate was faster.
 pub(in crate::marks::ledger::etcd) async fn campaign(
     cluster: &EtcdCluster,
     prefix_state: &PrefixState,
     leases: &OwnerLeases,
 ) -> Result<Option<ElectionWin>, EtcdError> {
     let ttl = cluster.settings.ttl_seconds();
-    // The lease counts from before its request is sent.
+    // etcd starts the lease later than this, so counting from here is safe.
     let sent_at = boot_now();
     let granted = cluster.grant(ttl).await?;
     let lease = GrantedLease {
@@ -61,8 +62,8 @@ pub(in crate::marks::ledger::etcd) async fn campaign(
     won
 }
 
-/// Sends the transaction that makes this instance the owner. If there is no answer, it is sent again for as
-/// long as the lease holds: only what a later one reads tells whether the first has taken effect.
+/// Sends the transaction that makes this gate the owner. Without a response, it is sent again for as long as the
+/// lease is valid, because only a later attempt can show whether the first one has taken effect.
 async fn elect(
     cluster: &EtcdCluster,
     prefix_state: &PrefixState,
@@ -97,7 +98,7 @@ async fn elect(
     let Some(revision) = made else {
         return Ok(None);
     };
-    // Noted also if this transaction has made the identity. Otherwise a later adoption could not be
+    // Record the identity even if this transaction has just created it. Otherwise a later adoption could not be
     // recognized.
     cluster.history.lock().set_identity(&identity);
     Ok(Some(ElectionWin {
@@ -142,7 +143,7 @@ fn election_transaction(
     }
 }
 
-/// The revision at which this instance made the owner's key, if an earlier attempt without an answer has
+/// The revision at which this gate has created the owner's key, if an earlier attempt without a response has
 /// taken effect.
 fn made_by(id: &str, response: &TxnResponse) -> Option<i64> {
     let owner = keys_read(response).next()??;

@@ -1,4 +1,7 @@
-//! What an owner tells the next one: it writes the marker, and at its end it deletes the owner's key.
+//! Writes the etcd key `marker` while this gate is the owner (`store.active: one`), and gives up the ownership.
+//!
+//! The *marker* tells the next owner whether this run has stopped cleanly. If not, it also says how long that owner
+//! must wait for this run's writes to settle.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -17,11 +20,11 @@ use crate::marks::ledger::etcd::settings::DEADLINE;
 use crate::marks::ledger::etcd::term::OwnerTerm;
 use crate::marks::ledger::etcd::values::{self, MarkerValue};
 
-/// Writes the marker for one tenure.
+/// Writes the marker during one term.
 pub(in crate::marks::ledger::etcd) struct MarkerWriter<'t> {
     pub(in crate::marks::ledger::etcd) cluster: &'t EtcdCluster,
     pub(in crate::marks::ledger::etcd) term: &'t OwnerTerm,
-    /// The largest `settle_after` that the marker may hold now.
+    /// The largest `settle_after` that the marker in etcd may have now, counting writes without a response.
     pub(in crate::marks::ledger::etcd) settle_after: Cell<Duration>,
 }
 
@@ -42,20 +45,19 @@ impl MarkerWriter<'_> {
         }
     }
 
-    /// Gives the prefix up. One transaction deletes the owner's key, and writes into the marker that this
-    /// instance has stopped. `clean` says that everything is settled too.
+    /// Gives up the ownership. One transaction deletes the owner's key, and records in the marker that this gate has
+    /// stopped. `clean` says that all writes have settled too.
     pub(in crate::marks::ledger::etcd) async fn resign(&self, clean: bool) -> Result<(), LedgerError> {
-        // This comes first, because another instance may be the owner as soon as the transaction takes
-        // effect.
+        // Stop sending first, because another gate may be the owner as soon as the transaction takes effect.
         self.term.end("the ledger was closed");
         let own = self.cluster.settings.settle_after.get();
         let marker = at_the_end(clean, own).unwrap_or_else(|| settled_in(self.settle_after.get().max(own)));
         let released = tokio::time::timeout(RELEASE_MAX, self.release(marker)).await;
-        // This deletes the owner's key also if etcd is too full for the marker. If it fails, the lease runs
-        // out by itself.
+        // The revocation deletes the owner's key even if etcd is too full for the marker. If it fails, the lease
+        // expires by itself.
         let _done = tokio::time::timeout(DEADLINE, revoke(self.cluster, self.term.lease.id)).await;
         match released {
-            // The stop of a standby doesn't fail because etcd is unreachable.
+            // This gate already counts as a standby, and a standby's stop must not fail for an unreachable etcd.
             _ if self.term.is_long_expired.load(Ordering::Relaxed) => Ok(()),
             Ok(Err(LedgerError::Full(_))) if !clean => Ok(()),
             Ok(result) => result,
@@ -80,14 +82,14 @@ impl MarkerWriter<'_> {
             .or_else([TxnOp::get(keys.marker(), None)]);
         let response = self.transact_until_answered(&transaction).await?;
         if response.succeeded() || self.write_without_key(marker, &response).await? || !marker.clean {
-            // After an unclean end only the owner's key had to go, and it is gone.
+            // An unclean stop only had to delete the owner's key, and that key is gone.
             return Ok(());
         }
         Err(LedgerError::NotOwner)
     }
 
-    /// The owner's key is gone: its lease has ended, or an earlier attempt without an answer has taken
-    /// effect. Writes the marker all the same, unless another instance has taken over. `refused` has read it.
+    /// Writes the marker although the owner's key is gone: its lease has ended, or an earlier attempt without a
+    /// response has deleted it. Returns false if another gate has taken over. `refused` has the marker in etcd.
     async fn write_without_key(&self, marker: RunMarker, refused: &TxnResponse) -> Result<bool, LedgerError> {
         let Some(found) = keys_read(refused).next().flatten() else {
             return Ok(false);
@@ -111,7 +113,7 @@ impl MarkerWriter<'_> {
         loop {
             match self.cluster.transact(transaction).await {
                 Ok(response) => return Ok(response),
-                // Another history doesn't have this owner's key.
+                // Another cluster or a restored copy doesn't have this owner's key, so a retry is useless.
                 Err(failure)
                     if failure.is_cluster_wide() || matches!(failure, EtcdError::ForeignHistory(_)) =>
                 {

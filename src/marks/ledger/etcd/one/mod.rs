@@ -1,4 +1,5 @@
-//! The ledger in etcd if one instance at a time is active. It owns the prefix by a key with a lease.
+//! The ledger in etcd with `store.active: one`. One gate at a time is the owner and admits writes, and the others are
+//! standbys. The owner holds the key `owner` with a lease, and each of its writes of marks compares that key.
 
 mod batch;
 pub(super) mod election;

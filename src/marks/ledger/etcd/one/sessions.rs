@@ -1,8 +1,9 @@
-//! The record of the one owner's sessions at its backends: a key `session:RUN/NUMBER` for each.
+//! Records the owner's sessions at its stores in etcd, with `store.active: one`. Each has a key `session:RUN/NUMBER`.
+//! After a crash, the next owner makes new holders wait for as long as one of these sessions is alive.
 //!
-//! The record is never complete, because holders go on while etcd is unreachable. So it can only make the next owner wait
-//! longer: for as long as one of these sessions is alive. That owner deletes the keys when its wait is over, and a
-//! clean stop deletes them all, unless one was never seen to end.
+//! The record never counts as complete, because holders keep writing while etcd is unreachable. So it can make that
+//! wait longer, but never shorter. The next owner deletes the keys when its wait is over. A clean stop deletes them
+//! all, unless a session was never seen to end.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -26,10 +27,10 @@ use crate::marks::ledger::etcd::term::OwnerTerm;
 use crate::marks::ledger::etcd::values::{prefix_range_end, read_session, write_session};
 use crate::marks::ledger::{CommitCallback, LedgerError, SessionRecorder};
 
-/// The ledger's side of the record.
+/// Implements [`SessionRecorder`] for the ledger, by sending each call to the [`SessionWriter`].
 pub(in crate::marks::ledger::etcd) struct OwnerSessions {
     events: UnboundedSender<SessionEvent>,
-    /// The sessions of earlier runs. `None` if they have left no key.
+    /// The sessions of earlier runs. `None` if those runs have left no key.
     leftovers: Mutex<Option<Vec<SessionRecord>>>,
     keeps: Arc<AtomicBool>,
 }
@@ -46,7 +47,7 @@ impl SessionRecorder for OwnerSessions {
     }
 
     fn record(&self, number: u64, session: StoreSession, done: CommitCallback) {
-        // If the tenure is over, the note is dropped here, which answers it.
+        // If the term has ended, the event is dropped here, which fails its caller.
         let _refused = self
             .events
             .send(SessionEvent::Record(number, session, WaitingCaller::new(done)));
@@ -74,7 +75,8 @@ impl SessionRecorder for OwnerSessions {
     }
 }
 
-/// Writes the keys, beside the writer of the marks. It holds one entry for each session that is open or has a key.
+/// The task that writes the sessions' keys, independently of the writer of the marks. It holds one entry for each
+/// session that is open or has a key.
 pub(in crate::marks::ledger::etcd) struct SessionWriter<'t> {
     cluster: &'t EtcdCluster,
     term: &'t OwnerTerm,
@@ -86,21 +88,21 @@ pub(in crate::marks::ledger::etcd) struct SessionWriter<'t> {
     /// The ended sessions that may have a key.
     ended: BTreeSet<u64>,
     drops_leftovers: bool,
-    /// The callers, each with its session and the end of its wait.
+    /// The waiting callers, each with its session's number and its deadline.
     waiting: VecDeque<(u64, Instant, WaitingCaller)>,
-    /// Whether etcd has not taken the latest transaction in time. Then nobody waits for it.
+    /// Whether the latest transaction has failed or was too slow. While this is set, callers don't wait for etcd.
     is_behind: bool,
     operations_max: usize,
 }
 
-/// What one transaction does.
+/// The contents of one transaction.
 struct SessionBatch {
     puts: Vec<u64>,
     deletions: Vec<u64>,
     drops_leftovers: bool,
 }
 
-/// Reads what earlier runs have left, whichever mode they had. Tries again until this succeeds.
+/// Reads the sessions that earlier runs have left, in either mode. Retries until that succeeds.
 pub(in crate::marks::ledger::etcd) async fn begin<'t>(
     cluster: &'t EtcdCluster,
     term: &'t OwnerTerm,
@@ -109,12 +111,12 @@ pub(in crate::marks::ledger::etcd) async fn begin<'t>(
     let keys = loop {
         match all_below(cluster, &cluster.keys.sessions()).await {
             Ok(keys) => break keys,
-            // fencegate writes no such value.
+            // fencegate never writes a value this large.
             Err(EtcdError::ResponseTooLarge) => break Vec::new(),
             Err(_) => sleep(pause.next()).await,
         }
     };
-    // Without a value that can't be read, the wait is still as long as without any record.
+    // An unreadable value can be skipped. The wait is then still as long as without any record.
     let sessions = keys.iter().filter_map(|key| read_session(key.value()).ok());
     let leftovers = (!keys.is_empty()).then(|| sessions.collect());
     let (sender, events) = unbounded_channel();
@@ -139,7 +141,7 @@ pub(in crate::marks::ledger::etcd) async fn begin<'t>(
 }
 
 impl SessionWriter<'_> {
-    /// Works until it is dropped with the tenure. The callers that still wait then get a refusal.
+    /// Runs until it is dropped at the end of the term. Callers that still wait then get an error.
     pub(in crate::marks::ledger::etcd) async fn run(mut self) -> Infallible {
         let (cluster, mut pause) = (self.cluster, Backoff::new(PAUSE_MIN, PAUSE_MAX));
         loop {
@@ -154,7 +156,7 @@ impl SessionWriter<'_> {
                 Err(EtcdError::TooManyOperations | EtcdError::RequestTooLarge) if self.operations_max > 1 => {
                     self.operations_max /= 2;
                 }
-                // A refusal means that the tenure is over, which the renewal notices.
+                // A refusal means that the term has ended. The renewal of the lease notices that too.
                 Ok(_) | Err(_) => {
                     self.fall_behind();
                     self.while_handling_events(sleep(pause.next())).await;
@@ -180,7 +182,7 @@ impl SessionWriter<'_> {
         }
     }
 
-    /// Takes notes during the work, and lets the callers go on that have waited too long.
+    /// Awaits `work`. Meanwhile it handles events, and releases the callers that have waited too long.
     async fn while_handling_events<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
@@ -221,7 +223,8 @@ impl SessionWriter<'_> {
         }
     }
 
-    /// The sessions come in the order of their numbers, or nearly so.
+    /// Answers the callers at the front of the queue whose keys need no more writing. The front is enough, because
+    /// sessions arrive in about the order of their numbers.
     fn notify_stored(&mut self) {
         let unstored = &self.unstored;
         while let Some((.., mut caller)) = self
@@ -238,7 +241,7 @@ impl SessionWriter<'_> {
         } else {
             self.operations_max
         };
-        // Deletions get their share, so that a stream of new sessions can't hold them up.
+        // Deletions get up to half the room, so that a stream of new sessions can't starve them.
         let deletions = self.ended.len().min(room / 2);
         let puts: Vec<u64> = self.unstored.keys().copied().take(room - deletions).collect();
         self.sent.extend(&puts);
@@ -249,7 +252,8 @@ impl SessionWriter<'_> {
         }
     }
 
-    /// It can be repeated. A put that arrives after its key's deletion leaves that key to the next owner.
+    /// Builds the transaction, which is safe to repeat. If a late put arrives after its key's deletion, the next owner
+    /// deletes that key.
     fn transaction(&self, batch: &SessionBatch) -> Txn {
         let (keys, revision) = (&self.cluster.keys, self.term.revision.0);
         let all = keys.sessions();
@@ -293,10 +297,10 @@ async fn until(moment: Option<Instant>) {
     }
 }
 
-/// How long a session's first write waits for its key.
+/// How long a session's first write waits for its key to be stored.
 const RECORD_TIMEOUT: Duration = Duration::from_millis(250);
 const DELETE_AFTER: Duration = Duration::from_secs(1);
-/// As many as etcd takes by default.
+/// etcd's default for `--max-txn-ops`.
 const OPERATIONS_MAX: usize = 128;
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(2);

@@ -1,8 +1,9 @@
-//! What an owner writes: the raises that wait at the same time in one transaction, resets, and floors.
+//! Commits the owner's raises, resets and changes of floors to etcd, with `store.active: one`. Changes of marks that
+//! wait at the same time share one transaction.
 //!
-//! A transaction without an answer is sent again, also to the next member. That is safe, because it compares
-//! what its own success changes: if the first one has taken effect, the second one is refused, and reads what
-//! is there.
+//! A transaction without a response is sent again, also to the next member. That is safe, because it compares
+//! revisions that its own success changes. If the first attempt has taken effect, the second one is refused, and
+//! reads the current values.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -55,8 +56,7 @@ impl OwnerWriter {
         }
     }
 
-    /// Reads all marks, which has to happen before [`OwnerWriter::run`]. `is_new` means that the prefix had no
-    /// marker.
+    /// Reads all marks. Call this before [`OwnerWriter::run`]. `is_new` means that the prefix had no marker.
     pub(in crate::marks::ledger::etcd) async fn load(
         &mut self,
         is_new: bool,
@@ -94,23 +94,23 @@ impl OwnerWriter {
         Ok(marks)
     }
 
-    /// The floors, after [`OwnerWriter::load`].
+    /// The floors. Call this after [`OwnerWriter::load`].
     pub(in crate::marks::ledger::etcd) fn floors(&self) -> Floors {
         self.floors.floors.clone()
     }
 
-    /// The raisers of the newest marks, after [`OwnerWriter::load`].
+    /// Takes the raisers of the newest marks. Call this after [`OwnerWriter::load`].
     pub(in crate::marks::ledger::etcd) fn take_raisers(&mut self) -> Vec<(String, Arc<RaiseRecord>)> {
         std::mem::take(&mut self.newest).raisers(&self.cluster.keys)
     }
 
-    /// Does the jobs until the tenure is over or the ledger is closed.
+    /// Runs the jobs until the term ends or the ledger is closed.
     pub(in crate::marks::ledger::etcd) async fn run(
         &mut self,
         jobs: &mut UnboundedReceiver<AgentJob>,
         marker: &MarkerWriter<'_>,
     ) -> WriterExit {
-        // The job that came after some changes.
+        // A job that was received while changes were collected, and has to run next.
         let mut next = None;
         loop {
             let job = match next.take() {
@@ -147,7 +147,7 @@ impl OwnerWriter {
                 Some(read @ (AgentJob::Scan { .. } | AgentJob::AuditTrail(..) | AgentJob::Raiser(..))) => {
                     drop(spawn_if_read(&self.cluster, read))
                 }
-                // Without a ledger, no gate can let anything through.
+                // The ledger was dropped, so no listener can admit a write any more.
                 None => return WriterExit::Over("the ledger was dropped".to_owned()),
             }
         }
@@ -204,7 +204,7 @@ impl OwnerWriter {
         Ok(())
     }
 
-    /// The transaction has taken effect.
+    /// Updates the cache and answers the callers, after a transaction has taken effect.
     fn apply_success(&mut self, batch: Vec<QueuedChange>, response: &TxnResponse) -> Result<(), WriterExit> {
         let origin = response.origin().map_err(over)?;
         for pending in batch {
@@ -223,8 +223,8 @@ impl OwnerWriter {
         Ok(())
     }
 
-    /// The transaction was refused, because a key was not as this owner knew it. Judges each change by what
-    /// the transaction has read, and gives those that have to be tried again.
+    /// Handles a transaction that was refused because a key differed from the cache. Decides on each change by the
+    /// values that the transaction has read, and returns the changes that have to be tried again.
     fn handle_refusal(
         &mut self,
         batch: Vec<QueuedChange>,
@@ -246,7 +246,7 @@ impl OwnerWriter {
             let format = pending.change.mark().format;
             let is_covered = |known: StoredMark| self.floors.covers(&name, known.token, format);
             if held.is_none() && self.marks.get(&name).is_some_and(is_covered) {
-                // A deletion without an answer has taken effect.
+                // A floor covers the missing mark, so this owner's deletion has taken effect without a response.
                 self.marks.forget(&name);
             }
             let recorded = if pending.change.is_reset() { read() } else { None };
@@ -283,8 +283,8 @@ impl OwnerWriter {
         Ok(again)
     }
 
-    /// A note was refused. It needs only that this instance is the owner, and that no other entry has its
-    /// number in the audit trail.
+    /// Handles a refused change that only copies an audit entry. It needs only that this gate is the owner, and that
+    /// no other entry has its number. Returns the change if it has to be tried again.
     fn handle_audit_refusal(
         &mut self,
         audit_copy: QueuedChange,
@@ -299,14 +299,14 @@ impl OwnerWriter {
         };
         self.next_audit += 1;
         if is_record_of(&audit_copy, &recorded) {
-            // The note has taken effect, and the answer was lost.
+            // The entry was written, and the response was lost.
             audit_copy.complete(Ok(()));
             return Ok(None);
         }
         Ok(Some(audit_copy))
     }
 
-    /// Writes the floors and deletes the marks, in as many transactions as that needs. Each has all floors.
+    /// Writes the floors and deletes the marks, in as many transactions as needed. Each one writes all floors.
     async fn change_floors(&mut self, change: &FloorChange) -> Result<Result<(), LedgerError>, WriterExit> {
         let record = change
             .audit_record()
@@ -357,7 +357,8 @@ impl OwnerWriter {
         Ok(Err(EtcdError::Busy.to_ledger_error()))
     }
 
-    /// Learns what a refused step has read. True if it is a reset that has taken effect without an answer.
+    /// Updates the caches from a refused change of floors. Returns true if the change is an operator's reset that has
+    /// already taken effect without a response.
     fn handle_floors_refusal(
         &mut self,
         update: &FloorsUpdate<'_>,
@@ -380,8 +381,8 @@ impl OwnerWriter {
         Ok(recorded.is_some_and(|((_, record), entry)| record == entry.value()))
     }
 
-    /// Halves the batch if it was too large for the server, and puts the rest back into the queue. False if
-    /// that can't help.
+    /// Halves a batch that was too large for the server, and puts the rest back into the queue. Returns false if a
+    /// smaller batch can't help.
     fn shrink(
         &mut self,
         failure: &EtcdError,
@@ -404,8 +405,8 @@ impl OwnerWriter {
     }
 }
 
-/// Tells the callers that the changes are not known to be durable. The keeper submits a raise again, and then
-/// this owner reads the mark.
+/// Tells the callers that their changes are not known to be durable. The keeper then submits a raise again, and that
+/// attempt finds out what the mark is.
 fn fail_batch(batch: Vec<QueuedChange>, failure: &EtcdError) {
     for pending in batch {
         pending.complete(Err(failure.to_ledger_error()));
@@ -431,7 +432,7 @@ fn is_record_of(pending: &QueuedChange, entry: &KeyValue) -> bool {
 }
 
 const NOT_THE_OWNER: &str = "another gate owns the marks, or they have no owner";
-/// How often in a row a transaction may be refused before its changes go back to their callers.
+/// How often in a row a transaction may be refused before its callers get an error.
 const ROUNDS_MAX: usize = 12;
 const BUSY_MIN: Duration = Duration::from_millis(50);
 const BUSY_MAX: Duration = Duration::from_millis(800);

@@ -1,4 +1,4 @@
-//! The store finds records that were changed behind its back.
+//! Tests that the database of the marks detects records which were changed from outside.
 
 use std::path::Path;
 
@@ -16,7 +16,7 @@ fn mark(token: u128) -> Mark {
     }
 }
 
-/// A store with the marks a=1 and b=2, and its head.
+/// A database with the marks a=1 and b=2, and its head.
 fn two_marks(path: &Path) -> (MarksDatabase, HeadRecord) {
     let store = MarksDatabase::create(path, &HeadRecord::default()).unwrap();
     let raises = [("a", 1), ("b", 2)].map(|(name, token)| MarkChange::Raise {
@@ -30,7 +30,7 @@ fn two_marks(path: &Path) -> (MarksDatabase, HeadRecord) {
     (store, head)
 }
 
-/// Changes the tables behind the store's back, in a valid transaction of the embedded store.
+/// Changes the tables directly, in a valid transaction of redb. Returns whether the database is refused afterwards.
 fn refused_after(change: impl FnOnce(&redb::WriteTransaction, HeadRecord)) -> bool {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("store");

@@ -1,4 +1,4 @@
-//! Our page of the file: the witness, the marker and the formats.
+//! Tests of the file's first page: the witness (the number of the latest commit), the marker and the format numbers.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;

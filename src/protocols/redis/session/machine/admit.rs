@@ -1,5 +1,9 @@
-//! The stage in which a command gets all that it needs before it is sent: a place among `max_connections`, a flight, and
-//! the connection's record.
+//! The admission stage of a Redis command, between the rules and sending. The command gets three things here, and may have
+//! to wait for each:
+//!
+//! - a slot among `max_connections`, if its session only has a spare connection;
+//! - a flight, the permit to be sent, for which its tokens are compared with the marks;
+//! - before a fenced write, a durable record of the connection, so that a gate can kill it after a crash.
 
 use super::RedisMachine;
 use super::command::{CommandNeed, CommandStage, CommandState, NotSent, StageOutcome, StageResult};
@@ -30,7 +34,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(StageOutcome::Go(CommandStage::Record))
     }
 
-    /// The record comes after the flight, so that a client that is refused costs no record. No raise waits for the flight meanwhile.
+    /// Waits for the connection's record, if a fenced write needs it. It comes after the flight, so that a refused client
+    /// causes no record. No raise waits for the flight meanwhile.
     pub(super) fn await_record(&mut self, command: &CommandState<C::Flight>) -> StageOutcome {
         self.context.report(MachineEvent::Admitted {
             resources: &command.request.resources,
@@ -43,7 +48,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// A client without the server's password must not be able to raise a mark, and so to lock others out.
+    /// Checks that the server has accepted the client. A client without the server's password must not be able to raise a
+    /// mark, which would lock others out.
     pub fn check_auth(&self) -> Result<(), NotSent> {
         match self.server.auth {
             ServerAuthState::Accepted => Ok(()),
@@ -52,7 +58,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// Refuses these tokens if the marks would at this moment. This raises nothing.
+    /// Refuses these tokens if a comparison with the marks would refuse them now. It raises no mark.
     pub fn check_tokens(&self, resources: &[CommandResource]) -> Result<(), NotSent> {
         match self.context.check_tokens(resources) {
             Some(refused) => Err(self.denied(FenceDenial::Refused(refused), resources).into()),
@@ -64,7 +70,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         error_reply(self.context.describe(denial, resources), resources)
     }
 
-    /// The place among the bytes for the server up to which fenced writes may be sent now.
+    /// The offset in the stream to the server up to which fenced writes may be sent now.
     ///
     /// When a session's packets are lost, the server goes on with the commands that have reached its host. Together they can
     /// take longer than `settle_after`. If the gate can end the session, that stops them. Otherwise it keeps each fenced

@@ -1,4 +1,7 @@
-//! What is known of a command that may wait for other clients. `blocking.rs` has the decisions about it.
+//! The state of a blocking Redis command, such as `BLPOP`, while it waits at the server.
+//!
+//! Such a command can wait for ever, and would hold up a new lock holder. So the gate may unblock it, and then send a pop
+//! again with the rest of its timeout. This file keeps the data for that, and `blocking.rs` makes the decisions.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +12,7 @@ use crate::wire::resp::{ReplySummary, write_command};
 #[derive(Debug)]
 pub(crate) struct BlockingCommand {
     pub stage: UnblockStage,
-    /// A copy, if it is one of the server's own blocking writes.
+    /// A copy of the command, if it is one of the server's built-in blocking writes.
     pub pop: Option<BlockingPop>,
     /// It may belong to a module that goes on with it after `CLIENT UNBLOCK`.
     pub is_of_module: bool,
@@ -22,14 +25,15 @@ pub(crate) enum UnblockStage {
     Unblocking {
         since: Instant,
     },
-    /// It has got the `error` of `CLIENT UNBLOCK`, and may run all the same. Without `since`, another client has unblocked it.
+    /// The command has got the `error` of `CLIENT UNBLOCK`, but may still run. `since` is `None` if another client has
+    /// unblocked it.
     Probing {
         since: Option<Instant>,
         error: ReplySummary,
     },
 }
 
-/// A copy of one of the server's own blocking writes, with which it can begin again.
+/// A copy of one of the server's built-in blocking writes, so that the gate can send it again.
 #[derive(Debug)]
 pub(crate) struct BlockingPop {
     words: Vec<Vec<u8>>,
@@ -72,7 +76,7 @@ impl BlockingCommand {
         self.pop.as_ref().filter(|pop| !pop.has_token)
     }
 
-    /// Whether it is a pop that has to move if its resource is renamed.
+    /// Whether the command is a pop with a token. The gate sends such a pop again if a reload renames its resource.
     pub fn has_pop_with_token(&self) -> bool {
         self.pop.as_ref().is_some_and(|pop| pop.has_token)
     }

@@ -1,4 +1,5 @@
-//! Ends a blocking command that would delay a raise, a reload or a stop. The shell sends `CLIENT UNBLOCK` for it.
+//! Ends a blocking Redis command, such as `BLPOP`, that would delay a new lock holder, a reload or a shutdown. This file
+//! makes the decisions. The shell, which does the session's I/O, sends `CLIENT UNBLOCK`.
 //!
 //! The error of `CLIENT UNBLOCK` doesn't prove that a command has ended. Redis 6.2 and 7.0 also give it, once for each
 //! `CLIENT UNBLOCK`, to a command that waits for the end of `CLIENT PAUSE` or `FAILOVER`. They run that command later,
@@ -26,9 +27,9 @@ use crate::wire::resp::ReplySummary;
 use crate::wire::resp::addresses::ReplyPiece;
 
 impl<C: MachineContext> RedisMachine<'_, C> {
-    // ---- when the client has to give way
+    // ---- when the client delays others
 
-    /// A fence has shut for one of [`RedisMachine::flights_to_watch`].
+    /// A higher token has arrived for one of [`RedisMachine::flights_to_watch`]. Cuts the command, or ends its wait.
     pub fn on_fence_shut(&mut self, now: Instant) {
         self.now = now;
         if !self.cut_if_stale() {
@@ -42,7 +43,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             .flights_to_watch(takes_replies, self.outbox.is_paused)
     }
 
-    /// No byte can be moved now. Returns whether the session has given way to a reload or a stop, so that there is work again.
+    /// Called when no byte can be moved. If the client delays a reload or a shutdown, this starts to end its command, and
+    /// returns true: the session then has work again.
     pub fn on_stall(&mut self, takes_replies: bool, now: Instant) -> Result<bool, RedisSessionEnd> {
         self.now = now;
         let is_blocked = self.pending.is_blocked();
@@ -93,7 +95,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// The session of a client that has left goes on only for the replies to writes that were sent (S8).
+    /// The client has left. The session goes on only to read the replies to writes that were sent (S8 in
+    /// `contributing/design.md`).
     #[cold]
     pub fn on_client_gone(&mut self, now: Instant) -> Result<(), RedisSessionEnd> {
         self.input.presence = ClientPresence::Gone;
@@ -118,7 +121,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                 since: blocked.unblocking_since(),
                 error: frame.clone(),
             };
-            // A session that ends needs it too, and `send_own` would drop it then.
+            // The probe bypasses `send_own`, which drops commands while the session is ending.
             let range = self.outbox.queue(|out| out.extend_from_slice(PROBE));
             self.pending.push(ReplyKind::UnblockProbe, range);
         }
@@ -189,7 +192,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     // ---- pops that go on waiting
 
-    /// A pause, if this is a pop without a token that is refused only for the moment. Some refusals come without a wait.
+    /// A pause before a retry, if this is a pop without a token whose refusal is temporary. Some refusals come at once, so
+    /// the retry needs its own pause.
     pub(super) fn retry_pop(
         &self,
         command: &CommandState<C::Flight>,

@@ -1,4 +1,7 @@
-//! A command on its way through the stages: what is known of it, what a stage can decide, and what it can wait for.
+//! The types that carry one Redis command through the stages of the session's state machine (`mod.rs` lists the stages).
+//!
+//! The machine does no I/O. If a stage lacks something, it returns a [`CommandNeed`], and the command waits. The *shell*, which
+//! does the session's I/O, then gets that thing, and resumes the command with an [`NeedResult`].
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -19,18 +22,18 @@ use crate::protocols::redis::keys::CommandKeys;
 pub(super) struct CommandState<F> {
     pub stage: CommandStage,
     pub extent: CommandExtent,
-    /// How often it was put back, if it is a blocking pop.
+    /// How often the command was retried, if it is a blocking pop.
     pub retries: u32,
     pub role: CommandRole,
     pub keys: CommandKeys,
     pub reply: ReplyKind,
-    /// It may not run on a spare connection.
+    /// The command needs a slot among `max_connections`, so it may not run on a spare connection.
     pub needs_slot: bool,
     pub request: AdmissionRequest,
     pub flight: F,
     pub has_raised: bool,
     pub exposure: ReloadExposure,
-    /// It writes without a fence, and `fencegate traffic` wants its time.
+    /// The command writes without a fence, and its duration is measured for `fencegate traffic`.
     pub is_timed: bool,
 }
 
@@ -86,19 +89,19 @@ pub(super) enum StageOutcome {
 /// Something that a command has to wait for. Only the shell can get it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CommandNeed {
-    /// The connection to the server. Before some commands, the shell also asks the server who that connection is.
+    /// The connection to the server. Before some commands, the shell also asks the server for that connection's id.
     Server(ServerPurpose),
     /// The connection, and the server's command table.
     Table,
     /// The keys of a command that the table can't tell.
     Keys,
-    /// A place among `max_connections`, in exchange for a spare connection.
+    /// A slot among `max_connections`, in exchange for a spare connection.
     Slot,
-    /// A flight for tokens that are not open: they raise their marks, and wait for older writes.
+    /// A flight for tokens that can't pass at once: they raise their marks, and wait for older writes.
     Flight,
     /// The durable record of this connection, so that it can be ended at the server later.
     Record,
-    /// The answer to a `FENCE REPORT`.
+    /// The reply to a `FENCE REPORT`.
     Report,
     /// A pause with jitter. It is never longer than `at_most`.
     Pause { about: Duration, at_most: Duration },
@@ -107,11 +110,11 @@ pub(crate) enum CommandNeed {
 /// For which kind of command the server is needed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ServerPurpose {
-    /// It gives a password or a name, so a token may follow.
+    /// The command gives a password or a name, so a token may follow.
     Login,
-    /// The server would queue the gate's questions behind it.
+    /// `MULTI`. After it, the server would only queue the gate's own queries.
     Multi,
-    /// It counts for the server's next command, which must not be a question of the gate.
+    /// A command such as `ASKING`, which applies to the next command. No query of the gate may come between the two.
     Prefix,
     Other,
 }
@@ -198,7 +201,7 @@ impl<F> WaitingCommand<F> {
         &self.command.request
     }
 
-    /// Whether its tokens have raised a mark while it waited for a place.
+    /// Whether its tokens have raised a mark while it waited for a slot.
     pub fn has_raised(&self) -> bool {
         self.command.has_raised
     }

@@ -1,5 +1,6 @@
-//! The stage for commands that change the connection, so that the gate itself has to understand them: names and logins,
-//! transactions, subscriptions, `QUIT`, `CLIENT REPLY`.
+//! The stage of the session's state machine that handles Redis commands which change the connection itself: names and
+//! logins, transactions, subscriptions, `QUIT`, `CLIENT REPLY`, and the gate's own `FENCE`. The gate has to track these,
+//! because they can present a token, or change how replies are matched to commands.
 
 use super::RedisMachine;
 use super::command::{
@@ -75,7 +76,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             ConnectionCommand::Reset => ReplyKind::Reset,
             ConnectionCommand::Quit => ReplyKind::Quit,
             ConnectionCommand::Monitor => ReplyKind::Monitor,
-            // Managed services would push the address of a server's successor. Clients do without it.
+            // With this feature, a managed service would push the address of a server's successor. Clients work without it.
             ConnectionCommand::Harmless if is_client(words, b"maint_notifications") => {
                 self.profile.abort_transaction();
                 return Err(NotSent::Error(

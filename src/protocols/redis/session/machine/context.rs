@@ -1,5 +1,7 @@
-//! What the machine asks of its shell, and the effects that the shell carries out at once. Nothing here waits: for that, a
-//! command stops with a `Need`.
+//! The interface through which the pure state machine of a Redis session reaches the rest of the gate: fences, logins,
+//! metrics and the log. The shell, which does the session's I/O, implements it. A simulation implements it for tests.
+//!
+//! No method here waits. A command that has to wait stops with a `CommandNeed` instead.
 
 use std::time::{Duration, Instant};
 
@@ -18,10 +20,11 @@ use crate::wire::resp::RespError;
 pub(crate) trait MachineContext {
     type Flight: MachineFlight;
 
-    /// A flight, if the tokens for all these resources are open.
+    /// A flight (the permit to send a command), if the tokens for all these resources can pass without a wait.
     fn admit(&mut self, resources: &[CommandResource], write: bool) -> Option<Self::Flight>;
 
-    /// The same for one claim, and an unfenced flight that stands in its final place. `before` has the same claim.
+    /// Like [`MachineContext::admit`] for one claim. It binds the unfenced `flight` where it stands, and returns whether that has
+    /// succeeded. `before` is an earlier flight with the same claim.
     fn admit_into(
         &mut self,
         flight: &mut Self::Flight,
@@ -36,7 +39,7 @@ pub(crate) trait MachineContext {
     /// The refusal that the client and the log get for this denial.
     fn describe(&self, denial: FenceDenial, resources: &[CommandResource]) -> Refusal;
 
-    /// Whether requests for this resource wait for what a crash has left behind, or for another gate.
+    /// Whether requests for this resource wait for the writes of a crashed gate, or for another gate.
     fn is_recovering(&self, resource: &str) -> bool;
 
     /// Whether only new connections can use the gate's present keeper.
@@ -79,7 +82,7 @@ pub(crate) enum MachineEvent<'e> {
         profile: &'e ClientProfile,
         is_observed: bool,
     },
-    /// A command has passed its fences. Those of the fast loop have no number.
+    /// A command has passed its fences. Commands of the fast loop (`pipeline.rs`) have no `number`.
     Admitted {
         resources: &'e [CommandResource],
         number: Option<u64>,

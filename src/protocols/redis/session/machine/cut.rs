@@ -1,5 +1,8 @@
-//! Takes back requests that may not be sent any more, and answers their clients. A request that needs no token
-//! waits for the raise instead, unless the server has got a part of it (S15).
+//! Cuts a Redis command that was admitted but is not sent yet, for example because a higher token has arrived meanwhile.
+//! The command is removed from the outbox, and its client gets an error in place of the reply.
+//!
+//! A command that needs no token waits for the raise instead, and is admitted again. That is not possible if the server
+//! has already got a part of it (S15 in `contributing/design.md`).
 
 use super::RedisMachine;
 use super::command::AdmissionRequest;
@@ -91,7 +94,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         self.end_with_gap();
     }
 
-    /// Gives this answer to the next request, and to the rest of its transaction.
+    /// Gives this reply to the next request, and to the rest of its transaction.
     fn refuse_next(&mut self, own_reply: Vec<u8>) {
         let next = self.pending.next_unsent();
         match next.is_some_and(|next| next.in_transaction || matches!(next.kind, ReplyKind::Exec)) {

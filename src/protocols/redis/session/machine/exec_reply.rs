@@ -1,7 +1,7 @@
-//! The gate's own elements in the reply to `EXEC`. The server never gets a `FENCE`, and a client expects one element
-//! for each command that it has queued.
+//! Adds an element to the reply to `EXEC` for each `FENCE` in the transaction. `FENCE` is the gate's own command, with
+//! which a client presents a token. The server never gets it, but a client expects one element for each queued command.
 //!
-//! A command in the place of the `FENCE` would be simpler, but the server's ACL could forbid it.
+//! Sending a harmless command in place of the `FENCE` would be simpler, but the server's ACL could forbid that command.
 
 use std::collections::VecDeque;
 
@@ -65,7 +65,7 @@ impl ExecReplyEditor {
         give(bytes);
     }
 
-    /// The same for a piece that may list servers. The client gets another value in its place.
+    /// Like [`ExecReplyEditor::pass`], for a piece that may list servers. The client gets a rewritten value in its place.
     pub fn pass_piece(&mut self, piece: ReplyPiece<'_>, give: &mut impl FnMut(ReplyPiece<'_>)) {
         let value = match piece {
             ReplyPiece::Plain(bytes) => return self.pass(bytes, |bytes| give(ReplyPiece::Plain(bytes))),

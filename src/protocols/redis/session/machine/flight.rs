@@ -1,4 +1,8 @@
-//! The machine carries each command's flight, but only the shell makes one, and lets it commit.
+//! A flight, as the pure state machine of a Redis session sees it. A flight is a command's permit to reach the server, and a
+//! new lock holder waits until it is settled.
+//!
+//! The machine only carries flights. The shell, which does the I/O, creates them and lets them commit. This trait lets the
+//! simulation in `session/tests/` use its own flights.
 
 use crate::marks::keeper::FlightCut;
 
@@ -10,8 +14,8 @@ pub(crate) trait MachineFlight: Sized {
     fn is_committed(&self) -> bool;
     fn is_current(&self) -> bool;
     fn cut(&self) -> FlightCut;
-    /// Tells a stop that this write waits for other clients.
+    /// Tells a shutdown that this write waits for other clients.
     fn count_as_idle(&mut self);
-    /// The reply has come. A flight that is dropped without this leaves a doubt.
+    /// Settles the flight, because its reply has come. A committed flight that is dropped without this is in doubt.
     fn settle(&mut self);
 }

@@ -1,6 +1,7 @@
-//! The client's commands as they come.
+//! Buffers the bytes from a Redis client, and splits them into commands. A small command is handed out whole. A large one
+//! is handed out as soon as its keys have arrived, and its rest is then streamed.
 //!
-//! While a command is decided, the caller owns its bytes ([`CommandInput::next_command`]), because replies to
+//! While the gate decides about a command, the caller owns its bytes ([`CommandInput::next_command`]), because the replies to
 //! earlier commands have to go on meanwhile.
 
 use smallvec::SmallVec;
@@ -22,9 +23,9 @@ pub(crate) struct CommandInput {
     retry_at_len: usize,
     /// The caller has a command, and decides about it.
     is_deciding: bool,
-    /// The number of the next command. Those of the fast loop are not counted.
+    /// The number of the next command. Commands that take the fast loop (`pipeline.rs`) are not counted.
     pub number: u64,
-    /// How often the next command was put back.
+    /// How often the next command, a blocking pop, was put back for a retry.
     pub(super) retries: u32,
 }
 
@@ -90,7 +91,7 @@ pub type ReceivedWords<'w> = SmallVec<[&'w [u8]; 8]>;
 
 /// A command that is larger is decided as soon as its keys have come, and then streamed.
 pub(crate) const STREAM_AT: usize = 64 * 1024;
-/// A session needs no reservation for so many bytes. That is more than its input holds of whole commands.
+/// A session may hold this many bytes without a reservation. That is more than its input holds of whole commands.
 pub(crate) const OWN_BYTES: usize = 256 * 1024;
 /// A command whose keys come later than this is refused.
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;

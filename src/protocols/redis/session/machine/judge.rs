@@ -1,4 +1,5 @@
-//! The stage in which the rules say which resources a command's keys are, and give their verdict. No mark is raised here.
+//! The stage of the session's state machine that applies the rules to a Redis command whose keys are known. The rules map
+//! each key to a resource, and give a verdict: pass, refuse, observe, or compare the tokens. No mark is raised here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +73,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(StageOutcome::Go(CommandStage::Admit))
     }
 
-    /// Puts the command's claims into the notes.
+    /// Applies the rules, and stores the command's claims (each a resource with its token) in `self.notes`.
     fn extract_claims(
         &mut self,
         name: &str,
@@ -118,5 +119,6 @@ pub(super) fn is_timed(claims: &RequestClaims, write: bool) -> bool {
     write && !claims.is_only_enforced() && !claims.is_exempt()
 }
 
-/// Redis gives a pop an element that is there, however short its timeout is. It looks at timeouts only about this often.
+/// The shortest time that a pop may wait at its fences. Redis gives a pop an available element however short its timeout
+/// is, and checks timeouts only about this often.
 const POP_WAIT_MIN: Duration = Duration::from_millis(100);

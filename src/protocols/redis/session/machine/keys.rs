@@ -1,4 +1,5 @@
-//! The stage that finds the keys of a data command. The server's command table tells nearly all.
+//! The stage of the session's state machine that finds the keys of a Redis command, so that the rules can be applied.
+//! The server's command table describes nearly all commands. For the others, the command waits while the gate asks the server.
 
 use super::RedisMachine;
 use super::command::{CommandNeed, CommandStage, CommandState, NotSent, StageOutcome, StageResult};
@@ -32,7 +33,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 }
 
-/// Stands for the keys of a command, if the rules would say the same about all keys.
+/// A placeholder for the unknown keys of a very large command, if the rules would say the same about every key.
 fn any_key(entry: &redis::CommandSpec, rules: &RedisRules) -> Option<CommandKeys> {
     let is_clear = entry.writes() || entry.flags.readonly;
     (is_clear && rules.ignores_keys_of(&entry.name))

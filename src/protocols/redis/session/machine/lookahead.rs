@@ -1,9 +1,9 @@
-//! While a command waits for its raise, the shell starts the raises of the commands that have come behind it. They then
-//! share a commit of the store, and don't wait for one each. This file finds these commands.
+//! Looks ahead in a Redis pipeline for commands that will raise a mark. While one command waits for its raise, the gate
+//! starts their raises too. All of them then share one durable write to the ledger, and don't wait for one each.
 //!
-//! Nothing is decided here: each command is judged again when it is its turn. But a raise can't be taken back, so
-//! this finds only those that the commands would start themselves. It stops at a command that the server could
-//! answer in a way that changes the meaning of later ones, and before a raise could make an earlier command stale.
+//! Nothing is decided here: each command is judged again when its turn comes. But a raise can't be undone, so this finds
+//! only raises that the commands would start themselves. It stops at a command whose reply could change the meaning of
+//! later ones, and before a raise that could make an earlier command stale.
 
 use std::collections::HashMap;
 
@@ -181,7 +181,7 @@ impl PipelineLookahead<'_> {
 }
 
 impl PresentedClaims {
-    /// Notes an ask. False if an earlier command has named its resource in another way.
+    /// Records a claim. False if an earlier command has named the same resource with another token or `max_step`.
     fn agrees(&mut self, resource_claim: &FenceClaim<'_>) -> bool {
         let terms = (resource_claim.claim, resource_claim.max_step);
         *self.0.entry(resource_claim.name.into()).or_insert(terms) == terms

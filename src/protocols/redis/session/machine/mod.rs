@@ -1,5 +1,5 @@
-//! The decisions of a Redis session. This module is pure: a shell brings the bytes, the time and the answers, and carries
-//! out the effects (`context.rs`).
+//! The state machine that makes all decisions of a Redis session. It does no I/O. A *shell* feeds it bytes and the time,
+//! gets what a command waits for, and carries out the effects (`context.rs`).
 //!
 //! A command passes these stages in order. `stages.rs` takes it from one to the next, and lets it wait for the shell.
 //!
@@ -9,7 +9,7 @@
 //! | `connection.rs` | about a command that changes the connection. It skips the next two stages |
 //! | `keys.rs` | which keys the command touches |
 //! | `judge.rs` | what the rules say about these keys |
-//! | `admit.rs` | whether its tokens are good. It gets a flight here |
+//! | `admit.rs` | whether its tokens may pass. It gets a flight here: the permit to be sent |
 //! | `send.rs` | when its bytes go to the server. Until then a newer holder can stop it (`cut.rs`) |
 //! | `settle.rs` | who gets the reply, and what that changes |
 //!
@@ -82,7 +82,7 @@ pub(crate) struct RedisMachine<'a, C: MachineContext> {
     config: MachineConfig<'a>,
     /// The time of the latest event.
     now: Instant,
-    /// The shell sets these two.
+    /// The shell sets `reload` and `stop`.
     pub reload: Option<PendingReload>,
     pub stop: ShutdownStage,
 
@@ -99,13 +99,13 @@ pub(crate) struct RedisMachine<'a, C: MachineContext> {
 
     /// The buffer for the claims of the command that is being decided.
     scratch: RedisScratch,
-    /// For a key that is read, and for one that is written: see `pipeline.rs`.
+    /// The rules' last decision for a key that is read, and for one that is written. `pipeline.rs` reuses them.
     precedents: [Option<CachedClaim>; 2],
     /// The number of the first command behind those whose raises were started ahead.
     ahead_until: u64,
     /// No more commands are taken. The connection ends once the client has got all its replies.
     is_ending: bool,
-    /// A command gets no reply, so the client would take a later answer for that reply.
+    /// A command gets no reply, so the client would mistake any later reply for that command's.
     has_gap: bool,
     /// The refusal that the client doesn't get, because its connection ends instead.
     outage: Option<Vec<u8>>,
@@ -143,7 +143,7 @@ pub(crate) struct PendingReload {
     pub keeps_session: bool,
 }
 
-/// How far the gate's stop has come.
+/// How far the gate's graceful shutdown has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ShutdownStage {
     No,

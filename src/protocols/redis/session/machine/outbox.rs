@@ -1,4 +1,7 @@
-//! The requests that wait to be sent. Each byte has a *place*: its number among all bytes for the server.
+//! The buffer of Redis commands that wait to be sent to the server.
+//!
+//! A command can be taken back until its first byte is sent, for example when its token has become stale. So each command
+//! is identified by its range of offsets in the stream of all bytes for the server.
 //!
 //! After [`CommandOutbox::end_requests`] no request can be queued. If the server has got only a part of a command,
 //! it would take the next bytes for the rest of it.
@@ -36,7 +39,7 @@ struct HeldTransaction {
 const BYTES_MAX: usize = 128 * 1024;
 
 impl CommandOutbox {
-    /// Adds a request. Returns its place.
+    /// Adds a request. Returns its range of offsets.
     #[inline]
     pub fn queue(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
         let begins = self.end();
@@ -66,7 +69,7 @@ impl CommandOutbox {
         input.release_unless_grown();
     }
 
-    /// Puts a request in front of all that wait, of which the server has no byte. Returns its place.
+    /// Puts a request in front of all that wait, of which the server has no byte. Returns its range of offsets.
     pub fn put_first(&mut self, request: &[u8]) -> Range<u64> {
         let all = [request, self.bytes.filled()].concat();
         self.bytes.clear();
@@ -90,7 +93,7 @@ impl CommandOutbox {
         self.has_ended = true;
     }
 
-    /// The same, but the requests that wait are discarded.
+    /// Like [`CommandOutbox::end_requests`], but the requests that wait are discarded.
     pub fn drop_requests(&mut self) {
         self.end_requests();
         self.bytes.clear();
@@ -113,7 +116,7 @@ impl CommandOutbox {
         !self.bytes.is_empty() && !self.is_paused
     }
 
-    /// The place behind the last request.
+    /// The offset behind the last request.
     #[inline]
     pub fn end(&self) -> u64 {
         self.sent + self.unsent_len() as u64
@@ -168,7 +171,7 @@ impl CommandOutbox {
 
     // ---- a transaction that is held back
 
-    /// Adds a `MULTI`, and holds it and all later requests back. Returns its place.
+    /// Adds a `MULTI`, and holds it and all later requests back. Returns its range of offsets.
     pub fn hold(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
         debug_assert!(!self.is_holding(), "only one transaction is held");
         let begins = self.end();
@@ -185,7 +188,7 @@ impl CommandOutbox {
         self.held.is_some()
     }
 
-    /// Whether the held requests follow the `MULTI` that ends at this place.
+    /// Whether the held requests follow the `MULTI` that ends at this offset.
     pub fn holds_behind(&self, ends: u64) -> bool {
         let follows =
             |held: &HeldTransaction| held.multi_len == 0 && ends + held.bytes.len() as u64 == self.end();

@@ -1,8 +1,8 @@
-//! The fast loop for *usual* commands: whole data commands whose keys the table tells, and that have to wait in no stage.
-//! They stay in the input's buffer, and go to the outbox together.
+//! The fast loop for Redis commands. It handles *usual* commands: complete data commands whose keys the server's command
+//! table describes, and that have nothing to wait for. They stay in the input buffer, and go to the outbox together.
 //!
-//! The loop never refuses a command. It stops at the first one that is not usual, and leaves that one to the stages. It
-//! shares the rules, the admission and the reports with them.
+//! The loop never refuses a command. It stops at the first one that is not usual, and leaves that one to the general path
+//! in `stages.rs`. Both paths use the same rules, the same comparison of tokens and the same reporting.
 
 use std::iter::once;
 use std::ops::Range;
@@ -26,8 +26,8 @@ use crate::protocols::redis::command::{ConnectionCommand, may_block};
 use crate::protocols::redis::keys::CommandKeys;
 use crate::wire::resp::CommandStatus;
 
-/// The usual commands that have come together. The caller of each method has to put the request of an admitted command
-/// at `place` into the outbox.
+/// The usual commands that have arrived together. For each command that a method admits, the caller has to put the
+/// request into the outbox at the offsets `place`.
 struct FastPathBatch<'b, C: MachineContext> {
     context: &'b mut C,
     config: &'b MachineConfig<'b>,
@@ -44,7 +44,7 @@ struct FastPathBatch<'b, C: MachineContext> {
     shared: Option<SharedFlightKind>,
 }
 
-/// A flight that the commands of a run can share.
+/// The kind of flight that consecutive commands can share, as one run (`pending/runs.rs`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SharedFlightKind {
     /// They need no token.
@@ -146,7 +146,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 }
 
 impl<C: MachineContext> FastPathBatch<'_, C> {
-    /// Takes a command with one key. If the precedent holds for it, the rules only have to find its resource.
+    /// Takes a command with one key. A precedent is the rules' decision for an earlier command. If it applies, the rules
+    /// only have to find the resource.
     #[inline(always)]
     fn take_one_key(
         &mut self,
@@ -319,7 +320,7 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
     }
 }
 
-/// The input holds far less than 4 GiB.
+/// The length of a range. The cast is safe, because the input holds far less than 4 GiB.
 fn len_of(range: &Range<u64>) -> u32 {
     (range.end - range.start) as u32
 }

@@ -1,4 +1,5 @@
-//! What a client has set for its connection: its token, whether it wants replies, and its transaction.
+//! The state that a Redis client has set on its connection: its login at the gate, its tokens, its `CLIENT REPLY` mode,
+//! and its open transaction. The gate needs it to judge the client's next command.
 
 use super::pending::{ReloadExposure, ReplyKind};
 use crate::decide::rules::redis::{ConnectionTokens, FencePosition};
@@ -58,7 +59,7 @@ pub(crate) struct MultiTransaction {
     /// One of the commands could block if it stood outside a transaction.
     pub(super) may_block: bool,
     pub(super) is_timed: bool,
-    /// The shell has told a stop to wait for it.
+    /// The shell has registered the transaction, so that a graceful shutdown waits for it.
     pub is_tracked: bool,
     has_commands: bool,
     fences: usize,
@@ -70,7 +71,7 @@ enum MultiStage {
     Open,
     /// A command has failed, so the transaction must not be executed.
     Aborted,
-    /// The same, and this was the gate's first refusal, as the client got it.
+    /// The transaction is aborted, and this was the gate's first refusal, as the client got it.
     Refused(Box<[u8]>),
 }
 
@@ -93,12 +94,12 @@ impl ClientProfile {
         };
     }
 
-    /// Who the client says it is.
+    /// The holder, the lock and the login that the client has named, for the log.
     pub fn stated(&self) -> RawStatement {
         self.stated_with(&self.identity)
     }
 
-    /// The same for the tokens that it will have later.
+    /// Like [`ClientProfile::stated`], with the tokens that the client will have later.
     pub fn stated_with(&self, identity: &ConnectionTokens) -> RawStatement {
         let mut stated = RawStatement::of(identity.holder(), identity.lock());
         if let ClientLoginState::Accepted(login) = &self.login {
@@ -118,7 +119,8 @@ impl ClientProfile {
         matches!(self.login, ClientLoginState::Missing)
     }
 
-    /// Our libraries send `FENCE ENFORCED`. Only a refusal tells them that the transaction has not run.
+    /// Whether the client needs an error reply, and not a closed connection, in an outage. Fencegate's client libraries
+    /// send `FENCE ENFORCED`, and only a refusal tells them that the transaction has not run.
     pub fn reads_refusals(&self) -> bool {
         self.transaction.as_ref().is_some_and(|open| open.needs_enforcing)
     }
@@ -171,7 +173,7 @@ impl MultiTransaction {
         }
     }
 
-    /// The answer to `EXEC`, if the transaction is aborted.
+    /// The reply to `EXEC`, if the transaction is aborted.
     pub fn abort_error(&self) -> Option<Vec<u8>> {
         match &self.stage {
             MultiStage::Open => None,
@@ -180,7 +182,7 @@ impl MultiTransaction {
         }
     }
 
-    /// The answer to an `EXEC` after this refusal. Some clients show only this error, so it has the reason.
+    /// The reply to an `EXEC` after this refusal. Some clients show only this error, so it includes the reason.
     pub fn aborted_by(refusal: &[u8]) -> Vec<u8> {
         let start = &b"-EXECABORT Transaction discarded because of previous errors."[..];
         match refusal {

@@ -1,4 +1,5 @@
-//! Reads the server's bytes: where each reply ends, and who gets it.
+//! Splits the bytes from a Redis server into replies, and decides where each one goes. A reply to a client's command goes
+//! to the client, and so does a pushed message. A reply to one of the gate's own commands is hidden from the client.
 
 use super::exec_reply::ExecReplyEditor;
 use super::pending::{PendingReply, ReplyKind};
@@ -42,14 +43,14 @@ pub(super) enum ReplyProgress {
     Whole(ReplySummary),
     /// A message or a confirmation has come whole.
     Unasked(ReplySummary),
-    /// From here on the server sends its writes, and no replies. So the first pending command has its answer.
+    /// From here on the server sends its writes, and no replies. So the first pending command counts as answered.
     Replication,
 }
 
 /// The error of `CLIENT UNBLOCK`.
 pub const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 
-/// The rest of a longer answer to the gate's question is dropped, so the answer can't be read.
+/// The gate keeps this much of a reply to its own query. A longer reply is truncated, and can't be parsed then.
 const QUERY_REPLY_BYTES_MAX: usize = 64 * 1024;
 
 impl ReplyReader {

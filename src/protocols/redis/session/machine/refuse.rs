@@ -1,8 +1,9 @@
-//! Answers commands without the server. Such an answer keeps its place among the replies.
+//! Refuses a Redis command, or answers it without the server. The gate's own reply is queued behind the replies to earlier
+//! commands, so the client gets all replies in order.
 //!
-//! With `disconnects_in_outages`, a client sees an outage as a lost connection. Libraries connect again after that,
-//! but workers exit at an error reply. Libraries also repeat each command that has no reply, so the client first gets
-//! the replies to all commands that the server has run.
+//! With `disconnects_in_outages`, a client sees an outage as a lost connection, and not as an error. Client libraries
+//! reconnect after a lost connection, but workers exit at an error reply. Libraries also repeat each command that has no
+//! reply, so the client first gets the replies to all commands that the server has run.
 
 use super::command::{CommandRole, CommandState, NotSent, StageOutcome};
 use super::context::{MachineContext, MachineEvent};
@@ -107,7 +108,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         StageOutcome::Done(disposition)
     }
 
-    /// The detail begins with the words of Redis. The server's own limits may be higher than the gate's.
+    /// Refuses input that is not valid RESP, and ends the session. The error begins with the words that Redis uses. It
+    /// names the gate's limit, because the server's own limits may be higher.
     #[cold]
     pub(super) fn refuse_unreadable(&mut self, error: RespError) {
         let hint = match error {

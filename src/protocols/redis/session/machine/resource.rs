@@ -1,4 +1,5 @@
-//! The resources for which a command is compared, each with the token that was presented.
+//! A resource that a Redis command touches, with the token that the client has presented for it. The rules reuse their
+//! buffer for the next command. So a command that is waiting or in flight keeps these owned copies.
 
 use smallvec::SmallVec;
 
@@ -14,7 +15,7 @@ use crate::protocols::redis::error_reply::RedisRefusal;
 /// no allocation.
 pub type CommandResources = SmallVec<[CommandResource; 1]>;
 
-/// A copy of a [`MergedClaim`], which is valid only until the next command is judged.
+/// An owned copy of a [`MergedClaim`] claim. The original is valid only until the next command is judged.
 #[derive(Clone, Debug)]
 pub struct CommandResource {
     name: InlineName,
@@ -94,13 +95,13 @@ impl CommandResource {
         self.token.is_none() && self.missing == MissingTokenPolicy::Pass
     }
 
-    /// The question to its fence.
+    /// The claim that is compared with the resource's mark.
     pub fn as_claim(&self) -> FenceClaim<'_> {
         let name = std::str::from_utf8(&self.name).expect("it was copied from a str");
         FenceClaim::new(name, self.token, self.missing, self.format, self.max_step)
     }
 
-    /// Whether it presents the same to the same fence as this claim.
+    /// Whether `claim` names the same resource, with the same token and the same `missing`.
     #[inline]
     pub fn is(&self, claim: &MergedClaim<'_>) -> bool {
         // Most names differ at their ends, so comparing these first is fast.
@@ -112,7 +113,7 @@ impl CommandResource {
     }
 }
 
-/// The questions to the fences of these resources.
+/// The claims that are compared with the marks of these resources.
 pub fn claims_of(resources: &[CommandResource]) -> ResourceClaims<'_> {
     resources.iter().map(CommandResource::as_claim).collect()
 }

@@ -1,5 +1,6 @@
-//! The first stage: refuses what this client may not send, whatever the rules say. It also has the logins of a listener
-//! with `clients`.
+//! The first stage of the session's state machine. It refuses the Redis commands that this client may not send, whatever
+//! the rules say: commands before a login, commands that a read-only client may not run, and commands that would reveal
+//! passwords or server addresses. It also checks logins at a listener with `clients`.
 
 use super::command::{
     CommandNeed, CommandRole, CommandStage, CommandState, NotSent, ServerPurpose, StageOutcome, StageResult,
@@ -153,7 +154,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 }
 
-/// A login, and the commands that the gate answers itself: `hold` sends its token before the job logs in.
+/// Whether a client may send this command before its login. That holds for a login, and for the commands that the gate
+/// answers itself: `hold` sends its token before the job logs in.
 fn is_allowed_before_login(known: ConnectionCommand<'_>) -> bool {
     use ConnectionCommand::{Auth, ClientReply, Fence, Hello};
     matches!(
@@ -162,7 +164,7 @@ fn is_allowed_before_login(known: ConnectionCommand<'_>) -> bool {
     )
 }
 
-/// A reader must not disturb or watch other connections.
+/// Whether a read-only client may send this command. It must not disturb or watch other connections.
 fn is_allowed_for_reader(known: ConnectionCommand<'_>, words: &[&[u8]]) -> bool {
     const OWN: &str = "caching getname getredir help id info no-touch setinfo tracking trackinginfo";
     match (known, words) {

@@ -1,5 +1,7 @@
-//! The stage that puts a command into the outbox, and gives it a place among the pending replies. The shell writes the
-//! outbox to the socket, and lets each flight commit.
+//! The stage of the session's state machine that queues an admitted Redis command. It puts the command into the outbox,
+//! and adds an entry to the queue of pending replies.
+//!
+//! The shell, which does the I/O, later writes the outbox to the socket. Each token is compared one last time then.
 
 use std::mem::{replace, take};
 use std::ops::Range;
@@ -88,7 +90,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         if command.reply.is_blocking() && may_be_ended {
             self.ask_for_client_id();
         } else if name == "asking" {
-            // It counts for the server's next command, which must not be one of the gate's own.
+            // `ASKING` applies to the server's next command, which must not be one of the gate's own.
             self.ask_for_client_id();
             self.server.asking_at = Some(self.outbox.end());
         }
@@ -102,7 +104,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// A client that has asked learns of its first write without a fence, and until then of each exempt command.
+    /// Tells a client with `FENCE REPORT ON` how its command is fenced. It learns of its first write without a fence, and
+    /// until then of each exempt command.
     pub(super) fn push_fencing(&mut self, fencing: FencingStatus) {
         self.profile.wants_fencing = fencing.gap().is_none();
         let push = format!("{FENCING_PUSH}{}\r\n", fencing.word());

@@ -1,4 +1,6 @@
-//! What is known of the connection at the server. Its replies tell most of it, and the shell adds the rest.
+//! What a Redis session's state machine knows about its connection to the server: whether it is open and authenticated,
+//! its client id, and whether it is in a special mode such as a subscription. Most of this follows from the server's
+//! replies. The shell, which does the I/O, sets the rest.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -45,15 +47,15 @@ pub(crate) struct ServerConnState {
 pub(crate) enum ServerConnKind {
     #[default]
     Closed,
-    /// The connection has no place among `max_connections`, so no write may run on it.
+    /// The connection has no slot among `max_connections`, so no write may run on it.
     Spare,
     Open,
 }
 
-/// How far the shell has come with the connection's record.
+/// Progress of the connection's durable record, with which a gate can kill the connection after a crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum RecordStage {
-    /// There has been no chance to ask who the connection is.
+    /// There has been no chance to ask the server for the connection's id.
     #[default]
     NotAsked,
     /// The server could not tell it yet.
@@ -80,7 +82,7 @@ pub(crate) enum ServerAuthState {
 pub(crate) enum ClientIdState {
     #[default]
     NotAsked,
-    /// The answer has not come, or has no number.
+    /// The reply has not come, or has no number.
     Unknown,
     Known(i64),
 }
@@ -100,8 +102,8 @@ pub(super) enum ServerConnMode {
 }
 
 impl ServerConnState {
-    /// Whether such a command needs nothing of the shell. A holder is asked who it is before its first command: later the
-    /// answer could be stuck behind replies that the client doesn't read yet.
+    /// Whether such a command can go on without help from the shell. The id of a holder's connection is queried before its
+    /// first command: later the reply could be stuck behind replies that the client doesn't read yet.
     #[inline]
     pub(super) fn is_ready_for(&self, purpose: ServerPurpose, is_holder: bool) -> bool {
         let is_asked = matches!(self.record, RecordStage::Answered | RecordStage::Done);

@@ -1,5 +1,7 @@
-//! The last stage: passes the server's replies on, settles their commands, and notes what each reply says about the
-//! connection. `give` gets the bytes for the client.
+//! The last stage of the session's state machine: it handles the Redis server's replies. Each reply is passed on to the
+//! client, updates the connection's state, and settles its command, so that a new lock holder no longer waits for it.
+//!
+//! The callback `give` in these methods receives the bytes for the client.
 
 use std::mem::replace;
 use std::time::{Duration, Instant};
@@ -51,8 +53,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(moved)
     }
 
-    /// Gives the client the gate's own answers, if it is their turn. A reply of the server that has begun is
-    /// finished first.
+    /// Gives the client the gate's own replies, if it is their turn. A reply of the server that has begun is finished first.
     #[inline(always)]
     pub fn give_own_replies(&mut self, give: &mut impl FnMut(ReplyPiece<'_>)) -> bool {
         let is_due = self.pending.begins_with_own() && self.reader.is_between_replies();
@@ -153,7 +154,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             self.complete_unblocked(&unblocked.clone(), frame, give);
             return Ok(());
         }
-        // The doubt about this write takes the flight, which the rest of its run would still need.
+        // This write stays in doubt, which consumes its flight. The rest of its run shares that flight, so the session ends.
         if first.followers > 0
             && first.may_still_run(frame)
             && let Some(run) = self.pending.pop()
@@ -275,14 +276,14 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// Only time settles this write.
+    /// Leaves a write in doubt although it has a reply, because a module may still run it. Only time settles it.
     #[cold]
     fn leave_running(&mut self, reply: PendingReply<C::Flight>) {
         let until = self.context.leave_in_doubt(reply.flight, &reply.resources);
         self.server.runs_until = self.server.runs_until.max(Some(until));
     }
 
-    /// The server's answers to [`ReplyKind::OwnQuery`].
+    /// The server's replies to the gate's own queries ([`ReplyKind::OwnQuery`]).
     pub fn take_query_replies(&mut self) -> Vec<Vec<u8>> {
         std::mem::take(&mut self.reader.query_replies)
     }

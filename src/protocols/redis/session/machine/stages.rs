@@ -1,7 +1,9 @@
-//! Takes the client's commands, and leads each one through its stages.
+//! The main loop of a Redis session's state machine. It takes the client's commands, and leads each one through its stages:
+//! screen it, find its keys, apply the rules, compare its tokens, and queue it for the server.
 //!
-//! A stage that lacks something returns a `Need`, and the command goes to the shell as [`WaitingCommand`]. No later command is
-//! taken meanwhile, but the earlier ones go on. [`RedisMachine::resume`] brings the command back with the shell's [`NeedResult`].
+//! The machine does no I/O. A stage that lacks something returns a `CommandNeed`, and the command goes as [`WaitingCommand`] to the
+//! *shell*, which does the I/O. No later command is taken meanwhile, but the earlier ones go on. [`RedisMachine::resume`]
+//! continues the command with the shell's [`NeedResult`].
 
 use std::time::Instant;
 
@@ -42,7 +44,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                 InputProgress::Waiting(_) => return Ok(next),
             }
         }
-        // Its `EXEC` has not come with it, or was refused.
+        // A held `MULTI` is sent now, because its `EXEC` has not come with it, or was refused.
         self.outbox.release_multi();
         // Don't wait if the rest of a command will never come, or if the client of a blocked command has left.
         if self.input.presence == ClientPresence::HalfClosed {
@@ -79,7 +81,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     fn take_command(&mut self) -> Result<InputProgress<C::Flight>, RedisSessionEnd> {
         let retries = std::mem::take(&mut self.input.retries);
-        // An element for a client that has left would be lost. After a stop, libraries connect again.
+        // A pop is not retried for a client that has left: its element would be lost. After a shutdown, libraries reconnect.
         let drops_pop = retries > 0 && (self.input.has_ended() || self.stop != ShutdownStage::No);
         if drops_pop || self.config.disconnects_in_outages && self.stop == ShutdownStage::GraceIsOver {
             self.is_ending = true;
@@ -89,7 +91,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         if self.input.held() <= OWN_BYTES && self.take_usual_commands() {
             return Ok(InputProgress::Something);
         }
-        // Only a command that takes this way can change the connection's tokens.
+        // Only a command outside the fast loop can change the connection's tokens, so the cached decisions end here.
         self.precedents = [None, None];
         match self.input.next_command() {
             Ok(Some(received)) => {

@@ -1,5 +1,5 @@
-//! Counts the subscriptions of a connection, to know how many confirmations the server will send for the next
-//! command.
+//! Counts the Pub/Sub subscriptions of a Redis connection. An `UNSUBSCRIBE` without names gets one confirmation for each
+//! subscription, so the gate needs this count to know where the reply to that command ends.
 
 use crate::protocols::redis::command::SubscriptionKind;
 

@@ -1,4 +1,4 @@
-//! The commands that present tokens: in a user's name, in a client's name, or with `FENCE`.
+//! Handles the Redis commands by which a client presents a token: in a user's name, in a client's name, or with `FENCE`.
 //!
 //! The gate answers `FENCE` itself. Its forms are `FENCE token`, with labels behind it, and `FENCE TOKENS list`. In a
 //! transaction, `ENFORCED` may stand before either.

@@ -1,11 +1,11 @@
-//! Transactions. The tokens of their commands are compared as they come, and raise no mark before `EXEC`. Then all commands
-//! are admitted together, each with the token that it came with.
+//! Fences Redis transactions (`MULTI` to `EXEC`). The token of each command is checked as it arrives, but raises no mark
+//! before `EXEC`. Then all commands are admitted together, each with the token that it came with.
 //!
 //! A transaction needs only one round trip, because the gate doesn't wait for the reply to `MULTI`. But if the server refuses
-//! `MULTI`, it runs each following command at once. So the gate *assumes* that the server accepts only
-//! where it has accepted the user's last one, and *holds* the commands back until one of two things happens:
+//! `MULTI`, it runs each following command at once. So the gate *assumes* that the server accepts `MULTI` only if it has
+//! accepted this user's last one. It also *holds* the commands back until one of two things happens:
 //!
-//! - The server accepts `MULTI`. Then the commands are only queued, and need no flight.
+//! - The server accepts `MULTI`. Then the commands are only queued, and need no flight (the permit to write).
 //! - `EXEC` is admitted. Then each write gets a flight of its own, so it is fenced even if it runs at once.
 //!
 //! The next commands don't wait for the reply to `EXEC` either.
@@ -41,7 +41,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             && self.profile.transaction.is_none()
     }
 
-    /// Adds a command that the rules let pass. Its claims are in the notes.
+    /// Adds a command that the rules let pass. Its claims are in `self.notes`.
     pub(super) fn add_to_transaction(
         &mut self,
         command: &mut CommandState<C::Flight>,
@@ -131,7 +131,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         })
     }
 
-    /// Gives this answer to `EXEC`, and has the server discard the transaction's commands.
+    /// Gives this reply to `EXEC`, and has the server discard the transaction's commands.
     fn discard(&mut self, own_reply: Vec<u8>) -> StageOutcome {
         self.profile.end_transaction();
         self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
@@ -162,7 +162,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// The server has answered an assumed `MULTI`, whose request ends at this place.
+    /// The server has answered an assumed `MULTI`, whose request ends at the offset `ends`.
     pub(super) fn on_assumed_multi(&mut self, ends: u64, is_accepted: bool) {
         let was_held = self.outbox.holds_behind(ends);
         if was_held {

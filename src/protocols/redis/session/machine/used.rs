@@ -1,4 +1,5 @@
-//! The resources that a connection has used. They tell whether a newer holder has taken all its work.
+//! Remembers the few resources that a Redis connection has used, with their tokens. If all of these tokens are stale, the
+//! connection is *overtaken*. The gate may then close it when a newer holder needs its slot among `max_connections`.
 
 use super::resource::CommandResource;
 use crate::decide::rules::redis::ConnectionTokens;
@@ -58,7 +59,7 @@ impl UsedResources {
         }
     }
 
-    /// The same, if they are all its work.
+    /// Like [`UsedResources::latest`], but empty if the connection also has other work.
     pub fn all(&self, identity: &ConnectionTokens) -> &[CommandResource] {
         if self.has_more { &[] } else { self.latest(identity) }
     }

@@ -1,4 +1,5 @@
-//! Lets a request wait at its fences. The session's earlier commands go on meanwhile.
+//! Lets a Redis command wait at its fences, when its tokens can't pass at once. A higher token has to be stored as the new
+//! mark, and older writes have to settle. The session keeps relaying its earlier commands meanwhile.
 
 use std::future::pending;
 use std::pin::pin;
@@ -22,7 +23,7 @@ use crate::protocols::redis::session::machine::{
 pub(super) enum AdmissionPurpose<'w, 'a> {
     /// It is to be sent now.
     Send(&'w WaitingCommand<Flight<'a>>),
-    /// Its tokens have to count, so that an older holder gives up a connection.
+    /// Its tokens are compared early, so that an older holder gives up a slot among `max_connections`.
     FreeSlot,
     /// It was admitted before, and a raise has cut it.
     Readmit,
@@ -70,7 +71,7 @@ impl<'a> RedisShell<'a> {
             request.write,
             if is_new { &stated } else { RawStatement::NOTHING },
         );
-        // A request that has raised a mark must not be refused as overloaded, so it gets a place of its own.
+        // A request that has raised a mark must not be refused as overloaded, so it gets a wait limit of its own.
         let own_limit = WaitLimit::new(1);
         if let AdmissionPurpose::Send(waiting) = purpose
             && (self.machine.context.ahead.has_raised(self.machine.input.number) || waiting.has_raised())
@@ -116,10 +117,10 @@ impl<'a> RedisShell<'a> {
         Ok(outcome.map(|outcome| outcome.map_err(|refusal| error_reply(refusal, resources))))
     }
 
-    /// Whether a look ahead may find something. Ask before the admission of the present command begins.
+    /// Whether a lookahead in the pipeline may find a raise. Call it before the admission of the present command begins.
     fn has_more_ahead(&self, resource_claims: &[FenceClaim<'_>]) -> bool {
         let keeper = self.env.keeper;
-        // The last look may only have joined the resources, or the gate has left them since.
+        // The last lookahead may only have joined the resources, or the gate may have left them since.
         let is_not_begun = || {
             keeper.would_raise(resource_claims)
                 && !resource_claims
@@ -150,7 +151,7 @@ impl<'a> RedisShell<'a> {
         }
     }
 
-    /// The client comes to a fence. Its login may see old sessions that the gate has not seen.
+    /// Asks for a new probe of orphaned sessions. This client's login may see sessions that the gate's own user can't.
     fn demand_check(&mut self) {
         let registry = self.env.keeper.orphans();
         if std::mem::replace(&mut self.server.demanded_at, registry.count()) != registry.count() {

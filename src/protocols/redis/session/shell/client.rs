@@ -1,4 +1,5 @@
-//! The client's socket, and the replies that the client has not taken yet.
+//! The client's socket in a Redis session. It reads the client's commands, buffers the replies that the client has not
+//! read yet, and closes the connection so that the client doesn't lose its last replies.
 
 use std::io;
 use std::task::Context;
@@ -19,7 +20,7 @@ use crate::wire::resp::addresses::ReplyPiece;
 pub(super) struct RedisClientSocket {
     pub stream: NetStream,
     replies: ByteBuf,
-    /// The replies behind them, which are not ready.
+    /// The replies behind those in `replies` that are not ready yet.
     deferred: Option<Box<DeferredReplies>>,
     /// The bytes that have come behind the machine's input.
     pub backlog: Option<Box<CommandBacklog>>,
@@ -178,7 +179,7 @@ impl RedisClientSocket {
         }
     }
 
-    /// Closes the connection in a stop. A pool doesn't close its side of an idle connection, so this waits only briefly.
+    /// Closes the connection in a shutdown. A pool doesn't close its side of an idle connection, so this waits only briefly.
     pub async fn close_for_shutdown(self, alarm: &mut DeadlineTimer) {
         linger::close_within(self.stream, alarm, DISMISSAL_MAX).await;
     }
@@ -199,6 +200,6 @@ impl RedisClientSocket {
 const REPLIES_BYTES_MAX: usize = 256 * 1024;
 /// How long a client may go on sending before it must have read that its connection has ended.
 const LINGER: Duration = Duration::from_secs(2);
-/// The kernel wakes no task for an acknowledgement.
+/// How often to poll for acknowledgements. The kernel wakes no task for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const DISMISSAL_MAX: Duration = Duration::from_millis(100);

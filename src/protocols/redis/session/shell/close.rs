@@ -1,4 +1,7 @@
-//! Ends a session. The order of its steps keeps a write from landing after its flight has ended.
+//! Ends a Redis session: closes the server's connection, leaves the unanswered writes in doubt, and closes the client's.
+//!
+//! The order matters. A new lock holder waits for a write only until its flight has ended, or its doubt is over. So the
+//! server's connection is closed first, and no byte of a write can be sent after its flight has ended.
 
 use std::time::Instant;
 

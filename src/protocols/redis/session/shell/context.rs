@@ -1,4 +1,5 @@
-//! The machine's [`MachineContext`] in a running gate.
+//! Implements [`MachineContext`] for a running gate. Through it, the pure state machine of a Redis session compares tokens with
+//! the marks, checks logins, and reports to the metrics and the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,8 +29,8 @@ pub(super) struct ShellContext<'a> {
     pub ahead: RaisedAhead,
 }
 
-/// The raises that were started before their commands' turn, by the commands' numbers. A join counts too, and shows only
-/// later whether it raises.
+/// The raises that were started ahead of their commands' turn in a pipeline, by the commands' numbers. A join of a
+/// resource is included, because it shows only later whether it raises the mark.
 #[derive(Default)]
 pub(super) struct RaisedAhead(BTreeMap<u64, StartedRaise>);
 
@@ -195,7 +196,7 @@ impl RaisedAhead {
         }
     }
 
-    /// Whether the present command is one of them, and has raised a mark. This forgets the commands before it.
+    /// Whether a raise that was started ahead for the command `present` has raised a mark. Forgets earlier commands.
     pub fn has_raised(&mut self, present: u64) -> bool {
         while let Some(first) = self.0.first_entry().filter(|first| *first.key() < present) {
             first.remove();
@@ -203,7 +204,7 @@ impl RaisedAhead {
         self.0.get(&present).is_some_and(StartedRaise::has_raised)
     }
 
-    /// The same, and it forgets the present command too.
+    /// Like [`RaisedAhead::has_raised`], but forgets the present command too.
     fn finish(&mut self, present: u64) -> bool {
         let has_raised = self.has_raised(present);
         self.0.remove(&present);
@@ -211,7 +212,7 @@ impl RaisedAhead {
     }
 }
 
-/// A write that was sent is in doubt from now on. With a `session`, proof can end the doubt.
+/// Leaves a write that was sent in doubt. With a `session`, proof that this session is gone can end the doubt early.
 pub(super) fn lose(
     gate: &RedisGate,
     flight: Flight<'_>,

@@ -1,4 +1,5 @@
-//! The metrics and the log of a session, and its part of `fencegate traffic`.
+//! Reports the commands of a Redis session to the metrics and the log. It also counts them by kind for `fencegate traffic`,
+//! the command that shows which requests a listener gets.
 
 use smallvec::SmallVec;
 
@@ -194,7 +195,7 @@ impl<'a> SessionEnv<'a> {
             .unwrap_or_else(|| subject(command, key, error.has_undeclared_keys))
     }
 
-    /// All keys that a rule's pattern takes count as one.
+    /// The group under which a command is counted. All keys that the rule's pattern matches form one group.
     fn subject_under<'c>(&self, rule: usize, command: &'c str) -> Option<RequestSubject<ShapedText<'c>>>
     where
         'a: 'c,

@@ -1,5 +1,7 @@
-//! Replies that stand behind a value which is not ready yet. Their commands are settled already, so the wait delays
-//! only this client.
+//! Keeps a Redis client's replies in order while one of them is not ready. That happens when a reply names a server, and
+//! the gate has to find out which listener's address to put in its place.
+//!
+//! The commands of these replies are settled already, so the wait delays only this client.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -21,7 +23,7 @@ enum DeferredPart {
     Awaited(BoxFuture<'static, Vec<u8>>),
 }
 
-/// What a value is counted as until it is ready.
+/// The size that is assumed for a value until it is ready.
 const AWAITED_BYTES: usize = 4096;
 
 impl DeferredReplies {

@@ -1,4 +1,5 @@
-//! What doesn't change during a session: its gate, its keeper, and who the client is.
+//! The parts of a Redis session that don't change under one configuration: its gate, the keeper (which owns the fences
+//! and writes the marks), and the client's address and certificate.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ pub(in crate::protocols::redis) struct SessionEnv<'a> {
     pub current_gate: &'a CurrentGate<Redis>,
     /// When a new configuration replaces this gate, another session goes on with the connection.
     pub serving: &'a GateOnCore<Redis>,
-    /// That of `serving`.
+    /// The gate of `serving`.
     pub gate: &'a RedisGate,
     pub keeper: &'a Arc<Keeper>,
     pub peer: &'a RedisPeer,

@@ -1,4 +1,7 @@
-//! Asks the server who a connection is, on that connection itself.
+//! Learns the identity of a session's connection at the Redis server: its client id, and the server's `run_id`. With these,
+//! a gate can kill the connection after a lost reply or a crash, which proves that its writes have settled.
+//!
+//! The gate sends `CLIENT ID` and `INFO` on the connection itself, and hides their replies from the client.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,13 +20,13 @@ use crate::protocols::redis::run_id::{INFO, run_id};
 use crate::protocols::redis::session::machine::{ClientIdState, RedisSessionEnd, ReplyKind, ServerAuthState};
 use crate::wire::resp::RespValue;
 
-/// What is known of who a connection is.
+/// What is known about the identity of a connection.
 #[derive(Default)]
 pub(super) enum SessionIdState {
     /// The server was not asked, or may answer later.
     #[default]
     NotYet,
-    /// The questions are on their way, for a user with these rights.
+    /// The queries are on their way, for a user with these rights.
     Asked(IdentityRights),
     Identity(Box<RedisSessionId>),
     /// It can't be learned, for this reason.
@@ -31,11 +34,11 @@ pub(super) enum SessionIdState {
 }
 
 const QUERIES: [&[&[u8]]; 2] = [CLIENT_ID, INFO];
-/// For a user who may not ask the others.
+/// The queries for a user who may not run those in [`QUERIES`].
 const FURTHER_QUERIES: [&[&[u8]]; 2] = [&[b"HELLO"], &[b"CLIENT", b"INFO"]];
 
 impl RedisShell<'_> {
-    /// Sends the questions, if the backend can be asked.
+    /// Sends the queries, unless the backend would close the connection for them.
     pub(super) async fn start_identifying(&mut self) -> Result<SessionIdState, RedisSessionEnd> {
         Ok(match self.server_capabilities().await? {
             Ok(_) => self.send_queries(IdentityRights::Full),
@@ -43,7 +46,7 @@ impl RedisShell<'_> {
         })
     }
 
-    /// The questions go behind the client's earlier commands.
+    /// Queues the queries behind the client's earlier commands.
     pub(super) fn send_queries(&mut self, rights: IdentityRights) -> SessionIdState {
         let further = FURTHER_QUERIES
             .iter()
@@ -68,7 +71,7 @@ impl RedisShell<'_> {
         }
     }
 
-    /// Waits for the answers to the questions for a user with these `rights`.
+    /// Waits for the replies to the queries for a user with these `rights`, and reads the identity from them.
     pub(super) async fn finish_identifying(
         &mut self,
         rights: IdentityRights,
@@ -101,7 +104,7 @@ impl RedisShell<'_> {
         let further = match (needed, rights) {
             (IdentityRights::Full, _) => None,
             (IdentityRights::Lacking, IdentityRights::Lacking) => Some([hello, client]),
-            // The server would queue the questions.
+            // Inside a transaction, the server would only queue the queries.
             (IdentityRights::Lacking, IdentityRights::Full) if self.machine.profile.transaction.is_some() => {
                 return Ok(SessionIdState::NotYet);
             }
@@ -153,7 +156,7 @@ impl RedisShell<'_> {
         }
     }
 
-    /// The backend's survey, or why no client's connection may ask it.
+    /// The backend's capabilities, or why the queries may not be sent on a client's connection.
     async fn server_capabilities(
         &mut self,
     ) -> Result<Result<ServerCapabilities, &'static str>, RedisSessionEnd> {
@@ -165,7 +168,8 @@ impl RedisShell<'_> {
         })
     }
 
-    /// The survey of the session's own run. If the earlier one describes another server, so may the command table.
+    /// The capabilities of the session's own server. If `earlier` describes another server, the command table may be that
+    /// server's too, so it is discarded.
     async fn own_capabilities(
         &mut self,
         earlier: ServerCapabilities,
@@ -212,7 +216,7 @@ impl RedisShell<'_> {
         Ok(run.map(|run| (run, id)))
     }
 
-    /// The answers to the last questions. One that can't be read or doesn't come is [`RespValue::Null`].
+    /// The replies to the last queries. A reply that can't be parsed or doesn't come is [`RespValue::Null`].
     async fn await_query_replies<const N: usize>(&mut self) -> Result<[RespValue; N], RedisSessionEnd> {
         self.await_replies().await?;
         let mut replies = self.machine.take_query_replies().into_iter();

@@ -1,5 +1,5 @@
-//! Runs the machine of one session in one task. The shell has the two sockets and the timer, and makes the flights. It
-//! decides about no command.
+//! The I/O half of a Redis session. The *shell* runs the pure state machine (`machine/`) in one task. It owns the two
+//! sockets and the timer, and gets the flights (the permits to send commands) from the fences. It decides about no command.
 //!
 //! [`RedisShell::serve`] is the main loop, and `steady.rs` a shorter one for usual commands. `needs.rs` gets what a command
 //! waits for, and `context.rs` carries out the machine's other effects.
@@ -50,7 +50,7 @@ pub(in crate::protocols::redis) struct RedisShell<'a> {
     /// Tells that a reload ends the session.
     open: OpenSession<RedisSettings>,
     client: RedisClientSocket,
-    /// It stands before `machine` and `record`, so that the connection is closed before its flights and its record end.
+    /// It is declared before `machine` and `record`, so that the connection is closed before its flights and its record end.
     server: ServerConn,
     machine: RedisMachine<'a, ShellContext<'a>>,
     record: RecordProgress,
@@ -61,7 +61,7 @@ pub(in crate::protocols::redis) struct RedisShell<'a> {
     slow_reader: SlowReader,
 }
 
-/// The parts of a session that stay when there is a new configuration, in the same order.
+/// The parts of a session that survive a reload. Their order is the same as in [`RedisShell`], because it is the drop order.
 pub(in crate::protocols::redis) struct RedisSessionParts {
     client: RedisClientSocket,
     server: ServerConn,
@@ -206,7 +206,7 @@ impl<'a> RedisShell<'a> {
         Ok(moved)
     }
 
-    /// Tells the machine of a reload or a stop.
+    /// Tells the machine about a reload or a shutdown.
     fn sync_gate_state(&mut self) {
         self.machine.reload = self.env.successor().map(|latest| PendingReload {
             rules: Arc::clone(&latest.settings.rules),

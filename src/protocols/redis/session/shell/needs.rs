@@ -1,4 +1,6 @@
-//! Gets what a command waits for. The earlier commands go on meanwhile.
+//! Gets what a Redis command waits for. The session's state machine does no I/O, so it stops a command with a [`CommandNeed`],
+//! such as a connection to the server or the raise of a mark. This file awaits that need, and resumes the command. The
+//! earlier commands go on meanwhile.
 
 use std::time::{Duration, Instant};
 

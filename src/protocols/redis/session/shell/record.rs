@@ -1,10 +1,11 @@
-//! Records a connection before its first fenced write, so that it can be ended at the server later.
+//! Records a Redis connection's identity durably in the ledger before its first fenced write. After a lost reply or a
+//! crash, a gate can then kill that connection at the server, so that new holders need not wait for `settle_after`.
 //!
-//! The gate asks who the connection is on the connection itself, and the client gets none of the answers. A question
-//! would be queued in a transaction, and would use up `ASKING` and `CLIENT CACHING`, so it goes before these. A holder is
-//! asked before its first command: later the answer could be stuck behind replies that the client doesn't read yet.
+//! The gate queries the identity on the connection itself, and hides the replies from the client. A query would be queued
+//! in a transaction, and would use up `ASKING` and `CLIENT CACHING`, so it is sent before these. For a holder, it is sent
+//! before the first command: later its reply could be stuck behind replies that the client doesn't read yet.
 //!
-//! A first `MULTI` shares its round trip with the questions, and a first raise shares its wait with the record.
+//! A first `MULTI` shares its round trip with the queries, and a first raise shares its wait with the record.
 
 use super::RedisShell;
 use super::identify::SessionIdState;
@@ -23,9 +24,9 @@ use crate::protocols::redis::session::machine::{
 /// What is known and recorded of the connection to the server.
 #[derive(Default)]
 pub(super) struct RecordProgress {
-    /// A fenced write may go out without another look at this.
+    /// A fenced write may be sent without another check of the record.
     is_done: bool,
-    /// The last command counts for the server's next one, so no question may come between them.
+    /// The last command, such as `ASKING`, applies to the next one. So no query may come between them.
     is_prefixed: bool,
     /// There has been a chance to ask.
     has_tried: bool,
@@ -44,7 +45,7 @@ impl RecordProgress {
         matches!(self.id_state, SessionIdState::Asked(_))
     }
 
-    /// Who the connection is, or why that is unknown.
+    /// The connection's identity, or why it is unknown.
     pub(super) fn identity(&self) -> Result<&RedisSessionId, &'static str> {
         match &self.id_state {
             SessionIdState::Identity(identity) => Ok(identity),
@@ -78,7 +79,7 @@ impl RedisShell<'_> {
         };
     }
 
-    /// Begins the first record while a write waits at its fences, if it is known who the connection is.
+    /// Begins the first record while a write waits at its fences, if the connection's identity is known.
     pub(super) fn begin_record(&mut self) {
         let RecordProgress {
             id_state,
@@ -98,7 +99,7 @@ impl RedisShell<'_> {
         }
     }
 
-    /// Records the connection for this write. It waits for the marks' store as long as the write may wait.
+    /// Records the connection for this write. It waits for the ledger as long as the write may wait.
     pub(super) async fn write_record(&mut self, request: &AdmissionRequest) -> Result<(), NotSent> {
         self.identify().await?;
         match self.record.id_state {
@@ -162,14 +163,14 @@ impl RedisShell<'_> {
         error_reply(refusal, resources).into()
     }
 
-    // ---- when to ask who the connection is
+    // ---- when to query the connection's identity
 
     /// Whether the server is to be asked before the next command, whatever that is.
     pub(super) fn is_unknown_holder(&self) -> bool {
         !self.record.is_done && !self.record.has_tried && self.machine.profile.is_holder
     }
 
-    /// Sends the questions without a wait, if that is needed and possible now. Then [`RedisShell::await_identity`] has to follow.
+    /// Sends the queries without a wait, if that is needed and possible now. Then [`RedisShell::await_identity`] has to follow.
     pub(super) fn identify_early(&mut self) {
         if self.may_ask()
             && let Some(rights) = self.control_and_capabilities().1.expected_rights()
@@ -179,7 +180,7 @@ impl RedisShell<'_> {
         }
     }
 
-    /// Waits for the answers, if questions are on their way.
+    /// Waits for the replies, if queries are on their way.
     pub(super) async fn await_identity(&mut self) -> Result<(), RedisSessionEnd> {
         if let SessionIdState::Asked(rights) = self.record.id_state {
             self.record.id_state = Box::pin(self.finish_identifying(rights)).await?;
@@ -187,7 +188,7 @@ impl RedisShell<'_> {
         Ok(())
     }
 
-    /// Learns who the connection is, if that is needed and possible now.
+    /// Learns the connection's identity, if that is needed and possible now.
     pub(super) async fn identify(&mut self) -> Result<(), RedisSessionEnd> {
         let may_ask = self.may_ask();
         self.record.is_prefixed = false;
@@ -198,7 +199,7 @@ impl RedisShell<'_> {
         self.await_identity().await
     }
 
-    /// The same before a command that counts for the server's next one.
+    /// Like [`RedisShell::identify`], before a command such as `ASKING` that applies to the next one.
     pub(super) async fn identify_before_prefix(&mut self) -> Result<(), RedisSessionEnd> {
         self.identify().await?;
         self.record.is_prefixed = true;

@@ -1,4 +1,5 @@
-//! The answers to `FENCE REPORT`, by which `hold` and `verify` learn about their protection: see `wire/report.rs`.
+//! Answers `FENCE REPORT`, a command of the gate's own. With it, `fencegate hold` and `fencegate verify` ask whether a
+//! write would be fenced, and whether the gate could kill the client's session. See `wire/report.rs`.
 
 use std::iter::once;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The session's connection to the server, and the questions that the gate asks for it on the control connection.
+//! Opens a Redis session's connection to the server, and logs in on it. This file also sends the queries that the session
+//! needs on the gate's separate control connection: for the command table, for a command's keys, and `CLIENT UNBLOCK`.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub(super) struct ServerConn {
     /// The server's `run_id`, once this connection has told it.
     pub run: Option<Arc<str>>,
     pub spare: Option<SpareConnState>,
-    /// The count of the cases when the client's login has last brought a look at old sessions.
+    /// The registry's count of orphaned sessions when this client last asked for a probe of them.
     pub demanded_at: u64,
 }
 
@@ -46,7 +47,7 @@ impl ServerConn {
             })
     }
 
-    /// If requests or replies are under way, so that the end is not `in_order`, the connection is reset.
+    /// Closes the connection. Unless the end is `in_order`, with no request or reply under way, the connection is reset.
     pub fn close(self, in_order: bool) {
         if let Some(conn) = self.conn.filter(|_| in_order) {
             conn.close();
@@ -55,7 +56,7 @@ impl ServerConn {
 }
 
 impl RedisShell<'_> {
-    /// Opens the connection, unless it is open. If such a command calls for it, this also asks who the connection is.
+    /// Opens the connection, unless it is open. If such a command needs it, this also queries the connection's identity.
     pub(super) async fn ensure_connected(&mut self, purpose: ServerPurpose) -> Result<(), NotSent> {
         let is_new = self.server.conn.is_none();
         if is_new {
@@ -65,11 +66,11 @@ impl RedisShell<'_> {
         let is_due = |shell: &Self| is_multi || purpose != ServerPurpose::Login && shell.is_unknown_holder();
         if is_due(self) {
             self.identify_early();
-            // `MULTI` goes in the same round trip as the questions, and `catch_up` follows it.
+            // `MULTI` goes in the same round trip as the queries, and `catch_up` follows it.
             if is_multi && (self.record.is_done() || self.record.is_asking()) {
                 return Ok(());
             }
-            // The answers tell the server's run, which saves the round trip that checks the table.
+            // The replies name the server's `run_id`, which saves the round trip that checks the table.
             self.await_identity().await?;
         }
         let has_table = !is_new || self.try_table().await?;

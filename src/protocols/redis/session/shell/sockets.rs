@@ -1,4 +1,5 @@
-//! Moves bytes between the machine and the two sockets, without a wait.
+//! The non-blocking I/O of a Redis session. It writes the state machine's outbox to the server, feeds the server's replies
+//! to the machine, and writes the machine's output to the client. No function here waits.
 
 use std::io;
 use std::time::Instant;

@@ -1,8 +1,9 @@
-//! Room for a new holder while idle connections of an older one have all of `max_connections`.
+//! Lets a new lock holder in while the idle Redis connections of an older one use all slots of `max_connections`.
 //!
-//! A token counts only after the server has accepted its client, and only a command tells the resource. So a client
-//! gets that far on one of a few spare connections. Once its token is admitted, idle sessions that are overtaken close
-//! themselves, and it takes the place of one. No write runs on a spare connection, so it can be closed at any time.
+//! A token counts only after the server has accepted its client, and only a command names the resource. So the client gets
+//! that far on one of a few *spare* connections beyond the limit. Once its token is admitted, idle sessions with stale
+//! tokens close themselves, and it takes one of their slots. No write runs on a spare connection, so the gate can close it
+//! at any time.
 
 use std::task::Context;
 use std::time::{Duration, Instant};
@@ -17,15 +18,15 @@ use crate::protocols::redis::session::machine::{
     AdmissionRequest, CommandResource, NotSent, RedisSessionEnd, ServerConnKind, error_reply,
 };
 
-/// The connection has no place among `max_connections`.
+/// The state of a connection that has no slot among `max_connections`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpareConnState {
     pub until: Instant,
-    /// The client has had its try. The connection ends once all its commands are answered.
+    /// The client has failed to get a slot. The connection ends once all its commands are answered.
     is_refused: bool,
 }
 
-/// How long a client can keep a spare connection, apart from one wait for its raise and for a place.
+/// How long a client can keep a spare connection, apart from one wait for its raise and for a slot.
 const SPARE_TIME: Duration = Duration::from_secs(5);
 
 impl SpareConnState {
@@ -37,7 +38,7 @@ impl SpareConnState {
 
 impl RedisShell<'_> {
     /// Opens a connection to the server, if need be a spare one. A client that neither has a token nor `logs_in` first
-    /// waits for a place.
+    /// waits for a slot.
     pub(super) async fn open_or_spare(&mut self, logs_in: bool) -> Result<UpstreamConn, NotSent> {
         let RedisCore { pool, spare, .. } = self.env.core();
         let wanted = self.wanted_use();
@@ -71,7 +72,7 @@ impl RedisShell<'_> {
         }
     }
 
-    /// Gets a place in exchange for a spare connection. Returns whether the request's tokens have raised a mark.
+    /// Gets a slot in exchange for a spare connection. Returns whether the request's tokens have raised a mark.
     /// They have to be compared again afterwards.
     pub(super) async fn acquire_slot(&mut self, request: &AdmissionRequest) -> Result<bool, NotSent> {
         // It is taken out, because the waits have limits of their own.
@@ -89,7 +90,7 @@ impl RedisShell<'_> {
         placed
     }
 
-    /// The tokens of a `holder` count first, so that it gets the place of a session that is overtaken.
+    /// Waits for a slot. The tokens of a `holder` are admitted first, so that a session with stale tokens frees its slot.
     async fn wait_for_slot(&mut self, holder: Option<&AdmissionRequest>) -> Result<bool, NotSent> {
         let pool = &self.env.core().pool;
         let mut has_raised = false;
@@ -123,7 +124,7 @@ impl RedisShell<'_> {
         .into()
     }
 
-    /// Gives a spare connection back: by taking a place that is free, or by ending the session.
+    /// Gives a spare connection back: by taking a slot that is free, or by ending the session.
     #[cold]
     pub(super) fn release_spare(&mut self, spare: SpareConnState) -> Result<(), RedisSessionEnd> {
         if let Some(slot) = self.env.core().pool.free_slot(self.wanted_use()) {

@@ -1,6 +1,8 @@
-//! A session is *steady* while no byte waits in the gate, and only plain replies are to come. That is nearly
-//! always so. Then no fence needs to be watched, and one short loop serves the usual commands
-//! (`cargo bench --bench peers -- redis-p1-`). Anything else ends the steady state, and the main loop takes over.
+//! The fast main loop of a Redis session (`cargo bench --bench peers -- redis-p1-`).
+//!
+//! A session is *steady* while no byte waits in the gate, and only plain replies are to come. That is nearly always so.
+//! Then no fence needs to be watched, and one short loop serves the commands that have nothing to wait for. Anything else
+//! ends the steady state, and the general loop in `mod.rs` takes over.
 
 use std::future::poll_fn;
 use std::mem::take;
@@ -68,7 +70,7 @@ impl RedisShell<'_> {
         cx: &mut Context<'_>,
         idle_until: &mut Option<Instant>,
     ) -> Poll<Result<(), RedisSessionEnd>> {
-        // The side whose turn it is has nearly always woken this task, so it is read without a look at its readiness.
+        // The side whose turn it is has nearly always woken this task, so it is read without a check of its readiness.
         let mut expects_commands = self.machine.pending.is_empty();
         let mut expects_replies = !expects_commands;
         let mut has_replies = true;

@@ -1,5 +1,5 @@
-//! Shows a session to the rest of the gate: to a stop that waits for transactions and holders, and to a reload that waits
-//! for writes without a fence.
+//! Registers a Redis session with the parts of the gate that wait for it. A graceful shutdown waits for open transactions,
+//! and with `stop_waits_for_sessions` for lock holders. A reload waits for writes that were let through without a fence.
 
 use super::RedisShell;
 use crate::decide::rules::redis::PresentedToken;
@@ -73,10 +73,10 @@ impl RedisShell<'_> {
         })
     }
 
-    /// The session waits for its client. If a transaction is open, a stop waits for its end.
+    /// Marks the session as waiting for its client. If a transaction is open, a shutdown waits for its end.
     #[inline]
     pub(super) fn rest(&mut self) {
-        // Otherwise the session has to deliver its last replies in a stop, so the stop must not end its task.
+        // With `disconnects_in_outages`, the session has to deliver its last replies, so a shutdown must not end its task.
         if !self.env.disconnects_in_outages() {
             self.env.idle.set_idle();
         }

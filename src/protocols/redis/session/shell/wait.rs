@@ -1,4 +1,6 @@
-//! Waits for the two sockets, and for fences that this client may hold up, as long as the deadlines allow.
+//! The waits of a Redis session. It sleeps until a socket is ready, a deadline passes, or a higher token arrives for a
+//! resource on which this client has a write. This file also lets the session await another future while the replies to its
+//! earlier commands keep flowing.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -127,7 +129,7 @@ impl RedisShell<'_> {
         done.ok_or(RedisSessionEnd::ClientGone)
     }
 
-    /// The same. With [`WakeOn::Hangup`] it gives `None` if the client leaves.
+    /// Like [`RedisShell::while_relaying`]. With [`WakeOn::Hangup`] it returns `None` if the client leaves.
     pub(super) async fn drive<T>(
         &mut self,
         wake_on: WakeOn,
@@ -137,7 +139,7 @@ impl RedisShell<'_> {
         loop {
             while self.pump()? {}
             let woken = self.pause(wake_on, None, |cx| ready.as_mut().poll(cx)).await?;
-            // The answer may depend on a stop that has begun meanwhile.
+            // The result may depend on a shutdown that has begun meanwhile.
             self.sync_gate_state();
             if let ShellWakeup::Ready(done) = woken {
                 return Ok(Some(done));

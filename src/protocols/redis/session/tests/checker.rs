@@ -1,5 +1,5 @@
-//! The rules of the simulation. The checker sees what the clients send and read, and what the server runs. It knows nothing
-//! of flights.
+//! The invariants of the seeded simulation of Redis sessions. The checker sees only what the clients send and read, and
+//! what the server runs. It knows nothing of the gate's internal state.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub enum Rule {
     RaisesEnd,
 }
 
-/// Something rare, which the runs have to reach if they are to show anything.
+/// A rare event that the simulation has to reach. Otherwise its runs would show nothing about that event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RareEvent {
     CutBeforeSending,

@@ -1,4 +1,5 @@
-//! A client on one connection. It sends commands without waiting for replies, and matches each reply to its command.
+//! A simulated Redis client on one connection, for the seeded simulation in this folder. It sends commands without waiting
+//! for replies, and checks that each reply fits its command.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! A model of the keeper: a raise shuts a fence at once, and opens it when the older writes have settled.
+//! A model of the gate's fences, for the seeded simulation of Redis sessions. A higher token shuts a fence at once. The
+//! fence opens again when the older writes have settled.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! A seeded simulation around the real machine. Several clients work through one gate on a model of Redis, and each step of
-//! each part comes in a random order.
+//! A seeded simulation that tests the real state machine of a Redis session. Several clients work through one gate on a
+//! model of Redis, and the steps of all parts run in a random order.
 //!
 //! | file | stands for |
 //! | --- | --- |

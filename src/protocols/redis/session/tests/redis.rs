@@ -1,5 +1,5 @@
-//! A model of Redis 7.0. It keeps no data. Each reply names the id of its command, so that a client can tell it from all
-//! others.
+//! A model of Redis 7.0, for the seeded simulation in this folder. It keeps no data. Each reply names the id of its command,
+//! so that a client can tell it from all others.
 
 use std::collections::VecDeque;
 

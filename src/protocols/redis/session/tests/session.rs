@@ -1,4 +1,5 @@
-//! A second shell around the machine. The real one takes its steps in a fixed order, and this one in any.
+//! Drives the real state machine of a Redis session in the seeded simulation, in place of the shell that does the real I/O.
+//! The real shell takes its steps in a fixed order. This one takes them in any order.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

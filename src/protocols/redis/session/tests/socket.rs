@@ -1,5 +1,5 @@
-//! The gate's socket to the server. It takes only so many bytes at a time. With TLS it can take a part of a record, and
-//! then has to finish that record as it is.
+//! A model of the gate's socket to the Redis server, for the seeded simulation. It accepts only a limited number of bytes
+//! at a time. With TLS it can accept a part of a record, and then has to finish that record unchanged.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! One run: random steps with faults, and then a calm period in which all work has to end.
+//! One run of the seeded simulation of Redis sessions. It takes random steps with injected faults. Then a calm period
+//! without faults follows, in which all work has to finish.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -213,7 +214,7 @@ impl World {
         match end {
             None => {}
             Some(_) if has_fault => {}
-            // A stop doesn't wait for a blocked command without a fence.
+            // A shutdown doesn't wait for a blocked command without a fence.
             Some(RedisSessionEnd::Graceful) if session.machine.pending.is_blocked() => {}
             Some(RedisSessionEnd::Graceful) => session.client.on_orderly_end(&mut self.checker),
             Some(end) => self.checker.require(false, Rule::OneReplyInOrder, || {

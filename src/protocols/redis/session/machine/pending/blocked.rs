@@ -1,4 +1,5 @@
-//! The row's command that may block. There is at most one, because no command is taken behind it.
+//! Finds the blocking command, such as `BLPOP`, in a Redis session's queue of pending replies, and marks it when the gate
+//! has to unblock it. The queue has at most one, because the session takes no further command behind it.
 
 use std::time::Instant;
 
@@ -6,7 +7,7 @@ use super::{MachineFlight, PendingReplies, PendingReply, ReplyKind};
 use crate::protocols::redis::session::machine::blocked::{BlockingCommand, UnblockStage};
 
 impl<F: MachineFlight> PendingReplies<F> {
-    /// The command that may block. Only answers of the gate and its probe can stand behind it.
+    /// The command that may block. Only the gate's own replies and its probe can stand behind it.
     #[inline]
     pub fn blocking(&self) -> Option<&PendingReply<F>> {
         let mut ends = self.first().into_iter().chain(self.last());
@@ -26,12 +27,12 @@ impl<F: MachineFlight> PendingReplies<F> {
         first.is_some_and(|first| first.kind.is_blocking()) && self.unblocking_since().is_none()
     }
 
-    /// Since when the first command has to be ended, if it has to.
+    /// Since when the gate has been trying to unblock the first command, if it is trying.
     pub fn unblocking_since(&self) -> Option<Instant> {
         self.first()?.kind.blocked()?.unblocking_since()
     }
 
-    /// From now on the command that blocks has to be ended, if there is one.
+    /// Marks the blocked command, if there is one, as to be unblocked from now on.
     pub fn unblock(&mut self, now: Instant) {
         if self.is_blocked()
             && let Some(blocked) = self.first_blocked_mut()

@@ -1,8 +1,9 @@
-//! The replies that the client still has to get, in the order of its commands.
+//! The queue of replies that a Redis client still has to get, in the order of its commands. RESP has no request ids, so
+//! only this order matches a reply to its command.
 //!
-//! Each entry says whether the reply comes from the server or from the gate, and has the flight that the
-//! reply settles. The requests stand in the outbox in the same order, without gaps, and each entry
-//! knows the place of its request.
+//! Each entry says whether its reply comes from the server or from the gate. It holds the command's flight, for which a new
+//! lock holder waits until the reply settles it. The requests stand in the outbox in the same order, without gaps, and each
+//! entry knows the range of offsets of its request.
 
 mod blocked;
 mod reply;
@@ -25,7 +26,7 @@ use super::flight::MachineFlight;
 use crate::protocols::redis::command::SubscriptionKind;
 use crate::wire::resp::ReplySummary;
 
-/// The row of pending replies.
+/// The queue of pending replies.
 #[derive(Debug)]
 pub(crate) struct PendingReplies<F> {
     queue: VecDeque<PendingReply<F>>,
@@ -33,12 +34,11 @@ pub(crate) struct PendingReplies<F> {
     window: PipelineWindow,
     /// The number of entries at the front for which nothing has to be sent any more.
     sent: usize,
-    /// The size of the gate's own answers. It is reset only when the row is empty, so it may be too high
-    /// meanwhile.
+    /// The size of the gate's own replies. It is reset only when the queue is empty, so it may be too high meanwhile.
     own_bytes: usize,
 }
 
-/// How many bytes of the gate's own answers may wait behind the server's replies.
+/// How many bytes of the gate's own replies may wait behind the server's replies.
 const OWN_BYTES_MAX: usize = 256 * 1024;
 
 impl<F> Default for PendingReplies<F> {
@@ -54,7 +54,7 @@ impl<F> Default for PendingReplies<F> {
 }
 
 impl<F: MachineFlight> PendingReplies<F> {
-    /// Adds the reply to a request that stands at this place in the outbox. Its flight is unfenced.
+    /// Adds an entry for the request at these offsets in the outbox. Its flight is unfenced.
     #[inline(always)]
     pub fn push(&mut self, kind: ReplyKind, range: Range<u64>) -> &mut PendingReply<F> {
         self.queue
@@ -79,13 +79,13 @@ impl<F: MachineFlight> PendingReplies<F> {
         self.queue.back_mut()
     }
 
-    /// Adds an answer of the gate's own.
+    /// Adds a reply of the gate's own.
     pub fn push_own(&mut self, own_reply: Vec<u8>, muted: bool) {
         self.own_bytes += own_reply.len();
         self.push(ReplyKind::Own(own_reply), 0..0).muted = muted;
     }
 
-    /// The same in the place of the entry that was just taken from the front.
+    /// Puts a reply of the gate's own at the front, in place of the entry that was just taken from there.
     pub fn push_own_first(&mut self, own_reply: Vec<u8>) {
         let reply = PendingReply::new(ReplyKind::Own(own_reply), F::unfenced(), 0..0);
         self.queue.push_front(reply);
@@ -150,7 +150,7 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     // ---- requests
 
-    /// The flights and the places of the requests that were not sent whole.
+    /// The flights and the offsets of the requests that were not sent whole.
     #[inline]
     pub fn unsent(&mut self) -> impl Iterator<Item = (&mut F, Range<u64>)> {
         let unsent = self.queue.range_mut(self.sent..);
@@ -195,8 +195,8 @@ impl<F: MachineFlight> PendingReplies<F> {
         unsent.find(|reply| !reply.flight.is_current())
     }
 
-    /// Replaces the first request that was not sent whole by this answer for the client. No byte of the
-    /// request may have been sent. Returns its place: the caller has to remove these bytes from the outbox.
+    /// Replaces the first request that was not sent whole by this reply for the client. No byte of the request may have
+    /// been sent. Returns its offsets: the caller has to remove these bytes from the outbox.
     pub fn refuse_next(&mut self, own_reply: Vec<u8>) -> Option<Range<u64>> {
         let index = self.next_unsent_index()?;
         let reply = &mut self.queue[index];
@@ -209,7 +209,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         Some(range)
     }
 
-    /// Adds the reply to a request of the gate that was put at this place, in front of all unsent ones.
+    /// Adds an entry for a request of the gate that was put at these offsets, in front of all unsent ones.
     pub fn put_first(&mut self, range: Range<u64>) {
         let index = self.next_unsent_index().unwrap_or(self.queue.len());
         self.move_requests(index, |later| later + (range.end - range.start));
@@ -321,7 +321,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         self.first().is_some_and(|first| !first.kind.is_the_servers())
     }
 
-    /// Takes the first entry if it is an answer of the gate's own. Also says whether the client wants it.
+    /// Takes the first entry if it is a reply of the gate's own. Also says whether the client wants it.
     pub fn next_own(&mut self) -> Option<(Vec<u8>, bool)> {
         let first = self.queue.front_mut()?;
         let ReplyKind::Own(own_reply) = &mut first.kind else {
@@ -341,8 +341,9 @@ impl<F: MachineFlight> PendingReplies<F> {
         first
     }
 
-    /// The flight of a command that can still be cut, or else of one that blocks. If the client takes no replies, also those
-    /// of the commands that were sent, once for each resource. With `is_paused`, the next command has been cut already.
+    /// The flights for which the session has to notice a higher token: that of a command that can still be cut, or else
+    /// that of a blocked one. If the client reads no replies, the flights of sent commands count too, once for each
+    /// resource. `is_paused` says that the next command has been cut already.
     pub fn flights_to_watch(&self, takes_replies: bool, is_paused: bool) -> impl Iterator<Item = &F> {
         let is_write = |reply: &&PendingReply<F>| reply.is_fenced_write();
         let next = self.next_unsent().filter(|_| !is_paused).filter(is_write);

@@ -1,4 +1,6 @@
-//! One pending reply: where it comes from, and what it changes.
+//! One entry in a Redis session's queue of pending replies. It says where the reply comes from (the server or the gate),
+//! whether the client gets it, and what it changes in the connection's state. It also holds the command's flight, for
+//! which a new lock holder waits until the reply has arrived.
 
 use std::ops::{BitOrAssign, Range};
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use crate::wire::resp::addresses::{AddressListing, AwaitedReply};
 pub(crate) struct PendingReply<F> {
     pub kind: ReplyKind,
     pub flight: F,
-    /// Where the request stands in the outbox. Its end may be [`STILL_COMING`].
+    /// The request's offsets in the stream to the server. Its end may be [`STILL_COMING`].
     pub range: Range<u64>,
     /// When the server's socket had taken the last byte of the request.
     pub sent: Option<Instant>,
@@ -31,7 +33,7 @@ pub(crate) struct PendingReply<F> {
     pub followers: u32,
     /// The client wants no reply.
     pub muted: bool,
-    /// The command writes without a fence, and `fencegate traffic` wants its time.
+    /// The command writes without a fence, and its duration is measured for `fencegate traffic`.
     pub is_timed: bool,
     pub exposure: ReloadExposure,
     /// The resources for which the command was compared, in the order of its flight's fences. A write that is held
@@ -59,21 +61,21 @@ pub(crate) struct ReloadExposure {
 pub(crate) enum ReplyKind {
     /// From the server, for the client. It settles its flight and changes nothing else.
     Plain,
-    /// The same, to a command that lists servers.
+    /// The server's reply to a command that lists servers. Their addresses are rewritten for the client.
     Listing(AddressListing),
     /// From the gate.
     Own(Vec<u8>),
     /// From the server, to a command of the gate. The client never sees it.
     Ignored,
-    /// The same, to `CLIENT ID`.
+    /// The reply to the gate's own `CLIENT ID`.
     ClientId,
-    /// The same, to a `PING` that finds out whether the client is authenticated.
+    /// The reply to the gate's own `PING`, which finds out whether the client is authenticated.
     AuthProbe,
-    /// The same, to the command that shows whether an unblocked one has ended: see `blocking.rs`.
+    /// The reply to the gate's probe that shows whether an unblocked command has ended: see `blocking.rs`.
     UnblockProbe,
-    /// The same, to the gate's `AUTH` after a `RESET`.
+    /// The reply to the gate's own `AUTH` after a `RESET`.
     Login,
-    /// The same, to a question whose whole answer the gate keeps.
+    /// The reply to a query of the gate. The gate keeps the whole reply.
     OwnQuery,
     Multi,
     /// To a `MULTI` that the server is expected to accept: see `transaction.rs`.

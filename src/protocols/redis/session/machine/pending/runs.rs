@@ -1,14 +1,15 @@
-//! In a pipeline, commands that need the same flight share one entry: a *run*.
+//! Saves work in long Redis pipelines. Consecutive commands that need the same flight (the permit to be sent) share one
+//! entry in the queue of pending replies. Such a group is a *run*, and the commands after its first are its *followers*.
 //!
-//! Until it is sent, a run's request ends with its first command. So the flight commits before the server can have
-//! any of them. The commands that the socket has not taken whole are split off at once, with a flight that has to
-//! commit anew. Thus each command is compared when it is sent, as a single one is.
+//! Until a run is sent, its request covers only its first command. So the flight commits (its token is compared one last
+//! time) before the server can have any command of the run. Commands that the socket has not taken whole are split off at
+//! once, with a flight that has to commit again. Thus each command is compared when it is sent, as a single one is.
 
 use std::collections::VecDeque;
 
 use super::{MachineFlight, PendingReplies, PendingReply, ReplyKind};
 
-/// What the row knows about the commands behind the first ones of its runs.
+/// What the queue knows about the followers of all its runs.
 #[derive(Debug, Default)]
 pub(super) struct RunFollowers {
     pub(super) count: usize,
@@ -88,7 +89,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         Some(run.twin())
     }
 
-    /// The entries at the end of the row, from the first unsent one on, were dropped.
+    /// Forgets the unsent followers, because the queue's entries from the first unsent one on were dropped.
     pub(super) fn forget_unsent_followers(&mut self) {
         self.followers.count -= self.followers.unsent.len();
         self.followers.unsent.clear();

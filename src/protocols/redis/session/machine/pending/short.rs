@@ -1,4 +1,5 @@
-//! The fast loop for short replies that only settle their commands.
+//! The fast path for Redis replies. It handles a series of short, plain replies such as `+OK` in one pass: it settles
+//! their commands, and removes them from the queue of pending replies. Any other reply takes the general path.
 
 use std::time::Instant;
 
@@ -7,9 +8,11 @@ use crate::wire::resp::addresses::is_redirect;
 use crate::wire::resp::{ReplySummary, short_reply};
 
 impl<F: MachineFlight> PendingReplies<F> {
-    /// Settles the replies at the front of `bytes` that are short, plain and whole. The server has got `sent`
-    /// bytes. `time` gets the time at which fenced writes were sent, and their number. With 0, it is that of a write without a
-    /// fence. Returns the length of the settled replies, and whether one of them was no error.
+    /// Settles the replies at the front of `bytes` that are short, plain and whole. The server has got `sent` bytes.
+    /// Returns the length of the settled replies, and whether one of them was not an error.
+    ///
+    /// `time` is called with the moment at which fenced writes were sent, and with their number. The number 0 stands for
+    /// a write without a fence.
     pub fn settle_short(
         &mut self,
         bytes: &[u8],

@@ -1,4 +1,4 @@
-//! Tests of the row of pending replies.
+//! Tests of the queue of pending replies, which matches each reply of a Redis server to its command.
 
 #![expect(clippy::disallowed_methods, reason = "only the clock can make an `Instant`")]
 

@@ -1,4 +1,4 @@
-//! How many commands of a connection may be under way at once.
+//! The pipeline window of a Redis session: how many of its commands may wait for their replies at once.
 //!
 //! Each full window costs a round trip. But Redis keeps the replies that a client doesn't read, and a new holder waits
 //! until they have passed the gate. So the window for commands whose replies may be large grows only as replies pass.
@@ -9,7 +9,7 @@ use super::{MachineFlight, PendingReplies, PendingReply};
 pub(super) struct PipelineWindow {
     /// The limit on commands, unless the last one is a fenced write, or is only queued in a transaction.
     commands: usize,
-    /// The limit on entries of the row. The shell borrows the memory for those above [`WINDOW_MIN`].
+    /// The limit on entries of the queue. The shell borrows the memory for those above [`WINDOW_MIN`].
     entries: usize,
 }
 
@@ -52,7 +52,7 @@ impl<F: MachineFlight> PendingReplies<F> {
             }
     }
 
-    /// Doubles a row that limits the window, if `borrow` gets so many bytes for it.
+    /// Doubles the limit on entries if the queue has reached it, and if `borrow` grants the bytes for that.
     #[inline]
     pub fn widen(&mut self, borrow: impl FnOnce(usize) -> bool) {
         let entries = self.window.entries;
@@ -64,7 +64,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         }
     }
 
-    /// Frees the borrowed memory. The row must be empty.
+    /// Frees the borrowed memory. The queue must be empty.
     pub fn narrow(&mut self) {
         self.queue.shrink_to_fit();
         self.window.entries = WINDOW_MIN;

@@ -1,7 +1,8 @@
-//! Many libraries send a whole pipeline before they read a reply. If the gate stopped reading too, both sides would wait
-//! for ever. So while a client takes no replies, its further commands go into a *backlog*.
+//! Buffers the commands of a Redis client that has stopped reading its replies.
 //!
-//! The backlog is only bytes. A command is judged when it has left the backlog, so it holds up no new holder.
+//! Many libraries send a whole pipeline before they read a reply. If the gate stopped reading too, both sides would wait
+//! for ever. So the further commands go into a *backlog*, which borrows memory from `max_pipeline_bytes`. The backlog holds
+//! only raw bytes. A command is judged when it has left the backlog, so it holds up no new lock holder.
 
 use std::collections::VecDeque;
 use std::io;
@@ -62,13 +63,13 @@ enum BacklogWait {
     Input,
     /// The client may still be reading, or the budget may have room by then.
     Recheck(Instant),
-    /// The session refuses the commands, and looks then whether the client's time is over.
+    /// The session refuses all commands, and checks at this time whether the client's time is over.
     Refusal(Instant),
 }
 
 impl EvictionState {
     const TIMEOUT: Duration = Duration::from_secs(5);
-    /// A proxy such as `hold` takes the errors while it still has the end of the pipeline.
+    /// The pause that ends a pipeline. A proxy such as `hold` reads the errors while it still has the pipeline's end to send.
     const PAUSE_MIN: Duration = Duration::from_millis(500);
 
     /// Whether a client that has got all its errors has finished its pipeline, or has had its time for that.
@@ -94,7 +95,8 @@ impl CommandBacklog {
         })
     }
 
-    /// `is_stalled`: the client takes no replies. After an error, it counts as gone.
+    /// Reads more bytes, or waits for an evicted client. `is_stalled`: the client reads no replies. After an error, the
+    /// client counts as gone.
     pub(super) fn service(
         &mut self,
         stream: &mut NetStream,
@@ -111,7 +113,7 @@ impl CommandBacklog {
         next.map(drop)
     }
 
-    /// When it has to be tended, even if no socket is ready.
+    /// When [`CommandBacklog::service`] has to be called, even if no socket is ready.
     pub fn deadline(&self) -> Option<Instant> {
         match self.next {
             BacklogWait::Recheck(at) | BacklogWait::Refusal(at) => Some(at),
@@ -190,7 +192,7 @@ impl CommandBacklog {
         }
     }
 
-    /// Returns the present time.
+    /// Records whether the client has read more bytes since the last call. Returns the present time.
     fn record_progress(&mut self, stream: &NetStream) -> Instant {
         let now = Instant::now();
         let acknowledged = stream.tcp_info().map_or(0, |info| info.acknowledged);
@@ -251,5 +253,5 @@ const CHUNK_BYTES: usize = 128 * 1024;
 const READS_MAX: usize = 32;
 /// A client that takes no byte for this long has stopped reading.
 const SILENCE_MIN: Duration = Duration::from_millis(50);
-/// With a full budget, it gets this long to take one.
+/// While the budget is full, a client may read no byte for this long before it is evicted.
 const SILENCE_MAX: Duration = Duration::from_secs(1);

@@ -1,5 +1,6 @@
-//! The memory that long pipelines, large commands and large transactions borrow beyond their connection's own share. All
-//! connections of the process borrow from one budget, `max_pipeline_bytes`.
+//! The memory budget `max_pipeline_bytes`, which all Redis connections of the process share. A connection borrows from it
+//! for a long pipeline, a large command or a large transaction. When the budget is full, a connection can be evicted: it
+//! has to give up the commands that wait.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -99,7 +100,7 @@ impl MemoryBorrower {
         self.bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Its session has to give up the commands that wait.
+    /// Tells the connection's session to give up the commands that wait.
     pub(super) fn evict(&self) {
         self.is_evicted.store(true, Ordering::Release);
         self.waker.wake();
@@ -109,7 +110,7 @@ impl MemoryBorrower {
         self.is_evicted.load(Ordering::Acquire)
     }
 
-    /// If this is false, the task is woken by an eviction.
+    /// Whether the connection is evicted. If not, an eviction wakes this task.
     pub fn poll_evicted(&self, cx: &Context<'_>) -> bool {
         self.waker.register(cx.waker());
         self.is_evicted()

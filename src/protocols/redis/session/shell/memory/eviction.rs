@@ -1,4 +1,4 @@
-//! Ends a session that has to give up its part of `max_pipeline_bytes`.
+//! Ends a Redis session that was evicted, because the shared memory budget `max_pipeline_bytes` is full.
 //!
 //! After a lost connection, libraries send the whole pipeline again, and its first commands would run twice. So the
 //! client gets the replies to the commands that were sent, and an error for each further one. Only then the
@@ -62,7 +62,7 @@ impl RedisShell<'_> {
             profile: &machine.profile,
             is_observed: false,
         });
-        // A command that is under way gets no other answer.
+        // A command that is being streamed would otherwise get no reply.
         let is_streaming = machine.input.progress == InputMode::Streaming;
         if is_streaming {
             machine.abandon_streaming();

@@ -1,5 +1,8 @@
-//! The memory that a session borrows from `max_pipeline_bytes`: for the pending replies of a long pipeline, for the commands
-//! of a client that reads no replies, and for a large command or transaction.
+//! Manages the memory that a Redis session borrows from the shared budget `max_pipeline_bytes`. It has three uses:
+//!
+//! - a wider *window* of pending replies, for a long pipeline;
+//! - a *backlog* for the commands of a client that reads no replies (`backlog.rs`);
+//! - a *reservation* for a large command or transaction (`reservation.rs`).
 
 mod backlog;
 mod budget;
@@ -18,7 +21,7 @@ impl RedisShell<'_> {
         self.env.gate.listener.added.max_pipeline_bytes
     }
 
-    /// Most of the budget stays free for backlogs, which can't do without it.
+    /// Borrows memory for more pending replies. Most of the budget stays free for backlogs, which can't do without it.
     #[inline]
     pub(super) fn widen_window(&mut self) {
         let limit = self.budget() / 4;
@@ -30,7 +33,7 @@ impl RedisShell<'_> {
         self.machine.pending.widen(borrow);
     }
 
-    /// No reply may be pending.
+    /// Returns the memory that was borrowed for pending replies. No reply may be pending.
     pub(super) fn narrow_window(&mut self) {
         if !std::mem::take(&mut self.loans).is_empty() {
             self.machine.pending.narrow();

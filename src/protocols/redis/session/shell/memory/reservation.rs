@@ -1,4 +1,5 @@
-//! The memory for a large command that waits for its last key, and for the resources of a large transaction.
+//! Reserves memory from the shared budget `max_pipeline_bytes` for one Redis session. A session needs it for a large command
+//! whose last key has not arrived yet, and for the resources of a large transaction.
 //!
 //! A session reserves it in steps as the bytes come. Without room it stops reading, so its client waits and gets no error.
 //! Half-read commands could then fill the budget and wait for each other. So one session at a time may go beyond the budget,
@@ -14,7 +15,7 @@ use tokio::time::timeout;
 use super::budget::{MemoryBorrower, MemoryLoan};
 use crate::protocols::redis::session::machine::OWN_BYTES;
 
-/// The memory that one session has borrowed for this. It goes back when this is dropped.
+/// The memory that one session has borrowed for a large command or transaction. Dropping it returns the memory.
 pub(crate) struct MemoryReservation {
     pub borrower: Arc<MemoryBorrower>,
     /// Each has [`STEP_BYTES`].
@@ -59,7 +60,7 @@ impl MemoryReservation {
 
     pub(super) async fn wait_for_room(&mut self, held: usize, limit: usize) {
         self.clear_stall();
-        // It keeps its place in the queue between the looks.
+        // The same future is polled in each round, so the session keeps its place in the mutex's queue.
         let mut turn = pin!(OVERDRAFT.lock());
         while !self.borrow(held, limit) {
             self.overdraft = timeout(POLL_INTERVAL, turn.as_mut()).await.ok();
