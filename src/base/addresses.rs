@@ -106,7 +106,8 @@ impl HostSet {
 
 impl fmt::Display for AddressSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (port, last) = (*self.ports.start(), *self.ports.end());
+        let port = *self.ports.start();
+        let last = *self.ports.end();
         match &self.hosts {
             HostSet::Ip(ip) => SocketAddr::new(*ip, port).fmt(f),
             HostSet::Name(name) => write!(f, "{name}:{port}"),

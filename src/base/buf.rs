@@ -164,7 +164,8 @@ impl ByteBuf {
     /// Frees the unused memory of a buffer that has grown beyond [`BUF_MAX`].
     pub(crate) fn shrink(&mut self) {
         if self.capacity() > BUF_MAX {
-            (self.data, self.start) = (self.filled().to_vec(), 0);
+            self.data = self.filled().to_vec();
+            self.start = 0;
         }
     }
 
@@ -204,7 +205,8 @@ mod tests {
     #[test]
     fn bytes_come_out_as_they_went_in_across_compaction_and_growth() {
         let mut buf = ByteBuf::default();
-        let (mut put, mut took) = (0u32, 0u32);
+        let mut put = 0u32;
+        let mut took = 0u32;
         for step in 0..2_000 {
             let (end, room) = buf.room(BUF_MAX);
             assert!(room >= BUF_MIN / 4);
@@ -238,7 +240,8 @@ mod tests {
     #[test]
     fn grown_memory_does_not_go_to_the_next_connection() {
         for (size, kept) in [(BUF_MIN, 0), (BUF_MAX, BUF_MAX), (BUF_MAX + 1, 0)] {
-            let (mut first, mut next) = (ByteBuf::default(), ByteBuf::default());
+            let mut first = ByteBuf::default();
+            let mut next = ByteBuf::default();
             first.put_room(Vec::with_capacity(size));
             first.release_unless_grown();
             next.take_spare();

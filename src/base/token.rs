@@ -68,7 +68,8 @@ impl TokenFormat {
                     .iter()
                     .position(|b| matches!(b, b'.' | b'-' | b':'))
                     .ok_or(MalformedTokenError)?;
-                let (epoch, counter) = (integer(&text[..at])?, integer(&text[at + 1..])?);
+                let epoch = integer(&text[..at])?;
+                let counter = integer(&text[at + 1..])?;
                 Ok(Token(u128::from(epoch) << 64 | u128::from(counter)))
             }
         }
@@ -90,7 +91,8 @@ pub struct TokenDisplay {
 
 impl fmt::Display for TokenDisplay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (high, low) = (self.token.0 >> 64, self.token.0 & u128::from(u64::MAX));
+        let high = self.token.0 >> 64;
+        let low = self.token.0 & u128::from(u64::MAX);
         match self.format {
             TokenFormat::Integer => write!(f, "{}", { self.token.0 }),
             TokenFormat::Hex => write!(f, "{:x}", { self.token.0 }),

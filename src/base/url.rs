@@ -108,7 +108,9 @@ impl<'u> UrlParts<'u> {
         let options = self.options().filter(|(name, _)| !is_secret(name));
         let query: Vec<String> = options.map(|(name, value)| format!("{name}={value}")).collect();
         let mark = if query.is_empty() { "" } else { "?" };
-        let (scheme, hosts, path) = (self.scheme, self.hosts, self.path());
+        let scheme = self.scheme;
+        let hosts = self.hosts;
+        let path = self.path();
         format!("{scheme}://{hosts}{path}{mark}{}", query.join("&"))
     }
 }
@@ -136,7 +138,8 @@ impl UrlHost {
 
     /// `NAME:PORT`, with `default_port` if the host names no port.
     pub(crate) fn address(&self, default_port: u16) -> String {
-        let (name, port) = (&self.name, self.port.unwrap_or(default_port));
+        let name = &self.name;
+        let port = self.port.unwrap_or(default_port);
         match name.contains(':') {
             true => format!("[{name}]:{port}"),
             false => format!("{name}:{port}"),

@@ -85,7 +85,8 @@ impl GateUser {
         if self.uid == ROOT {
             return geteuid().is_root().then(step);
         }
-        let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+        let uid = Uid::from_raw(self.uid);
+        let gid = Gid::from_raw(self.gid);
         let groups: Vec<_> = self.groups.iter().copied().map(Gid::from_raw).collect();
         let as_user = || {
             // The user comes last, because only root may change the groups.

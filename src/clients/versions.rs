@@ -55,7 +55,9 @@ impl ServerVersion {
 
     /// Parses the version of Redis or Valkey from the fields of `INFO`.
     pub(crate) fn of_redis<'a>(fields: impl Iterator<Item = (&'a str, &'a str)>) -> Option<ServerVersion> {
-        let (mut redis, mut valkey, mut is_built) = (None, None, false);
+        let mut redis = None;
+        let mut valkey = None;
+        let mut is_built = false;
         for (name, value) in fields {
             match name {
                 "redis_version" => redis = Some(value),

@@ -60,10 +60,8 @@ where
         return;
     }
     asked.insert(address.to_owned());
-    let (asking, address) = (
-        tokio::time::timeout(VERSION_QUERY_TIMEOUT, query()),
-        address.to_owned(),
-    );
+    let asking = tokio::time::timeout(VERSION_QUERY_TIMEOUT, query());
+    let address = address.to_owned();
     tokio::spawn(async move { warn_if_old(asking.await.ok().flatten(), address) });
 }
 

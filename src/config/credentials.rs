@@ -65,7 +65,8 @@ impl<L: Send + Sync + 'static> UpstreamCredentials<L> {
 
     /// Reports a listener that would let every host of the network use the credentials.
     pub fn check_clients(&self, reader: &mut ConfigReader, listener: &ListenerKeys, upstream: &KeyPlaces) {
-        let (at, path) = (upstream.key("credentials"), upstream.path("credentials"));
+        let at = upstream.key("credentials");
+        let path = upstream.path("credentials");
         let verifies = listener.tls.iter().any(|tls| tls.client_ca_file.is_some());
         let message = match &self.allow {
             _ if verifies => return,

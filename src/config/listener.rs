@@ -267,7 +267,8 @@ impl ListenerKeys {
 
     /// Checks that a backend with the listener's own port number is not the listener itself.
     fn check_own_port(&self, reader: &mut ConfigReader, host: &str) {
-        let (at, path) = (self.places.key("upstream"), self.places.path("upstream"));
+        let at = self.places.key("upstream");
+        let path = self.places.path("upstream");
         let ip = self.bind.ip();
         let is_local = ["localhost", "127.0.0.1", "::1"].contains(&&*host.to_ascii_lowercase());
         if host.parse() == Ok(ip) {
@@ -440,7 +441,8 @@ fn check_addresses<S>(
     let mut by_port: HashMap<u16, Vec<(IpAddr, String)>> = admin.into_iter().collect();
     let listeners = listeners.iter().map(|one| &*one.listener);
     for ListenerConfig { bind, places, .. } in listeners.filter(|listener| listener.bind.port() != 0) {
-        let (at, path) = (places.value("bind"), places.path("bind"));
+        let at = places.value("bind");
+        let path = places.path("bind");
         let taken = by_port.entry(bind.port()).or_default();
         if let Some((_, by)) = taken.iter().find(|(ip, _)| collide(*ip, bind.ip())) {
             reader.problem(at, format!("{path}: {bind} is taken by {by}"));

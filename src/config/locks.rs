@@ -90,7 +90,8 @@ pub(super) fn check(
     all: &[LockServiceKeys],
     fences: &[&FenceSummary],
 ) -> Vec<LockServiceConfig> {
-    let (mut services, mut seen) = (Vec::new(), Vec::<(&str, LockNames)>::new());
+    let mut services = Vec::new();
+    let mut seen = Vec::<(&str, LockNames)>::new();
     // After a problem, the fences of a listener or of a rule may be missing.
     let has_all_fences = reader.problems.is_empty();
     for keys in all {

@@ -17,7 +17,8 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
         // With these ledgers, proof doesn't shorten the wait after a crash.
         return;
     }
-    let (mut with_proof, mut asked) = (Vec::new(), HashSet::new());
+    let mut with_proof = Vec::new();
+    let mut asked = HashSet::new();
     for (at, one) in listeners.iter().enumerate() {
         let value = |key| shown.get(&*format!("listeners[{at}].upstream.{key}")).copied();
         if value("proof").is_some_and(|proof| proof == true) {
@@ -35,7 +36,8 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
         let sharing =
             others.find(|(_, other)| enforced(other).any(|fence| own.first_overlapping(fence).is_some()));
         if let Some(((_, other), (at, _))) = sharing.zip(one.fences.first()) {
-            let (name, other) = (&one.listener.name, &other.listener.name);
+            let name = &one.listener.name;
+            let other = &other.listener.name;
             let message = format!(
                 "listener {name:?} has no upstream.username, and can name the same resources as listener {other:?}: after a gate's crash, even an idle connection of {name:?} makes new holders at {other:?} wait for settle_after; set upstream.username, so that the gate can ask for proof, or give the resources names that differ if their data is separate"
             );

@@ -305,7 +305,8 @@ fn read_root<S>(
         .as_ref()
         .map_or(usize::MAX, |keys| keys.max_buffered_body_bytes);
     let listeners = listener::read(reader, &map, protocols, admin);
-    let (keys, listeners) = (keys?, listeners?);
+    let keys = keys?;
+    let listeners = listeners?;
     missing_proof::check(reader, &listeners);
     exposure::check(reader, &listeners);
     failover::check(reader, &keys.store, &listeners);

@@ -152,7 +152,8 @@ impl AdminKeys {
     /// Checks an admin address that other hosts can reach. Its clients must authenticate by a token or a certificate,
     /// because plain TLS authenticates only the server.
     fn check_access(&self, reader: &mut ConfigReader) {
-        let (at, bind) = (self.places.value("bind"), self.bind);
+        let at = self.places.value("bind");
+        let bind = self.bind;
         let without = match &self.tls {
             None if self.token_file.is_some() => {
                 let message = format!(

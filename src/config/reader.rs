@@ -217,7 +217,8 @@ impl ConfigReader {
             YamlValue::Text(text) => Some(text),
             YamlValue::Bad => None,
             other => {
-                let (what, is) = (item.what.as_deref().unwrap_or(what), describe(other));
+                let what = item.what.as_deref().unwrap_or(what);
+                let is = describe(other);
                 let mut message = format!("{} must be {what}, and this is {is}", item.path);
                 if what == "a folder" && matches!(other, YamlValue::Nothing) {
                     message += "; in YAML a lone ~ is empty too, and \"~\" is the home folder";

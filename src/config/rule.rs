@@ -251,7 +251,8 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
         let message = format!("{} has no rules: nothing is fenced", listener.places.name());
         reader.warn(listener.places.at, message);
     }
-    let (mut rules, mut fences) = (Vec::<R>::new(), Vec::new());
+    let mut rules = Vec::<R>::new();
+    let mut fences = Vec::new();
     let mut named = HashMap::new();
     for (index, one) in read.iter().enumerate() {
         let terms = &one.terms;

@@ -46,7 +46,9 @@ mod tests {
     fn a_value_is_shared_until_its_last_user_drops_it() {
         let common = SharedValues::default();
         let get = |key: u8, new: &'static str| common.find_or_add(|(own, _)| *own == key, || (key, new));
-        let (first, second, other) = (get(1, "first"), get(1, "second"), get(2, "other"));
+        let first = get(1, "first");
+        let second = get(1, "second");
+        let other = get(2, "other");
         assert!(Arc::ptr_eq(&first, &second));
         assert_eq!(other.1, "other");
         drop((first, second));

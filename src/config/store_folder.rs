@@ -54,7 +54,8 @@ pub(super) fn choose(reader: &mut ConfigReader, places: &KeyPlaces, written: Pat
 
 /// The warning for a path that is used literally. `config` is the path of the configuration file.
 fn warning_about_folder(written: &Path, config: &Path) -> Option<String> {
-    let (whole, danger) = (absolute(written), "Without them, old tokens would be accepted");
+    let whole = absolute(written);
+    let danger = "Without them, old tokens would be accepted";
     match (warning_about(written), may_hold_marks(written)) {
         (Some(warning), true) => Some(format!(
             "{warning}. But there are marks in that folder. {danger}. So stop the gate, correct the path, and run: fencegate \
@@ -172,7 +173,8 @@ fn decide(
         Err(why) if old.is_empty() => return Err(why),
         Err(_) => return Err(format!("{found}; write the whole path of this gate's marks")),
     };
-    let (shown, command) = (quoted(&at_home), merge_command(old, &at_home));
+    let shown = quoted(&at_home);
+    let command = merge_command(old, &at_home);
     match (old.is_empty(), may_hold_marks(&at_home)) {
         (true, true) => Ok((at_home, None)),
         (true, false) => {
@@ -206,7 +208,8 @@ fn merge_command(old: &[PathBuf], new: &Path) -> String {
         while moved.symlink_metadata().is_ok() {
             moved.add_extension("again");
         }
-        let (old, moved) = (quoted(old), quoted(&moved));
+        let old = quoted(old);
+        let moved = quoted(&moved);
         format!(
             "fencegate store export --folder {old} | fencegate store import --folder {new} - && mv -T {old} {moved}"
         )

@@ -87,7 +87,8 @@ fn wrong_indentation(text: &str, number: usize) -> Option<String> {
     // Whether the line before has a key without a value. Then this line may have more spaces.
     let mut opens = true;
     for (index, line) in text.lines().enumerate().take(number) {
-        let (content, spaces) = (line.trim_start_matches(' '), indent(line));
+        let content = line.trim_start_matches(' ');
+        let spaces = indent(line);
         if content.trim().is_empty() || content.starts_with('#') {
             continue;
         }

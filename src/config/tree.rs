@@ -124,7 +124,8 @@ struct TreeSize {
 impl<'t> TreeReader<'t> {
     /// Reads the one document. Empty ones, as a lone `---` makes them, don't count.
     fn document(&mut self, keys: &str) -> Result<YamlNode, FatalYamlError> {
-        let (mut root, mut start) = (None, self.end);
+        let mut root = None;
+        let mut start = self.end;
         loop {
             match self.next()? {
                 (Event::StreamStart | Event::DocumentEnd | Event::Nothing, _) => {}
@@ -156,7 +157,8 @@ impl<'t> TreeReader<'t> {
     }
 
     fn node(&mut self, event: Event<'t>, span: Span, depth: usize) -> Result<YamlNode, FatalYamlError> {
-        let (at, before) = (self.place(span.start), self.size);
+        let at = self.place(span.start);
+        let before = self.size;
         if depth > DEPTH_MAX {
             return Err((at, format!("more than {DEPTH_MAX} levels are nested here")));
         }
@@ -181,7 +183,8 @@ impl<'t> TreeReader<'t> {
         }
         let node = YamlNode { at, value };
         if anchor != 0 {
-            let (nodes, bytes) = (self.size.nodes - before.nodes, self.size.bytes - before.bytes);
+            let nodes = self.size.nodes - before.nodes;
+            let bytes = self.size.bytes - before.bytes;
             self.anchors
                 .insert(anchor, (node.clone(), TreeSize { nodes, bytes }));
         }
@@ -199,7 +202,8 @@ impl<'t> TreeReader<'t> {
     }
 
     fn map(&mut self, depth: usize) -> Result<YamlValue, FatalYamlError> {
-        let (mut map, mut merge) = (YamlMapBuilder::default(), None);
+        let mut map = YamlMapBuilder::default();
+        let mut merge = None;
         loop {
             let (event, span) = match self.next()? {
                 (Event::MappingEnd, _) => break,

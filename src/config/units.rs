@@ -46,7 +46,8 @@ pub(super) fn duration(text: &str) -> Result<(Duration, String), String> {
     let iso = plain.get(..2).filter(|start| start.eq_ignore_ascii_case("PT"));
     let terms = terms(&plain[iso.map_or(0, str::len)..]).ok_or_else(|| wrong("is not a duration"))?;
     let has = |names: [&str; 2]| terms.iter().any(|(_, name)| names.contains(name));
-    let (mut total, mut last_unit) = (Some(0), u128::MAX);
+    let mut total = Some(0);
+    let mut last_unit = u128::MAX;
     for (number, name) in &terms {
         let unit = match (unit_named(&TIME_UNITS, name), *name) {
             (_, "") => return Err(wrong(&format!("has no unit after {number}"))),
@@ -115,7 +116,8 @@ pub(crate) fn means_the_same(key: &str, a: Option<&Json>, b: Option<&Json>) -> b
 /// Splits `1h 30 min` into its numbers, each with the name of its unit.
 fn terms(text: &str) -> Option<Vec<(&str, &str)>> {
     let take = |rest: &str, fits: fn(char) -> bool| rest.find(|c| !fits(c)).unwrap_or(rest.len());
-    let (mut terms, mut rest) = (Vec::new(), text.trim_matches(' '));
+    let mut terms = Vec::new();
+    let mut rest = text.trim_matches(' ');
     while terms.len() < TIME_UNITS.len() {
         let (number, after) = rest.split_at(take(rest, |c| c.is_ascii_digit() || c == '.'));
         if number.is_empty() || number.ends_with('.') || number.matches('.').count() > 1 {

@@ -115,7 +115,8 @@ pub(crate) fn warning_about_resource<'c>(
         ));
     }
     captures.enumerate().find_map(|(index, name)| {
-        let (own, number) = (format!("{{{name}}}"), index + 1);
+        let own = format!("{{{name}}}");
+        let number = index + 1;
         let signs = [
             format!("${name}"),
             format!("<{name}>"),

@@ -111,7 +111,8 @@ impl<P: Protocol> Gate<P> {
     /// peer's.
     pub fn record_failed_handshake(&self, peer: SocketAddr, client: Option<IpAddr>, why: &str) {
         self.handshake_failures.inc();
-        let (listener, client) = (&*self.listener.name, client.map(tracing::field::display));
+        let listener = &*self.listener.name;
+        let client = client.map(tracing::field::display);
         tracing::debug!(listener, client, %peer, why, "a client's TLS handshake failed");
     }
 }

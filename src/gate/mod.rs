@@ -368,10 +368,8 @@ impl<P: Protocol> Gate<P> {
     /// The backend for a request about a session that this gate doesn't know. Soon after a failover the result names no
     /// single server, because the session may have been on the old primary.
     pub(crate) fn stable_upstream(&self) -> config::UpstreamConfig {
-        let (upstream, server) = (
-            &self.listener.upstream,
-            self.route().and_then(|route| route.stable_server()),
-        );
+        let upstream = &self.listener.upstream;
+        let server = self.route().and_then(|route| route.stable_server());
         upstream.at(server.as_ref().unwrap_or(&upstream.url))
     }
 

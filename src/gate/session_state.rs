@@ -195,7 +195,9 @@ impl TrackedSession {
             held.resource
                 .unwrap_or_default()
                 .clone_into(&mut holding.resource);
-            (known.address, holding.token, holding.format) = (address, held.token, held.format);
+            known.address = address;
+            holding.token = held.token;
+            holding.format = held.format;
             return;
         }
         *client = Some(SessionClient {

@@ -87,7 +87,8 @@ impl RunningJob {
         let terminal = ControllingTerminal::open();
         let has_own_group = terminal.is_none();
         let mut process = process_of(command, variables);
-        let (move_below_reaper, die_with) = (reaper.pre_exec_hook(), kill_on_exit.pre_exec_hook());
+        let move_below_reaper = reaper.pre_exec_hook();
+        let die_with = kill_on_exit.pre_exec_hook();
         let prepare = move || {
             let parent = move_below_reaper()?;
             if has_own_group {

@@ -204,7 +204,8 @@ mod tests {
             random ^= random << 17;
             random % end
         };
-        let (ttl, grace) = (3_000, 1_000);
+        let ttl = 3_000;
+        let grace = 1_000;
         for _ in 0..20_000 {
             let mut lease =
                 Lease::new(Duration::from_millis(ttl), Some(Duration::from_millis(grace))).unwrap();
@@ -217,8 +218,10 @@ mod tests {
                     LeaseAction::Wait(wait) => now += u64::try_from(wait.as_millis()).unwrap().max(1),
                     LeaseAction::Renew => {
                         let asked_at = now;
-                        let (there, back) = (below(400), below(400));
-                        let (arrives, answered) = (below(4) > 0, below(4) > 0);
+                        let there = below(400);
+                        let back = below(400);
+                        let arrives = below(4) > 0;
+                        let answered = below(4) > 0;
                         if arrives && asked_at + there < ends_at_service {
                             ends_at_service = asked_at + there + ttl;
                             if answered {

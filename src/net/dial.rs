@@ -78,7 +78,8 @@ mod tests {
             let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
             accepts.then_some(address.port()).ok_or_else(refused)
         };
-        let (began, time_limit) = (Instant::now(), Duration::from_millis(timeout_ms));
+        let began = Instant::now();
+        let time_limit = Duration::from_millis(timeout_ms);
         let winner = timeout(time_limit, dial_with(&named[..], time_limit, attempt)).await??;
         Ok((winner, began.elapsed().as_millis()))
     }

@@ -36,7 +36,9 @@ pub(crate) async fn staggered<C, T, E, F: Future<Output = Result<T, E>>>(
     head_start: Duration,
     attempt: impl Fn(C) -> F,
 ) -> Result<T, Vec<E>> {
-    let (mut untried, mut race, mut errors) = (candidates.into_iter(), AttemptRace(Vec::new()), Vec::new());
+    let mut untried = candidates.into_iter();
+    let mut race = AttemptRace(Vec::new());
+    let mut errors = Vec::new();
     loop {
         match untried.next() {
             Some(candidate) => race.0.push(((), Box::pin(attempt(candidate)))),

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_store_and_a_client_that_has_got_everything_get_one_timeout() {
-        let (full, mut reader) = (full(1 << 30, 61), SlowReader::default());
+        let full = full(1 << 30, 61);
+        let mut reader = SlowReader::default();
         assert!(!reader.store_reads(Some(full), TIMEOUT));
         assert!(!reader.client_reads(Some(TcpInfo { unsent: 0, ..full }), TIMEOUT));
         assert!(reader.client_reads(Some(full), TIMEOUT));
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn other_streams_excuse_a_stream_only_while_they_fill_the_connection() {
-        let (full, moved_at) = (full(128, 0), Instant::now() - 2 * TIMEOUT);
+        let full = full(128, 0);
+        let moved_at = Instant::now() - 2 * TIMEOUT;
         let reads = |info| SlowReader::default().stream_reads(Some(info), moved_at, TIMEOUT);
         assert!(reads(full) && !reads(TcpInfo { unsent: 0, ..full }));
     }

@@ -29,7 +29,8 @@ impl TcpInfo {
         // The `libc` crate has only the oldest members. The kernel adds members at the end, and moves none.
         let mut words = [0u32; 58];
         let mut len = size_of_val(&words) as libc::socklen_t;
-        let (fd, room) = (socket.as_raw_fd(), words.as_mut_ptr().cast());
+        let fd = socket.as_raw_fd();
+        let room = words.as_mut_ptr().cast();
         // SAFETY: the kernel writes at most `len` bytes, and all bytes are valid in `words`.
         if unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, room, &raw mut len) } != 0 {
             return Err(io::Error::last_os_error());

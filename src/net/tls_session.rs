@@ -349,7 +349,8 @@ impl TlsSession {
 
     /// Sends from `out` with one system call.
     fn send_once(&mut self, window: Option<&ReceiveWindow>) -> io::Result<()> {
-        let (socket, out) = (&self.socket, self.out.filled());
+        let socket = &self.socket;
+        let out = self.out.filled();
         let taken = ReceiveWindow::send(window, socket, out.len(), |len| {
             syscalls::send(socket, &out[..len])
         })?;

@@ -294,7 +294,8 @@ mod tests {
         raise(&events, 3);
         assert_eq!(received(&mut follower), [Ok(again.sequence + 1)]);
         // No event happened while the client was disconnected, so it has missed nothing.
-        let (seen, _) = (follower.position(), drop(follower));
+        let seen = follower.position();
+        drop(follower);
         nobody_for_long(&events);
         assert_eq!(received(&mut events.follow(Some(Some(seen))).unwrap()), []);
         let of_another_run = EventPosition { run: 1, ..seen };

@@ -54,7 +54,8 @@ impl Drop for ProgressLine {
 fn draw(step: &str, done: &AtomicUsize, total: Option<usize>, stopped: &Receiver<()>) {
     // The cursor goes back to the start of the line, so that a line of the log overwrites the text.
     let show = |text: &str| drop(stderr().write_all(format!("{text}\x1b[K\r").as_bytes()));
-    let (start, mut shown) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut shown = false;
     while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
         show(&line(
             step,

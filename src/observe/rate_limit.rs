@@ -33,7 +33,8 @@ impl RateWindow {
     /// one is over.
     pub(super) fn has_room(&mut self, now: Instant, max: u32) -> bool {
         if self.is_over(now) {
-            (self.since, self.used) = (Some(now), 0);
+            self.since = Some(now);
+            self.used = 0;
         }
         let room = self.used < max;
         match room {
@@ -95,7 +96,9 @@ mod tests {
 
     #[test]
     fn one_line_a_second_says_how_many_were_left_out() {
-        let (pace, start, second) = (LogRateLimiter::new(), Instant::now(), Duration::from_secs(1));
+        let pace = LogRateLimiter::new();
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         assert_eq!(pace.at(start), Some(0));
         assert_eq!([pace.at(start), pace.at(start + second / 2)], [None, None]);
         assert_eq!(pace.at(start + second), Some(2));

@@ -163,9 +163,11 @@ impl RecentActivity {
     /// Keeps a raise that has become durable.
     pub(super) fn record_raise(&self, raise: &RaiseDetails<'_>, raiser: &RaiserInfo) {
         let text = |token| BoundedText::of(raise.format.show(token));
-        let (by, drained) = (raise.by, raise.drained);
+        let by = raise.by;
+        let drained = raise.drained;
         let cause = HandOverCause::Raise { by, drained };
-        let (token, before) = (text(raise.token), raise.before.map(text));
+        let token = text(raise.token);
+        let before = raise.before.map(text);
         self.keep(raise.resource, token, before, cause, raiser.clone());
     }
 

@@ -294,7 +294,8 @@ mod tests {
 
     #[test]
     fn the_first_refusals_are_written_whole_and_the_rest_is_counted() {
-        let (mut refusals, start) = (RefusalLogLimiter::default(), Instant::now());
+        let mut refusals = RefusalLogLimiter::default();
+        let start = Instant::now();
         let stale = refusal(1, Reason::StaleToken);
         let written = (0..1000).filter(|_| refusals.logs_in_full(&stale, start)).count();
         assert_eq!(written as u32, IN_FULL_MAX);
@@ -315,7 +316,8 @@ mod tests {
 
     #[test]
     fn many_clients_together_neither_fill_the_log_nor_the_memory() {
-        let (mut refusals, start) = (RefusalLogLimiter::default(), Instant::now());
+        let mut refusals = RefusalLogLimiter::default();
+        let start = Instant::now();
         let clients = 100_000;
         let written = (0..clients)
             .filter(|client| refusals.logs_in_full(&refusal(*client, Reason::StaleToken), start))

@@ -48,10 +48,8 @@ impl Metrics {
         metrics.has_primary.clear();
         metrics.has_error.clear();
         for (listener, state, has_error) in all {
-            let (label, is_known) = (
-                [("listener", listener.to_owned())],
-                state != UpstreamState::Unknown,
-            );
+            let label = [("listener", listener.to_owned())];
+            let is_known = state != UpstreamState::Unknown;
             if is_known || has_error {
                 metrics.has_error.get_or_create(&label).set(has_error.into());
             }
@@ -69,7 +67,8 @@ impl Metrics {
     pub(crate) fn upstream_changed(&self, change: UpstreamChange, was: UpstreamState) {
         use UpstreamState::{ClusterReplica, NoPrimary, Primary, Replica, Searching, Unconfirmed, Unknown};
         let listener = &*change.listener;
-        let (server, before) = (change.server.as_deref(), change.before.as_deref());
+        let server = change.server.as_deref();
+        let before = change.before.as_deref();
         let closed = Some(change.closed).filter(|closed| *closed > 0);
         let error = change.error.as_deref();
         macro_rules! say {

@@ -77,7 +77,8 @@ impl RulesProposal {
         let Some(other) = GateDeclaration::read(text) else {
             return BTreeSet::new();
         };
-        let (own, theirs) = (&self.own.states[0], &other.states[0]);
+        let own = &self.own.states[0];
+        let theirs = &other.states[0];
         let warning = |mine: &DeclaredListener| {
             let its = counterpart(mine, own, theirs)?;
             let Some((here, there)) = mine.reading.as_ref().zip(its.reading.as_ref()) else {
@@ -237,7 +238,8 @@ impl GateComparison<'_> {
         (one, at): (&DeclaredListener, usize),
         other: &DeclaredListener,
     ) -> Result<RenameEffect, String> {
-        let (after, before) = (&versions(one, other)[at], &versions(other, one)[0]);
+        let after = &versions(one, other)[at];
+        let before = &versions(other, one)[0];
         if after == before {
             return Ok(RenameEffect::Same);
         }

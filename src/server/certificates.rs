@@ -185,7 +185,8 @@ impl CredentialFiles {
 
 impl CertificateFiles {
     fn refresh(&self) {
-        let (listener, side) = (&*self.listener, self.side.as_str());
+        let listener = &*self.listener;
+        let side = self.side.as_str();
         match self.watched.refresh() {
             RefreshOutcome::Same => {}
             RefreshOutcome::Taken => {

@@ -91,7 +91,8 @@ impl GateDeclaration {
     /// The declaration of a configuration. Its rules must have taken over the earlier names already. `shown` is the
     /// configuration as JSON.
     pub(super) fn of(config: &GateConfig, shown: &Value) -> GateDeclaration {
-        let (mut lists, locks) = (BTreeMap::new(), locks_of(config, shown));
+        let mut lists = BTreeMap::new();
+        let locks = locks_of(config, shown);
         let entries = shown["locks"].as_array().into_iter().flatten();
         let required = entries.filter(|entry| entry["required"] == true);
         let required = required.filter_map(|entry| entry["resource"].as_str()).collect();
@@ -139,7 +140,8 @@ impl GateDeclaration {
     pub(super) fn text(&self) -> String {
         let listeners = self.states.iter().flatten();
         let present = listeners.clone().map(|listener| &listener.rules);
-        let (mut lists, mut room) = (BTreeMap::new(), LISTS_BYTES_MAX);
+        let mut lists = BTreeMap::new();
+        let mut room = LISTS_BYTES_MAX;
         for digest in present.chain(listeners.flat_map(|listener| &listener.earlier)) {
             if let Some(list) = self.lists.get(digest).filter(|_| !lists.contains_key(digest))
                 && let Some(left) = room.checked_sub(json!(list).to_string().len())
@@ -163,10 +165,8 @@ impl RulesDescription {
     /// as JSON.
     pub(super) fn all_of(configured: &ConfiguredListener, shown: &Value) -> Vec<RulesDescription> {
         let present = || {
-            let (list, s3) = (
-                DeclaredRules::of(configured, &shown["rules"]),
-                configured.settings.s3_domains(),
-            );
+            let list = DeclaredRules::of(configured, &shown["rules"]);
+            let s3 = configured.settings.s3_domains();
             json!(RulesDescription { list, s3 }).to_string()
         };
         let texts = configured.settings.descriptions(&present).into_iter();

@@ -125,7 +125,8 @@ pub fn open(
             open_file(path, &TokenKinds::of(config.fences()), settle_after, metrics)?
         }
         LedgerConfig::Memory => {
-            let (clean, settle_after) = (true, Duration::ZERO);
+            let clean = true;
+            let settle_after = Duration::ZERO;
             let ledger: Arc<dyn Ledger> = Arc::new(MemoryLedger::new());
             (LoadedMarks::default(), ledger, RunMarker { clean, settle_after })
         }
@@ -192,7 +193,8 @@ fn open_file(
     let is_new = !path.join("marks").exists();
     let metrics = Arc::clone(metrics);
     let on_commit = Arc::new(move |took| metrics.commit_seconds.observe(took));
-    let (mut marks, mut misfits) = (LoadedMarks::default(), IncomparableMarks::default());
+    let mut marks = LoadedMarks::default();
+    let mut misfits = IncomparableMarks::default();
     let progress = ProgressLine::start("checking and reading the marks", None);
     let (ledger, found) = FileLedger::open_as(true, path, settle_after, on_commit, &mut |name, mark| {
         progress.advance();

@@ -175,7 +175,8 @@ impl NamingSync {
         agreed: Option<AgreedReload>,
         forget_old_names: bool,
     ) -> Vec<String> {
-        (self.config, self.effective) = (Arc::clone(config), effective);
+        self.config = Arc::clone(config);
+        self.effective = effective;
         let rollout = self.rollout.as_mut().zip(agreed);
         let mut warnings = rollout.map_or_else(Vec::new, |(rollout, agreed)| rollout.conclude(agreed));
         if let Err(error) = self.proof.add_names(std::mem::take(&mut self.recalled)) {
@@ -278,7 +279,8 @@ impl NamingSync {
 
     /// Saves this gate's entries in the list. Returns a warning if that fails.
     fn save(&mut self, forget_old_names: bool) -> Option<String> {
-        let (names, metadata_lists) = (self.names(), self.current_keeper.metadata_lists());
+        let names = self.names();
+        let metadata_lists = self.current_keeper.metadata_lists();
         let saved = metadata_lists.change(MetadataList::Names, |stored| {
             names.record(stored, forget_old_names)
         });

@@ -108,7 +108,8 @@ impl<'c> NamingEntries<'c> {
     /// Adds this gate's entries to `stored`, and removes those that they supersede. With `forget`, it removes all other
     /// entries of these listeners.
     pub(super) fn record(&self, stored: &mut Vec<NamingEntry>, forget: bool) {
-        let (own, before) = (self.entries(), stored.clone());
+        let own = self.entries();
+        let before = stored.clone();
         stored.retain(|entry| {
             let mut successors = (0..self.own.len())
                 .filter(|at| self.is_successor(*at, entry, &before))

@@ -142,7 +142,8 @@ impl OwnershipFollower {
         answered_at: Instant,
     ) -> Result<(), ServerError> {
         let mut marks = LoadedMarks::default();
-        let (effective, mut misfits) = (self.effective.load(), IncomparableMarks::default());
+        let effective = self.effective.load();
+        let mut misfits = IncomparableMarks::default();
         for (name, mark) in &stored {
             misfits.check_mark(&effective.kinds, name, mark.format);
             marks.load(name, mark.token);

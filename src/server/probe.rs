@@ -15,7 +15,8 @@ pub fn probe(gates: impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)
 
 async fn probe_one(listener: Arc<ListenerConfig>, gate: Arc<dyn AnyGate>) {
     let found = gate.probe().await;
-    let (listener, backend) = (&*listener.name, &listener.upstream);
+    let backend = &listener.upstream;
+    let listener = &*listener.name;
     match found {
         Ok(()) => tracing::debug!(listener, %backend, "the store is reachable"),
         Err(probe_error) => {

@@ -30,7 +30,8 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
     fn by_key(shown: &[(String, Value)]) -> HashMap<&String, &Value> {
         shown.iter().map(|(key, value)| (key, value)).collect()
     }
-    let (before, after) = (by_key(before), by_key(after));
+    let before = by_key(before);
+    let after = by_key(after);
     let keys = before.keys().chain(after.keys()).copied();
     let changed: BTreeSet<&String> = keys
         .filter(|key| !means_the_same(key, before.get(key).copied(), after.get(key).copied()))
@@ -211,7 +212,8 @@ pub fn has_new_fences(before: &GateConfig, after: &GateConfig) -> bool {
 /// Refuses rules whose tokens can't be compared with the stored marks. It blocks on the ledger.
 pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadError> {
     const PAGE: usize = 1000;
-    let (mut misfits, mut after) = (IncomparableMarks::default(), None);
+    let mut misfits = IncomparableMarks::default();
+    let mut after = None;
     loop {
         let page = match keeper.list("", after.as_deref(), PAGE) {
             Ok(page) => page,
@@ -331,10 +333,8 @@ mod tests {
                 .map(|(key, value)| ((*key).to_owned(), (*value).into()))
                 .collect::<Vec<_>>()
         };
-        let (before, after) = (
-            shown(&[("a", 1), ("b", 1), ("c", 1)]),
-            shown(&[("b", 2), ("c", 1), ("d", 1)]),
-        );
+        let before = shown(&[("a", 1), ("b", 1), ("c", 1)]);
+        let after = shown(&[("b", 2), ("c", 1), ("d", 1)]);
         assert_eq!(changed(&before, &after), ["a", "b", "d"]);
         assert!(changed(&before, &before).is_empty());
     }

@@ -73,7 +73,9 @@ impl RoleRenewals {
 
 impl RoleRenewal {
     fn start(listener: &Arc<str>, role: &Arc<AwsRole>, metrics: &Metrics) -> RoleRenewal {
-        let (listener, role, wake) = (Arc::clone(listener), Arc::clone(role), Arc::default());
+        let listener = Arc::clone(listener);
+        let role = Arc::clone(role);
+        let wake = Arc::default();
         let successful = metrics.tls.credentials_in_use(&listener);
         successful.set(role.has_had_keys().into());
         let renewing = keep_renewing(
@@ -102,7 +104,9 @@ impl Drop for RoleRenewal {
 }
 
 async fn keep_renewing(listener: Arc<str>, role: Arc<AwsRole>, wake: Arc<Notify>, successful: Gauge) {
-    let (listener, mut retry, mut has_failed) = (&*listener, AwsRole::retry(), false);
+    let listener = &*listener;
+    let mut retry = AwsRole::retry();
+    let mut has_failed = false;
     loop {
         if role.has_had_keys() || has_failed {
             let due = role.due(has_failed.then(|| retry.next()));

@@ -224,7 +224,8 @@ impl RunningServer {
         let mut watch = ConfigFileWatcher::new(&self.source.path);
         heap::trim();
         self.systemd.ready(&self.current_keeper.get()).await;
-        let (cores, current_keeper) = (self.cores.clone(), Arc::clone(&self.current_keeper));
+        let cores = self.cores.clone();
+        let current_keeper = Arc::clone(&self.current_keeper);
         let heartbeat = self
             .tasks
             .spawn(self.systemd.clone().heartbeat(cores, current_keeper));
@@ -381,7 +382,8 @@ impl RunningServer {
         outcome: Result<(), ServerError>,
         closer: &mut LedgerCloser,
     ) -> Result<(), ServerError> {
-        let (drain_delay, shutdown_timeout) = (self.config.drain_delay, self.config.shutdown_timeout);
+        let drain_delay = self.config.drain_delay;
+        let shutdown_timeout = self.config.shutdown_timeout;
         tracing::info!(
             ?drain_delay,
             ?shutdown_timeout,

@@ -101,7 +101,8 @@ impl<'a> SessionWait<'a> {
             .extend(self.sessions.iter().flat_map(AwaitedSession::holder));
         let holders = std::mem::take(&mut self.holders);
         self.sessions.retain(|awaited| awaited.token.is_none());
-        let (keeper, mut found) = (self.current_keeper.get(), None);
+        let keeper = self.current_keeper.get();
+        let mut found = None;
         for session in listeners.sessions() {
             let Some(holding) = session.held_token() else {
                 continue;

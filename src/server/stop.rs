@@ -151,7 +151,8 @@ impl<'a> GracefulStop<'a> {
         // The backend needs a moment to finish with an upload that is cut.
         let cut_at = deadline - LAST_WRITES.min(self.config.shutdown_timeout / 4);
         while Instant::now() < deadline {
-            let (keeper, now) = (self.current_keeper.get(), Instant::now());
+            let keeper = self.current_keeper.get();
+            let now = Instant::now();
             let is_sealed = seal_at.is_some_and(|at| at <= now);
             if is_sealed || cut_at <= now {
                 keeper.seal();

@@ -56,7 +56,8 @@ pub fn successors(
     let losers: Vec<usize> = (0..before.len()).filter(|at| !keeps_its_rules(*at)).collect();
     let successor = |(configured, replaced): (&ConfiguredListener, &Option<usize>)| {
         let merged = losers.iter().copied().filter(|at| {
-            let (old, new) = (before[*at].0, &configured.listener);
+            let old = before[*at].0;
+            let new = &configured.listener;
             Some(*at) != *replaced && (old.protocol, &old.upstream.url) == (new.protocol, &new.upstream.url)
         });
         ListenerSuccession {

@@ -44,7 +44,8 @@ impl ConfigChanges {
     fn compare_entry(&mut self, entry: Option<&str>, before: &Value, after: &Value) {
         let mut keys = Vec::new();
         for key in keys_of(before, after) {
-            let (before, after) = (&before[key], &after[key]);
+            let before = &before[key];
+            let after = &after[key];
             match NamedEntries::of(before).zip(NamedEntries::of(after)) {
                 Some((before, after)) => {
                     self.compare_lists(entry, key, &before, &after);

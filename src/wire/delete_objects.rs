@@ -43,7 +43,9 @@ pub fn keys(body: &[u8]) -> Result<Vec<String>, MalformedError> {
     let text = std::str::from_utf8(body).map_err(|_| NOT_UTF8)?;
     let mut reader = Reader::from_str(text);
     reader.config_mut().expand_empty_elements = true;
-    let (mut state, mut keys, mut key) = (DeleteXmlState::Prolog, Vec::new(), String::new());
+    let mut state = DeleteXmlState::Prolog;
+    let mut keys = Vec::new();
+    let mut key = String::new();
     let mut detail = String::new();
     loop {
         let is_first = reader.buffer_position() == 0;

@@ -11,7 +11,9 @@ pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<Sql
     // Behind a backslash, the session's settings decide where a string ends.
     let len = memchr::memchr(b'\\', sql).unwrap_or(sql.len());
     let text = [&sql[..len], b"\n;"].concat();
-    let (mut rest, mut shown, mut start) = (&text[..], String::new(), 0);
+    let mut rest = &text[..];
+    let mut shown = String::new();
+    let mut start = 0;
     while let Some(item) = next(&mut rest) {
         if rest.is_empty() {
             return if len < sql.len() { shown + " ..." } else { shown };

@@ -79,7 +79,8 @@ pub(crate) fn parse_with_extras(
     if !words.clone().all(is_word) {
         return Err(WRONG);
     }
-    let (resource, token) = (words.next().ok_or(WRONG)?, words.next());
+    let resource = words.next().ok_or(WRONG)?;
+    let token = words.next();
     let labels = TokenLabels::read(words.map(str::as_bytes)).ok_or(WRONG)?;
     Ok((
         PrefaceStatus::With(Preface { resource, token }, end + 1),

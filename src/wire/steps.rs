@@ -169,7 +169,9 @@ pub(super) fn each_statement(
     mut next: impl FnMut(&mut &[u8]) -> Option<SqlLexeme>,
     mut take: impl FnMut(&[SqlLexeme], &[u8]) -> bool,
 ) -> Option<&[u8]> {
-    let (mut unknown, mut rest, mut end) = (sql, sql, &b"\n;"[..]);
+    let mut unknown = sql;
+    let mut rest = sql;
+    let mut end = &b"\n;"[..];
     let mut items = Vec::new();
     let mut items_max = ITEMS_MAX;
     while !end.is_empty() {
@@ -209,7 +211,8 @@ pub(super) fn blank_markers(
     let mut rest = sql;
     let lexemes = std::iter::from_fn(|| Some((next(&mut rest)?, sql.len() - rest.len())));
     let (items, ends): (Vec<_>, Vec<_>) = lexemes.take(ITEMS_MAX).unzip();
-    let (mut plain, mut last_end) = (sql.to_vec(), None);
+    let mut plain = sql.to_vec();
+    let mut last_end = None;
     for at in 0..items.len() {
         if let Some(len) = marker_len(&items[at..]) {
             plain[ends[at]..ends[at + len]].fill(b' ');

@@ -72,7 +72,8 @@ pub struct WorkerProcess {
 impl WorkerProcess {
     /// Starts a worker that adds its booking to the account at `path`.
     pub fn start(booking: Booking, server: SocketAddr, path: &str) -> Result<WorkerProcess, CliError> {
-        let (name, amount) = (booking.0, booking.1.to_string());
+        let name = booking.0;
+        let amount = booking.1.to_string();
         let mut command = this_program()?;
         command.args(["demo-worker", name, &amount, &server.to_string(), path]);
         let mut process = start(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
@@ -125,7 +126,8 @@ pub async fn start_store(folder: &Path) -> Result<ServerProcess, CliError> {
 
 /// Starts the gate in front of the store. Returns its admin address too.
 pub async fn start_gate(folder: &Path, store: SocketAddr) -> Result<(ServerProcess, SocketAddr), CliError> {
-    let (config, log) = (folder.join("fencegate.yaml"), folder.join("gate.log"));
+    let config = folder.join("fencegate.yaml");
+    let log = folder.join("gate.log");
     let mut tries_left = 3;
     loop {
         tries_left -= 1;

@@ -56,7 +56,8 @@ async fn book(args: &DemoWorkerArgs) -> io::Result<()> {
         text.push_str(&format!("{} {:+}\n", args.name, args.amount));
         report("renew")?;
         let (sent, response) = write(account, text.as_bytes()).await?;
-        let (status, reason) = (response.status, response.field("Fencegate-Reason"));
+        let status = response.status;
+        let reason = response.field("Fencegate-Reason");
         let highest = response.field("Fencing-Token-Highest");
         report(format!("answer {sent} {status} {reason} {highest}").trim_end())?;
         if status == 200 {

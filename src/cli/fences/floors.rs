@@ -34,10 +34,8 @@ pub(super) fn list(session: &AdminSession) -> Result<(), CliError> {
 
 pub(super) fn reset(arguments: &ResetFloorArgs, session: &AdminSession) -> Result<(), CliError> {
     let format = arguments.format.map(TokenFormat::as_str);
-    let (pattern, token) = (
-        escape_controls(&arguments.pattern),
-        escape_controls(&arguments.token),
-    );
+    let pattern = escape_controls(&arguments.pattern);
+    let token = escape_controls(&arguments.token);
     let is_named = |floor: &&Value| {
         floor["pattern"] == *arguments.pattern && format.is_none_or(|format| floor["format"] == format)
     };

@@ -112,7 +112,8 @@ impl ParsedLogFile {
 
     fn read_lines(&mut self, path: &Path, resource: &str) -> io::Result<()> {
         let progress = ProgressLine::start("reading log lines", None);
-        let (mut input, mut bytes) = (open(path)?, Vec::new());
+        let mut input = open(path)?;
+        let mut bytes = Vec::new();
         let mut number = 0;
         while input
             .by_ref()

@@ -83,7 +83,8 @@ impl TrialGate {
             sockets.push(reserve(ip)?);
             sockets[sockets.len() - 1].local_addr()
         };
-        let (mut listeners, mut ports) = (Vec::new(), BTreeMap::new());
+        let mut listeners = Vec::new();
+        let mut ports = BTreeMap::new();
         for name in draft.trial_reads.iter().map(|trial_read| &trial_read.listener) {
             let mut all = whole["listeners"].as_array().into_iter().flatten();
             if !ports.contains_key(name) {

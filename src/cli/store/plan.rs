@@ -34,8 +34,10 @@ impl ImportPlan {
     /// # Errors
     /// A resource has tokens of another kind in the ledger. They can't be compared with those of the export.
     pub(super) fn new(existing: &LedgerSnapshot, imported: &LedgerSnapshot) -> Result<ImportPlan, CliError> {
-        let (held_floors, offered_floors) = (&existing.floors, &imported.floors);
-        let (existing, imported) = (&existing.contents, &imported.contents);
+        let held_floors = &existing.floors;
+        let offered_floors = &imported.floors;
+        let existing = &existing.contents;
+        let imported = &imported.contents;
         let progress = ProgressLine::start("comparing the marks", Some(imported.marks.len()));
         check_formats(existing, imported)?;
         let mut plan = ImportPlan {
@@ -72,7 +74,9 @@ impl ImportPlan {
                 return;
             }
             Some(existing) if existing.token > mark.token => {
-                let (name, existing, mark) = (escape_controls(name), shown(existing), shown(&mark));
+                let name = escape_controls(name);
+                let existing = shown(existing);
+                let mark = shown(&mark);
                 let line = format!("stays   {name}: {existing}, which is higher than the export's {mark}");
                 self.higher.push(line);
                 return;
@@ -148,9 +152,11 @@ fn lifted(name: &str, mark: &Mark, floors: &Floors) -> Option<Mark> {
 
 fn check_formats(existing: &LedgerContents, imported: &LedgerContents) -> Result<(), CliError> {
     let mut wrong = imported.marks.iter().filter_map(|(name, mark)| {
-        let (existing, imported) = (existing.marks.get(name)?.format, mark.format);
+        let existing = existing.marks.get(name)?.format;
+        let imported = mark.format;
         (!existing.same_kind(imported)).then(|| {
-            let (existing, imported) = (existing.as_str(), imported.as_str());
+            let existing = existing.as_str();
+            let imported = imported.as_str();
             format!(
                 "{}: {existing} here, {imported} in the export",
                 escape_controls(name)

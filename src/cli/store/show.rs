@@ -61,7 +61,8 @@ fn reset(entry: &AuditEntry) -> Value {
 
 /// The ledger as text for people. `shown` is the result of [`json()`].
 pub(super) fn text(location: &LedgerLocation, dump: &LedgerDump, shown: &Value) -> String {
-    let (contents, format) = (&dump.snapshot.contents, dump.format);
+    let contents = &dump.snapshot.contents;
+    let format = dump.format;
     let marker = marker_text(contents.found);
     let mut text = format!("store    {location}\nformat   {format}\nmarker   {marker}\n");
     if let Some(id) = MarksId::find_in(&dump.metadata_lists) {

@@ -53,7 +53,9 @@ fn read(output: &[u8]) -> Result<Credentials, FetchKeysError> {
 /// Splits a `credential_process` line into words, as aws-cli and boto3 do: quotes and backslashes work as in a shell,
 /// and nothing is expanded. `None` if there is no word, or if a quote or an escape is unfinished.
 pub(crate) fn split_words(line: &str) -> Option<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut characters = line.chars();
     while let Some(character) = characters.next() {
         if quote.is_none() && matches!(character, ' ' | '\t' | '\r' | '\n') {

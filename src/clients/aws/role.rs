@@ -191,10 +191,8 @@ mod tests {
     #[test]
     fn old_keys_serve_until_shortly_before_their_end_by_the_wall_clock() {
         let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
-        let (before, role) = (
-            AwsRole::new(RoleSource::Process(vec![])),
-            AwsRole::new(RoleSource::Process(vec![])),
-        );
+        let before = AwsRole::new(RoleSource::Process(vec![]));
+        let role = AwsRole::new(RoleSource::Process(vec![]));
         role.continue_from(&before);
         assert!(role.check(at(0)).is_err());
         role.record_fetch(&Ok(Credentials::new("a", "s", None, Some(at(3600)), "")), at(0));
@@ -228,7 +226,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn renewal_is_due_as_soon_as_one_clock_says_so() {
-        let (hour, began) = (Duration::from_hours(1), Instant::now());
+        let hour = Duration::from_hours(1);
+        let began = Instant::now();
         RenewalDeadline(SystemTime::now(), began + hour).reached().await;
         RenewalDeadline(SystemTime::now() + hour, began).reached().await;
         assert!(began.elapsed().is_zero());

@@ -44,10 +44,8 @@ impl WebIdentity {
         let own = self.clone();
         let files = tokio::task::spawn_blocking(move || (own.token(), own.tls())).await;
         let (token, tls) = files.map_err(|error| FetchKeysError::Unreachable(error.into()))?;
-        let (token, tls) = (
-            token?,
-            tls.map_err(|invalid| FetchKeysError::Authorities(invalid.what))?,
-        );
+        let token = token?;
+        let tls = tls.map_err(|invalid| FetchKeysError::Authorities(invalid.what))?;
         let response = timeout(RESPONSE_TIMEOUT, self.call_sts(&token, tls)).await;
         let response = response.map_err(|_late| FetchKeysError::TimedOut(RESPONSE_TIMEOUT))?;
         read(&response.map_err(FetchKeysError::Unreachable)?, token.reveal())
@@ -113,7 +111,8 @@ impl StsUrl {
     /// Parses the URL. The error doesn't repeat the text, because that may contain a password.
     pub fn parse(text: &str) -> Result<StsUrl, &'static str> {
         let is_sound = |url: &Uri| {
-            let (host, whole) = (url.host().unwrap_or_default(), url.authority());
+            let host = url.host().unwrap_or_default();
+            let whole = url.authority();
             let has_sound_port = url.port_u16().is_some() || whole.is_some_and(|whole| whole == host);
             matches!(url.scheme_str(), Some("http" | "https")) && !host.is_empty() && has_sound_port
         };

@@ -106,7 +106,9 @@ impl EtcdLogin {
                 false => Duration::ZERO,
             };
             let (outcome_sender, attempt) = watch::channel(None);
-            let (login, client, credentials) = (self.clone(), client.clone(), Arc::clone(credentials));
+            let login = self.clone();
+            let client = client.clone();
+            let credentials = Arc::clone(credentials);
             tokio::spawn(async move {
                 sleep(delay).await;
                 login.attempt(&client, &credentials, &outcome_sender).await;
@@ -137,7 +139,8 @@ impl EtcdLogin {
             }
         }
         let mut state = self.state.lock();
-        (state.attempt, state.silent_since) = (None, None);
+        state.attempt = None;
+        state.silent_since = None;
     }
 
     /// Wraps a channel so that it adds the auth token to each request.
@@ -148,7 +151,8 @@ impl EtcdLogin {
         let state = Arc::clone(&self.state);
         Channel::Custom(BoxCloneSyncService::new(service_fn(move |mut request| {
             let is_checked = state.lock().add_token(&mut request);
-            let (response, state) = (channel.clone().oneshot(request), Arc::clone(&state));
+            let response = channel.clone().oneshot(request);
+            let state = Arc::clone(&state);
             async move {
                 let response = response.await;
                 if is_checked && response.is_ok() {
@@ -179,7 +183,8 @@ impl EtcdLoginState {
     fn store_token(&mut self, token: Option<HeaderValue>) {
         self.token = token;
         self.count += 1;
-        (self.is_expired, self.is_unproven) = (false, true);
+        self.is_expired = false;
+        self.is_unproven = true;
     }
 
     /// Records the result of a request that was sent after `count` logins. A result from an older login is ignored.

@@ -199,7 +199,8 @@ async fn carry(library: RelaySide, server: RelaySide) -> io::Result<()> {
         stream: AsyncIoAdapter::new(server.stream, server.inbox),
         has_answered: true,
     };
-    let (mut request, mut response) = (vec![0; PIECE_MAX], vec![0; PIECE_MAX]);
+    let mut request = vec![0; PIECE_MAX];
+    let mut response = vec![0; PIECE_MAX];
     loop {
         // The read that loses the race has consumed no byte.
         let (to, bytes) = tokio::select! {

@@ -75,7 +75,8 @@ impl ReferenceTables {
             return equal.title.clone();
         }
         let mark = protocol.map(|word| format!(" ({word})")).unwrap_or_default();
-        let (title, paths) = (format!("`{path}`{mark}"), vec![path]);
+        let title = format!("`{path}`{mark}");
+        let paths = vec![path];
         self.0.insert(at, ReferenceTable { title, paths, rows });
         self.0[at].title.clone()
     }

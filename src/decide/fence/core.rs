@@ -330,7 +330,8 @@ impl FenceCore {
     /// Takes the mark that a join has read from the ledger. The fence must be unjoined.
     pub fn learn(&mut self, fast_path: &FastPath, mark: Option<Token>, is_joined: bool) {
         assert!(self.is_unjoined(fast_path), "only a fence that is away joins");
-        (self.mark, self.highest) = (mark, mark);
+        self.mark = mark;
+        self.highest = mark;
         fast_path.shut();
         fast_path.open(mark, is_joined);
     }

@@ -242,7 +242,8 @@ mod tests {
 
     #[test]
     fn one_leap_of_two_fences_raises_neither_and_a_stale_token_is_told_first() {
-        let (mut one, mut two) = (Fence::at(Some(10)), Fence::at(Some(10)));
+        let mut one = Fence::at(Some(10));
+        let mut two = Fence::at(Some(10));
         let mut ask = |first, second, may_wait| {
             let mut fences = [one.party(first, None), two.party(second, Some(5))];
             let arrival = arrive(&mut fences, may_wait, Moment(1), Moment(0));
@@ -257,7 +258,8 @@ mod tests {
             highest: Token(10),
         };
         assert_eq!(ask(9, 16, true), (stale, unmoved));
-        let (index, highest) = (1, Token(10));
+        let index = 1;
+        let highest = Token(10);
         assert_eq!(
             ask(11, 9, true),
             (ArrivalDecision::Stale { index, highest }, unmoved)

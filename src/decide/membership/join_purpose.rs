@@ -94,7 +94,8 @@ impl JoinPurpose {
         };
         let is_higher =
             TxnCondition::MarkBetween(level.format, self.lowest_mark_for(level.token), level.token);
-        let (raise, mut branches) = (vec![PlannedOp::Use, PlannedOp::Mark(level)], Vec::new());
+        let raise = vec![PlannedOp::Use, PlannedOp::Mark(level)];
+        let mut branches = Vec::new();
         if !context.is_held {
             branches.push((vec![TxnCondition::NoOthers, is_higher], raise.clone()));
         }

@@ -96,7 +96,8 @@ pub struct Membership {
 impl Membership {
     /// Sets the goal to join, unless the mark refuses the request. The fence must be unjoined.
     pub(crate) fn join_for(&mut self, purpose: JoinPurpose) {
-        (self.own, self.is_pending) = (None, false);
+        self.own = None;
+        self.is_pending = false;
         self.set_goal(MembershipGoal::Join(purpose));
     }
 
@@ -204,7 +205,8 @@ impl Membership {
         if !matches!(self.own, Some(LocalChange::Reset(_))) {
             self.reset_precondition = None;
         }
-        (self.goal, self.is_view_outdated) = (goal, true);
+        self.goal = goal;
+        self.is_view_outdated = true;
     }
 
     fn adopt(&mut self, own: LocalChange) {
@@ -214,7 +216,8 @@ impl Membership {
             (old, new) => old != Some(new),
         };
         if is_newer {
-            (self.own, self.is_pending) = (Some(own), false);
+            self.own = Some(own);
+            self.is_pending = false;
         }
     }
 
@@ -370,14 +373,16 @@ impl Membership {
     /// Takes the view after the planned transaction, or a later view if the plan was to wait. Returns the result for
     /// the fence, if there is one now.
     pub fn see(&mut self, view: ResourceView, context: &PlanContext<'_>) -> Option<JoinResult> {
-        (self.view, self.is_view_outdated) = (view, false);
+        self.view = view;
+        self.is_view_outdated = false;
         let ResourceView {
             mark,
             want: pending,
             is_user,
             ..
         } = self.view;
-        let (mark, pending) = (mark.map(|mark| mark.0), pending.map(|pending| pending.0));
+        let mark = mark.map(|mark| mark.0);
+        let pending = pending.map(|pending| pending.0);
         self.is_pending |= match (self.own, pending) {
             (Some(LocalChange::Raise(own)), Some(PendingChange::Raise(level))) => own.token <= level.token,
             // A reset drops the raises that it finds.
@@ -418,7 +423,8 @@ impl Membership {
         let own_pending = self
             .proposed_token()
             .filter(|proposed| pending == Some(PendingChange::Raise(*proposed)));
-        (self.own, self.is_pending) = (own_pending.map(LocalChange::Raise), own_pending.is_some());
+        self.own = own_pending.map(LocalChange::Raise);
+        self.is_pending = own_pending.is_some();
         self.goal = if is_joined {
             MembershipGoal::Joined
         } else {

@@ -97,7 +97,8 @@ mod tests {
     }
 
     fn held(token: u128, revision: i64) -> Option<StoredMark> {
-        let (token, revision) = (Token(token), Revision(revision));
+        let token = Token(token);
+        let revision = Revision(revision);
         Some(StoredMark { token, revision })
     }
 

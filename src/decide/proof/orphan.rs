@@ -240,7 +240,8 @@ impl OrphanedSession {
 
     /// Whether this prover should probe for the session. Other upstreams are only tried after the session's homes.
     pub(crate) fn is_sought_at(&self, prover: &str) -> bool {
-        let (state, upstreams) = (self.state.lock(), self.upstreams.lock());
+        let state = self.state.lock();
+        let upstreams = self.upstreams.lock();
         let search = &state.search;
         let is_missing = !search.has_home_among(&upstreams.provers)
             || state.finding.as_ref().is_some_and(ProbeFinding::is_inconclusive);
@@ -257,13 +258,15 @@ impl OrphanedSession {
 
     /// Whether the gate can probe without a client at an upstream where the session may be.
     pub(crate) fn has_prover(&self) -> bool {
-        let (state, upstreams) = (self.state.lock(), self.upstreams.lock());
+        let state = self.state.lock();
+        let upstreams = self.upstreams.lock();
         state.search.has_home_among(&upstreams.provers) || state.search.is_pending(&upstreams)
     }
 
     /// Why the session was not found, if it is stray and each prover has probed for it.
     pub(crate) fn why_not_found(&self) -> Option<String> {
-        let (state, upstreams) = (self.state.lock(), self.upstreams.lock());
+        let state = self.state.lock();
+        let upstreams = self.upstreams.lock();
         let is_given_up = state.search.is_stray(&upstreams) && !state.search.is_pending(&upstreams);
         is_given_up.then(|| state.search.why_not_found(&upstreams))
     }
@@ -278,7 +281,8 @@ impl OrphanedSession {
         on_change: impl FnOnce(&ProbeFinding),
     ) -> bool {
         // Hold the lock throughout, so that no raise sees the probe as done before its finding is recorded.
-        let (mut state, upstreams) = (self.state.lock(), self.upstreams.lock());
+        let mut state = self.state.lock();
+        let upstreams = self.upstreams.lock();
         let was_awaited = state.probes_requested.remove(upstream) || state.search.is_unprobed(upstream);
         let has_changed = state.search.record(upstream, &finding, &upstreams)
             && state.record(finding, now + self.settle_after);

@@ -73,7 +73,8 @@ impl ProbeSync {
     /// Records that the key at this revision accounts for all results of this gate's own probes.
     pub(crate) fn record(&mut self, local: LocalProbeState, revision: i64) {
         if revision >= self.revision {
-            (self.revision, self.times_alive) = (revision, local.times_alive);
+            self.revision = revision;
+            self.times_alive = local.times_alive;
         }
     }
 

@@ -201,7 +201,8 @@ mod tests {
 
     #[test]
     fn proof_ends_the_wait_only_where_every_upstream_has_given_it() {
-        let (registry, now) = (OrphanRegistry::default(), Instant::now());
+        let registry = OrphanRegistry::default();
+        let now = Instant::now();
         let unclean_run = UncleanRun::new(left(), now, MINUTE, MINUTE, &registry);
         let waits =
             || ["db/1", "db/2", "files/1", "both"].map(|name| unclean_run.wait(Some(name), &registry, now));
@@ -218,7 +219,8 @@ mod tests {
 
     #[test]
     fn an_incomplete_record_makes_a_wait_longer_but_never_shorter() {
-        let (registry, now) = (OrphanRegistry::default(), Instant::now());
+        let registry = OrphanRegistry::default();
+        let now = Instant::now();
         let left = UncleanRunRecord {
             is_complete: false,
             ..left()

@@ -167,7 +167,8 @@ mod tests {
             cidr: ["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()].into(),
             client_cert: Some(CertPattern::parse("CN=a").unwrap()),
         };
-        let (a, b) = (cert("a"), cert("b"));
+        let a = cert("a");
+        let b = cert("b");
         for (ip, cert, fits) in [
             ("10.1.2.3", Some(&a), true),
             ("::ffff:10.1.2.3", Some(&a), true),

@@ -121,7 +121,8 @@ impl<'a> ClientLocks<'a> {
         usual: ParsedToken,
         format: TokenFormat,
     ) -> Result<TokenChoice, &'static str> {
-        let (usual, guard) = (usual?, self.guards.of(resource));
+        let usual = usual?;
+        let guard = self.guards.of(resource);
         let listed = self.listed(guard.as_ref())?;
         let Some(guard) = guard else {
             return Ok(match usual.is_none() && self.has_list() {
@@ -218,7 +219,8 @@ pub(crate) fn changes_locks<R: RuleList>(after: &R, before: &R) -> bool {
 fn entries(list: &[u8]) -> impl Iterator<Item = Option<(&[u8], &[u8])>> {
     list.split(|byte| *byte == b',').map(|entry| {
         let at = memchr::memrchr(b'=', entry)?;
-        let (name, token) = (entry[..at].trim_ascii(), entry[at + 1..].trim_ascii());
+        let name = entry[..at].trim_ascii();
+        let token = entry[at + 1..].trim_ascii();
         (!token.is_empty()).then_some((name, token))
     })
 }

@@ -96,7 +96,8 @@ impl ForeignPattern {
             true => format!("; if you mean the fixed text, write {:?}", self.literal),
             false => String::new(),
         };
-        let (construct, what) = (&self.construct, self.description);
+        let construct = &self.construct;
+        let what = self.description;
         format!("{construct:?} in {text:?} is fixed text here, not {what}; {hint}{literal}")
     }
 
@@ -124,9 +125,11 @@ impl ForeignPattern {
             };
             (construct.applies)(&context).then_some((construct, found))
         })?;
-        let (whole, inner) = (&found[0], found.iter().skip(1).flatten().next());
+        let whole = &found[0];
+        let inner = found.iter().skip(1).flatten().next();
         if self.construct.is_empty() {
-            (self.construct, self.description) = (whole.into(), construct.description);
+            self.construct = whole.into();
+            self.description = construct.description;
         }
         self.literal += &format!("{{'{whole}'}}");
         self.add(

@@ -116,10 +116,8 @@ impl ResourceMatcher {
             return Ok(ResourceMatcher::Between(texts.into()));
         }
         let escaped: Vec<String> = texts.iter().map(|text| regex::escape(text)).collect();
-        let (front, last) = (
-            escaped[..texts.len() - 1].join("([^/]+)"),
-            &escaped[texts.len() - 1],
-        );
+        let front = escaped[..texts.len() - 1].join("([^/]+)");
+        let last = &escaped[texts.len() - 1];
         let expression = Regex::new(&format!("(?s)^{front}(.+){last}$"));
         Ok(ResourceMatcher::Expression(
             expression.map_err(|error| error.to_string())?,
@@ -135,7 +133,8 @@ impl ResourceMatcher {
                 return found.iter().skip(1).map(|part| Some(part?.as_str())).collect();
             }
         };
-        let (mut rest, mut captures) = (resource.strip_prefix(&texts[0])?, ResourceParts::new());
+        let mut rest = resource.strip_prefix(&texts[0])?;
+        let mut captures = ResourceParts::new();
         let Some((last, between)) = texts[1..].split_last() else {
             return rest.is_empty().then_some(captures);
         };
@@ -155,7 +154,9 @@ impl LockNames {
     /// # Errors
     /// The text says what is wrong, and how to write the templates.
     pub fn parse(resource: &str, lock: &str) -> Result<LockNames, String> {
-        let (mut names, mut parts, mut texts) = (Vec::new(), Vec::new(), vec![String::new()]);
+        let mut names = Vec::new();
+        let mut parts = Vec::new();
+        let mut texts = vec![String::new()];
         for piece in split(resource)? {
             parts.push(match piece {
                 TemplatePiece::Text(text) => {

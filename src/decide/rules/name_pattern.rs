@@ -48,7 +48,8 @@ impl NamePattern {
 
     /// Reads what [`NamePattern::as_str`] has given. `None` for any other text.
     pub(crate) fn parse(text: &str) -> Option<NamePattern> {
-        let (mut parts, mut chars) = (Vec::new(), text.chars().peekable());
+        let mut parts = Vec::new();
+        let mut chars = text.chars().peekable();
         while let Some(next) = chars.next() {
             parts.push(match next {
                 '*' if chars.next_if_eq(&'*').is_some() => ShapePart::Any,

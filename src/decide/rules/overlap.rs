@@ -65,7 +65,8 @@ pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
 pub(crate) fn earlier_overlaps<R: AnyRule>(rules: &[R], most: usize) -> impl Iterator<Item = Vec<&R>> {
     let list = IndexedRules::new(rules);
     (0..rules.len()).map(move |own| {
-        let (mut found, constraints) = (BTreeSet::new(), &list.constraints[own]);
+        let mut found = BTreeSet::new();
+        let constraints = &list.constraints[own];
         list.index.first_overlapping(constraints, |at| {
             if at < own && found.len() < most && list.constraints[at].may_overlap(constraints) {
                 found.insert(at);
@@ -105,7 +106,8 @@ pub(super) fn renamed_fences<R: AnyRule>(after: &[R], before: &[R]) -> Vec<Fence
 }
 
 fn sides<'r, R: AnyRule>(after: &'r [R], before: &'r [R]) -> [ComparisonSide<'r, R>; 2] {
-    let (new, old) = (IndexedRules::new(after), IndexedRules::new(before));
+    let new = IndexedRules::new(after);
+    let old = IndexedRules::new(before);
     let covers = (new.covers_in(&old), old.covers_in(&new));
     [(new, covers.0), (old, covers.1)].map(|(list, covers)| ComparisonSide::new(list, covers))
 }
@@ -182,7 +184,8 @@ impl<'r, R: AnyRule> ComparisonSide<'r, R> {
 
     /// Whether some rule of the other list for which `wanted` is true could match a request of the rule at `own`.
     fn shares_with(&self, own: usize, other: &Self, wanted: impl Fn(&R) -> bool) -> bool {
-        let (rule, constraints) = (&self.list.rules[own], &self.list.constraints[own]);
+        let rule = &self.list.rules[own];
+        let constraints = &self.list.constraints[own];
         let shares = |at: usize| {
             self.covers[own].is_none_or(|last| at <= last)
                 && other.covers[at].is_none_or(|last| own <= last)

@@ -33,7 +33,8 @@ impl FenceRename {
     pub(super) fn between<R: AnyRule>(old: &R, new: &R) -> Vec<FenceRename> {
         let has_same_captures = old.captures_like(new);
         let names = |rule: &R| -> Vec<_> { rule.fences().map(|fence| FenceNames::of(&fence)).collect() };
-        let (before, after) = (names(old), names(new));
+        let before = names(old);
+        let after = names(new);
         let changes = |names: &&FenceNames| {
             let means_the_same = has_same_captures || names.fixed().is_some();
             !(means_the_same && before.contains(names) && after.contains(names))

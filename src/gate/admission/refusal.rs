@@ -274,7 +274,8 @@ impl Refusal {
         let Some(floor) = keeper.fences.floor_of(resource_claim.name, resource_claim.format) else {
             return self;
         };
-        let (resource, pattern) = (resource_claim.name, floor.pattern);
+        let resource = resource_claim.name;
+        let pattern = floor.pattern;
         let [token, highest] = [&self.token, &self.highest].map(|text| text.as_deref().unwrap_or_default());
         let what = match self.reason {
             Reason::StaleToken => format!("token {token} is lower than {highest}, the floor of {pattern}"),

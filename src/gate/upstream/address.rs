@@ -184,7 +184,8 @@ pub(super) fn at_address(server: &UpstreamConfig, address: SocketAddr) -> Upstre
         SocketAddr::V6(local) if local.scope_id() != 0 => format!("{}%{}", local.ip(), local.scope_id()),
         _ => address.ip().to_string(),
     };
-    let (mut server, port) = (server.clone(), address.port());
+    let mut server = server.clone();
+    let port = address.port();
     server.url.target = UpstreamTarget::Tcp { host, port };
     server
 }

@@ -436,7 +436,8 @@ impl UpstreamConn {
 
     /// Closes the connection gracefully, instead of resetting it. Nothing may be under way on it.
     pub fn close(mut self) {
-        (self.silence, self.registration) = (None, None);
+        self.silence = None;
+        self.registration = None;
         self.stream.give_up_after(self.ack_timeout);
         self.stream.forgive();
         self.stream.close();

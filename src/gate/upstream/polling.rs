@@ -117,7 +117,8 @@ pub(crate) async fn keep_polling<M: PolledServer, L: Clone + Send>(
 
 impl<M: PolledServer> PollTask<M> {
     fn start(server: M, times: PollTimes) -> PollTask<M> {
-        let (server, mut task) = (Arc::new(server), JoinSet::new());
+        let server = Arc::new(server);
+        let mut task = JoinSet::new();
         let (responses, latest) = watch::channel(None);
         let queried = Arc::clone(&server);
         task.spawn(async move {

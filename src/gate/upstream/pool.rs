@@ -183,7 +183,8 @@ impl UpstreamPool {
     pub fn record_unreachable(&self, error: &io::Error) {
         if let Some(left_out) = self.slots.unreachable.next() {
             let left_out = Some(left_out).filter(|lines| *lines > 0);
-            let (listener, backend) = (&*self.listener, &self.upstream);
+            let listener = &*self.listener;
+            let backend = &self.upstream;
             tracing::warn!(listener, %backend, %error, left_out, "the gate can't connect to the store");
         }
     }

@@ -80,7 +80,8 @@ impl PrimaryTracker {
     ) -> PrimaryTracker {
         let (metrics, metadata_lists) = process.unzip();
         before.inspect(|before| before.stop());
-        let (url, before) = (&listener.upstream.url, before.map(|before| &before.search_handle));
+        let url = &listener.upstream.url;
+        let before = before.map(|before| &before.search_handle);
         let (route, state) = match before.filter(|before| before.listener.upstream.url == *url) {
             Some(same) => (Arc::clone(&same.route), Arc::clone(&same.state)),
             None => (
@@ -136,7 +137,8 @@ impl PrimaryTracker {
     /// # Errors
     /// There is no primary.
     pub(crate) async fn primary(&self) -> Result<UpstreamConfig, UpstreamProbeError> {
-        let (upstream, began) = (&self.search_handle.listener.upstream, Instant::now());
+        let upstream = &self.search_handle.listener.upstream;
+        let began = Instant::now();
         loop {
             let status = self.search_handle.state.latest.lock().0.clone();
             if let Some(server) = &status.server {
@@ -173,7 +175,8 @@ impl Drop for PrimaryTracker {
 
 impl SearchState {
     fn new(listener: &ListenerConfig, metadata_lists: Option<&Arc<MetadataStore>>) -> Arc<SearchState> {
-        let (url, subject) = (&listener.upstream.url, StoreIdentity::of(listener));
+        let url = &listener.upstream.url;
+        let subject = StoreIdentity::of(listener);
         let first = match url.has_several_servers() {
             true => UpstreamStatus::of(UpstreamState::Searching, None, []),
             false => UpstreamStatus::of(UpstreamState::Unknown, Some(url), []),

@@ -187,10 +187,8 @@ fn reset(socket: BorrowedFd<'_>) {
 fn probe_every(socket: BorrowedFd<'_>, pause: Duration) {
     const TCP_RTO_MAX_MS: libc::c_int = 44;
     let millis = pause.as_millis().clamp(1000, 120_000) as libc::c_int;
-    let (value, len) = (
-        (&raw const millis).cast(),
-        size_of_val(&millis) as libc::socklen_t,
-    );
+    let value = (&raw const millis).cast();
+    let len = size_of_val(&millis) as libc::socklen_t;
     // SAFETY: the kernel reads `len` bytes of `millis`.
     let _best_effort =
         unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MAX_MS, value, len) };
@@ -204,7 +202,8 @@ mod tests {
 
     /// Checks once a second for a minute, with a timeout of 6 s. Returns the second at which the timer gives up.
     fn gives_up(info_at: impl Fn(u64) -> TcpInfo) -> Option<u64> {
-        let (timeout, start) = (seconds(6), Instant::now());
+        let timeout = seconds(6);
+        let start = Instant::now();
         let mut silence = SilenceTimer { timeout, since: None };
         (0..60).find(|second| silence.is_too_long(&info_at(*second), start + seconds(*second)))
     }

@@ -65,7 +65,9 @@ impl SeccompListener {
     /// # Errors
     /// No process has the filter any more.
     pub(super) fn next(&self, timeout: Option<Duration>) -> io::Result<Option<SuspendedCall>> {
-        let (fd, events, revents) = (self.0.as_raw_fd(), libc::POLLIN, 0);
+        let fd = self.0.as_raw_fd();
+        let events = libc::POLLIN;
+        let revents = 0;
         let mut polled = libc::pollfd { fd, events, revents };
         // SAFETY: the pointer is to one entry.
         unsafe {
@@ -133,7 +135,9 @@ impl SuspendedCall {
     pub(super) fn address(&self) -> io::Result<Option<SocketAddr>> {
         let mut bytes = [0_u8; 24];
         let len = usize::try_from(self.argument(2)).unwrap_or(0).min(bytes.len());
-        let (thread, at, given) = (self.thread(), self.pointer(1), &mut bytes[..len]);
+        let thread = self.thread();
+        let at = self.pointer(1);
+        let given = &mut bytes[..len];
         read_memory(thread, at as usize, given).or_else(|error| match error.kind() {
             io::ErrorKind::PermissionDenied => {
                 inspect(thread, || File::open(format!("/proc/{thread}/mem")))?.read_exact_at(given, at)

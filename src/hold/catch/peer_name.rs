@@ -32,7 +32,8 @@ pub(super) fn emulate(call: &SuspendedCall, ports: &CaughtPorts) -> io::Result<S
     if !call.is_waiting() {
         return Ok(SyscallReply::Continue);
     }
-    let (address_at, len_at) = (call.pointer(1), call.pointer(2));
+    let address_at = call.pointer(1);
+    let len_at = call.pointer(2);
     let mut room = [0; 4];
     memory.read_exact_at(&mut room, len_at)?;
     let room = usize::try_from(i32::from_ne_bytes(room)).map_err(io::Error::other)?;

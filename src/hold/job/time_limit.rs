@@ -80,7 +80,8 @@ mod tests {
         let mut limit = TimeLimit::new(Duration::from_secs(60), Duration::from_secs(5), start);
         let mut due = |seconds| limit.due(start.plus(Duration::from_secs(seconds)));
         let steps = [59, 100, 104, 105, 106].map(&mut due);
-        let (terminate, kill) = (Some(TimeLimitAction::Terminate), Some(TimeLimitAction::Kill));
+        let terminate = Some(TimeLimitAction::Terminate);
+        let kill = Some(TimeLimitAction::Kill);
         assert_eq!(steps, [None, terminate, None, kill, kill]);
     }
 }

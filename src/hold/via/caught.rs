@@ -94,7 +94,8 @@ impl CaughtPorts {
         self.open.iter().find_map(|((_, address), port)| {
             let own = port.own_clients.lock();
             let (client, (_, copy)) = own.iter().find(|(_, (own, _))| *own == inode)?;
-            let (client, copy) = (*client, copy.upgrade());
+            let client = *client;
+            let copy = copy.upgrade();
             drop(own);
             match copy {
                 Some(socket) => Some(socket.peer_addr().map(|_| *address)),

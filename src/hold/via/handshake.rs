@@ -27,7 +27,8 @@ pub(super) const IGNORED_TTL: u32 = 1;
 pub(super) fn prepare(listener: &TcpListener) -> io::Result<()> {
     // Set this only after `bind`. Before it, the option could give the listener the port of another one.
     SockRef::from(listener).set_reuse_port(true)?;
-    let (descriptor, least) = (listener.as_raw_fd(), IGNORED_TTL + 1);
+    let descriptor = listener.as_raw_fd();
+    let least = IGNORED_TTL + 1;
     // SAFETY: the kernel reads four bytes.
     match unsafe {
         libc::setsockopt(

@@ -122,7 +122,8 @@ pub(super) fn is_open(peer: SocketAddr, port: u16) -> bool {
 
 /// The client's process, if it is one of the job. The search may be long, so another thread does it.
 pub(super) async fn process_of(client: &RelaySocket, port: &LocalPort) -> Option<i32> {
-    let (peer, port) = (client.stream.peer_address()?, port.id.number);
+    let peer = client.stream.peer_address()?;
+    let port = port.id.number;
     spawn_blocking(move || process_of_job(peer, port)).await.ok()?
 }
 

@@ -144,7 +144,8 @@ impl RelayProtocol for RedisRelay<'_> {
     ) -> Result<(), BrokenSide> {
         let mut requests = CommandParser::default();
         let mut commands = RedisCommandTracker::after(self.presented);
-        let (mut finder, mut out) = (SeriesFinder::default(), Vec::new());
+        let mut finder = SeriesFinder::default();
+        let mut out = Vec::new();
         client.resolve_token_on_receive(&session.port.term);
         if client.fill(1).await? && client.received[0] == TLS_HANDSHAKE {
             session.port.warn_of_tls("a client begins with TLS");
@@ -157,7 +158,8 @@ impl RelayProtocol for RedisRelay<'_> {
                     && let len @ 1.. = finder.forward(&client.received[at..], &commands, &mut out, session)
                 {
                     // Reset the parser, because it may have seen the start of the series' first command.
-                    (requests, at) = (CommandParser::default(), at + len);
+                    requests = CommandParser::default();
+                    at = at + len;
                     continue;
                 }
                 match take_command(

@@ -100,11 +100,14 @@ fn simulate(seed: u64, sight: Sight) -> bool {
         world.step(&mut dice);
     }
     world.start = world.last_place;
-    let (mut queue_view, mut has_led, mut was_out) = (begun(&world.queue), false, false);
+    let mut queue_view = begun(&world.queue);
+    let mut has_led = false;
+    let mut was_out = false;
     let mut is_in_doubt = false;
     for _ in 0..40 {
         if sight != Sight::Whole && dice.below(3) == 0 {
-            let (leader, seen) = (world.queue.first().cloned(), world.last_place);
+            let leader = world.queue.first().cloned();
+            let seen = world.last_place;
             for _ in 0..dice.below(8) {
                 world.step(&mut dice);
             }
@@ -119,7 +122,9 @@ fn simulate(seed: u64, sight: Sight) -> bool {
             match world.step(&mut dice) {
                 (mut made, true) => {
                     if sight == Sight::Poor && dice.below(6) == 0 {
-                        (made.token, made.identity, is_in_doubt) = (None, None, true);
+                        made.token = None;
+                        made.identity = None;
+                        is_in_doubt = true;
                     }
                     queue_view.put(made);
                 }

@@ -70,7 +70,8 @@ impl BarrierClient for EtcdLock {
 
     async fn wait_for_change(&mut self, snapshot: &BarrierSnapshot) -> Result<(), LockError> {
         // This prefix covers the round's key and the keys of all parties.
-        let (key, all) = (self.round(), WatchOptions::new().with_prefix());
+        let key = self.round();
+        let all = WatchOptions::new().with_prefix();
         self.wait_for(key.as_bytes(), all, snapshot.revision).await;
         Ok(())
     }

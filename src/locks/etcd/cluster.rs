@@ -235,7 +235,8 @@ impl EtcdLockCluster {
         request: impl AsyncFn(Client) -> Result<T, Error>,
     ) -> Result<T, LockError> {
         let asking = self.members.call(policy, async |endpoint, member| {
-            let (connection, slot) = (self.connection(endpoint, member).await?, &member.connection);
+            let connection = self.connection(endpoint, member).await?;
+            let slot = &member.connection;
             let response = member.login.call(&connection.client, &request).await;
             if response.is_ok() && !self.is_checked.replace(true) {
                 let checking = risks::check(connection.client.clone(), endpoint.to_owned());

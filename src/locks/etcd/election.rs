@@ -57,7 +57,9 @@ impl ElectionFollower for EtcdElection {
     fn begin(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let now = self.read().await?;
-            (self.cluster_id, self.revision, self.read_at) = (now.cluster_id, now.revision, now.revision);
+            self.cluster_id = now.cluster_id;
+            self.revision = now.revision;
+            self.read_at = now.revision;
             self.queue.begin(self.entries_of(&now));
             self.open_watch().await
         })

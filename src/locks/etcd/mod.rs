@@ -206,7 +206,8 @@ impl EtcdLock {
 
     /// Forgets an entry that is gone. The next entry gets a new lease, and so another key.
     fn forget(&mut self) {
-        (self.leases, self.entry) = (Vec::new(), None);
+        self.leases = Vec::new();
+        self.entry = None;
     }
 
     async fn revoke(&self, lease: i64, is_made: bool) -> Result<(), LockError> {

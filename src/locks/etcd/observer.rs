@@ -83,7 +83,8 @@ impl LockObserver for EtcdObserver {
                 WatchOutcome::Response(response) => Ok(LockChanges::Some(self.apply(&response))),
                 WatchOutcome::Nothing => Ok(LockChanges::Some(Vec::new())),
                 WatchOutcome::Gap => {
-                    (self.revision, self.watch) = (None, None);
+                    self.revision = None;
+                    self.watch = None;
                     sleep(Backoff::jittered(PAUSE)).await;
                     self.list(prefix).await
                 }
@@ -141,7 +142,8 @@ impl EtcdObserver {
         self.queues.clear();
         self.leased.clear();
         let end = end_of(prefix);
-        let (mut after, mut revision) = (prefix.as_bytes().to_vec(), self.list_only_lock(prefix).await?);
+        let mut after = prefix.as_bytes().to_vec();
+        let mut revision = self.list_only_lock(prefix).await?;
         loop {
             after.push(0);
             let options = GetOptions::new()

@@ -50,10 +50,12 @@ impl<M> HedgedMembers<M> {
         policy: HedgePolicy,
         request: impl AsyncFn(&str, &M) -> Result<T, LockError>,
     ) -> Result<T, LockError> {
-        let (count, limit) = (self.all.len(), self.time_limit(policy));
+        let count = self.all.len();
+        let limit = self.time_limit(policy);
         let end = Instant::now() + limit;
         let mut order = (self.first.get()..).map(|turn| turn % count);
-        let (mut open, mut asked) = (AttemptRace::<(usize, Instant), _>(Vec::new()), 0);
+        let mut open = AttemptRace::<(usize, Instant), _>(Vec::new());
+        let mut asked = 0;
         let mut last_error = format!("{}: no answer within {limit:.0?}", self.preferred().0);
         'asking: while Instant::now() < end {
             let is_due =
@@ -130,10 +132,8 @@ mod tests {
     async fn race(policy: HedgePolicy, steps: &[&[Step]]) -> (Option<usize>, u128) {
         let all = steps.iter().enumerate();
         let all = all.map(|(at, steps)| (at.to_string(), RefCell::new(steps.iter().copied())));
-        let (members, began) = (
-            HedgedMembers::new(all.collect(), Duration::from_secs(15)),
-            Instant::now(),
-        );
+        let members = HedgedMembers::new(all.collect(), Duration::from_secs(15));
+        let began = Instant::now();
         let response = members.call(policy, async |name, steps| {
             let (delay_ms, responses) = steps.borrow_mut().next().unwrap_or(SILENT);
             sleep(Duration::from_millis(delay_ms)).await;

@@ -141,7 +141,8 @@ fn of_pod() -> io::Result<ContextConfig> {
         Ok(_) => format!("https://[{host}]:{port}"),
         Err(_) => format!("https://{host}:{port}"),
     };
-    (cluster.certificate_authority, user.token_file) = (file("ca.crt"), file("token"));
+    cluster.certificate_authority = file("ca.crt");
+    user.token_file = file("token");
     ContextConfig::new(cluster, user, std::fs::read_to_string(file("namespace"))?)
 }
 

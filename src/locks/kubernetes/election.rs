@@ -102,7 +102,8 @@ impl LeaseElection {
             Ok(Some(LeaseEvent::Deleted(record))) => self.terms.apply_write(record.version, None),
             // The unreadable write may have ended the term, so no later write may be applied.
             Ok(Some(LeaseEvent::Unreadable(lease))) => {
-                (self.watch, self.has_gap) = (None, true);
+                self.watch = None;
+                self.has_gap = true;
                 return Err(lease.into());
             }
             Ok(Some(LeaseEvent::Bookmark(version))) => self.terms.advance_to(version),
@@ -112,7 +113,8 @@ impl LeaseElection {
                 sleep(HEDGE_DELAY / 20).await;
             }
             Err(error) => {
-                (self.watch, self.has_gap) = (None, matches!(error, LeaseWatchError::Compacted));
+                self.watch = None;
+                self.has_gap = matches!(error, LeaseWatchError::Compacted);
                 return Err(error.into());
             }
         }

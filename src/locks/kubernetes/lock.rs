@@ -230,7 +230,8 @@ impl LockClient for LeaseLock {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
             if matches!(self.state, LeaseLockState::Ended) {
-                (self.state, self.identity) = (LeaseLockState::Idle, new_identity());
+                self.state = LeaseLockState::Idle;
+                self.identity = new_identity();
             }
             if !matches!(self.state, LeaseLockState::Held(_)) && !self.contend(wait, progress).await? {
                 return Ok(None);
@@ -265,7 +266,8 @@ impl LockClient for LeaseLock {
                 None => self.api.get(&self.name).await?,
             };
         }
-        (self.state, self.identity) = (LeaseLockState::Idle, new_identity());
+        self.state = LeaseLockState::Idle;
+        self.identity = new_identity();
         Ok(())
     }
 

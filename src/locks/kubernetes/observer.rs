@@ -220,7 +220,8 @@ impl LeaseObserver {
             tokio::time::sleep_until(watch_state.heard_at + TICK).await;
             return Ok(Vec::new());
         };
-        (watch_state.heard_at, watch_state.answered_at) = (Instant::now(), Instant::now());
+        watch_state.heard_at = Instant::now();
+        watch_state.answered_at = Instant::now();
         watch_state.version = match &event {
             LeaseEvent::Written(record) | LeaseEvent::Deleted(record) => record.version,
             LeaseEvent::Unreadable(UnreadableLeaseError { version, .. }) | LeaseEvent::Bookmark(version) => {

@@ -35,7 +35,8 @@ impl ApiResponse {
         client: &ApiServerClient,
         verb: ApiVerb,
     ) -> Result<ApiResponse, LockError> {
-        let (status, body) = (response.status(), response.into_body());
+        let status = response.status();
+        let body = response.into_body();
         if verb == ApiVerb::Watch && status == StatusCode::OK {
             return Ok(ApiResponse {
                 status,

@@ -59,7 +59,8 @@ impl LeaseTerm {
             self.searched_to = record.version;
         }
         if !self.record.is_unrenewed(&record) {
-            (self.renewed_at, self.has_expired) = (now, false);
+            self.renewed_at = now;
+            self.has_expired = false;
         }
         LeaseTerm { record, ..self }
     }
@@ -115,7 +116,8 @@ impl LeaseTerm {
                     (self.style, next) = (self.style.after(&record, &next), *record)
                 }
                 PastState::BeforeTerm(style) => {
-                    (self.before, self.style) = (Some(next.version - 1), style);
+                    self.before = Some(next.version - 1);
+                    self.style = style;
                     break;
                 }
                 PastState::Unknown => break,

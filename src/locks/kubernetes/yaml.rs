@@ -12,7 +12,8 @@ pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
         anchors: Vec::new(),
         bytes_left: BYTES_MAX,
     };
-    let (mut roots, mut options) = (Vec::new(), Options::default());
+    let mut roots = Vec::new();
+    let mut options = Options::default();
     options.set_emit_comments(false);
     for (at, event) in Parser::new_from_str_with_options(text, options).enumerate() {
         let (event, _) = event.ok()?;

@@ -35,7 +35,9 @@ where
 {
     let (sender, coming) = mpsc::unbounded_channel();
     for server in servers {
-        let (server, sender, request) = (Arc::clone(server), sender.clone(), request.clone());
+        let server = Arc::clone(server);
+        let sender = sender.clone();
+        let request = request.clone();
         tokio::spawn(async move {
             let guard = tokio::select! {
                 biased;

@@ -71,7 +71,8 @@ impl FailoverMonitors {
                 None => query_cluster(&node, slot).await,
             }
         });
-        let (mut views, mut error) = (Vec::new(), None);
+        let mut views = Vec::new();
+        let mut error = None;
         while let Some(result) = fan_out_views.next().await {
             match result {
                 Ok(view) => views.push(view),

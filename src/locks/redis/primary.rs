@@ -398,7 +398,8 @@ impl PrimaryRouter {
     }
 
     fn switch_to(&mut self, view: &MonitorView) -> Arc<RedisNode> {
-        (self.epoch, self.replicas) = (view.epoch, view.replicas);
+        self.epoch = view.epoch;
+        self.replicas = view.replicas;
         let node = self.node(&view.primary);
         Arc::clone(self.default_node.insert(node))
     }

@@ -33,7 +33,8 @@ impl MonitorView {
         let [primary, about, others, id] = replies else {
             return None;
         };
-        let (primary, about) = (primary_address(primary)?, SentinelInstance::read(about));
+        let primary = primary_address(primary)?;
+        let about = SentinelInstance::read(about);
         let others = others.list().iter().map(SentinelInstance::read);
         let others = others.filter_map(|other| other.address);
         let is_down = about.flags.is_some_and(|flags| flags.contains("_down"));

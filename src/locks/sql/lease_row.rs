@@ -41,7 +41,8 @@ impl LeaseRow<'_> {
         session: &mut impl SqlLockSession,
         token: u64,
     ) -> Result<bool, StatementError> {
-        let (holder, expires) = (self.holder, self.expires());
+        let holder = self.holder;
+        let expires = self.expires();
         let statements = [
             format!(
                 "UPDATE {{leases}} SET token = {token}, holder = '{holder}', expires = {expires} \

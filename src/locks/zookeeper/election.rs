@@ -191,7 +191,9 @@ impl ZookeeperElection {
     }
 
     fn continue_from(&mut self, events: ContenderEvents, listing: ElectionListing) {
-        (self.next_position, self.listing, self.events) = (listing.next_position(), listing, Some(events));
+        self.next_position = listing.next_position();
+        self.listing = listing;
+        self.events = Some(events);
     }
 
     /// Waits for the next event, and applies it. `None` if events may be missing from now on.

@@ -47,8 +47,10 @@ impl ContenderEvents {
             .client
             .watch(path, AddWatchMode::PersistentRecursive)
             .await?;
-        let ((sender, receiver), (markers, marked)) = (unbounded_channel(), unbounded_channel());
-        let (client, path) = (connection.client.clone(), path.to_owned());
+        let (sender, receiver) = unbounded_channel();
+        let (markers, marked) = unbounded_channel();
+        let client = connection.client.clone();
+        let path = path.to_owned();
         Ok(ContenderEvents {
             connected_at: connection.opened_at,
             receiver,

@@ -92,7 +92,8 @@ impl ZookeeperObserver {
 
     /// Waits for events, and returns the locks whose nodes have come or gone. `None` if events may have been missed.
     async fn changed_locks(&self, watch: &mut RecursiveWatch, prefix: &str) -> Option<Vec<String>> {
-        let (mut locks, mut limit) = (Vec::new(), QUIET_MAX);
+        let mut locks = Vec::new();
+        let mut limit = QUIET_MAX;
         while locks.len() < self.batch_max()
             && let Ok(event) = timeout(limit, watch.watcher.changed()).await
         {

@@ -250,7 +250,8 @@ mod tests {
 
     /// Builds a queue whose first node in the line has the `czxid` 50.
     fn queue(line: &[&str], kind: ForeignNodeKind, czxid: i64) -> LockQueue {
-        let (path, czxid) = (String::new(), Some(czxid));
+        let path = String::new();
+        let czxid = Some(czxid);
         LockQueue {
             line: line.iter().map(|name| (*name).to_owned()).collect(),
             head: line.first().map(|_| 50),

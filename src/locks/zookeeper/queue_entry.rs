@@ -269,7 +269,8 @@ impl ZookeeperQueueEntry {
     /// Proves the first lease of a new entry, as [`ZookeeperQueueEntry::renew`] does for later ones. If this process was paused or
     /// the service is slow, it waits until the leader can have heard of the latest touches.
     pub(super) async fn begin_lease(&self) -> Result<Moment, LockError> {
-        let (sent_at, from) = (boot_now(), self.prove().await?);
+        let sent_at = boot_now();
+        let from = self.prove().await?;
         if sent_at.since(from) <= self.ttl / 3 {
             return Ok(from);
         }

@@ -133,10 +133,8 @@ impl ZookeeperSession {
         path: &str,
         request: impl AsyncFn(&ZookeeperConnection) -> Result<T, Error>,
     ) -> Result<T, LockError> {
-        let (mut connections, mut end) = (
-            self.supervisor.connection.subscribe(),
-            self.supervisor.end.subscribe(),
-        );
+        let mut connections = self.supervisor.connection.subscribe();
+        let mut end = self.supervisor.end.subscribe();
         let asking = async {
             let mut attempts = FuturesUnordered::new();
             loop {
@@ -185,10 +183,8 @@ impl ZookeeperSession {
 
     /// Waits until the session moves or ends. Its watches don't move with it.
     pub(super) async fn moved(&self) {
-        let (mut connections, mut end) = (
-            self.supervisor.connection.subscribe(),
-            self.supervisor.end.subscribe(),
-        );
+        let mut connections = self.supervisor.connection.subscribe();
+        let mut end = self.supervisor.end.subscribe();
         tokio::select! {
             _ = connections.changed() => {}
             _ = end.wait_for(Option::is_some) => {}
@@ -230,7 +226,8 @@ impl SessionSupervisor {
 
     async fn supervise(&self, ensemble: &ZookeeperEnsemble) {
         loop {
-            let (connection, began) = (Arc::clone(&self.connection.borrow()), Instant::now());
+            let connection = Arc::clone(&self.connection.borrow());
+            let began = Instant::now();
             let moved = tokio::select! {
                 biased;
                 () = self.heartbeat(&connection) => None,

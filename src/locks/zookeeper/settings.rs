@@ -14,7 +14,9 @@ use crate::locks::hedging::{REQUEST_TIMEOUT, within};
 
 /// Starts the check in the background. The warnings come when the server has answered.
 pub(super) fn check(ensemble: &ZookeeperEnsemble, connection: &ZookeeperConnection) {
-    let (address, layout, timeout) = (connection.address, connection.layout, connection.timeout);
+    let address = connection.address;
+    let layout = connection.layout;
+    let timeout = connection.timeout;
     if layout == EnsembleLayout::Standalone && ensemble.hosts.iter().any(|host| *host != ensemble.hosts[0]) {
         warn(&format!(
             "the URL names several servers, but ZooKeeper at {address} runs standalone, so each server has \

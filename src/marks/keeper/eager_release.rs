@@ -46,7 +46,8 @@ impl EagerReleases {
     pub(super) fn plan(&self, key: ResourceKey, is_eager_release: bool) {
         let mut state = self.0.lock();
         if is_eager_release {
-            let (since, has_admitted) = (Instant::now(), false);
+            let since = Instant::now();
+            let has_admitted = false;
             state.releases.insert(key, EagerRelease { since, has_admitted });
             state.stay_min = state.stay_min * 63 / 64;
         } else {
@@ -71,12 +72,10 @@ impl EagerReleases {
 
     /// Returns the fences that may be released now, and removes and returns those that have been in use for too long.
     fn take_due(&self) -> (Vec<ResourceKey>, Vec<ResourceKey>) {
-        let (
-            EagerReleaseState {
-                releases, stay_min, ..
-            },
-            now,
-        ) = (&mut *self.0.lock(), Instant::now());
+        let EagerReleaseState {
+            releases, stay_min, ..
+        } = &mut *self.0.lock();
+        let now = Instant::now();
         let overdue = releases.extract_if(|_, release| now > release.since + EAGER_RELEASE_MAX);
         let overdue = overdue.map(|(key, _)| key).collect();
         releases.shrink_to(4 * releases.len() + MANY_RESOURCES);

@@ -157,7 +157,8 @@ impl<'k> Flight<'k> {
     pub(crate) fn duplicate(&self) -> Flight<'k> {
         let fence_refs = self.fence_refs.iter().map(FenceRef::clone_unpinned).collect();
         let mut duplicate = Flight::of(self.keeper, self.kind, fence_refs);
-        (duplicate.epoch, duplicate.settle_after) = (self.epoch, self.settle_after);
+        duplicate.epoch = self.epoch;
+        duplicate.settle_after = self.settle_after;
         duplicate
     }
 

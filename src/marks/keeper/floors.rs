@@ -113,7 +113,8 @@ impl FloorWriter {
     ) -> Result<Token, LedgerError> {
         let mut unstored = self.unstored.lock();
         self.store_again(fences, &mut unstored)?;
-        let (floors, format) = (fences.floors(), floor.mark.format);
+        let floors = fences.floors();
+        let format = floor.mark.format;
         let before = floors.with_same_key(floor).unwrap_or(floor).mark.token;
         let mut change = FloorChange::default();
         change.floors.raise(&Floor {
@@ -125,7 +126,8 @@ impl FloorWriter {
             },
         });
         let from = format.show(before).to_string();
-        let (pattern, to) = (floor.pattern.as_str(), format.show(token));
+        let pattern = floor.pattern.as_str();
+        let to = format.show(token);
         let event = GateEventKind::Reset {
             resource: BoundedText::of(floor.audit_name()),
             token: BoundedText::of(format.show(token)),

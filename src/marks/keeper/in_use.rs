@@ -52,7 +52,8 @@ impl Keeper {
 
     /// Leaves one resource if it was not used since the last call. Returns false if the gate stays.
     pub(super) fn leave_if_unused(&self, key: ResourceKey) -> bool {
-        let (fences, evicts) = (&self.fences, self.fences.is_one_of_several);
+        let fences = &self.fences;
+        let evicts = self.fences.is_one_of_several;
         // This lock makes a later join of the same resource reach the ledger after this leave.
         let _leaving = fences.leaving.lock();
         if self.doubts.is_blocked(key) || !fences.table.leave(key, evicts, ActiveFence::is_idle) {

@@ -146,7 +146,8 @@ impl Keeper {
         recovery_wait: Duration,
     ) -> Arc<Keeper> {
         let fences = FenceSet::new(marks, ledger.floors(), ledger.footprint().usage_tracking);
-        let (clock, in_use) = (Clock::new(), Arc::default());
+        let clock = Clock::new();
+        let in_use = Arc::default();
         let keeper = Arc::new(Keeper {
             fences,
             doubts: DoubtTracker::new(Arc::clone(&ledger), Arc::clone(&in_use), begun, recovery_wait),

@@ -105,7 +105,8 @@ mod tests {
             watcher.observe(&[ask("a", 1), ask("b", 5)]),
             Ok(RequestDecision::Raised)
         );
-        let (index, highest) = (1, Token(5));
+        let index = 1;
+        let highest = Token(5);
         assert_eq!(
             watcher.observe(&[ask("a", 2), ask("b", 4)]),
             Err(AdmissionError::Stale { index, highest })
@@ -129,7 +130,8 @@ mod tests {
             Ok(RequestDecision::Raised),
             "the first"
         );
-        let (index, highest) = (0, Token(100));
+        let index = 0;
+        let highest = Token(100);
         let refused = Err(AdmissionError::StepTooLarge { index, highest });
         assert_eq!(watcher.observe(&[bounded(106), ask("b", 1)]), refused);
         assert_eq!(watcher.observe(&[bounded(105)]), Ok(RequestDecision::Raised));

@@ -143,7 +143,8 @@ impl Keeper {
     /// The ledger can't be read.
     pub fn search(&self, text: &str, after: Option<String>, limit: usize) -> Result<FencePage, LedgerError> {
         let text = text.to_lowercase();
-        let (mut fences, mut next) = (Vec::new(), after);
+        let mut fences = Vec::new();
+        let mut next = after;
         for _ in 0..SEARCH_BATCHES_MAX {
             let marks = self.ledger.scan("", next.as_deref(), SEARCH_BATCH)?;
             if marks.is_empty() {

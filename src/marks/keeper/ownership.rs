@@ -147,7 +147,8 @@ mod tests {
     #[test]
     fn a_waiter_of_an_earlier_expiry_does_not_free_the_slot_of_a_later_one() {
         let ownership = Ownership::new(&(Arc::new(MemoryLedger::new()) as Arc<dyn Ledger>));
-        let (mut earlier, mut later) = (ownership.waiter_since(0), ownership.waiter_since(1));
+        let mut earlier = ownership.waiter_since(0);
+        let mut later = ownership.waiter_since(1);
         assert!(
             earlier
                 .poll_expired(&mut Context::from_waker(Waker::noop()))

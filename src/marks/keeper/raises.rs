@@ -227,10 +227,8 @@ impl RaiseLog {
             by: BoundedText::of(by),
             reason: BoundedText::of(reason),
         };
-        let (mark, before) = (
-            BoundedText::of(format.show(token)),
-            (!from.is_empty()).then(|| BoundedText::of(from)),
-        );
+        let mark = BoundedText::of(format.show(token));
+        let before = (!from.is_empty()).then(|| BoundedText::of(from));
         self.metrics.recent.record_hand_over(name, mark, before, cause);
         self.metrics.events.publish(|| GateEventKind::Reset {
             resource: BoundedText::of(name),

@@ -135,7 +135,8 @@ impl Keeper {
         upstream: &str,
         findings: impl IntoIterator<Item = (Arc<OrphanedSession>, ProbeFinding)>,
     ) {
-        let (now, mut has_changed) = (Instant::now(), false);
+        let now = Instant::now();
+        let mut has_changed = false;
         for (orphan, finding) in findings {
             has_changed |= orphan.record_probe(upstream, finding, now, |new| self.metrics.count_finding(new));
         }
@@ -149,7 +150,8 @@ impl Keeper {
         self: &Arc<Self>,
         findings: impl IntoIterator<Item = (Arc<OrphanedSession>, ProbeFinding)>,
     ) {
-        let (now, mut has_changed) = (Instant::now(), false);
+        let now = Instant::now();
+        let mut has_changed = false;
         for (orphan, finding) in findings {
             if orphan.record(finding.clone(), now) {
                 self.metrics.count_finding(&finding);
@@ -224,7 +226,8 @@ impl RecordedSession {
 
 impl Drop for RecordedSession {
     fn drop(&mut self) {
-        let (keeper, number) = (&self.keeper, self.number);
+        let keeper = &self.keeper;
+        let number = self.number;
         let Some(session) = self.session.take() else {
             keeper
                 .ledger

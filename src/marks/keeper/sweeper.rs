@@ -65,7 +65,8 @@ impl IdleMarkSweeper {
         }
         inbox.rules = Arc::clone(rules);
         if !inbox.has_thread {
-            let (keeper, sweeper) = (Arc::downgrade(keeper), Arc::clone(self));
+            let keeper = Arc::downgrade(keeper);
+            let sweeper = Arc::clone(self);
             let thread = std::thread::Builder::new().name("fencegate-forget".into());
             match thread.spawn(move || run(&keeper, &sweeper)) {
                 Ok(_) => inbox.has_thread = true,
@@ -211,7 +212,8 @@ fn each_mark(keeper: &Keeper, prefix: &str, mut take: impl FnMut(String, Mark)) 
 impl SweepGroup {
     /// Polls each mark. Returns those that have been idle for long enough, each with the floor that it needs.
     fn poll(&mut self, fences: &FenceSet, rules: &ForgetPolicy) -> Vec<(Arc<str>, Floor)> {
-        let (mut idle, raised_at_ms) = (Vec::new(), wall_ms());
+        let mut idle = Vec::new();
+        let raised_at_ms = wall_ms();
         self.marks.retain(|name, tracked| {
             let token = match fences.table.mark_idle(fences.key(name), ActiveFence::is_idle) {
                 FenceUsage::Absent => return false,
@@ -225,7 +227,8 @@ impl SweepGroup {
             if tracked.polls > POLLS
                 && let Some(fate) = rules.expiry_of(name, tracked.format)
             {
-                let (pattern, format) = (fate.pattern.clone(), fate.format);
+                let pattern = fate.pattern.clone();
+                let format = fate.format;
                 let mark = Mark {
                     token,
                     format,

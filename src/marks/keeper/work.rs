@@ -163,7 +163,8 @@ mod tests {
     #[test]
     fn the_earlier_round_ends_while_new_work_begins() {
         let counter = WorkCounter::default();
-        let (old, request) = (counter.begin(WorkKind::Write), counter.begin(WorkKind::Request));
+        let old = counter.begin(WorkKind::Write);
+        let request = counter.begin(WorkKind::Request);
         counter.next_round();
         counter.begin(WorkKind::Write);
         assert_eq!(counter.count_earlier(&WorkKind::WRITES), 1);

@@ -244,7 +244,8 @@ fn begin(
         }
         Err(error) => return Err(error),
     };
-    let (found, floors) = (store.last_run_marker(&head)?, store.floors(&head)?);
+    let found = store.last_run_marker(&head)?;
+    let floors = store.floors(&head)?;
     let marker = take_over(Some(found), settle_after).marker;
     let now = Instant::now();
     let mut journal = JournalState::new(

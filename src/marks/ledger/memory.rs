@@ -65,7 +65,8 @@ impl MemoryContents {
         if self.closed {
             return Err(LedgerError::Closed);
         }
-        let (name, mark) = (change.name().to_string(), *change.mark());
+        let name = change.name().to_string();
+        let mark = *change.mark();
         if let Some(audit) = change.audit() {
             self.record(name.clone(), mark, audit);
         }

@@ -24,7 +24,8 @@ pub struct ConfirmQuery {
 
 /// Answers queries until the task is dropped.
 pub async fn run(service: Arc<WatchedService>, mut queries: mpsc::Receiver<ConfirmQuery>) {
-    let (mut observer, mut open) = (None, Vec::new());
+    let mut observer = None;
+    let mut open = Vec::new();
     let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);
     loop {
         // With no queries, this reads an empty list of locks. That keeps the connection and the health metric fresh.

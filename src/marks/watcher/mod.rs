@@ -89,7 +89,8 @@ impl LockWatcher {
         current_keeper: &Arc<CurrentKeeper>,
         metrics: &Arc<Metrics>,
     ) -> io::Result<LockWatcher> {
-        let (mut services, mut work) = (Vec::new(), Vec::new());
+        let mut services = Vec::new();
+        let mut work = Vec::new();
         for config in configs {
             let service = Arc::new(WatchedService {
                 config: config.clone(),
@@ -228,7 +229,8 @@ impl TokenIssuers for WatchedServices {
 
     fn is_unheld(&self, resource: &str) -> bool {
         self.of(resource).is_some_and(|(service, _)| {
-            let (lock, guarded) = (service.config.names.lock_of(resource), service.guarded.lock());
+            let lock = service.config.names.lock_of(resource);
+            let guarded = service.guarded.lock();
             lock.and_then(|lock| guarded.get(&lock)?.get(resource))
                 .is_some_and(|known| known.is_unheld)
         })

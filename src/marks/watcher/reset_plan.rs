@@ -37,7 +37,8 @@ impl WatchedService {
         keeper: &Keeper,
         mut visit: impl FnMut(String, Token),
     ) -> Result<(), LedgerError> {
-        let (names, mut after) = (&self.config.names, None);
+        let names = &self.config.names;
+        let mut after = None;
         loop {
             let page = keeper.list(names.resource_prefix(), after.as_deref(), super::PAGE)?;
             for fence in page.fences {
@@ -81,7 +82,8 @@ impl WatchedService {
 
     /// The floors that cover resources of this service, each with a flag that says whether it covers no others.
     pub(crate) fn floors(&self, keeper: &Keeper) -> Vec<(Floor, bool)> {
-        let (names, floors) = (&self.config.names, keeper.fences.floors());
+        let names = &self.config.names;
+        let floors = keeper.fences.floors();
         let counts = |floor: &&Floor| {
             floor.mark.format.same_kind(self.config.format)
                 && floor.pattern.shape().overlaps(&names.shape, false)
@@ -140,7 +142,9 @@ impl WatchedService {
         marks: HighestTokens,
         floors: Vec<(Floor, bool)>,
     ) -> Result<ResetPlan, LockError> {
-        let (mut slot, mut plan, format) = (None, ResetPlan::default(), self.config.format);
+        let mut slot = None;
+        let mut plan = ResetPlan::default();
+        let format = self.config.format;
         let observer = self.observer(&mut slot)?;
         // Read the ceiling before the locks, so that any later holder of a free lock has at least this token.
         let ceiling = observer.ceiling(&self.prefix()).await?;

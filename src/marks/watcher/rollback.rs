@@ -70,7 +70,8 @@ impl RollbackEvidence {
 
 /// Checks once a second while this gate is an owner of the marks, until the task is dropped.
 pub(super) async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper>) {
-    let (mut observer, mut went_back) = (None, false);
+    let mut observer = None;
+    let mut went_back = false;
     let mut retry = Backoff::new(PAUSE, RETRY_MAX);
     loop {
         let keeper = current_keeper.get();
@@ -109,15 +110,19 @@ async fn check(
     keeper: &Arc<Keeper>,
     observer: &mut Option<Box<dyn LockObserver>>,
 ) -> Result<Option<String>, Box<dyn std::error::Error>> {
-    let (observer, format) = (service.observer(observer)?, service.config.format);
-    let (peak, floors) = (service.evidence.lock().peak, service.floors(keeper));
+    let observer = service.observer(observer)?;
+    let format = service.config.format;
+    let peak = service.evidence.lock().peak;
+    let floors = service.floors(keeper);
     let prefix = &service.prefix();
     let mut ceiling = observer.ceiling(prefix).await?;
     let scans = ceiling.is_some() && (peak.is_none() || ceiling < peak);
     let names: Vec<_> = service.evidence.lock().suspects.keys().cloned().collect();
     let mut marks = Vec::new();
     if scans || !names.is_empty() {
-        let (service, keeper, mut names) = (Arc::clone(service), Arc::clone(keeper), names.clone());
+        let service = Arc::clone(service);
+        let keeper = Arc::clone(keeper);
+        let mut names = names.clone();
         let reading = spawn_blocking(move || {
             let mut top = None;
             if scans {
@@ -152,7 +157,8 @@ async fn check(
     for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
         let ceiling = ceiling.or(own);
         let suspect = before.get(&resource).copied().unwrap_or_default();
-        let (token, checks) = (suspect.token, suspect.checks_too_high(mark));
+        let token = suspect.token;
+        let checks = suspect.checks_too_high(mark);
         let is_high = match state {
             // The watch raises the mark past the holder of an expired Kubernetes Lease, but a read still names
             // that holder.

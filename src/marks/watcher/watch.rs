@@ -67,7 +67,8 @@ async fn read_marks_again(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) {
 
 /// Finds the guarded resources that already have a mark. Returns false if the marks can't be read now.
 async fn read_marks(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) -> bool {
-    let (service, keeper) = (Arc::clone(service), Arc::clone(keeper));
+    let service = Arc::clone(service);
+    let keeper = Arc::clone(keeper);
     let reading = tokio::task::spawn_blocking(move || {
         let mut after = None;
         let mut unseen: HashSet<Box<str>> = service
@@ -186,7 +187,8 @@ impl LockWatch<'_> {
 
     fn notify_keeper(&self, lock: &str, event: LockUpdate) {
         let above_gone = event.gone.map(|gone| Token(gone.0.saturating_add(1)));
-        let (reach, mut resources) = (above_gone.max(event.holder), Vec::new());
+        let reach = above_gone.max(event.holder);
+        let mut resources = Vec::new();
         for (resource, known) in self.service.guarded.lock().get_mut(lock).into_iter().flatten() {
             resources.push((resource.clone(), reach > known.known_to));
             known.known_to = known.known_to.max(reach);
@@ -217,7 +219,8 @@ impl LockWatch<'_> {
     /// limits, so that the service is idle most of the time.
     async fn read_all(&mut self, observer: &mut dyn LockObserver) -> Result<(), LockError> {
         sleep_until(self.next_read).await;
-        let (began, locks) = (Instant::now(), self.guarding_locks());
+        let began = Instant::now();
+        let locks = self.guarding_locks();
         if locks.is_empty() {
             observer.read(&[]).await?;
         }

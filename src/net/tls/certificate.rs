@@ -77,10 +77,8 @@ pub(super) fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), 
 }
 
 fn check_dates_and_purpose(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
-    let (from, until) = (
-        certificate.validity().not_before,
-        certificate.validity().not_after,
-    );
+    let from = certificate.validity().not_before;
+    let until = certificate.validity().not_after;
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     if now > until.timestamp() {
         return Err(refused(certificate, &format!("expired on {until}; renew it")));

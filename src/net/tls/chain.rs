@@ -91,7 +91,8 @@ impl<'a> PathSearch<'a> {
     /// Checks the issuer that was just added, and completes the path.
     fn check_and_extend(&mut self, is_trusted: bool) -> Result<(), Error> {
         let authorities_below = self.path.len() - 2;
-        let (issued, issuer) = (&self.path[authorities_below], &self.path[authorities_below + 1]);
+        let issued = &self.path[authorities_below];
+        let issuer = &self.path[authorities_below + 1];
         check_issued_by(issued, issuer)?;
         let may_lack_ca_flag = is_trusted
             && match self.rules {

@@ -169,7 +169,8 @@ impl ServerCertVerifier for CertVerifier {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let (own, algorithms) = (parsed(own)?, &PROVIDER.signature_verification_algorithms);
+        let own = parsed(own)?;
+        let algorithms = &PROVIDER.signature_verification_algorithms;
         verify_tls13_signature_with_raw_key(message, &own.public_key().raw.into(), signed, algorithms)
     }
 

@@ -225,7 +225,8 @@ async fn what_was_taken_can_be_read_by_a_peer_that_gets_nothing_more() {
     let folder = Folder::new();
     let (mut near, mut far) = folder.pair_of_ends().await;
     let body = pattern(8 << 20);
-    let (mut taken, mut partial) = (0, 0);
+    let mut taken = 0;
+    let mut partial = 0;
     // The peer reads nothing: at some point a record leaves in part.
     loop {
         match near.try_write(&body[taken..]) {
@@ -312,7 +313,8 @@ fn refresh_twice(watched: &dyn WatchedFiles) -> RefreshOutcome {
 fn a_pair_replaced_one_after_the_other_is_taken_when_it_fits() {
     let folder = Folder::new();
     let server = folder.server();
-    let (before, (cert, key)) = (server.held.get(), folder.pair());
+    let before = server.held.get();
+    let (cert, key) = folder.pair();
     assert_eq!(refresh_twice(&server), RefreshOutcome::Same);
     std::fs::write(folder.at("cert.pem"), cert).unwrap();
     assert_eq!(server.refresh(), RefreshOutcome::Same, "perhaps the key follows");

@@ -52,7 +52,9 @@ impl BodyEnd {
         if head.method != "PUT" || !has_plain_query(head.target) {
             return BodyEnd::Unknown;
         }
-        let (mut object_length, mut payload_hash, mut is_parsed) = (None, None, false);
+        let mut object_length = None;
+        let mut payload_hash = None;
+        let mut is_parsed = false;
         for field in head.fields {
             if field.name.len() < 9 || is_named(field.name, b"content-length") {
                 continue;

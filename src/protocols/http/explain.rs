@@ -92,7 +92,8 @@ fn describe(
             Some(is_write)
         }
         Err(rejection) => {
-            let (refusal, status) = (&rejection.refusal, rejection.status());
+            let refusal = &rejection.refusal;
+            let status = rejection.status();
             let decision = format!(
                 "refused ({}): {}; the answer is {status}, and no rule is asked",
                 refusal.reason.as_str(),
@@ -222,7 +223,8 @@ fn judge(
         let fence = rules.rules[claim.rule].fences.get(claim.fence);
         let token = match (claim.token, fence) {
             (Some(token), Some(fence)) => {
-                let (token, format) = (claim.format.show(token), claim.format.as_str());
+                let token = claim.format.show(token);
+                let format = claim.format.as_str();
                 format!("{token} ({format}){}", describe_token_source(&fence.token))
             }
             (None, Some(fence)) if scratch.claims.objection().is_some() => describe_token(&request, fence),
@@ -257,7 +259,8 @@ fn trace<'r>(
     let mut request = *request;
     let in_path = judged.bucket.map(|bucket| format!("/{bucket}{}", request.target));
     if let Some((bucket, target)) = judged.bucket.zip(in_path.as_deref()) {
-        (request.host, request.target) = (&request.host[bucket.len() + 1..], target);
+        request.host = &request.host[bucket.len() + 1..];
+        request.target = target;
         lines.add("s3", &format!("the host names the bucket, so rules see {target}"));
     }
     let steps = settings.rules.steps(&request, content);
@@ -308,7 +311,8 @@ fn add_change_notes(head: &RequestHead<'_, '_>, with_url: &str, lines: &mut Expl
         lines.add("note", note);
     }
     if let Err(error) = parse_request(with_url.as_bytes(), &mut HeaderStorage::new()) {
-        let (status, detail) = (error.status, error.detail);
+        let status = error.status;
+        let detail = error.detail;
         let note =
             format!("a client that sends the whole URL instead of the path is refused ({status}): {detail}");
         lines.add("note", &note);

@@ -169,7 +169,8 @@ impl HttpRefusal {
     /// `head_only` (the request was a HEAD) the body is left out.
     #[must_use]
     pub fn reply(&self, form: ErrorBodyFormat<'_>, rule: Option<&str>, head_only: bool) -> GateResponse {
-        let (refusal, status) = (&self.refusal, self.status());
+        let refusal = &self.refusal;
+        let status = self.status();
         let (kind, body) = self.body(form, rule);
         let mut fields = vec![
             ("Content-Type", kind.to_owned()),

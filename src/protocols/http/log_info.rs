@@ -56,7 +56,8 @@ impl RequestLogInfo {
 
     /// Forgets the request, before the head of the next one is read.
     pub(super) fn clear(&mut self) {
-        (self.method, self.path) = (0, 0);
+        self.method = 0;
+        self.path = 0;
         self.bucket.clear();
         self.stated.clear();
     }
@@ -110,7 +111,8 @@ mod tests {
         for shift in 0..4 {
             let long = "/".repeat(shift) + &"é€".repeat(100);
             line.record(&"M".repeat(99), &long);
-            let (method, path) = (line.method().unwrap(), line.path().unwrap());
+            let method = line.method().unwrap();
+            let path = line.path().unwrap();
             assert!(method.len() <= METHOD_BYTES_MAX && path.len() <= PATH_BYTES_MAX);
             let kept = path.strip_suffix('…').unwrap();
             assert!(

@@ -37,7 +37,8 @@ impl RequestOrigin {
     pub fn record(&mut self, head: &RequestHead<'_, '_>, is_secure: bool) {
         head.host.clone_into(&mut self.host);
         self.front_host.clear();
-        (self.is_secure, self.front_is_secure) = (is_secure, is_secure);
+        self.is_secure = is_secure;
+        self.front_is_secure = is_secure;
         // Backwards, because the first value comes from the proxy that is nearest to the client.
         for field in head.fields.iter().rev() {
             if field.name.eq_ignore_ascii_case("x-forwarded-proto") {
@@ -205,12 +206,11 @@ mod tests {
     #[track_caller]
     fn check(fields: &str, back: &[&str], past: &[&str]) {
         let raw = format!("PUT /a/b HTTP/1.1\r\n{fields}\r\n\r\n");
-        let (mut storage, mut origin) = (HeaderStorage::new(), RequestOrigin::default());
+        let mut storage = HeaderStorage::new();
+        let mut origin = RequestOrigin::default();
         origin.record(&parse_request(raw.as_bytes(), &mut storage).unwrap(), false);
-        let (bind, backend) = (
-            "10.0.0.5:8080".parse().unwrap(),
-            UrlOrigin::read(false, "store:9000"),
-        );
+        let bind = "10.0.0.5:8080".parse().unwrap();
+        let backend = UrlOrigin::read(false, "store:9000");
         for location in back.iter().chain(past) {
             let leads_back = origin.leads_back(location.as_bytes(), bind, backend);
             assert_eq!(leads_back, back.contains(location), "{location:?}");

@@ -138,7 +138,8 @@ impl SubscriptionKind {
 }
 
 fn hello<'w>(words: &[&'w [u8]]) -> ConnectionCommand<'w> {
-    let (mut user, mut name) = (None, None);
+    let mut user = None;
+    let mut name = None;
     let mut rest = words.get(2..).unwrap_or_default();
     loop {
         rest = match rest {

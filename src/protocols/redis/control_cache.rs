@@ -46,7 +46,8 @@ impl ControlCache {
         gate: &RedisGate,
         conn: Option<&UpstreamConn>,
     ) -> (ControlConnection, Arc<CapabilityCache>) {
-        let (server, now) = (conn.and_then(UpstreamConn::destination), Instant::now());
+        let server = conn.and_then(UpstreamConn::destination);
+        let now = Instant::now();
         let user = OwnRedisUser::of(&gate.listener, &gate.settings).current();
         let fits = |entry: &ControlCacheEntry| entry.shared.server == server && entry.shared.user == user;
         let mut entries = self.0.lock();
@@ -90,7 +91,8 @@ impl SharedControl {
         server: Option<ConnDestination>,
         user: Option<Arc<RedisUser>>,
     ) -> Arc<SharedControl> {
-        let (upstream, core) = (&gate.listener.upstream, thread::current().id());
+        let upstream = &gate.listener.upstream;
+        let core = thread::current().id();
         // A server that is busy with another client's slow command replies late. So a client waits for the gate's
         // query as long as it would wait for its own reply.
         let timeout = gate.settings.keys.upstream.response_timeout;

@@ -206,7 +206,8 @@ fn decision(settings: &RedisSettings, claims: &RequestClaims) -> String {
             let rule = objection
                 .rule
                 .map(|rule| format!(" by rule {}", rules[rule].name));
-            let (reason, detail) = (objection.reason().as_str(), claims.detail(objection));
+            let reason = objection.reason().as_str();
+            let detail = claims.detail(objection);
             format!("refused{} ({reason}): {detail}", rule.unwrap_or_default())
         }
         Verdict::Compare => match without_token

@@ -248,7 +248,8 @@ impl<C: SqlConversation> ServerDrain<C> {
         last: &mut FinalResponses<C>,
         signals: &DrainSignals,
     ) -> Result<(), SessionDoubt> {
-        let (mut has_ended, mut is_understood) = (false, true);
+        let mut has_ended = false;
+        let mut is_understood = true;
         loop {
             is_understood = is_understood && self.take_responses(last, signals);
             if !is_understood {
@@ -262,7 +263,8 @@ impl<C: SqlConversation> ServerDrain<C> {
             if may_wait_for_us && !has_ended && !self.is_broken {
                 last.is_incomplete |= !self.request_responses().await;
                 self.server.end_writes().map_err(|_| SessionDoubt::Broken)?;
-                (has_ended, self.has_unsent) = (true, true);
+                has_ended = true;
+                self.has_unsent = true;
             }
             match self.server.read_more().await {
                 Ok(()) => tokio::task::yield_now().await,

@@ -228,7 +228,8 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         let login = Arc::make_mut(&mut self.login);
         login.user = String::from_utf8_lossy(user).into_owned();
         login.database = String::from_utf8_lossy(database).into_owned();
-        (login.settings, self.has_unread_token) = (settings, false);
+        login.settings = settings;
+        self.has_unread_token = false;
         self.judge();
         self.began_without_claims = self.claims.verdict() == Verdict::Pass;
         self.scope = self.scope.or(Some(self.scope_of_rule()));
@@ -261,7 +262,8 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     /// Whether the session would be under other fences or have other tokens if `login` were its login.
     #[must_use]
     pub fn would_change(&self, login: &DatabaseLogin) -> bool {
-        let (old, new) = (&self.claims, self.claims_of(login));
+        let old = &self.claims;
+        let new = self.claims_of(login);
         match (old.is_enforced(), new.is_enforced()) {
             (true, true) => old.verdict() != new.verdict() || fences(old).ne(fences(&new)),
             _ if self.only_observes() => old.verdict() != new.verdict() || observed(old).ne(observed(&new)),
@@ -299,7 +301,8 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     }
 
     fn judge(&mut self) {
-        (self.claims, self.watch) = (Arc::new(self.claims_of(&self.login)), None);
+        self.claims = Arc::new(self.claims_of(&self.login));
+        self.watch = None;
         self.check_for_unread_token();
         let said = |label| match self.login.label_value(label, self.rule()) {
             RawFieldValue::Once(text) => Some(text),

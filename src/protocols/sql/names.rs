@@ -93,7 +93,8 @@ pub(crate) fn check_login<D: DatabaseDialect>(
         return Ok(());
     };
     let mut names = SessionNames::new(holder, reserved);
-    let (names, login) = (names.of(holder), holder.login());
+    let names = names.of(holder);
+    let login = holder.login();
     let is_read = |name: &[u8]| {
         rule.settings()
             .any(|(read, _)| name.eq_ignore_ascii_case(read.as_bytes()))

@@ -242,7 +242,8 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
                             self.begin_flight(Flight::unfenced(), true);
                         }
                         ScreenResult::Fenced | ScreenResult::AsBefore | ScreenResult::Harmless => {
-                            (self.flight, self.is_harmless) = (None, false);
+                            self.flight = None;
+                            self.is_harmless = false;
                             let is_at_rest = !self.link.conversation.in_transaction();
                             let flight = match is_at_rest
                                 && !self.holder.is_admitted()
@@ -278,7 +279,8 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
     /// The next messages go under this flight.
     #[inline]
     pub(super) fn begin_flight(&mut self, flight: Flight<'k>, is_harmless: bool) {
-        (self.flight, self.is_harmless) = (Some(flight), is_harmless);
+        self.flight = Some(flight);
+        self.is_harmless = is_harmless;
         if !is_harmless {
             self.holder.record_flight(self.flight.as_ref());
         }

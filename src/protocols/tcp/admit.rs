@@ -166,7 +166,8 @@ impl TcpSessionContext<'_> {
         keeper: &'k Arc<Keeper>,
         opening: &OpenedConnection,
     ) -> Result<(Flight<'k>, Option<Duration>), Refusal> {
-        let (gate, rule) = (self.gate, &self.gate.settings.rule);
+        let gate = self.gate;
+        let rule = &self.gate.settings.rule;
         let entrance = AdmissionContext {
             decisions: gate.counters(),
             wait_limit: &gate.wait_limit,

@@ -132,7 +132,8 @@ impl TcpBackendKeys {
         // The order means nothing, and a reload compares URLs.
         let mut all: Vec<String> = destinations.iter().map(AddressSet::to_string).collect();
         all.sort_unstable();
-        let (scheme, host) = ("tcp", all.join(","));
+        let scheme = "tcp";
+        let host = all.join(",");
         let target = UpstreamTarget::Tcp { host, port: 0 };
         Some(UpstreamUrl { scheme, target })
     }
@@ -198,7 +199,8 @@ impl TcpUpstreamKeys {
                 );
             }
         }
-        let (at, path) = (self.places.key("destinations"), self.places.path("destinations"));
+        let at = self.places.key("destinations");
+        let path = self.places.path("destinations");
         if rule.allow.is_none() {
             let message = format!(
                 "{path}: every client that reaches the gate can reach these nodes; give the rule the key allow"

@@ -53,7 +53,8 @@ impl OpenedConnection {
         socket: TcpStream,
         origin: &mut ClientOrigin,
     ) -> Result<OpenedConnection, OpeningError> {
-        let (limits, rule) = (&gate.settings.keys.limits, &gate.settings.rule);
+        let limits = &gate.settings.keys.limits;
+        let rule = &gate.settings.rule;
         let max = limits.max_header_bytes;
         let deadline = Instant::now() + limits.header_timeout;
         let mut addresses = ProxyAddresses {

@@ -157,7 +157,8 @@ impl<'a, 'k> TcpSession<'a, 'k> {
                 return self.finish();
             }
             if moved {
-                (self.moved_at, self.resting) = (Instant::now(), false);
+                self.moved_at = Instant::now();
+                self.resting = false;
                 busy += 1;
                 if busy % BUSY_MAX == 0 {
                     tokio::task::yield_now().await;
@@ -328,7 +329,8 @@ impl<'a, 'k> TcpSession<'a, 'k> {
             let why = "this gate stopped being the owner".into();
             return Err(TcpRelayError::Broken(Reason::NotOwner, why));
         }
-        (self.watch, self.was_cut) = (None, true);
+        self.watch = None;
+        self.was_cut = true;
         // It is logged now, and the backend's end is waited for.
         self.context.refuse_cut(None, cut);
         if !self.outbox.is_empty() {
@@ -408,7 +410,8 @@ impl<'a, 'k> TcpSession<'a, 'k> {
 
     /// Breaks the session off.
     fn end(mut self, stop: TcpRelayError) {
-        let (client, in_doubt) = (self.client.take(), self.is_committed());
+        let client = self.client.take();
+        let in_doubt = self.is_committed();
         self.watch = None;
         // This resets the backend's connection. It comes before the doubt begins, because the kernel could
         // send bytes until then.

@@ -144,7 +144,8 @@ fn write(out: &mut String, message: &SubscriberMessage, remarks: &EventRemarks, 
         SubscriberMessage::Missed(EventGap::TooSlow(n)) => (wall_ms(), missed(Some(*n), "slow-reader")),
     };
     fields.extend(remark_fields(remarks, kind == "refusal"));
-    let (sequence, at) = (position.sequence, rfc3339(at_ms));
+    let sequence = position.sequence;
+    let at = rfc3339(at_ms);
     let mut json = format!("{{\"type\":\"{kind}\",\"sequence\":{sequence},\"at\":\"{at}\"");
     for (name, value) in fields {
         // `missed` is null where the number is unknown.
@@ -262,7 +263,8 @@ mod tests {
     #[test]
     fn no_text_of_a_client_ends_a_line_or_moves_a_cursor() {
         let text = "é \u{1b}[2J \u{9b}2J \u{7f} \r\n\ndata: x \u{202e} \u{2028} \"\\";
-        let (role, why) = (InstanceRole::Active, BoundedText::of(text));
+        let role = InstanceRole::Active;
+        let why = BoundedText::of(text);
         let event_kind = GateEventKind::Ownership { role, why };
         let mut out = String::new();
         write(

@@ -156,7 +156,8 @@ impl FencePageJson {
         prefix: &str,
         read: impl FnOnce() -> Result<FencePage, LedgerError>,
     ) -> Result<FencePageJson, LedgerError> {
-        let (keeper, mut pending) = (admin.keeper(), pending(admin, prefix, LIMIT));
+        let keeper = admin.keeper();
+        let mut pending = pending(admin, prefix, LIMIT);
         // Read the page after the pending changes. A change that ends in between then shows in both, and is not missed.
         let page = read()?;
         let fence = |view: FenceView| match pending.remove(&view.resource) {

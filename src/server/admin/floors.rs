@@ -50,8 +50,11 @@ pub(super) async fn reset(
     let token = body.token.read(format)?;
     let resetting = blocking(move || {
         let before = keeper.reset_floor(&floor, token, reason, peer.to_string())?;
-        let (pattern, from, to) = (floor.pattern.as_str(), format.show(before), format.show(token));
-        let (before, after) = (from.to_string(), to.to_string());
+        let pattern = floor.pattern.as_str();
+        let from = format.show(before);
+        let to = format.show(token);
+        let before = from.to_string();
+        let after = to.to_string();
         Ok(json!({ "pattern": pattern, "format": format.as_str(), "before": before, "after": after }))
     });
     resetting.await?.map(Json).map_err(|error| match error {
@@ -73,7 +76,8 @@ pub(super) fn check_owner(keeper: &Keeper) -> Result<(), AdminProblem> {
 }
 
 fn find_floor(keeper: &Keeper, body: &FloorResetBody) -> Result<Floor, AdminProblem> {
-    let (floors, format) = (keeper.fences.floors(), body.format.map(TokenFormat::from));
+    let floors = keeper.fences.floors();
+    let format = body.format.map(TokenFormat::from);
     let mut named = floors.all().iter().filter(|floor| {
         floor.pattern.as_str() == body.pattern && format.is_none_or(|format| format == floor.mark.format)
     });

@@ -50,7 +50,8 @@ impl From<GateStatus> for GateJson {
 
 /// `GET /api/v1/gates`. It shows what this gate knew last, so it also answers while etcd is unreachable.
 pub(super) async fn list(State(admin): State<AdminState>) -> Json<Value> {
-    let (members, is_active) = (members(&admin), admin.keeper().is_owner());
+    let members = members(&admin);
+    let is_active = admin.keeper().is_owner();
     let mode = if members.is_some() { "all" } else { "one" };
     let mut gates: Vec<GateJson> = members.into_iter().flatten().map(GateJson::from).collect();
     let owner = admin.agent.as_ref().and_then(|agent| agent.status().owner);
@@ -71,7 +72,8 @@ pub(super) async fn list(State(admin): State<AdminState>) -> Json<Value> {
         });
     }
     for gate in gates.iter_mut().filter(|gate| gate.this && !is_active) {
-        (gate.state, gate.why) = ("standby", Some(why_standing_by(&admin)));
+        gate.state = "standby";
+        gate.why = Some(why_standing_by(&admin));
     }
     gates.sort_by(|one, other| (&one.name, &one.since).cmp(&(&other.name, &other.since)));
     Json(json!({ "active": mode, "gates": gates }))

@@ -69,7 +69,8 @@ fn add_to_rule(rule: &mut Value, conditions: &[(&str, Value)]) {
 
 /// The `resource` and the `token` of a rule, as an entry of `fences`.
 fn only_fence(rule: &Value) -> Option<Value> {
-    let (resource, token) = (rule.get("resource")?, rule.get("token")?);
+    let resource = rule.get("resource")?;
+    let token = rule.get("token")?;
     Some(json!({ "resource": respelled(resource), "token": respelled(token) }))
 }
 

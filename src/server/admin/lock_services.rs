@@ -49,7 +49,8 @@ pub(super) async fn plan(
     request: Request,
 ) -> Result<Json<Value>, AdminProblem> {
     let body: LockPlanBody = body::read(request).await?;
-    let (service, keeper) = (find_service(&admin, &body.service)?, admin.keeper());
+    let service = find_service(&admin, &body.service)?;
+    let keeper = admin.keeper();
     let planning = blocking(move || {
         let mut marks = Vec::new();
         service
@@ -58,7 +59,8 @@ pub(super) async fn plan(
         let plan = service
             .plan(marks, service.floors(&keeper))
             .map_err(service_unavailable)?;
-        let (mut response, mut others) = (plan_json(&service, &plan), WatchedService::all_of(&keeper));
+        let mut response = plan_json(&service, &plan);
+        let mut others = WatchedService::all_of(&keeper);
         others.retain(|other| other.config.url == service.config.url && !Arc::ptr_eq(other, &service));
         response["same_url"] = others.iter().map(|other| &*other.config.name).collect();
         response["went_back"] = service.rollback_symptom().into();
@@ -81,7 +83,8 @@ pub(super) async fn reset(
             "old_holders_stopped: first stop all holders from before the restore",
         ));
     }
-    let (service, keeper) = (find_service(&admin, &order.service)?, admin.keeper());
+    let service = find_service(&admin, &order.service)?;
+    let keeper = admin.keeper();
     service.restart_watch();
     let shared = (Arc::clone(&service), Arc::clone(&keeper), reason.clone());
     let lowering_floors = blocking(move || {
@@ -97,8 +100,11 @@ pub(super) async fn reset(
         }
         Ok::<_, AdminProblem>(plan)
     });
-    let (mut plan, format) = (lowering_floors.await??, service.config.format);
-    let (admin, keeper, reason) = (&admin, &keeper, &reason);
+    let mut plan = lowering_floors.await??;
+    let format = service.config.format;
+    let admin = &admin;
+    let keeper = &keeper;
+    let reason = &reason;
     let mut resets = Vec::new();
     for (resource, from, to) in &mut plan.marks {
         let Some(token) = *to else { continue };

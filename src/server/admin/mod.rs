@@ -200,7 +200,8 @@ fn why_unwritable(admin: &AdminState) -> Option<String> {
 
 /// `GET /api/v1/status`: the body of `/readyz`, and more about this instance.
 async fn status(State(admin): State<AdminState>) -> Json<Value> {
-    let (keeper, metrics) = (admin.keeper(), &admin.metrics);
+    let keeper = admin.keeper();
+    let metrics = &admin.metrics;
     let (_, mut body) = readiness(&admin);
     body["version"] = json!(env!("CARGO_PKG_VERSION"));
     body["now"] = json!(rfc3339(wall_ms()));

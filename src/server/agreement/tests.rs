@@ -78,7 +78,8 @@ fn agree(one: &GateConfig, other: &GateConfig) -> bool {
 
 #[test]
 fn harmless_differences_are_no_objection() {
-    let (a, b) = (rule("a", "a"), rule("b", "b"));
+    let a = rule("a", "a");
+    let b = rule("b", "b");
     let first = with_rules(&[a.clone(), b.clone()]);
     let with = |keys: &str| a.replace("name: a,", &format!("name: other, {keys},"));
     for rules in [
@@ -120,7 +121,8 @@ fn a_new_rule_for_a_folder_is_harmless_only_with_the_resource_of_its_keys() {
 
 #[test]
 fn other_names_for_the_same_requests_are_an_objection() {
-    let (a, renamed) = (rule("a", "a"), [rule("a", "other")]);
+    let a = rule("a", "a");
+    let renamed = [rule("a", "other")];
     let first = with_rules(std::slice::from_ref(&a));
     let narrower = rule("b", "b").replace("/b/{id}", "/a/x{id}");
     for listeners in [
@@ -155,7 +157,8 @@ fn other_names_for_the_same_requests_are_an_objection() {
 #[test]
 fn a_gate_with_both_names_agrees_with_either_but_not_with_a_third() {
     let rules = |resource| [listener("main", 80, 9000, &[rule("a", resource)])];
-    let (old, new) = (gate(&rules("old")), gate(&rules("new")));
+    let old = gate(&rules("old"));
+    let new = gate(&rules("new"));
     let both = reloaded(&old, &rules("new"));
     let still_both = reloaded(&both, &rules("new"));
     for other in [&old, &new, &both] {
@@ -181,7 +184,8 @@ fn earlier_names_count_only_if_they_are_for_all_requests_of_the_other_gate() {
 
 #[test]
 fn during_a_reload_both_states_count() {
-    let (old, new) = (with_rules(&[rule("a", "a")]), with_rules(&[rule("b", "b")]));
+    let old = with_rules(&[rule("a", "a")]);
+    let new = with_rules(&[rule("b", "b")]);
     let text = declared(&new).after(&declared(&old)).text();
     for folder in ["a", "b"] {
         assert!(objection(&with_rules(&[rule(folder, folder)]), &text).is_none());
@@ -225,7 +229,8 @@ fn rules_that_do_not_fit_into_the_text_can_still_be_reloaded() {
         let rules: Vec<_> = (0..300).map(long).chain([rule("a", last)]).collect();
         [listener("main", 80, 9000, &rules)]
     };
-    let (old, new) = (gate(&rules("old")), gate(&rules("new")));
+    let old = gate(&rules("old"));
+    let new = gate(&rules("new"));
     let text = declared(&old).text();
     assert!(text.len() < LISTS_BYTES_MAX);
     assert_eq!(objection(&old, &text), None);

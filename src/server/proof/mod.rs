@@ -74,7 +74,8 @@ impl ProofCoordinator {
             *records_sessions &= configured.settings.records_sessions() || patterns.is_empty();
             known.extend(patterns);
         }
-        let (reaches, keeper) = (state.reaches(), self.current_keeper.get());
+        let reaches = state.reaches();
+        let keeper = self.current_keeper.get();
         drop(state);
         keeper.record_upstreams(&reaches)
     }
@@ -123,7 +124,8 @@ impl ProofCoordinator {
             let (known, _) = reaches.entry(listener.upstream.to_string()).or_default();
             known.extend(patterns.iter().cloned());
         }
-        let (reaches, keeper) = (state.reaches(), self.current_keeper.get());
+        let reaches = state.reaches();
+        let keeper = self.current_keeper.get();
         drop(state);
         keeper.record_upstreams(&reaches)
     }
@@ -143,7 +145,8 @@ impl ProofCoordinator {
 
     /// Whether a probe is expected to bring proof that ends some wait early.
     pub fn is_coming(&self) -> bool {
-        let (keeper, now) = (self.current_keeper.get(), Instant::now());
+        let keeper = self.current_keeper.get();
+        let now = Instant::now();
         let registry = keeper.orphans();
         let mut orphans = registry.unresolved().into_iter();
         orphans.any(|orphan| orphan.has_prover() && orphan.wait(registry, now) == RaiseWait::Proof)

@@ -27,7 +27,8 @@ impl OwnLoginChecks {
     pub(in crate::server) fn start(
         gates: impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)>,
     ) -> OwnLoginChecks {
-        let (mut logins, mut backend_locks) = (OwnLoginChecks::default(), HashMap::new());
+        let mut logins = OwnLoginChecks::default();
+        let mut backend_locks = HashMap::new();
         for (listener, gate) in gates {
             let backend_lock = Arc::clone(backend_locks.entry(listener.upstream.to_string()).or_default());
             let (sender, result) = oneshot::channel();
@@ -46,7 +47,8 @@ impl OwnLoginChecks {
 
     /// The failures of the first tests, for the response to a reload. It waits only briefly for a slow server.
     pub(in crate::server) async fn warnings(&mut self) -> Vec<String> {
-        let (deadline, mut warnings) = (Instant::now() + RELOAD_WAIT_MAX, Vec::new());
+        let deadline = Instant::now() + RELOAD_WAIT_MAX;
+        let mut warnings = Vec::new();
         for (listener, result) in self.first_results.drain(..) {
             if let Ok(Ok(OwnLoginStatus::Fails(why))) = timeout_at(deadline, result).await {
                 warnings.push(format!("listener {listener}: {why}"));
@@ -66,11 +68,13 @@ struct LoginCheckTask {
 
 impl LoginCheckTask {
     async fn run(self, first_result: oneshot::Sender<OwnLoginStatus>) {
-        let (mut first_result, mut known) = (Some(first_result), OwnLoginStatus::Works);
+        let mut first_result = Some(first_result);
+        let mut known = OwnLoginStatus::Works;
         let mut retry = Backoff::new(TICK, RETRY_PAUSE_MAX);
         let password = || self.listener.own_password.as_ref().map(OwnPassword::current);
         loop {
-            let (tried, found) = (password(), self.try_once().await);
+            let tried = password();
+            let found = self.try_once().await;
             let pause = match found {
                 OwnLoginStatus::Absent => return,
                 OwnLoginStatus::Works => {
@@ -97,7 +101,8 @@ impl LoginCheckTask {
     }
 
     fn log(&self, found: &OwnLoginStatus) {
-        let (listener, backend) = (&*self.listener.name, &self.listener.upstream);
+        let listener = &*self.listener.name;
+        let backend = &self.listener.upstream;
         if let Some(problem) = found.error() {
             tracing::warn!(listener, %backend, problem, "the gate's own login doesn't work");
         } else {

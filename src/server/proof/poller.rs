@@ -59,7 +59,8 @@ struct RunningProbe {
 impl OrphanPoller {
     /// Begins the probes that are due. Returns when the next one is due.
     pub(super) fn begin_probes(&mut self, keeper: &Arc<Keeper>, provers: &ProversByUpstream) -> Instant {
-        let (registry, now) = (keeper.orphans(), Instant::now());
+        let registry = keeper.orphans();
+        let now = Instant::now();
         let mut open = registry.unresolved();
         open.retain(|orphan| orphan.wait(registry, now) != RaiseWait::Over);
         self.abandon(keeper, provers, &open);
@@ -85,7 +86,8 @@ impl OrphanPoller {
                 continue;
             }
             if orphans.iter().any(is_new) {
-                (schedule.pause, schedule.wait) = (Duration::ZERO, Duration::ZERO);
+                schedule.pause = Duration::ZERO;
+                schedule.wait = Duration::ZERO;
             }
             schedule.is_hurried &= !covers_all;
             schedule.probe = Some(RunningProbe {
@@ -118,7 +120,8 @@ impl OrphanPoller {
     /// Reports orphans as unprovable if their server is none of the configured backends. Raises then wait for
     /// `settle_after`.
     fn report_strays(&mut self, keeper: &Arc<Keeper>, open: &[Arc<OrphanedSession>]) {
-        let (mut findings, mut strays) = (Vec::new(), HashSet::new());
+        let mut findings = Vec::new();
+        let mut strays = HashSet::new();
         for orphan in open {
             let Some(why) = orphan.why_not_found() else {
                 continue;

@@ -169,7 +169,8 @@ fn lines_of_item(text: &str, item: &SpannedNode) -> Option<(usize, usize, usize)
     }
     let depth = |line: &str| line.len() - line.trim_start_matches(' ').len();
     let indent = depth(&text[start..]);
-    let (mut at, mut end) = (start, start);
+    let mut at = start;
+    let mut end = start;
     for line in text[start..].split_inclusive('\n') {
         let is_inside = at == start || at < item.end || depth(line) > indent;
         at += line.len();

@@ -128,7 +128,8 @@ pub(super) async fn read_direct_and_via_gate(
     let location = HttpLocation::of(&trial_read.store).await?;
     let local = format!("127.0.0.1:{}", port.number);
     let requests = [("GET", MISSING_FILE), ("HEAD", "")];
-    let (mut direct, mut through) = (Vec::new(), Vec::new());
+    let mut direct = Vec::new();
+    let mut through = Vec::new();
     for (method, file) in &requests[..if location.is_s3() { 1 } else { 2 }] {
         direct.push(summarize_response(
             &location.request(&location.login, method, file).await?,

@@ -233,7 +233,8 @@ impl<'b> HopFields<'b> {
             return Ok(true);
         }
         if !value.eq_ignore_ascii_case(b"100-continue") {
-            let (status, detail) = (417, "an expectation other than 100-continue");
+            let status = 417;
+            let detail = "an expectation other than 100-continue";
             return Err(HeadError { status, detail });
         }
         self.expect_continue = true;

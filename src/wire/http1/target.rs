@@ -17,7 +17,8 @@ pub(super) fn read_target<'b>(method: &str, target: &'b str) -> Result<RequestTa
         return Err("the request target * is for OPTIONS alone");
     }
     if target.starts_with('/') || target == "*" {
-        let (origin, authority) = (target, None);
+        let origin = target;
+        let authority = None;
         return Ok(RequestTarget { origin, authority });
     }
     let (rest, default_port) = [("http://", ":80"), ("https://", ":443")]

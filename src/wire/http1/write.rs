@@ -136,7 +136,8 @@ pub fn write_response_head(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, optio
 }
 
 fn write_response_fields(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, options: ResponseOptions) {
-    let (chunked, dropped) = (head.hop_fields.chunked, &head.hop_fields.dropped);
+    let chunked = head.hop_fields.chunked;
+    let dropped = &head.hop_fields.dropped;
     if chunked && !keeps_coding(head, options) {
         let is_coding = |f: &Header<'_>| f.name.eq_ignore_ascii_case("transfer-encoding");
         let mut dropped = dropped.clone();

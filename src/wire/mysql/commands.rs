@@ -184,7 +184,8 @@ impl MysqlCommands {
     /// If `piece` begins an execution that relies on parameter types which the server never got, returns the same piece
     /// with these types.
     pub fn completed(&self, piece: &[u8]) -> Option<Vec<u8>> {
-        let (payload, (len, _)) = (&piece[HEADER..], header(piece)?);
+        let payload = &piece[HEADER..];
+        let (len, _) = header(piece)?;
         let id = self
             .statement(payload)
             .filter(|_| payload[0] == COM_STMT_EXECUTE)?;

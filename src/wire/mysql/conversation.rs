@@ -221,7 +221,8 @@ impl MysqlConversation {
     }
 
     fn record_command(&mut self, shape: ResponseShape) -> ExpectedPacket {
-        (self.wants_cursor, self.is_batch) = (shape.wants_cursor, false);
+        self.wants_cursor = shape.wants_cursor;
+        self.is_batch = false;
         if shape.first == ExpectedPacket::Prepared {
             self.prepared = None;
         }
@@ -278,7 +279,8 @@ impl MysqlConversation {
     fn after_result(&mut self, start: &[u8]) -> Result<ExpectedPacket, MalformedError> {
         let status = self.status(start)?;
         self.in_transaction = status & IN_TRANSACTION != 0;
-        (self.flags, self.has_failed) = (status, false);
+        self.flags = status;
+        self.has_failed = false;
         Ok(if status & MORE_RESULTS == 0 {
             ExpectedPacket::Command
         } else {
@@ -288,8 +290,10 @@ impl MysqlConversation {
 
     fn after_prepared(&mut self, start: &[u8]) -> Result<ExpectedPacket, MalformedError> {
         let mut rest = PayloadReader(start);
-        let (_ok, id, columns, parameters) =
-            (rest.take(1)?, rest.number(4)?, rest.number(2)?, rest.number(2)?);
+        let _ok = rest.take(1)?;
+        let id = rest.number(4)?;
+        let columns = rest.number(2)?;
+        let parameters = rest.number(2)?;
         self.prepared = Some((id as u32, parameters as u16));
         let packets = |count: u64| count + u64::from(count > 0 && self.has_eof_packets);
         Ok(match packets(columns) + packets(parameters) {
@@ -356,7 +360,8 @@ impl SqlConversation for MysqlConversation {
                 }
                 self.after_sending = self.after_client(start);
             }
-            (self.sending, self.sequence) = (PacketProgress::of_packet(len), sequence.wrapping_add(1));
+            self.sending = PacketProgress::of_packet(len);
+            self.sequence = sequence.wrapping_add(1);
         }
         self.sending.left -= piece.len();
         if !self.is_sending() {
@@ -373,7 +378,8 @@ impl SqlConversation for MysqlConversation {
             if !self.receiving.continues {
                 self.expected = self.after_server(start, len)?;
             }
-            (self.receiving, self.sequence) = (PacketProgress::of_packet(len), sequence.wrapping_add(1));
+            self.receiving = PacketProgress::of_packet(len);
+            self.sequence = sequence.wrapping_add(1);
             if self.queued > 0 {
                 self.go_on_in_batch()?;
             }

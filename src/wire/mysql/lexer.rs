@@ -64,7 +64,9 @@ enum MysqlLexerState {
 impl MysqlLexer {
     /// Begins another text.
     pub fn restart(&mut self) {
-        (self.state, self.is_in_pair, self.is_conditional) = (MysqlLexerState::Between, false, false);
+        self.state = MysqlLexerState::Between;
+        self.is_in_pair = false;
+        self.is_conditional = false;
     }
 
     /// Consumes bytes up to the end of the next lexeme. `None` if they end before it.
@@ -85,7 +87,8 @@ impl MysqlLexer {
                 self.state = MysqlLexerState::Between;
                 return Some(ended);
             }
-            (*bytes, self.is_in_pair) = (rest, is_in_pair);
+            *bytes = rest;
+            self.is_in_pair = is_in_pair;
             if let Some(sign) = self.take(byte) {
                 return Some(sign);
             }
@@ -175,7 +178,9 @@ impl MysqlLexer {
     #[inline]
     fn begin(&mut self, byte: u8, is_variable: bool) -> Option<MysqlLexeme> {
         self.text.clear();
-        (self.state, self.is_variable, self.is_inexact) = (MysqlLexerState::Between, is_variable, false);
+        self.state = MysqlLexerState::Between;
+        self.is_variable = is_variable;
+        self.is_inexact = false;
         self.state = match byte {
             _ if is_space(byte) => MysqlLexerState::Between,
             b'\'' | b'"' | b'`' => MysqlLexerState::Quoted(byte),

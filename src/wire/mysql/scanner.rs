@@ -89,7 +89,8 @@ impl MysqlScanner {
 
     #[inline]
     fn take(&mut self, lexeme: MysqlLexeme, names: &ReservedNames) -> Option<Vec<u8>> {
-        let (statement, text) = (&mut self.statement, self.lexer.text.bytes());
+        let statement = &mut self.statement;
+        let text = self.lexer.text.bytes();
         let role = std::mem::take(&mut statement.role);
         match (lexeme, statement.variable.take()) {
             (MysqlLexeme::Sign(b'='), Some((name, true))) => return Some(name),
@@ -147,9 +148,11 @@ impl MysqlScanState {
             Some(verb) => verb,
         });
         if is("into") {
-            (self.list, self.role) = (VariableRole::Into, VariableRole::Into);
+            self.list = VariableRole::Into;
+            self.role = VariableRole::Into;
         } else if self.depth == 0 && (is("set") || is("diagnostics")) {
-            (self.list, self.role) = (VariableRole::Set, VariableRole::Set);
+            self.list = VariableRole::Set;
+            self.role = VariableRole::Set;
         } else if self.list == VariableRole::Into || is("by") {
             self.list = VariableRole::Operand;
         }
@@ -158,9 +161,11 @@ impl MysqlScanState {
     /// Follows a `SET` that changes how strings are parsed. The server doesn't announce a new character set. It
     /// announces `sql_mode`, but too late for the next statements of the same text.
     fn follow_syntax(&mut self, lexer: &MysqlLexer) {
-        let (text, mut syntax) = (&lexer.text, self.syntax.unwrap_or(lexer.syntax));
+        let text = &lexer.text;
+        let mut syntax = self.syntax.unwrap_or(lexer.syntax);
         if self.is_before_charset && !text.is("set") {
-            (syntax.encoding, self.is_before_charset) = (ClientEncoding::named(text.bytes()), false);
+            syntax.encoding = ClientEncoding::named(text.bytes());
+            self.is_before_charset = false;
         } else if self.depth == 0 && BEFORE_CHARSET.into_iter().any(|word| text.is(word)) {
             self.is_before_charset = true;
         } else if text.is("sql_mode") {

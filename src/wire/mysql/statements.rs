@@ -76,7 +76,8 @@ impl MysqlStatements {
         names: &ReservedNames,
     ) -> Result<Option<MysqlScanResult>, MalformedError> {
         let (len, _) = header(piece).expect("peek has read this header");
-        let (mut rest, left) = (PayloadReader(&piece[HEADER..]), HEADER + len - piece.len());
+        let mut rest = PayloadReader(&piece[HEADER..]);
+        let left = HEADER + len - piece.len();
         let command = rest.take(1)?[0];
         self.rest = None;
         match self.attributes(command, &mut rest, names) {
@@ -176,13 +177,15 @@ impl MysqlStatements {
         }
         let mut types = PayloadReader(rest.0);
         for _ in 0..count {
-            let (_type, name) = (rest.take(2)?, rest.counted()?);
+            let _type = rest.take(2)?;
+            let name = rest.counted()?;
             if names.has(name) {
                 return Ok(Some(name));
             }
         }
         for index in (0..count as usize).take_while(|_| command == COM_QUERY) {
-            let (kind, _name) = (types.take(2)?[0], types.counted()?);
+            let kind = types.take(2)?[0];
+            let _name = types.counted()?;
             if nulls[index / 8] >> (index % 8) & 1 == 0 {
                 take_value(rest, kind)?;
             }

@@ -36,7 +36,9 @@ pub(super) fn recognise<'a>(
 /// Whether a text is one statement that reads or writes rows. Such a statement can neither commit nor ask for a file,
 /// and neither can its triggers and functions.
 pub(super) fn is_plain_work(sql: &[u8], lexer: MysqlLexer) -> bool {
-    let (mut next, mut rest, mut end) = (items(lexer), sql, &b"\n;"[..]);
+    let mut next = items(lexer);
+    let mut rest = sql;
+    let mut end = &b"\n;"[..];
     let mut all = std::iter::from_fn(|| next(&mut rest).or_else(|| next(&mut end)));
     let verb = match all.find(|item| !item.is("(")) {
         Some(set) if set.is("set") => {
@@ -204,7 +206,8 @@ fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
 
 /// The steps of a `SET` that gives user variables nothing but literals and parameters. `rest` follows the keyword.
 fn variables(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
-    let (mut steps, mut parameters) = (Vec::new(), 0..);
+    let mut steps = Vec::new();
+    let mut parameters = 0..;
     loop {
         let name = rest
             .split_off_first()
@@ -234,7 +237,8 @@ fn variables(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
             _ => return None,
         };
         rest = &rest[len..];
-        let (name, is_local) = (SqlOperand::Text(name.text.to_vec()), SqlOperand::truth(true));
+        let name = SqlOperand::Text(name.text.to_vec());
+        let is_local = SqlOperand::truth(true);
         steps.push(SqlStep::Sets(SetOperation {
             name,
             value,

@@ -179,11 +179,13 @@ impl PostgresConversation {
                 // After an error in the extended protocol, the server skips these too.
                 self.may_owe_less |= self.needs_sync || copy != CopyInState::Nothing;
                 self.owed += 1;
-                (self.needs_sync, self.is_extended) = (false, false);
+                self.needs_sync = false;
+                self.is_extended = false;
             }
             (_, copy) => {
                 self.may_owe_less |= copy != CopyInState::Nothing;
-                (self.needs_sync, self.is_extended) = (true, true);
+                self.needs_sync = true;
+                self.is_extended = true;
             }
         }
     }
@@ -197,7 +199,8 @@ impl PostgresConversation {
         match (kind, body) {
             (b'Z', &[status]) => {
                 self.transaction = (status != b'I').then_some(status);
-                (self.copy, self.has_failed) = (CopyInState::Nothing, false);
+                self.copy = CopyInState::Nothing;
+                self.has_failed = false;
                 self.owed = self
                     .owed
                     .saturating_sub(std::mem::take(&mut self.has_answered).into());
@@ -214,8 +217,10 @@ impl PostgresConversation {
             (b'N' | b'A', _) => {}
             (b'G' | b'W', _) => (self.copy, self.has_answered) = (CopyInState::Data, true),
             (b'E', _) => {
-                (self.is_closing, self.has_answered) = (ends_session(body), true);
-                (self.errors, self.has_failed) = (self.errors + 1, true);
+                self.is_closing = ends_session(body);
+                self.has_answered = true;
+                self.errors = self.errors + 1;
+                self.has_failed = true;
                 let sqlstate = body
                     .split(|byte| *byte == 0)
                     .find_map(|field| field.strip_prefix(b"C"));

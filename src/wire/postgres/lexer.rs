@@ -90,7 +90,9 @@ enum LexerTransition {
 impl PostgresLexer {
     /// Begins another text.
     pub fn restart(&mut self, syntax: StringSyntax) {
-        (self.syntax, self.state, self.is_in_pair) = (syntax, PostgresLexerState::Between, false);
+        self.syntax = syntax;
+        self.state = PostgresLexerState::Between;
+        self.is_in_pair = false;
     }
 
     /// Consumes bytes up to the end of the next lexeme. `None` if they end before it.
@@ -111,7 +113,8 @@ impl PostgresLexer {
                 LexerTransition::Continues => None,
                 LexerTransition::Ends(lexeme) => Some(lexeme),
             };
-            (*bytes, self.is_in_pair) = (rest, is_in_pair);
+            *bytes = rest;
+            self.is_in_pair = is_in_pair;
             if lexeme.is_some() {
                 return Ok(lexeme);
             }

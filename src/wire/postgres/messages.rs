@@ -109,7 +109,8 @@ impl PostgresMessages {
 
     /// Records that the message which begins with `piece` goes to the server. `message` is what it does.
     pub fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
-        let (kind, mut body) = (piece[0], &piece[HEADER..]);
+        let kind = piece[0];
+        let mut body = &piece[HEADER..];
         let closes = kind == b'C' && body.split_off_first() == Some(&b'S');
         let Some(name) = take_name(&mut body).filter(|_| closes || matches!(kind, b'P' | b'B')) else {
             return;
@@ -123,7 +124,8 @@ impl PostgresMessages {
             (b'P', MessageSteps::Prepares(steps)) if *steps != [SqlStep::Work] => {
                 let types = memchr(0, body).and_then(|end| body.get(end + 3..));
                 let types = types.unwrap_or_default().iter().take(TYPES_BYTES_MAX);
-                let (steps, types) = (steps.clone(), types.copied().collect());
+                let steps = steps.clone();
+                let types = types.copied().collect();
                 self.unconfirmed
                     .push((name.to_vec(), Some(Arc::new(PreparedSteps { steps, types }))));
             }
@@ -201,7 +203,8 @@ impl PostgresMessages {
             self.uses += 1;
             match prepared {
                 Some(prepared) if index < succeeded => {
-                    let (used, is_released) = (self.uses, false);
+                    let used = self.uses;
+                    let is_released = false;
                     self.prepared.insert(
                         name,
                         PreparedEntry {
@@ -282,14 +285,16 @@ impl PostgresMessages {
         piece: &[u8],
         names: &ReservedNames,
     ) -> Result<(Option<MessageSteps>, bool), MalformedError> {
-        let (end, mut found) = (memchr(0, piece), Vec::new());
+        let end = memchr(0, piece);
+        let mut found = Vec::new();
         self.scanner
             .read(&piece[..end.unwrap_or(piece.len())], names, &mut found)?;
         self.is_scanning = end.is_none();
         if end.is_some() {
             self.scanner.finish(names, &mut found)?;
         }
-        let (mut unsupported, mut takes_name) = (None, false);
+        let mut unsupported = None;
+        let mut takes_name = false;
         for finding in found {
             match finding {
                 ScanFinding::Assigns(assignment) => {
@@ -329,7 +334,8 @@ impl PostgresMessages {
     }
 
     fn bind(&mut self, mut body: &[u8], names: &ReservedNames) -> Option<MessageSteps> {
-        let (_portal, name) = (take_name(&mut body)?, take_name(&mut body)?);
+        let _portal = take_name(&mut body)?;
+        let name = take_name(&mut body)?;
         let prepared = self.find(name)?;
         let values = parameters(body);
         if prepared.steps == [SqlStep::Work, SqlStep::Work] {
@@ -446,7 +452,8 @@ mod tests {
     use crate::wire::postgres::message;
 
     fn after(bytes: &[u8]) -> PostgresMessages {
-        let (mut messages, conversation) = (PostgresMessages::default(), PostgresConversation::default());
+        let mut messages = PostgresMessages::default();
+        let conversation = PostgresConversation::default();
         let known = (&ReservedNames::default(), &HarmlessStatements::default());
         let read = messages.read(bytes, &conversation, known).unwrap().unwrap();
         messages.record_sent(bytes, &read);

@@ -67,7 +67,8 @@ pub(crate) fn error(reason: Reason, text: &str) -> Vec<u8> {
 }
 
 fn error_of(severity: &str, reason: Reason, text: &str) -> Vec<u8> {
-    let (code, text) = (sqlstate(reason), text.replace('\0', " "));
+    let code = sqlstate(reason);
+    let text = text.replace('\0', " ");
     message(
         b'E',
         format!("S{severity}\0V{severity}\0C{code}\0M{text}\0\0").as_bytes(),

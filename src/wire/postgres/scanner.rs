@@ -132,7 +132,9 @@ impl PostgresScanner {
     /// Begins another text.
     pub fn restart(&mut self, syntax: StringSyntax) {
         self.lexer.restart(syntax);
-        (self.has_others, self.has_work, self.statement) = (false, false, PostgresScanState::default());
+        self.has_others = false;
+        self.has_work = false;
+        self.statement = PostgresScanState::default();
     }
 
     /// Reads the next piece of the text. A statement's findings come at its end.
@@ -208,7 +210,8 @@ impl PostgresScanState {
         }
         if lexeme == PostgresLexeme::String && self.mention.is_none() {
             // A search in every string would make long statements slow.
-            let (value, is_searched) = (lexer.value(), self.computes_name || self.executes.is_some());
+            let value = lexer.value();
+            let is_searched = self.computes_name || self.executes.is_some();
             if names.has(&value) || is_searched && names.is_in(&value) {
                 self.mention = Some(value.into_owned());
             }

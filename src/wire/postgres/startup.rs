@@ -177,7 +177,8 @@ impl StartupMessage {
 /// Splits `options` at white space. A backslash takes the next byte as it is. `-c` is joined with its value, and
 /// is split from switches before it, as in `-ec`.
 fn options(text: &[u8]) -> Vec<Vec<u8>> {
-    let (mut all, mut word) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut word = Vec::new();
     let mut bytes = text.iter().copied();
     while let Some(byte) = bytes.next() {
         match byte {

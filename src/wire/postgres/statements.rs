@@ -76,7 +76,8 @@ impl PostgresStatements {
             return self.read_text(piece, names, false).map(Some);
         }
         let (kind, len) = header(piece)?.expect("peek has read this header");
-        let (body, missing) = (&piece[HEADER..], len - piece.len());
+        let body = &piece[HEADER..];
+        let missing = len - piece.len();
         self.text = None;
         self.prepared.confirm(conversation);
         let needed = if matches!(kind, b'B' | b'F') {
@@ -183,7 +184,8 @@ impl PostgresStatements {
         let Some(text) = self.text.take() else {
             return Ok(PostgresScanResult::of(MessageEffect::AsBefore));
         };
-        let (end, mut found) = (memchr(0, piece), Vec::new());
+        let end = memchr(0, piece);
+        let mut found = Vec::new();
         for (index, scanner) in self.scanners.iter_mut().enumerate() {
             let before = found.len();
             scanner.read(&piece[..end.unwrap_or(piece.len())], names, &mut found)?;
@@ -258,7 +260,8 @@ impl PostgresStatements {
         if self.prepared.is_empty() {
             return Some(PostgresScanResult::default());
         }
-        let (portal, name) = (take_name(&mut body)?, take_name(&mut body)?);
+        let portal = take_name(&mut body)?;
+        let name = take_name(&mut body)?;
         let Some(mut prepared) = self.prepared.bound(name) else {
             return Some(PostgresScanResult::default());
         };

@@ -55,7 +55,8 @@ pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<Har
 }
 
 pub(in crate::wire) fn lexer(syntax: StringSyntax) -> impl FnMut(&mut &[u8]) -> Option<SqlLexeme> {
-    let (mut lexer, mut is_lost) = (PostgresLexer::default(), false);
+    let mut lexer = PostgresLexer::default();
+    let mut is_lost = false;
     lexer.restart(syntax);
     move |bytes| {
         let lexeme = lexer.next(bytes);
@@ -136,7 +137,8 @@ fn set(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
         },
         _ => SqlOperand::Unknown,
     };
-    let (name, is_local) = (SqlOperand::Text(name), SqlOperand::truth(is_local));
+    let name = SqlOperand::Text(name);
+    let is_local = SqlOperand::truth(is_local);
     Some(vec![SqlStep::Sets(SetOperation {
         name,
         value,
@@ -151,7 +153,9 @@ fn set_configs(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
         eat(&mut rest, &["pg_catalog", "."]);
         eat(&mut rest, &["set_config", "("]).then_some(())?;
         let mut argument = |end: &str| operand(&mut rest).filter(|_| eat(&mut rest, &[end]));
-        let (name, value, is_local) = (argument(",")?, argument(",")?, argument(")")?);
+        let name = argument(",")?;
+        let value = argument(",")?;
+        let is_local = argument(")")?;
         steps.push(SqlStep::Sets(SetOperation {
             name,
             value,

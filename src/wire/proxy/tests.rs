@@ -137,7 +137,8 @@ fn whoever_reads_what_is_wanted_reads_the_header_and_no_byte_more() {
         longest.into_bytes(),
     ] {
         let long = [&header[..], &[b'p'; 100]].concat();
-        let (mut came, mut reads) = (0, 0);
+        let mut came = 0;
+        let mut reads = 0;
         while ProxyHeader::parse(&long[..came], MAX).unwrap().is_none() {
             came += wanted(&long[..came]);
             reads += 1;
@@ -164,7 +165,8 @@ fn a_wrong_byte_is_malformed_as_soon_as_it_is_there() {
         (0x21, 0x10),
     ] {
         let mut bytes = good.clone();
-        (bytes[12], bytes[13]) = (command, family);
+        bytes[12] = command;
+        bytes[13] = family;
         refused(&bytes);
     }
 }

@@ -332,7 +332,9 @@ impl ReplySummary {
     #[must_use]
     pub fn word(&self) -> Option<&[u8]> {
         let mut lines = self.head.split(|byte| *byte == b'\n');
-        let (array, text, word) = (lines.next()?, lines.next()?, lines.next()?);
+        let array = lines.next()?;
+        let text = lines.next()?;
+        let word = lines.next()?;
         let is_text = matches!(array.first(), Some(b'*' | b'>')) && text.starts_with(b"$");
         is_text.then(|| word.strip_suffix(b"\r"))?
     }

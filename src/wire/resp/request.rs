@@ -89,7 +89,8 @@ impl CommandParser {
                         return Ok(CommandStatus::Command(len));
                     }
                     self.words.clear();
-                    (self.at, self.count) = (0, 0);
+                    self.at = 0;
+                    self.count = 0;
                     match buf.first() {
                         None => return Ok(CommandStatus::More),
                         Some(b'*') => {
@@ -148,7 +149,8 @@ impl CommandParser {
             let end = buf.len() - rest.len() - 2;
             self.words.push(end - len..end);
         }
-        (self.count, self.at) = (count, buf.len() - rest.len());
+        self.count = count;
+        self.at = buf.len() - rest.len();
         Some(self.at)
     }
 
@@ -189,7 +191,9 @@ impl CommandParser {
         }
         self.typed.clear();
         inline::split(line, &mut self.typed, &mut self.words)?;
-        (self.state, self.count, self.at) = (CommandParserState::Start, self.words.len(), 0);
+        self.state = CommandParserState::Start;
+        self.count = self.words.len();
+        self.at = 0;
         match self.words.first() {
             None => Ok(CommandStatus::Nothing(end + 1)),
             Some(first) if is_http(&self.typed[first.clone()]) => Err(RespError::Http),
@@ -268,12 +272,14 @@ impl CommandParser {
                     break;
                 };
                 at += behind;
-                (bytes, words) = (length + 2, words - 1);
+                bytes = length + 2;
+                words = words - 1;
             }
             let there = &buf[at..];
             let taken = there.len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
             check_end(&there[..taken], bytes)?;
-            (at, bytes) = (at + taken, bytes - taken as u64);
+            at = at + taken;
+            bytes = bytes - taken as u64;
             if bytes > 0 {
                 break;
             }

@@ -8,11 +8,14 @@ use super::{
 type Commands = (Vec<Vec<Vec<u8>>>, Option<RespError>);
 
 fn commands_of(pieces: &[&[u8]]) -> Commands {
-    let (mut requests, mut buf, mut found) = (CommandParser::default(), Vec::new(), Vec::new());
+    let mut requests = CommandParser::default();
+    let mut buf = Vec::new();
+    let mut found = Vec::new();
     for piece in pieces {
         buf.extend_from_slice(piece);
         loop {
-            let (glanced, read) = (requests.peek_command(&buf, Some), requests.read(&buf));
+            let glanced = requests.peek_command(&buf, Some);
+            let read = requests.read(&buf);
             if let Some((len, first, second)) = glanced {
                 assert_eq!(read, Ok(CommandStatus::Command(len)));
                 assert!(requests.words(&buf).take(2).eq([first, second]));
@@ -165,7 +168,9 @@ type Reply = (usize, u8, Option<Vec<u8>>);
 
 /// The replies in some bytes.
 fn replies_of(pieces: &[&[u8]]) -> Result<Vec<Reply>, RespError> {
-    let (mut replies, mut place, mut found) = (ReplyParser::default(), 0, Vec::new());
+    let mut replies = ReplyParser::default();
+    let mut place = 0;
+    let mut found = Vec::new();
     for piece in pieces {
         let mut rest = *piece;
         while !rest.is_empty() {

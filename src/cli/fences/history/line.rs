@@ -110,7 +110,8 @@ fn fields(mut rest: &str) -> Option<BTreeMap<String, String>> {
 
 /// Undoes the escapes of `{:?}` up to the closing quote. Also returns the text after it.
 pub(super) fn unquote(text: &str) -> Option<(String, &str)> {
-    let (mut value, mut chars) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut chars = text.chars();
     loop {
         let next = match chars.next()? {
             '"' => return Some((value, chars.as_str())),

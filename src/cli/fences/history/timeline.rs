@@ -34,7 +34,8 @@ impl Timeline {
         // Two files can have the same lines.
         found.dedup();
         found.dedup_by(|later, earlier| later.is_sum_of_raises && earlier.is_sum_of_raises);
-        let (mut events, mut mark) = (Vec::new(), None);
+        let mut events = Vec::new();
+        let mut mark = None;
         for event in found {
             if event.changes_mark() {
                 if event.before != mark {

@@ -48,7 +48,8 @@ fn sealed(lines: &[&str]) -> Vec<u8> {
     let body: String = lines.iter().map(|line| format!("{line}\n")).collect();
     let count = |kind: &str| lines.iter().filter(|line| line.contains(kind)).count();
     let sum = hex(ring::digest::digest(&SHA256, body.as_bytes()).as_ref());
-    let (marks, resets) = (count("\"is\":\"mark\""), count("\"is\":\"reset\""));
+    let marks = count("\"is\":\"mark\"");
+    let resets = count("\"is\":\"reset\"");
     let end = format!("{{\"is\":\"end\",\"marks\":{marks},\"resets\":{resets},\"sha256\":\"{sum}\"}}\n");
     [body, end].concat().into_bytes()
 }

@@ -114,7 +114,8 @@ impl EntryIndex {
     }
 
     fn grow(&self, hash_of: impl Fn(u32) -> u64) {
-        let (old, next) = (self.newest(), self.newest.load(Ordering::Relaxed) + 1);
+        let old = self.newest();
+        let next = self.newest.load(Ordering::Relaxed) + 1;
         let new = self.arrays[next as usize].get_or_init(|| IndexSlots::new(2 * old.0.len()));
         let slots = old.0.iter().map(|slot| slot.load(Ordering::Relaxed));
         for number in slots.filter(|slot| *slot != EMPTY).map(|slot| slot & NUMBER_MASK) {

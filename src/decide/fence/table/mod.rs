@@ -165,7 +165,8 @@ impl<S> FenceTable<S> {
     /// Makes the fence unjoined if nothing has used it since the last call. Returns true if it is unjoined then, or
     /// absent. An unjoined fence without a mark is removed from the table. With `evicts`, one with a mark is too.
     pub(crate) fn leave(&self, key: ResourceKey, evicts: bool, is_idle: impl FnOnce(&S) -> bool) -> bool {
-        let (locked, shard) = (self.pins.entry(key), self.shard(key));
+        let locked = self.pins.entry(key);
+        let shard = self.shard(key);
         let (number, is_pinned) = match &locked {
             MapEntry::Occupied(pins) => (Some(pins.get().number), pins.get().users > 0),
             MapEntry::Vacant(_) => (shard.number_of(key), false),

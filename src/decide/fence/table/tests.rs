@@ -78,7 +78,8 @@ fn users_from_before_and_after_the_first_mark_share_one_fence() {
 fn threads_that_race_for_new_resources_lose_no_raise() {
     const THREADS: usize = 4;
     const RESOURCES: usize = 50_000;
-    let (table, together) = (empty(), Barrier::new(THREADS));
+    let table = empty();
+    let together = Barrier::new(THREADS);
     let race = || {
         for n in 0..RESOURCES {
             if n % 500 == 0 {
@@ -116,7 +117,8 @@ fn forget(table: &FenceTable<()>, name: &str) -> bool {
 #[test]
 fn a_fence_that_is_pinned_committed_active_or_just_used_stays() {
     let table = empty();
-    let (key, claim) = (table.key("a"), Claim::Token(Token(1)));
+    let key = table.key("a");
+    let claim = Claim::Token(Token(1));
     let pinned = table.get_or_insert(key);
     raise(&pinned);
     assert!(!forget(&table, "a"));

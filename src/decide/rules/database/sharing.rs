@@ -23,7 +23,8 @@ impl DatabaseRule {
 
 impl ResourceNaming {
     fn may_overlap(&self, other: &ResourceNaming) -> bool {
-        let ((one, is_open), (other, is_other_open)) = (self.start(), other.start());
+        let (one, is_open) = self.start();
+        let (other, is_other_open) = other.start();
         one == other || is_open && other.starts_with(&one) || is_other_open && one.starts_with(&other)
     }
 

@@ -96,7 +96,8 @@ impl NamedCapture {
     /// The error for a write that has no value for this capture.
     pub(super) fn missing_value_error(&self, view: &RequestView<'_>) -> InvalidValueError {
         let sources: Vec<_> = self.sources.iter().map(IdSource::description).collect();
-        let (name, sources) = (&self.name, sources.join(" or "));
+        let name = &self.name;
+        let sources = sources.join(" or ");
         let hint = match view.content {
             RequestContent::InQuery if self.formats().next().is_some() => {
                 format!("; without a body, name it in the URL, as ?{name}=7")

@@ -236,7 +236,8 @@ impl HostPattern {
     }
 
     fn covers(&self, later: &HostPattern) -> bool {
-        let (mine, theirs) = (self.host(), later.host());
+        let mine = self.host();
+        let theirs = later.host();
         let name = match (self.below, later.below) {
             (true, true) => theirs.same_name(&mine) || theirs.is_below(&mine),
             (true, false) => theirs.is_below(&mine),

@@ -189,7 +189,8 @@ impl HttpRules {
         special: &SpecialFields<'_>,
         scratch: &mut RuleScratch,
     ) -> Result<(), RuleObjection> {
-        let (write, claims) = (view.write, &mut scratch.claims);
+        let write = view.write;
+        let claims = &mut scratch.claims;
         let wants_claims = match found {
             Some(rule) if rule.passes() => {
                 rule.apply_pass(view, &scratch.segments, claims);

@@ -57,7 +57,8 @@ impl PathPattern {
         let body = text.strip_prefix('/').ok_or_else(|| {
             format!("the path pattern {text:?} must start with a slash, as in \"/{{bucket}}/{{*key}}\"")
         })?;
-        let (mut segments, mut takes_rest) = (Vec::<PatternSegment>::new(), false);
+        let mut segments = Vec::<PatternSegment>::new();
+        let mut takes_rest = false;
         let mut types = Vec::new();
         let mut parts = body.split('/').peekable();
         if body.is_empty() {
@@ -212,7 +213,8 @@ impl PathPattern {
 
     /// Like [`PathPattern::covers`]. With `fold_case`, this pattern ignores letter case.
     pub(super) fn covers_with(&self, other: &PathPattern, fold_case: bool) -> bool {
-        let (mine, theirs) = (self.segments.len(), other.segments.len());
+        let mine = self.segments.len();
+        let theirs = other.segments.len();
         let long_enough = if self.takes_rest {
             theirs >= mine
         } else {
@@ -290,7 +292,8 @@ impl PathPattern {
         fold_case: bool,
     ) -> HeadMatch {
         let wanted = self.segments.len();
-        let (least, most) = (firm + tail.least, firm + tail.most);
+        let least = firm + tail.least;
+        let most = firm + tail.most;
         if most < wanted || (!self.takes_rest && least > wanted) {
             return HeadMatch::OtherPath;
         }

@@ -103,7 +103,8 @@ pub(super) fn decode(text: &str, plus: PlusMeaning) -> Option<Cow<'_, str>> {
 /// dot, a space and `[` by `_`.
 pub(super) fn same_key(key: &str, name: &str) -> bool {
     let until_nul = |text: &str| text.find('\0').unwrap_or(text.len());
-    let (key, name) = (&key[..until_nul(key)], &name[..until_nul(name)]);
+    let key = &key[..until_nul(key)];
+    let name = &name[..until_nul(name)];
     same_plain(key.trim(), name.trim()) || same_plain(without_brackets(key), without_brackets(name))
 }
 

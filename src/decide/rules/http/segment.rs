@@ -135,7 +135,8 @@ fn split<'p>(
     part: &'p str,
     types: &mut Vec<(&'p str, IdType)>,
 ) -> Result<(Vec<String>, Vec<&'p str>), String> {
-    let (mut texts, mut names) = (vec![String::new()], Vec::<&str>::new());
+    let mut texts = vec![String::new()];
+    let mut names = Vec::<&str>::new();
     let mut rest = part;
     while !rest.is_empty() {
         let last = texts.last_mut().expect("the list starts with one text");

@@ -817,7 +817,9 @@ fn no_backend_reads_another_resource_than_the_gate() {
     let mut rules = set(vec![rule("/locked/{key}", "locked/{key}")]);
     rules.unmatched.writes = UnmatchedPolicy::Pass;
     let mut random = xorshift(0x9e37_79b9_7f4a_7c15);
-    let (mut fenced, mut passed, mut refused) = (0, 0, 0);
+    let mut fenced = 0;
+    let mut passed = 0;
+    let mut refused = 0;
     for round in 0..60_000 {
         let mut path = String::from("/");
         if round % 2 == 0 {

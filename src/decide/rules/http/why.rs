@@ -31,7 +31,8 @@ pub fn explain_nearest_rule(
 
 /// Says why the rule matches the request, or why not. `head_match` is the result of the match.
 pub fn explain_match(rule: &HttpRule, head_match: HeadMatch, request: &HttpRuleInput<'_>) -> String {
-    let (path, method) = (rule.path.as_str(), request.method);
+    let path = rule.path.as_str();
+    let method = request.method;
     let methods = rule.methods.as_deref().unwrap_or_default().join(", ");
     let conditions = &rule.conditions;
     match head_match {
@@ -78,7 +79,8 @@ pub fn explain_match(rule: &HttpRule, head_match: HeadMatch, request: &HttpRuleI
 
 /// Lists the text of each capture. Empty if all captures are whole segments, because their texts are then obvious.
 fn captures(rule: &HttpRule, request: &HttpRuleInput<'_>) -> String {
-    let (pattern, mut segments) = (&rule.path, PathSegments::default());
+    let pattern = &rule.path;
+    let mut segments = PathSegments::default();
     let (target, _) = split_target(request.target);
     if !pattern.is_mixed() || path::read(target, PathStrictness::Lenient, &mut segments).is_err() {
         return String::new();

@@ -72,7 +72,8 @@ fn http_rule(rng: &mut Rng) -> HttpRule {
             .map(|value| (name.into(), ValuePattern::parse(value).unwrap()))
             .collect()
     };
-    (rule.conditions.headers, rule.conditions.query) = (fields("X-K"), fields("k"));
+    rule.conditions.headers = fields("X-K");
+    rule.conditions.query = fields("k");
     rule
 }
 
@@ -115,7 +116,8 @@ fn ask(rules: &HttpRules, seed: u64) -> (Option<usize>, String) {
 fn http_requests_find_the_same_rule() {
     let mut with_a_rule = 0;
     for seed in 0..24 {
-        let (plain, indexed) = (http_rules(seed), http_rules(seed).with_shortcuts());
+        let plain = http_rules(seed);
+        let indexed = http_rules(seed).with_shortcuts();
         for request in seed * 1000..seed * 1000 + 400 {
             let wanted = ask(&plain, request);
             assert_eq!(ask(&indexed, request), wanted, "rules {seed}, request {request}");
@@ -152,7 +154,8 @@ fn a_reload_that_gives_a_request_another_name_is_noticed() {
             (same.renaming(&before), same.is_stricter_than(&before)),
             (RenameEffect::Same, false)
         );
-        let (mut rules, rng) = (http_rules(seed).rules.into_vec(), &mut Rng(!seed));
+        let mut rules = http_rules(seed).rules.into_vec();
+        let rng = &mut Rng(!seed);
         rules.insert(rng.below(6), http_rule(rng));
         rules.remove(rng.below(6));
         let after = HttpRules {
@@ -182,7 +185,8 @@ fn a_reload_that_gives_a_request_another_name_is_noticed() {
 fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
     let mut seen = [0; 2];
     for seed in 0..40 {
-        let (before, rng) = (http_rules(seed), &mut Rng(!seed));
+        let before = http_rules(seed);
+        let rng = &mut Rng(!seed);
         let mut rules = http_rules(seed).rules.into_vec();
         let len = rules.len();
         rules.swap(rng.below(len), rng.below(len));
@@ -192,10 +196,8 @@ fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
             let cover = |rule| others.iter().position(|other| other.covers(rule));
             own.iter().map(|rule| cover(rule).unwrap_or(usize::MAX)).collect()
         };
-        let (of_old, of_new) = (
-            covers(&before.rules, &after.rules),
-            covers(&after.rules, &before.rules),
-        );
+        let of_old = covers(&before.rules, &after.rules);
+        let of_new = covers(&after.rules, &before.rules);
         let renames = |old: &HttpRule, new: &HttpRule| {
             new.index <= of_old[old.index]
                 && old.index <= of_new[new.index]
@@ -268,7 +270,8 @@ fn redis_commands_find_the_same_rule_and_token() {
                 .read_token(RedisTokenCarrier::Name, name.as_bytes())
                 .unwrap(),
         );
-        let (name, write) = (rng.word("set|del|flushall"), rng.below(4) > 0);
+        let name = rng.word("set|del|flushall");
+        let write = rng.below(4) > 0;
         let mut act = act(&name, write, &identity);
         act.undeclared = rng.below(2) == 0;
         let key =
@@ -287,7 +290,8 @@ fn redis_commands_find_the_same_rule_and_token() {
         (claims, format!("{:?}", notes.claims.verdict()))
     };
     for seed in 0..20 {
-        let (plain, indexed) = (redis_rules(seed), redis_rules(seed).with_shortcuts());
+        let plain = redis_rules(seed);
+        let indexed = redis_rules(seed).with_shortcuts();
         assert!(indexed.rules.iter().all(|rule| rule.fences[0].slot < 4));
         for command in seed * 1000..seed * 1000 + 60 {
             assert_eq!(
@@ -329,7 +333,8 @@ fn database_rules(seed: u64) -> DatabaseRules {
 #[test]
 fn logins_find_the_same_rule() {
     for seed in 0..20 {
-        let (plain, indexed) = (database_rules(seed), database_rules(seed).with_shortcuts());
+        let plain = database_rules(seed);
+        let indexed = database_rules(seed).with_shortcuts();
         let rng = &mut Rng(seed);
         for _ in 0..100 {
             let login = DatabaseLogin {
@@ -351,7 +356,9 @@ fn rules_for_other_users_meet_if_only_one_strips_the_token() {
         .iter_mut()
         .zip([("app", true), ("app.7", false), ("other", true)])
     {
-        (rule.database, rule.user, rule.fences[0].strip) = ("*".into(), user.into(), strip);
+        rule.database = "*".into();
+        rule.user = user.into();
+        rule.fences[0].strip = strip;
     }
     assert!(rules[0].may_meet(&rules[1]) && !rules[0].may_meet(&rules[2]));
 }
@@ -414,7 +421,8 @@ fn a_request_is_tried_on_one_of_many_rules_that_differ_in_their_paths() {
                 .replace('C', &(n % 30).to_string())
         };
         let constraints: Vec<_> = (0..900).map(|n| rule(&fill(pattern, n), "r").demands()).collect();
-        let (index, path) = (RuleIndex::new(&constraints), fill(path, 899));
+        let index = RuleIndex::new(&constraints);
+        let path = fill(path, 899);
         let value_of = |field: &IndexField| match field {
             IndexField::Part(at) => path
                 .split('/')

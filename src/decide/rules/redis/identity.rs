@@ -185,7 +185,8 @@ impl ConnectionTokens {
 
     /// Replaces the tokens by those of a new text.
     pub fn apply(&mut self, change: &TokenChange) {
-        let (carrier, labels) = (change.text.carrier, self.labels_after(change));
+        let carrier = change.text.carrier;
+        let labels = self.labels_after(change);
         self.failed = self.failed.filter(|_| !change.has_token());
         self.slots.resize(change.found.len(), TokenSlot::default());
         for (held, found) in self.slots.iter_mut().zip(&change.found) {
@@ -341,7 +342,8 @@ impl RedisRules {
     }
 
     fn read_text(&self, text: CarrierText) -> Result<TokenChange, TokenTextError> {
-        let (carrier, locks) = (text.carrier, ClientLocks::of(text.labels(), &self.former.guards));
+        let carrier = text.carrier;
+        let locks = ClientLocks::of(text.labels(), &self.former.guards);
         let mut found = Vec::new();
         for fence in self.samples().flat_map(|rule| &rule.fences) {
             found.resize(found.len().max(fence.slot + 1), PresentedToken::Nothing);

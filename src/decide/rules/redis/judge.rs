@@ -90,7 +90,8 @@ impl RedisRules {
         };
         let is_meant = matching.is_some_and(|matching| matching.undeclared_keys);
         if input.write && !is_meant && earlier.any(protects) {
-            let (write, detail) = (true, KEYS_WITHHELD);
+            let write = true;
+            let detail = KEYS_WITHHELD;
             scratch.claims.object(RuleObjection::new(
                 ObjectionKind::Unmatched { write, detail },
                 None,

@@ -118,7 +118,9 @@ impl KeyPattern {
                 "{text:?} is not a pattern of keys: it needs 1 to {TEXT_BYTES_MAX} bytes, as in \"orders:{{id}}*\""
             ));
         }
-        let (mut parts, mut captures, mut is_open) = (Vec::new(), Vec::<Box<str>>::new(), false);
+        let mut parts = Vec::new();
+        let mut captures = Vec::<Box<str>>::new();
+        let mut is_open = false;
         let mut rest = text;
         while let Some(c) = rest.chars().next() {
             let tail = &rest[c.len_utf8()..];
@@ -230,7 +232,8 @@ impl KeyPattern {
     /// Matches a sample key of `later`, in which special bytes stand for the captures. Then checks that the result
     /// would be the same for any text in those captures.
     fn matches_sample(&self, later: &KeyPattern) -> bool {
-        let (mut sample, mut captured) = (Vec::new(), KeyCaptures::new());
+        let mut sample = Vec::new();
+        let mut captured = KeyCaptures::new();
         for part in &later.parts {
             sample.extend_from_slice(match part {
                 KeyPatternPart::Text(text) => text.as_bytes(),
@@ -295,7 +298,8 @@ fn is_valid(text: &str) -> bool {
 
 /// The pattern with the braces of its first hash tag doubled, for `{user:{id}}:*` and `{user:42}:*`.
 fn suggest_hash_tag(text: &str) -> Option<String> {
-    let (mut depth, mut start) = (0, 0);
+    let mut depth = 0;
+    let mut start = 0;
     for (at, brace) in text.match_indices(['{', '}']) {
         depth += if brace == "{" { 1 } else { -1 };
         match (brace, depth) {

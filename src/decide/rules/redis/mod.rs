@@ -56,7 +56,8 @@ impl RedisRules {
     pub(crate) fn with_shortcuts(mut self) -> RedisRules {
         let mut slots = HashMap::new();
         for fence in self.rules.iter_mut().flat_map(|rule| &mut rule.fences) {
-            let (pattern, next) = (fence.pattern.as_ref().map(TokenPattern::as_str), slots.len());
+            let pattern = fence.pattern.as_ref().map(TokenPattern::as_str);
+            let next = slots.len();
             fence.slot = *slots.entry((pattern, fence.format)).or_insert(next);
         }
         self.former.shortcuts.make(&self.rules, |rule| {

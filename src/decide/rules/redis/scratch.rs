@@ -94,7 +94,8 @@ impl RedisScratch {
             .observers()
             .filter_map(|one| Some((one.rule?, one.objection?.reason())));
         self.observed = objections.collect();
-        (self.rule, self.unmatched_write) = (claims.rule(), claims.writes_unmatched());
+        self.rule = claims.rule();
+        self.unmatched_write = claims.writes_unmatched();
         let is_shown = |claim: &MergedClaim<'_>| self.observed.iter().all(|(rule, _)| *rule != claim.rule);
         let shown = claims.all().enumerate().filter(|(_, claim)| is_shown(claim));
         self.shown.clear();

@@ -38,7 +38,8 @@ pub(super) fn is_ascii(bytes: &[u8]) -> bool {
 /// The first and the last eight bytes of a text of 8 to 16 bytes. The two may overlap.
 #[inline]
 fn both_ends(bytes: &[u8]) -> Option<(u64, u64)> {
-    let (front, back) = (*bytes.first_chunk()?, *bytes.last_chunk()?);
+    let front = *bytes.first_chunk()?;
+    let back = *bytes.last_chunk()?;
     (bytes.len() <= 16).then(|| (u64::from_le_bytes(front), u64::from_le_bytes(back)))
 }
 

@@ -209,7 +209,8 @@ fn a_write_without_keys_needs_a_rule_for_its_name() {
 #[test]
 fn a_denying_rule_leaves_reads_to_the_next_rule() {
     let mut deny = rule(Some("conf:*"), "x");
-    (deny.terms.action, deny.fences) = (RuleAction::Deny, Box::default());
+    deny.terms.action = RuleAction::Deny;
+    deny.fences = Box::default();
     let set = rules(vec![deny, rule(Some("*"), "all")]);
     let (verdict, _) = judged(&set, "set", &[("conf:a", true)], Some("3"));
     assert_eq!(reason(verdict), Some(Reason::NotAllowed));
@@ -364,7 +365,8 @@ fn a_usual_command_has_its_one_key_in_every_call() {
         }
     }
     let words: [&[u8]; 6] = [b"X", b"2", b"K", b"1", b"K", b"c"];
-    let (mut usual, mut other) = (0, 0);
+    let mut usual = 0;
+    let mut other = 0;
     for command in commands {
         let Some(one) = command.one_key() else {
             other += 1;

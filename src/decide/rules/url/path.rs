@@ -113,7 +113,8 @@ pub(crate) fn read(path: &str, paths: PathStrictness, into: &mut PathSegments) -
     into.firm.clear();
     into.text.clear();
     into.escaped.clear();
-    (into.tail, into.is_key) = (None, false);
+    into.tail = None;
+    into.is_key = false;
     if !path.starts_with('/') {
         return Err("the target is not a path that starts with a slash");
     }
@@ -192,7 +193,8 @@ fn needs_no_encoding(byte: u8) -> bool {
 fn read_tail(tail: &str, decoded: &mut Vec<u8>) -> Result<PathTail, &'static str> {
     decode(tail, true, decoded)?;
     std::str::from_utf8(decoded).map_err(|_| NOT_UTF8)?;
-    let (mut most, mut filled) = (0, 0);
+    let mut most = 0;
+    let mut filled = 0;
     for segment in decoded.split(|b| *b == b'/') {
         most += 1;
         if !segment.is_empty() {

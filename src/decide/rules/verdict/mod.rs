@@ -117,14 +117,16 @@ impl RequestClaims {
         self.resources.clear();
         self.observers.clear();
         self.details.clear();
-        (self.has_foreign_read, self.lacks_token, self.meets_passing_rule) = (false, false, false);
-        (self.refusal, self.rule, self.drain_timeout) = (None, None, None);
+        self.has_foreign_read = false;
+        self.lacks_token = false;
+        self.meets_passing_rule = false;
+        self.refusal = None;
+        self.rule = None;
+        self.drain_timeout = None;
         self.writes_exempt = false;
-        (
-            self.has_conflict,
-            self.meets_enforcing_rule,
-            self.writes_unmatched,
-        ) = (false, false, false);
+        self.has_conflict = false;
+        self.meets_enforcing_rule = false;
+        self.writes_unmatched = false;
     }
 
     /// Records that a rule matches the request, or one of its keys. Returns whether the caller has to add claims
@@ -244,7 +246,8 @@ impl RequestClaims {
         let all = std::mem::take(self);
         // These claims were within the limit before, so they still are.
         let _never_too_many = self.absorb(&all);
-        (self.rule, self.meets_enforcing_rule) = (all.rule, all.meets_enforcing_rule);
+        self.rule = all.rule;
+        self.meets_enforcing_rule = all.meets_enforcing_rule;
     }
 
     /// Treats a read as if it had no tokens. An existing refusal stays, because a refusal about a token may hide

@@ -185,7 +185,8 @@ fn the_order_of_the_claims_never_changes_the_verdict() {
             take_over(&rules, &self::rules(rng, &["old/{id}", "r/{id}", "all"]).into());
         }
         for _ in 0..20 {
-            let (name, mut keys) = (rng.pick(&NAMES), keys(rng));
+            let name = rng.pick(&NAMES);
+            let mut keys = keys(rng);
             let first = outcome(&claims(&rules, name, &keys));
             for _ in 0..4 {
                 rng.shuffle(&mut keys);
@@ -211,8 +212,10 @@ fn a_further_key_never_weakens_the_verdict() {
         let rng = &mut Rng(seed);
         let rules = rules(rng, &["r/{id}", "all"]);
         for _ in 0..20 {
-            let (name, keys) = (rng.pick(&NAMES), keys(rng));
-            let (one, all) = (claims(&rules, name, &keys[..1]), claims(&rules, name, &keys));
+            let name = rng.pick(&NAMES);
+            let keys = keys(rng);
+            let one = claims(&rules, name, &keys[..1]);
+            let all = claims(&rules, name, &keys);
             if matches!(all.verdict(), Verdict::Refuse(_)) {
                 continue;
             }

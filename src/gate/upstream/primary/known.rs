@@ -111,7 +111,8 @@ impl StoreIdentity {
             .iter_mut()
             .filter(|entry| self.may_be_same_store(&entry.subject))
         {
-            (entry.known, entry.in_effect) = (nothing.clone(), false);
+            entry.known = nothing.clone();
+            entry.in_effect = false;
         }
         self.record(entries, nothing);
     }

@@ -113,7 +113,8 @@ impl SharedPrimaries {
         let known = self.store.known(&entries);
         state.unsaved.take_if(|unsaved| *unsaved == known);
         if state.stored.as_ref().is_none_or(|(stored, _)| *stored != known) {
-            (state.stored, state.unsaved) = (Some((known, Instant::now())), None);
+            state.stored = Some((known, Instant::now()));
+            state.unsaved = None;
         }
     }
 }

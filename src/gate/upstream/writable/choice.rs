@@ -375,8 +375,9 @@ mod tests {
         let url = |name| UpstreamUrl::of_address(&format!("{name}:1")).unwrap();
         let count = if responses.contains('c') { 3 } else { 2 };
         let mut hosts: Vec<PolledHost> = "abc".chars().take(count).map(url).map(PolledHost::new).collect();
-        let (mut memory, mut present, mut now) =
-            (HostHistory::default(), None::<UpstreamUrl>, Instant::now());
+        let mut memory = HostHistory::default();
+        let mut present = None::<UpstreamUrl>;
+        let mut now = Instant::now();
         let record_poll = |word: &str| {
             let role = |replica| ServerRole {
                 is_cluster_up: None,

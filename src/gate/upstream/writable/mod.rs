@@ -45,8 +45,10 @@ async fn follow_primary<M: PolledServer<Answer = ServerRole>>(
     let (sender, mut responses) = mpsc::channel(urls.len());
     let mut tasks = JoinSet::new();
     for (at, url) in urls.iter().enumerate() {
-        let (make_server, server) = (make_server.clone(), listener.upstream.at(url));
-        let (common, responses) = (Arc::clone(&listener.shared_values), (at, sender.clone()));
+        let make_server = make_server.clone();
+        let server = listener.upstream.at(url);
+        let common = Arc::clone(&listener.shared_values);
+        let responses = (at, sender.clone());
         tasks.spawn(keep_polling(
             common,
             move || make_server(server.clone()),

@@ -88,7 +88,8 @@ impl Pipelines {
 
     fn send(&mut self, which: usize, count_max: usize) {
         let bytes: Vec<u8> = (0..=self.roll(count_max)).map(|_| self.roll(7) as u8).collect();
-        let (id, now) = (self.connections[which].0, self.job.wait(1));
+        let id = self.connections[which].0;
+        let now = self.job.wait(1);
         self.connections[which].1 += bytes.len();
         let judge = &mut self.job.judge;
         if self.has_series {
@@ -105,7 +106,8 @@ impl Pipelines {
     }
 
     fn succeed(&mut self, which: usize, count: usize) {
-        let (id, now) = (self.connections[which].0, self.job.wait(1));
+        let id = self.connections[which].0;
+        let now = self.job.wait(1);
         self.connections[which].1 -= count;
         match self.has_series {
             true => self.job.judge.record_done(id, count, now),

@@ -14,7 +14,8 @@ pub(super) struct RawHttpHead {
 
 impl RawHttpHead {
     pub(super) fn read(bytes: &[u8]) -> RawHttpHead {
-        let (mut start, mut lines) = (Vec::new(), Vec::<Vec<u8>>::new());
+        let mut start = Vec::new();
+        let mut lines = Vec::<Vec<u8>>::new();
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             match lines.last_mut() {
                 None if start.trim_ascii().is_empty() => start.extend_from_slice(line),
@@ -87,7 +88,8 @@ impl RawHttpHead {
     /// that it names.
     pub(super) fn describe(&self) -> (String, bool) {
         let claimed = self.field("fencegate-claim").filter(|_| self.method() == "HEAD");
-        let (method, path) = (claimed.unwrap_or(self.method()), self.path());
+        let method = claimed.unwrap_or(self.method());
+        let path = self.path();
         let before = if claimed.is_some() { "the claim for " } else { "" };
         (format!("{before}{method} {path}"), !READS.contains(&method))
     }

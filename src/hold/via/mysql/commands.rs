@@ -213,7 +213,8 @@ fn prepare(
     let statement = meta.prepares.insert(StatementInfo::read(sql, is_strict));
     statement.parameters = if is_strict { sql.parameters() } else { 0 };
     prepared.keep(&LAST_PREPARED, statement.clone());
-    let (request, write) = (statement.prepare(), statement.write());
+    let request = statement.prepare();
+    let write = statement.write();
     session.begin_request(request, meta);
     if let Some(write) = write {
         write.report_prepared(session);

@@ -77,8 +77,10 @@ mod tests {
 
     #[test]
     fn a_new_socket_at_a_used_descriptor_is_found_without_a_search() {
-        let (used, own) = (UsedDescriptors::new(), std::process::id().cast_signed());
-        let ((mut descriptor, first), (other, second)) = (new_socket(), new_socket());
+        let used = UsedDescriptors::new();
+        let own = std::process::id().cast_signed();
+        let (mut descriptor, first) = new_socket();
+        let (other, second) = new_socket();
         assert_eq!(used.find_owner(first, || vec![own]), Some(own));
         assert_eq!(used.find_owner(second, Vec::new), None);
         rustix::io::dup2(other, &mut descriptor).unwrap();
@@ -88,7 +90,8 @@ mod tests {
 
     #[test]
     fn the_descriptors_of_ended_processes_are_forgotten() {
-        let (used, own) = (UsedDescriptors::new(), std::process::id().cast_signed());
+        let used = UsedDescriptors::new();
+        let own = std::process::id().cast_signed();
         let ended = (i32::MAX, format!("/proc/{}/fd/3", i32::MAX).into());
         used.0.lock().insert(ended.clone());
         let (_socket, inode) = new_socket();

@@ -37,7 +37,8 @@ impl SeriesFinder {
         let Some(database) = commands.database_of_series().filter(|_| is_pipeline()) else {
             return 0;
         };
-        let (mut ends, mut at) = (Vec::new(), 0);
+        let mut ends = Vec::new();
+        let mut at = 0;
         while at < SERIES_MAX
             && let Some((len, meta)) = self.next(&received[at..])
         {

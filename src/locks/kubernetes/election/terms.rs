@@ -42,7 +42,8 @@ impl TermTracker {
         self.predecessor = holder
             .filter(|holder| self.identity.is_random_in(holder))
             .map(str::to_owned);
-        (self.version, self.last) = (version, state);
+        self.version = version;
+        self.last = state;
     }
 
     /// The identity of the earlier process, if that has written the Lease since the start.
@@ -90,7 +91,8 @@ impl TermTracker {
                 .get_or_insert(format!("its term has ended: {how}"));
         }
         self.style = both.map_or(ElectorStyle::Usual, |(last, new)| self.style.after(last, new));
-        (self.version, self.last) = (version, state);
+        self.version = version;
+        self.last = state;
     }
 
     /// Jumps to a later state when the writes in between are unknown. Ends the candidacy if the gap leaves a doubt.
@@ -152,7 +154,9 @@ mod tests {
         let mut terms_with_number = 0;
         for round in 0..3_000 {
             let mut terms = TermTracker::new(IdentityPattern::read("B").unwrap());
-            let (mut uid, mut holder, mut acquired) = (Some(0), ["A", "B"][round % 2], 1);
+            let mut uid = Some(0);
+            let mut holder = ["A", "B"][round % 2];
+            let mut acquired = 1;
             let record = |version: u64, uid: Option<u64>, holder: &str, acquired: u64| {
                 let metadata =
                     json!({ "name": "l", "uid": uid?.to_string(), "resourceVersion": version.to_string() });
@@ -164,13 +168,17 @@ mod tests {
                     .ok()
             };
             terms.begin(1, record(1, uid, holder, acquired));
-            let (mut first_term, mut has_ended, mut has_gap, mut had_gap) = (Vec::new(), false, false, false);
+            let mut first_term = Vec::new();
+            let mut has_ended = false;
+            let mut has_gap = false;
+            let mut had_gap = false;
             for version in 2..14 {
                 match below(12) {
                     0 => (uid, holder) = (None, ""),
                     1 => holder = "",
                     which @ 2..5 => {
-                        (uid, acquired) = (uid.or(Some(version)), version);
+                        uid = uid.or(Some(version));
+                        acquired = version;
                         holder = ["A", "B", "C"][usize::try_from(which).unwrap() - 2];
                     }
                     _ => {}
@@ -180,7 +188,8 @@ mod tests {
                     first_term.push(LockToken::of(version));
                 }
                 if round % 3 == 0 && below(3) == 0 {
-                    (has_gap, had_gap) = (true, true);
+                    has_gap = true;
+                    had_gap = true;
                     continue;
                 }
                 match std::mem::take(&mut has_gap) {

@@ -81,7 +81,8 @@ impl DoubtCauses {
         settle_after: Duration,
         cause: &DoubtCause,
     ) {
-        let (mut all, now) = (self.0.lock(), Instant::now());
+        let mut all = self.0.lock();
+        let now = Instant::now();
         for key in resources {
             if all.len() == all.capacity() {
                 all.retain(|_, (_, until)| now < *until);

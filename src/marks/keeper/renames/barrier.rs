@@ -83,7 +83,8 @@ impl<'k> RenameBarrier<'k> {
     /// Checks the old fence, and returns false if its writes have settled. `blocked` are the resources whose raises wait.
     pub(super) fn poll(&mut self, has_old_work: bool, blocked: &BTreeSet<Arc<str>>) -> bool {
         let slot = self.old.active();
-        let (fast_path, active) = (&self.old.door, slot.as_deref());
+        let fast_path = &self.old.door;
+        let active = slot.as_deref();
         let has_requests = has_old_work && has_requests(fast_path, active);
         let has_doubts = active.is_some_and(|active| active.core().in_doubt(self.keeper.clock.now()) > 0)
             || self.keeper.doubts.is_blocked(self.old.key());

@@ -150,7 +150,8 @@ impl EtcdCluster {
 
     /// The indexes of the members, in the order in which they are tried.
     pub(super) fn members_in_order(&self) -> impl Iterator<Item = usize> + use<> {
-        let (first, count) = (self.preferred(), self.members.len());
+        let first = self.preferred();
+        let count = self.members.len();
         (0..count).map(move |n| (first + n) % count)
     }
 

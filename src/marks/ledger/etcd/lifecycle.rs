@@ -241,7 +241,8 @@ impl AgentLifecycle {
             RunMarker::default(),
             Instant::now(),
         );
-        let (announced, mut stop) = (Cell::new(true), self.stop.clone());
+        let announced = Cell::new(true);
+        let mut stop = self.stop.clone();
         let notify = |change| self.report_validity_change(&announced, change);
         let exit = tokio::select! {
             exit = tasks.run(&mut queue, &notify) => Some(exit),

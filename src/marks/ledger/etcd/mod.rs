@@ -208,7 +208,8 @@ impl EtcdAgent {
         events: UnboundedSender<OwnershipEvent>,
     ) -> Result<EtcdAgent, EtcdOpenError> {
         settings.check()?;
-        let (group_state, standby_reason) = (are_all_active.then(Arc::default), Arc::default());
+        let group_state = are_all_active.then(Arc::default);
+        let standby_reason = Arc::default();
         let cluster = Arc::new(EtcdCluster::new(settings));
         let status = Arc::<Mutex<OwnershipStatus>>::default();
         let (stop, stopped) = watch::channel(false);
@@ -227,7 +228,8 @@ impl EtcdAgent {
             too_slow: Cell::new(false),
         };
         let (metadata, serve_metadata) = metadata::open(Arc::clone(&cluster));
-        let (probe, db_sizes) = (Arc::<WriteProbe>::default(), Arc::<DatabaseSizes>::default());
+        let probe = Arc::<WriteProbe>::default();
+        let db_sizes = Arc::<DatabaseSizes>::default();
         let shared = (Arc::clone(&cluster), Arc::clone(&probe), Arc::clone(&db_sizes));
         let thread = spawn(|| async move {
             serve_metadata();

@@ -152,7 +152,8 @@ impl<'c> SmallPages<'c> {
             let widening = 1 << (steps / STEPS_OF_A_SIZE);
             self.shared
                 .truncate(self.shared.len().saturating_sub(widening).max(self.prefix_len));
-            (self.pages.ended, steps) = (false, steps + 1);
+            self.pages.ended = false;
+            steps = steps + 1;
         }
     }
 }
@@ -252,7 +253,8 @@ pub(super) async fn all_marks(
 /// All keys that start with `prefix`. The pages may be of different revisions.
 pub(super) async fn all_below(cluster: &EtcdCluster, prefix: &str) -> Result<Vec<KeyValue>, EtcdError> {
     let range = (prefix.into(), prefix_range_end(prefix.as_bytes()));
-    let (mut pages, mut found) = (KeyPages::new(cluster, range, usize::MAX, 0), Vec::new());
+    let mut pages = KeyPages::new(cluster, range, usize::MAX, 0);
+    let mut found = Vec::new();
     while let Some(page) = pages.next().await? {
         found.extend(page);
     }
@@ -271,7 +273,8 @@ pub(super) async fn scan(
     revision: i64,
 ) -> Result<NamedMarks, EtcdReadError> {
     let start = cluster.keys.mark(prefix).into_bytes();
-    let (prefix_len, end) = (start.len(), prefix_range_end(&start));
+    let prefix_len = start.len();
+    let end = prefix_range_end(&start);
     let start = match after_name {
         Some(name) if name >= prefix => after(cluster.keys.mark(name).as_bytes()),
         Some(_) | None => start,
@@ -301,9 +304,11 @@ fn add_marks(found: &mut NamedMarks, page: &[KeyValue], keys: &PrefixKeys) -> Re
 
 /// Reads one small page in narrow ranges. Remembers their width, because a listing soon requests the next page.
 async fn small_page(pages: KeyPages<'_>, prefix_len: usize) -> Result<Vec<KeyValue>, EtcdError> {
-    let (cluster, wanted) = (pages.cluster, pages.wanted);
+    let cluster = pages.cluster;
+    let wanted = pages.wanted;
     let mut pages = SmallPages::of(pages, prefix_len, cluster.shared_len.load(Relaxed));
-    let (mut found, mut left) = (Vec::new(), wanted);
+    let mut found = Vec::new();
+    let mut left = wanted;
     while left > 0
         && let Some(page) = pages.next().await?
     {

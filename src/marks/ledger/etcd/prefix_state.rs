@@ -125,7 +125,8 @@ pub(super) async fn poll(cluster: &EtcdCluster) -> Result<PrefixState, PrefixPol
 /// Like [`poll`], but changes neither the preferred member nor the status. It also returns the index of the member
 /// that has answered.
 pub(super) async fn poll_quietly(cluster: &EtcdCluster) -> Result<(usize, PrefixState), PrefixPollError> {
-    let (mut unreachable, mut untrusted) = (None, None);
+    let mut unreachable = None;
+    let mut untrusted = None;
     for at in cluster.members_in_order() {
         let before = cluster.history.lock().clone();
         let raw = match read_at(cluster, at).await {

@@ -75,7 +75,8 @@ impl WriteProbe {
             self.is_silent.store(*silence >= limit, Ordering::Relaxed);
             *silence += TICK;
             if *silence > OVERDUE {
-                let (probe, cluster) = (Arc::clone(&self), Arc::clone(&cluster));
+                let probe = Arc::clone(&self);
+                let cluster = Arc::clone(&cluster);
                 // The task ends within `DEADLINE`.
                 tokio::task::spawn_local(async move { probe.probe_member(&cluster, at).await });
             }

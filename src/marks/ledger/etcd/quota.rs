@@ -71,7 +71,8 @@ impl DatabaseSizes {
     /// Polls one member, and logs a warning while it is nearly full. Never returns.
     pub(super) async fn run(self: Arc<Self>, cluster: Arc<EtcdCluster>, at: usize) {
         let endpoint = &cluster.settings.endpoints[at];
-        let (mut scraped, mut warned_at) = (ScrapedSize::default(), None::<Instant>);
+        let mut scraped = ScrapedSize::default();
+        let mut warned_at = None::<Instant>;
         loop {
             let space = Box::pin(measure(&cluster, at, &mut scraped)).await;
             self.0.lock().insert(at, space);
@@ -152,7 +153,8 @@ async fn scrape(
     settings: &EtcdLedgerSettings,
     endpoint: &str,
 ) -> Result<DatabaseSize, Box<dyn std::error::Error>> {
-    let (uri, tls) = (endpoint.parse::<Uri>()?, settings.tls_of(endpoint, "http/1.1")?);
+    let uri = endpoint.parse::<Uri>()?;
+    let tls = settings.tls_of(endpoint, "http/1.1")?;
     let authority = uri.authority().ok_or("the endpoint has no host")?;
     let host = authority.host().trim_matches(['[', ']']);
     let port = uri.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });

@@ -176,7 +176,8 @@ impl MarksDatabase {
     /// Copies all records, one by one, to a new file. Everything but the file's name is durable.
     pub(super) fn copy_to(&self, path: &Path, head: &HeadRecord) -> Result<MarksDatabase, MarksFileError> {
         MarksDatabase::create_filled(path, head, &self.floors(head)?, |txn| {
-            let (mut marks, mut audits) = (txn.open_table(MARKS)?, txn.open_table(AUDITS)?);
+            let mut marks = txn.open_table(MARKS)?;
+            let mut audits = txn.open_table(AUDITS)?;
             let copy_mark = |name: &[u8], value: &[u8], _| {
                 marks.insert(name, value)?;
                 Ok(())
@@ -279,7 +280,8 @@ fn apply<'c>(
     let mut marks = txn.open_table(MARKS)?;
     let mut audits = txn.open_table(AUDITS)?;
     for change in changes {
-        let (name, mark) = (change.name(), change.mark());
+        let name = change.name();
+        let mark = change.mark();
         let key = name.as_bytes();
         let held = match marks.get(key)? {
             Some(value) => Some(open_mark(key, value.value())?),
@@ -396,7 +398,8 @@ fn read_all(
     mut on_mark: impl FnMut(&[u8], &[u8], Mark) -> Result<(), MarksFileError>,
     mut on_audit: impl FnMut(u64, &[u8]) -> Result<(), MarksFileError>,
 ) -> Result<(), MarksFileError> {
-    let (mut marks, mut audits) = (TableDigest::default(), TableDigest::default());
+    let mut marks = TableDigest::default();
+    let mut audits = TableDigest::default();
     for entry in txn.open_table(MARKS)?.iter()? {
         let (name, value) = entry?;
         let (mark, hash) = open_mark(name.value(), value.value())?;

@@ -93,7 +93,8 @@ pub(super) fn read(
         is_complete: true,
         ..UncleanRunRecord::default()
     };
-    let (mut sum, mut is_whole) = (None, true);
+    let mut sum = None;
+    let mut is_whole = true;
     for entry in txn.open_table(JOURNAL)?.iter()? {
         let (sequence, value) = entry?;
         let opened = unseal(KIND_ENTRY, &sequence.value().to_be_bytes(), value.value());

@@ -150,7 +150,8 @@ impl JournalState {
         self.update_overflow(now);
         let is_due = self.due.is_some_and(|due| due <= now);
         let edit = if self.must_rewrite || is_due || self.overflows() != did_overflow {
-            (self.must_rewrite, self.due) = (false, None);
+            self.must_rewrite = false;
+            self.due = None;
             self.used.shrink_to(2 * self.used.len());
             JournalEdit::Replace(self.full_entry())
         } else if self.new_uses.is_empty() && self.new_sessions.is_empty() {

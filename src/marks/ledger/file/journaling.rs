@@ -56,7 +56,8 @@ impl FileWriter {
 
     /// Takes all queued events for a commit, and records the resources of `batch` as used.
     pub(super) fn begin_journal_batch(&mut self, batch: &[(MarkChange, CommitCallback)]) -> JournalBatch {
-        let (now, did_overflow) = (Instant::now(), self.journal.overflows());
+        let now = Instant::now();
+        let did_overflow = self.journal.overflows();
         self.events_due = None;
         let mut pending = self.shared.inbox.pending.lock();
         let is_request =

@@ -73,7 +73,8 @@ impl StorageBackend for MemoryOverlay {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut changes = self.changes.lock();
-        let (last, used) = (len / PAGE as u64, (len % PAGE as u64) as usize);
+        let last = len / PAGE as u64;
+        let used = (len % PAGE as u64) as usize;
         if len < changes.len {
             changes.kept = changes.kept.min(len);
             changes.pages.retain(|number, _| number * (PAGE as u64) < len);

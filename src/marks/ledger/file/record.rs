@@ -184,7 +184,8 @@ fn mark_body(mark: &Mark) -> Vec<u8> {
         TokenFormat::Hex => 1,
         TokenFormat::Pair => 2,
     };
-    let (token, raised_at_ms) = (mark.token.0.to_le_bytes(), mark.raised_at_ms.to_le_bytes());
+    let token = mark.token.0.to_le_bytes();
+    let raised_at_ms = mark.raised_at_ms.to_le_bytes();
     [&token[..], &[format], &raised_at_ms].concat()
 }
 
@@ -322,7 +323,8 @@ mod tests {
     #[test]
     fn a_digest_shows_a_replaced_record_and_no_order() {
         let hashes = [1, 2, 3].map(|n| seal_mark(b"a", &mark(n)).hash);
-        let (mut one, mut other) = (TableDigest::default(), TableDigest::default());
+        let mut one = TableDigest::default();
+        let mut other = TableDigest::default();
         hashes.iter().for_each(|h| one.add(*h));
         hashes.iter().rev().for_each(|h| other.add(*h));
         assert_eq!(one, other);

@@ -93,7 +93,8 @@ fn until_commit(ledger: &FileLedger, call: impl FnOnce()) {
             .read(|store| Ok(store.disk().header()?.witness))
             .unwrap()
     };
-    let (before, end) = (witness(), Instant::now() + Duration::from_secs(60));
+    let before = witness();
+    let end = Instant::now() + Duration::from_secs(60);
     call();
     while witness() == before {
         assert!(Instant::now() < end, "the journal was not rewritten");
@@ -197,7 +198,8 @@ fn after_a_run_that_kept_no_record_all_wait_and_the_sessions_still_count() {
             );
         }),
         ("an older version on a full disk", &|folder| {
-            let (sequence, settle_ms) = (1000, 7001);
+            let sequence = 1000;
+            let settle_ms = 7001;
             let disk = MarksFile::open(&folder.join("marks")).unwrap();
             disk.mark_unclean(PageMarker { sequence, settle_ms }).unwrap();
         }),
@@ -223,7 +225,8 @@ fn after_a_run_that_kept_no_record_all_wait_and_the_sessions_still_count() {
         }),
         ("an import", &|folder| {
             let (offline, contents) = OfflineLedger::open(folder).unwrap();
-            let (clean, settle_after) = (false, SETTLE);
+            let clean = false;
+            let settle_after = SETTLE;
             assert_eq!(contents.found, RunMarker { clean, settle_after });
             offline.change(&[raise("b")], contents.found).unwrap();
         }),

@@ -288,7 +288,8 @@ impl FileWriter {
         let is_asked_for =
             !batch.is_empty() || of_floors.is_some() || marker != self.marker || self.needs_commit();
         let is_open = self.ensure_open(false);
-        let (journal_batch, started) = (self.begin_journal_batch(batch), Instant::now());
+        let journal_batch = self.begin_journal_batch(batch);
+        let started = Instant::now();
         let is_over = marker.clean && !self.shared.inbox.keeps_journal.load(Ordering::Acquire);
         let edit = if is_over {
             &JournalEdit::Delete

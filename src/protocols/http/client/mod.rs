@@ -103,7 +103,8 @@ impl<S: ClientSide> RequestHandler<'_, S> {
     /// Registers a request that has a token, so that a graceful shutdown waits for this lock holder.
     #[inline]
     fn track(&mut self) -> Option<TrackedSession> {
-        let (gate, space) = (self.gate, &mut *self.space);
+        let gate = self.gate;
+        let space = &mut *self.space;
         gate.listener.behaviour.stop_waits_for_sessions.then_some(())?;
         let held = HeldToken::in_claims(&space.scratch.claims)?;
         let tracked =

@@ -33,7 +33,8 @@ pub(super) fn warn_if_signed_for_s3(gate: &HttpGate, request: &HttpRuleInput<'_>
     if gate.settings.keys.s3.is_some() {
         return;
     }
-    let (warnings, query) = (&gate.decisions(None).warnings, &request.target[path.len()..]);
+    let warnings = &gate.decisions(None).warnings;
+    let query = &request.target[path.len()..];
     let mut logins = request
         .fields
         .iter()

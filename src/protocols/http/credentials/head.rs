@@ -22,7 +22,8 @@ impl<'a> EditableHead<'a> {
         let (head, body) = request.split_at(find_head_end(request, 0).expect(CHECKED));
         let (line, lines) = head.split_at(memchr::memchr(b'\n', head).expect(CHECKED));
         let mut words = std::str::from_utf8(line).expect(CHECKED).split(' ');
-        let (method, target) = (words.next().expect(CHECKED), words.next().expect(CHECKED));
+        let method = words.next().expect(CHECKED);
+        let target = words.next().expect(CHECKED);
         let (path, parameters) = match target.split_once('?') {
             Some((path, query)) => (path, query.split('&').collect()),
             None => (target, Vec::new()),

@@ -28,8 +28,10 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
         if !self.client_gone && !self.side.has_ended() {
             return;
         }
-        let (about, listener) = (&self.request, &*self.gate.listener.name);
-        let (method, path) = (about.log_info.method(), about.log_info.path());
+        let about = &self.request;
+        let listener = &*self.gate.listener.name;
+        let method = about.log_info.method();
+        let path = about.log_info.path();
         let hint = match self.gate.settings.keys.s3 {
             Some(_) => END_IT.to_owned(),
             None => format!(

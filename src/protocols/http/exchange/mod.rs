@@ -221,7 +221,8 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         flight: Flight<'k>,
         conn: UpstreamConn,
     ) -> Self {
-        let (facts, now) = (request.facts, Instant::now());
+        let facts = request.facts;
+        let now = Instant::now();
         let commits_at_first_byte = facts.write && (facts.is_partial || gate.commits_at_first_byte());
         HttpExchange {
             end: match commits_at_first_byte {
@@ -305,7 +306,8 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         if !self.needs_orderly_cut() {
             return None;
         }
-        let (conn, flight) = (self.conn.take()?, self.flight.take()?);
+        let conn = self.conn.take()?;
+        let flight = self.flight.take()?;
         Some(Box::new(CutWrite { conn, flight }))
     }
 

@@ -131,7 +131,8 @@ impl UpgradeTunnel<'_> {
     }
 
     fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let (client, backend) = (&*self.client.stream, self.conn.stream());
+        let client = &*self.client.stream;
+        let backend = self.conn.stream();
         let mut ready = match self.outbox.is_empty() {
             true => !self.client_ended && client.poll_read_ready(cx).is_ready(),
             false => backend.poll_write_ready(cx).is_ready(),

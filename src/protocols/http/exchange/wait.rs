@@ -141,7 +141,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     /// The next time limit.
     fn deadline(&self) -> (Instant, ExchangeTimer) {
         let keys = &self.gate.settings.keys;
-        let (idle_timeout, response_timeout) = (keys.limits.idle_timeout, keys.upstream.response_timeout);
+        let idle_timeout = keys.limits.idle_timeout;
+        let response_timeout = keys.upstream.response_timeout;
         let reading = || {
             (
                 self.client_reader.deadline(self.response_moved_at + idle_timeout),
@@ -296,7 +297,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             return false;
         };
         let reads_enough = self.bytes_delivered - raise.taken_before >= RAISE_WINDOW_BYTES;
-        (raise.window_began, raise.taken_before) = (Instant::now(), self.bytes_delivered);
+        raise.window_began = Instant::now();
+        raise.taken_before = self.bytes_delivered;
         reads_enough && raise.since.elapsed() < RAISE_WAIT_MAX
     }
 }

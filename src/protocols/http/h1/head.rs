@@ -38,13 +38,16 @@ impl Http1Connection<'_> {
             ..
         } = self.serving.gate.settings.keys.limits;
         // The clock is read only for a wait.
-        let (mut since, mut begun) = (None, None);
+        let mut since = None;
+        let mut begun = None;
         let mut searched = 0;
         loop {
             if self.side.inbox.filled() == b"\r\n" {
                 // Some old clients send an empty line after a body. No head has begun with it.
                 self.side.inbox.clear();
-                (begun, searched, is_first) = (None, 0, false);
+                begun = None;
+                searched = 0;
+                is_first = false;
             }
             let inbox = self.side.inbox.filled();
             match find_head_end(inbox, searched) {
@@ -103,7 +106,8 @@ impl Http1Connection<'_> {
     }
 
     async fn readable(&mut self, deadline: Instant) -> bool {
-        let (stream, alarm) = (&self.side.stream, &mut self.space.alarm);
+        let stream = &self.side.stream;
+        let alarm = &mut self.space.alarm;
         poll_fn(|cx| match stream.poll_read_ready(cx) {
             Poll::Ready(()) => Poll::Ready(true),
             Poll::Pending => alarm.poll(cx, deadline).map(|()| false),

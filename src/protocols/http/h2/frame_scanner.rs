@@ -124,7 +124,8 @@ impl FrameScanner {
     /// Takes a whole frame with a head, or a part of one.
     fn take(&mut self, frame: &[u8]) -> io::Result<()> {
         let (header, payload) = frame.split_at(HEADER_LEN);
-        let (kind, flags) = (header[3], header[4]);
+        let kind = header[3];
+        let flags = header[4];
         let piece = match kind {
             HEADERS => block_of(payload, flags),
             _ => payload,
@@ -169,7 +170,8 @@ fn block_of(mut payload: &[u8], flags: u8) -> &[u8] {
     if flags & PADDED != 0
         && let Some((len, rest)) = payload.split_first()
     {
-        (padding, payload) = (usize::from(*len), rest);
+        padding = usize::from(*len);
+        payload = rest;
     }
     if flags & PRIORITY != 0 {
         payload = payload.get(5..).unwrap_or_default();

@@ -105,7 +105,8 @@ fn has_coded_hash(coded: &[u8]) -> bool {
     }
     let mut coded = coded.iter();
     // The next `count` bits. They begin at the highest bit.
-    let (mut bits, mut count) = (0u64, 0);
+    let mut bits = 0u64;
+    let mut count = 0;
     loop {
         while count <= 56
             && let Some(byte) = coded.next()

@@ -153,7 +153,8 @@ impl Http2Connection {
         let mut seen = None;
         poll_fn(|cx| {
             // `closed` is polled only so that each step of a shutdown wakes this task. One poll for each step is enough.
-            let (is_draining, is_closed) = (gate.phase.is_draining(), gate.phase.is_closed());
+            let is_draining = gate.phase.is_draining();
+            let is_closed = gate.phase.is_closed();
             if seen.replace(is_draining) != Some(is_draining) && !is_closed {
                 let _registered = closed.as_mut().poll(cx);
             }
@@ -308,7 +309,8 @@ impl Http2Connection {
             }
             self.gate = Arc::clone(&serving.gate);
         }
-        let (peer, budget) = (Arc::clone(&self.peer), Arc::clone(&self.budget));
+        let peer = Arc::clone(&self.peer);
+        let budget = Arc::clone(&self.budget);
         // The future is large. It is built in a box, so that nothing copies it (`cargo bench --bench peers -- h2`).
         let stream = Box::write(
             Box::new_uninit(),
@@ -348,7 +350,8 @@ async fn serve_stream(
     respond: SendResponse<QueuedData>,
     has_fragment: bool,
 ) -> bool {
-    let (gate, core) = (&serving.gate, &serving.core);
+    let gate = &serving.gate;
+    let core = &serving.core;
     let limits = &gate.settings.keys.limits;
     let (parts, body) = request.into_parts();
     let mut head = ByteBuf::default();

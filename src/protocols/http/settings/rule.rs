@@ -152,7 +152,8 @@ impl HttpTokenKeys {
                 return None;
             }
         };
-        let (pattern, form) = (self.pattern, self.form);
+        let pattern = self.pattern;
+        let form = self.form;
         let source = TokenSource { carrier, pattern };
         Some(HttpTokenSpec { source, form })
     }
@@ -179,7 +180,8 @@ fn check_duplicates<'n>(
 impl PathFromKeys {
     /// The text for [`HttpFence::path_from`].
     fn build(self, reader: &mut ConfigReader, path: &PathPattern) -> Option<Box<str>> {
-        let (places, name) = (&self.places, self.places.name());
+        let places = &self.places;
+        let name = self.places.name();
         let header = Some(self.header).filter(|name| !name.is_empty());
         let (at, message) = match (header, self.query) {
             (Some(header), None) if self.prefix.is_none() => return Some(header),

@@ -149,7 +149,8 @@ mod tests {
     /// Each step comes six seconds later, and has the views of those of three Sentinels that answer: a primary and
     /// an epoch, with `!` while it promotes and `+` if it reaches a majority. A capital is a server that is only kept.
     fn chosen(listed: usize, steps: &[&str]) -> String {
-        let (mut memory, mut now) = (PrimaryChooser::default(), Instant::now());
+        let mut memory = PrimaryChooser::default();
+        let mut now = Instant::now();
         let view = |(at, word): (usize, &str)| SentinelView {
             id: at.to_string(),
             primary: UpstreamUrl::of_address(&format!("{}:1", &word[..1])).unwrap(),

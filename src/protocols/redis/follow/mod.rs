@@ -50,7 +50,8 @@ struct PrimaryCandidate {
 }
 
 async fn follow(guide: SearchHandle, service: ServerList, access: SentinelAccess, user: OwnRedisUser) {
-    let (upstream, common) = (&guide.listener.upstream, &guide.listener.shared_values);
+    let upstream = &guide.listener.upstream;
+    let common = &guide.listener.shared_values;
     let poll_times = PollTimes::of_search(upstream.connect_timeout);
     let (view_sender, mut new_views) = mpsc::channel(service.hosts.len());
     let (role_sender, mut new_roles) = mpsc::channel(1);
@@ -64,8 +65,10 @@ async fn follow(guide: SearchHandle, service: ServerList, access: SentinelAccess
         .clone()
         .map(|(name, password)| OwnRedisUser::Own(name, password));
     for (at, host) in service.hosts.iter().enumerate() {
-        let (upstream, name) = (towards_sentinels.at(host), service.name.clone());
-        let (own, of_servers) = (of_sentinels.clone(), user.clone());
+        let upstream = towards_sentinels.at(host);
+        let name = service.name.clone();
+        let own = of_sentinels.clone();
+        let of_servers = user.clone();
         let make_poller = move || SentinelPoller {
             upstream: upstream.clone(),
             name: name.clone(),
@@ -96,12 +99,14 @@ async fn follow(guide: SearchHandle, service: ServerList, access: SentinelAccess
         if let PrimaryChoice::Named(url) | PrimaryChoice::Kept(url, _) = &choice
             && candidate.as_ref().is_none_or(|candidate| candidate.url != *url)
         {
-            let (upstream, user) = (upstream.at(url), user.clone());
+            let upstream = upstream.at(url);
+            let user = user.clone();
             let make_poller = move || RedisRolePoller {
                 upstream: upstream.clone(),
                 user: user.current(),
             };
-            let (mut task, replies) = (JoinSet::new(), (url.clone(), role_sender.clone()));
+            let mut task = JoinSet::new();
+            let replies = (url.clone(), role_sender.clone());
             task.spawn(keep_polling(Arc::clone(common), make_poller, poll_times, replies));
             candidate = Some(PrimaryCandidate {
                 url: url.clone(),

@@ -67,11 +67,9 @@ impl PolledServer for SentinelPoller {
             };
             return Err(refusal("SENTINEL MASTER", &about, &hint));
         }
-        let (address, quorum, id) = (
-            conn.read_reply().await?,
-            conn.read_reply().await?,
-            conn.read_reply().await?,
-        );
+        let address = conn.read_reply().await?;
+        let quorum = conn.read_reply().await?;
+        let id = conn.read_reply().await?;
         let id = id
             .as_str()
             .map_or_else(|| self.upstream.url.to_string(), str::to_owned);

@@ -106,7 +106,8 @@ impl AddressTranslation {
     fn attempt(&self) -> TranslationAttempt {
         let survey = self.directory.survey.load();
         let routes = ListenerFinder::new(&self.directory.backends, &survey, &self.listener, self.reached);
-        let (mut missing, mut uses_survey) = (Vec::new(), false);
+        let mut missing = Vec::new();
+        let mut uses_survey = false;
         // A list of slots can name one node thousands of times.
         let mut known = HashMap::new();
         let value = rewrite(self.listing, &self.value, &mut |node| {

@@ -58,7 +58,8 @@ impl<'r> ListenerFinder<'r> {
     /// The route by what the servers and the name service have said.
     pub(super) fn by_survey(&self, node: &ClusterNode) -> Option<NodeRoute> {
         self.survey.began?;
-        let (findings, cluster_node) = (&self.survey.findings, self.cluster_node(node));
+        let findings = &self.survey.findings;
+        let cluster_node = self.cluster_node(node);
         let mut known = cluster_node
             .map_or(node, |cluster_node| &cluster_node.node)
             .clone();
@@ -132,7 +133,8 @@ impl<'r> ListenerFinder<'r> {
     /// Of the listeners that fit, the one that is most like the client's own.
     fn best(&self, fits: impl Fn(usize) -> bool) -> Option<usize> {
         let likeness = |at: usize| {
-            let (own, other) = (&self.backends[self.own?], &self.backends[at]);
+            let own = &self.backends[self.own?];
+            let other = &self.backends[at];
             Some((
                 self.own == Some(at),
                 own.listener.tls.is_some() == other.listener.tls.is_some(),

@@ -100,7 +100,8 @@ impl CapabilityCache {
     /// The rights to expect, if a session may send its queries before it calls [`CapabilityCache::get`]. An expired result allows
     /// that only once, so a backend that has begun to close connections closes only one.
     pub(in crate::protocols::redis) fn expected_rights(&self) -> Option<IdentityRights> {
-        let (rights, mut latest) = ((*self.rights.lock())?, self.latest.lock());
+        let rights = (*self.rights.lock())?;
+        let mut latest = self.latest.lock();
         let replies = matches!(*latest, Some((_, ServerCapabilities::Replies { .. })));
         latest.take_if(|(until, _)| *until <= Instant::now());
         replies.then_some(rights)

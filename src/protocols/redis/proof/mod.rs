@@ -42,7 +42,8 @@ pub(super) async fn prove(
 ) -> Vec<ProbeFinding> {
     let deadline = Instant::now() + CHECK_MAX;
     let upstream = &listener.upstream;
-    let (logins, cover) = (logins(listener, settings), settings.cover());
+    let logins = logins(listener, settings);
+    let cover = settings.cover();
     let present = route.and_then(|route| route.server());
     let mut findings = vec![UNREADABLE; orphans.len()];
     let mut servers = by_server(upstream, present.as_ref(), orphans);

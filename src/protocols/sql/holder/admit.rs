@@ -56,7 +56,8 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     }
 
     async fn enter(&mut self, client: &NetStream) -> Result<Flight<'k>, SqlSessionEnd> {
-        let (gate, session) = (&self.serving.gate, self.first_session());
+        let gate = &self.serving.gate;
+        let session = self.first_session();
         let entrance = AdmissionContext {
             decisions: gate.decisions(self.claims.rule()),
             wait_limit: &gate.wait_limit,
@@ -64,7 +65,8 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
             by: RaiseSource::Client(self.origin.client()),
             stated: &self.stated,
         };
-        let (silence, mut alarm) = (self.etcd_silence(), DeadlineTimer::default());
+        let silence = self.etcd_silence();
+        let mut alarm = DeadlineTimer::default();
         let entered = {
             let mut entering = pin!(admission::enter(
                 self.keeper,

@@ -138,7 +138,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         record: &mut SqlSessionRecord,
         why: &Arc<str>,
     ) {
-        let (listener, settle_after) = (&self.gate().listener, self.gate().settle_after());
+        let listener = &self.gate().listener;
+        let settle_after = self.gate().settle_after();
         let resources = self.claims.enforced().map(|claim| claim.resource);
         self.keeper
             .report_interrupted(&listener.name, resources, settle_after, why);

@@ -48,7 +48,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
 
     /// Whether the new rules take the session, and keep its present tokens. It may get more fences.
     pub(in crate::protocols::sql) fn fits_new_rules(&self) -> bool {
-        let (latest, mut claims) = (self.latest_gate(), RequestClaims::default());
+        let latest = self.latest_gate();
+        let mut claims = RequestClaims::default();
         latest
             .gate
             .settings

@@ -21,7 +21,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     #[inline]
     pub(super) fn warn_of_unread_token(&self) {
         if self.has_unread_token {
-            let (warnings, rules) = (&self.gate().decisions(None).warnings, &self.gate().settings.rules);
+            let warnings = &self.gate().decisions(None).warnings;
+            let rules = &self.gate().settings.rules;
             warnings.passed(
                 warnings.sample(|| rules.near_miss(&self.login)),
                 self.origin.client(),

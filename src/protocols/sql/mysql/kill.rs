@@ -92,7 +92,8 @@ impl ServerRun {
 impl KillableSession {
     /// The session with this number on the holder's connection to the server.
     pub fn new(holder: &SqlHolder<'_, Mysql>, conn: &UpstreamConn, id: u64) -> KillableSession {
-        let (own, common) = (ServerRun::of(holder, conn), &holder.gate().listener.shared_values);
+        let own = ServerRun::of(holder, conn);
+        let common = &holder.gate().listener.shared_values;
         let server = common.find_or_add(|other| *other == own, || own.clone());
         let state = tokio::sync::Mutex::new(KillState::Clear);
         KillableSession {

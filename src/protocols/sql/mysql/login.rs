@@ -274,7 +274,9 @@ async fn relay_password_check(
     (client, server): (&mut SqlClientConn, &mut UpstreamConn),
     nonce: &[u8],
 ) -> Result<Vec<u8>, SqlSessionEnd> {
-    let (mut nonce, mut may_respond, mut wants_password) = (nonce.to_vec(), false, false);
+    let mut nonce = nonce.to_vec();
+    let mut may_respond = false;
+    let mut wants_password = false;
     loop {
         // Not every packet of the server needs a response. Neither branch loses a byte if the other one wins.
         tokio::select! {
@@ -286,7 +288,8 @@ async fn relay_password_check(
                     Some(ERR) => return packets.send_client(client, &payload).await.and(Err(SqlSessionEnd::Over)),
                     _ => packets.send_client(client, &payload).await?,
                 }
-                (may_respond, wants_password) = (true, payload == ASKS_FOR_PASSWORD);
+                may_respond = true;
+                wants_password = payload == ASKS_FOR_PASSWORD;
                 if let Some(new) = switched_nonce(&payload) {
                     nonce = new.to_vec();
                 }

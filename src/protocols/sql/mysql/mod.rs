@@ -199,7 +199,8 @@ impl DatabaseDialect for Mysql {
         len: usize,
         _is_fenced: bool,
     ) -> Result<ScreenResult, SqlSessionEnd> {
-        let (piece, names) = (&link.client.inbox.filled()[..len], self.names.of(holder));
+        let piece = &link.client.inbox.filled()[..len];
+        let names = self.names.of(holder);
         let conversation = &link.conversation;
         let is_start = !conversation.is_sending() && conversation.activity() == ServerActivity::Idle;
         if is_start && self.batches.needs_more(piece, conversation) {
@@ -234,7 +235,8 @@ impl DatabaseDialect for Mysql {
         holder: &SqlHolder<'_, Self>,
         link: &ClientServerLink<MysqlConversation>,
     ) -> ClientInput {
-        let (bytes, names) = (link.client.inbox.filled(), self.names.of(holder));
+        let bytes = link.client.inbox.filled();
+        let names = self.names.of(holder);
         match self
             .batches
             .next(bytes, &mut self.statements, &link.conversation, names)
@@ -304,7 +306,8 @@ impl Mysql {
         command: &[u8],
     ) -> Result<(), SqlSessionEnd> {
         let login = self.terms.parse_change(command)?;
-        (self.statements, self.commands) = (MysqlStatements::new(&login), MysqlCommands::new(&login));
+        self.statements = MysqlStatements::new(&login);
+        self.commands = MysqlCommands::new(&login);
         self.batches = MysqlBatches::default();
         link.conversation =
             login::authenticate(holder, packets, (&mut link.client, &mut link.server), login, None).await?;

@@ -175,7 +175,8 @@ impl SqlConnection for BorrowedMysqlConn<'_> {
     async fn query(&mut self, sql: &str) -> Result<Vec<String>, SqlQueryError> {
         let mut packets = PacketSequence::default();
         packets.send_server(self.server, &self.terms.query(sql)).await?;
-        let (mut rows, mut before_rows) = (Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut before_rows = None;
         loop {
             let packet = packets.read_server(self.server).await?;
             before_rows = match (before_rows, &packet[..]) {

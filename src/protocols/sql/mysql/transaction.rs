@@ -58,7 +58,8 @@ impl TransactionDialect for Mysql {
         link: &mut ClientServerLink<MysqlConversation>,
         len: usize,
     ) -> Result<RelayAction<MysqlTask>, SqlSessionEnd> {
-        let (conversation, piece) = (&link.conversation, &mut link.client.inbox.filled_mut()[..len]);
+        let conversation = &link.conversation;
+        let piece = &mut link.client.inbox.filled_mut()[..len];
         let known = transaction.known(holder);
         let is_start = !conversation.is_sending() && conversation.activity() == ServerActivity::Idle;
         if is_start && holder.is_enforced() {

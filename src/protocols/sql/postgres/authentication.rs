@@ -37,7 +37,9 @@ impl<'a> AuthenticationRelay<'a> {
         mut self,
         conversation: &mut PostgresConversation,
     ) -> Result<Option<Vec<u8>>, SqlSessionEnd> {
-        let (mut key, mut is_asked, mut unsent) = (None, false, Vec::new());
+        let mut key = None;
+        let mut is_asked = false;
+        let mut unsent = Vec::new();
         let mut lacks_password = self.gate.settings.options.upstream.require_password;
         let mut parameters = PostgresParameters::default();
         loop {

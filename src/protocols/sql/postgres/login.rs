@@ -54,7 +54,8 @@ async fn negotiate(
     holder: &SqlHolder<'_, Postgres>,
     client: &mut SqlClientConn,
 ) -> Result<StartupRequest, SqlSessionEnd> {
-    let (listener, rules) = (&holder.gate().listener, &holder.gate().settings.rules);
+    let listener = &holder.gate().listener;
+    let rules = &holder.gate().settings.rules;
     let needs_tls = listener.tls.is_some() && client.stream.secured().is_none();
     let passes_tls = listener.tls.is_none()
         && listener.upstream.tls.is_none()
@@ -153,7 +154,8 @@ async fn open(
     let mut conversation = PostgresConversation::default();
     if holder.must_only_read() && !holder.is_per_transaction() {
         startup.set("default_transaction_read_only", "on");
-        (holder.is_read_only, conversation) = (true, PostgresConversation::read_only());
+        holder.is_read_only = true;
+        conversation = PostgresConversation::read_only();
     }
     let mut server = holder.in_time(connect(holder)).await?;
     send_server(&mut server, &startup.to_bytes()).await?;

@@ -154,7 +154,8 @@ impl DatabaseDialect for Postgres {
     }
 
     async fn prove(gate: &Gate<SqlProtocol<Self>>, orphans: &[Arc<OrphanedSession>]) -> Vec<ProbeFinding> {
-        let (upstream, keys) = (&gate.listener.upstream, &gate.settings.options.upstream);
+        let upstream = &gate.listener.upstream;
+        let keys = &gate.settings.options.upstream;
         let user = keys.username.as_deref().unwrap_or_default();
         let login = role::login(upstream, user, keys.password.as_ref());
         let open = |_name: &_, server: &UpstreamConfig, database: Option<&str>| {

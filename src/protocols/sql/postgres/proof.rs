@@ -32,7 +32,8 @@ impl SessionQueries for Postgres {
         pg_terminate_backend. Only a superuser can end a superuser's session";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<SqlSessionId, SqlQueryError> {
-        let (run, start) = (exact(RUN), exact("backend_start"));
+        let run = exact(RUN);
+        let start = exact("backend_start");
         let sql = format!(
             "SELECT pg_catalog.concat_ws(' ', pid, {start}, {run}, {DATABASE}) FROM {ACTIVITY}({OWN_PID})"
         );
@@ -64,7 +65,8 @@ impl SessionQueries for Postgres {
         _own: &SqlSessionId,
         sessions: &[&SqlSessionId],
     ) -> Result<Vec<ProbeFinding>, SqlQueryError> {
-        let (start, run) = (exact("backend_start"), exact(RUN));
+        let start = exact("backend_start");
+        let run = exact(RUN);
         // A pooler may send each statement to another server.
         let recorded = sessions.first().map(|it| hex_digits(&it.run)).unwrap_or_default();
         let pids = sessions.iter().fold(String::from(OWN_PID), |mut pids, session| {
@@ -98,7 +100,8 @@ async fn terminate(
     conn: &mut impl SqlConnection,
     session: &SqlSessionId,
 ) -> Result<ProbeFinding, SqlQueryError> {
-    let (pid, start) = (session.id, exact("backend_start"));
+    let pid = session.id;
+    let start = exact("backend_start");
     let recorded = hex_digits(&session.start);
     let sql = format!(
         "SELECT pg_catalog.pg_terminate_backend(pid) FROM {ACTIVITY}({pid}) WHERE {start} {IS} '{recorded}'"
@@ -255,7 +258,8 @@ impl SessionPosition<'_> {
             SessionPosition::Reading => vec![inside(), batch(&[back, "RELEASE fencegate_proof", FRESH])],
             SessionPosition::Beginning(values) => {
                 let set = |(name, value): &(Vec<u8>, Vec<u8>)| {
-                    let (name, value) = (String::from_utf8_lossy(name), String::from_utf8_lossy(value));
+                    let name = String::from_utf8_lossy(name);
+                    let value = String::from_utf8_lossy(value);
                     format!("SET LOCAL \"{name}\" = $${value}$$")
                 };
                 // A transaction that has failed would not pass its isolation level on.
@@ -294,7 +298,8 @@ struct OwnResponseReader<'a> {
 impl OwnResponseReader<'_> {
     /// The rows of one batch, without empty ones.
     async fn read_rows(&mut self) -> Result<Vec<String>, SqlQueryError> {
-        let (mut rows, mut error) = (Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut error = None;
         loop {
             match from_server(self.server).await? {
                 (b'Z', _) => return error.map_or(Ok(rows), Err),

@@ -15,11 +15,9 @@ use crate::protocols::sql::proof::{SqlConnection, SqlQueryError};
 
 /// The search for a listener's primary.
 pub(super) fn search(guide: SearchHandle, user: &str, password: Option<&OwnPassword>) -> PrimarySearch {
-    let (all, user, password) = (
-        guide.listener.upstream.clone(),
-        user.to_owned(),
-        password.cloned(),
-    );
+    let all = guide.listener.upstream.clone();
+    let user = user.to_owned();
+    let password = password.cloned();
     search_writable(guide, move |upstream| PostgresRolePoller {
         upstream,
         login: login(&all, &user, password.as_ref()),

@@ -99,7 +99,8 @@ impl SessionSettings {
         {
             holder.record_assignment(&set.name);
         }
-        let (mut login, mut sets_token) = (holder.login().clone(), false);
+        let mut login = holder.login().clone();
+        let mut sets_token = false;
         let (leading, others): (Vec<_>, Vec<_>) = assignments
             .iter()
             .partition(|set| set.way == AssignmentKind::Leading);

@@ -82,7 +82,8 @@ impl TransactionDialect for Postgres {
             let piece = &mut link.client.inbox.filled_mut()[..len];
             PostgresMessages::remove_markers(piece, &link.conversation, transaction.known(holder));
         }
-        let (conversation, piece) = (&link.conversation, &link.client.inbox.filled()[..len]);
+        let conversation = &link.conversation;
+        let piece = &link.client.inbox.filled()[..len];
         let PooledState {
             messages,
             is_skipping,

@@ -43,7 +43,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
 
     /// Whether each holder of the session's resources logs in at the same server as the same user.
     fn has_only_account(&self) -> bool {
-        let ((core, _, claims), gate) = (self.parts(), self.gate());
+        let (core, _, claims) = self.parts();
+        let gate = self.gate();
         let Some(index) = claims.rule() else {
             return false;
         };

@@ -132,7 +132,8 @@ async fn admit_while_probing<'k, D: SessionQueries>(
     conn: &mut impl SqlConnection,
 ) -> Result<Flight<'k>, SqlSessionEnd> {
     // A client without a token doesn't probe: its next statement could ask about its last one.
-    let (mut prober, probes) = (OrphanProber::new(holder), holder.has_token());
+    let mut prober = OrphanProber::new(holder);
+    let probes = holder.has_token();
     if probes {
         if ProofState::has_new_orphans(holder) {
             prober.recognize_orphans();
@@ -183,7 +184,8 @@ struct OrphanProber {
 
 impl OrphanProber {
     fn new<D: SessionQueries>(holder: &SqlHolder<'_, D>) -> OrphanProber {
-        let ((_, keeper, claims), gate) = (holder.parts(), holder.gate());
+        let (_, keeper, claims) = holder.parts();
+        let gate = holder.gate();
         let own = holder.proof_state.own.clone();
         let own = own
             .unwrap_or_else(|| Err(NOT_ASKED.into()))
@@ -244,7 +246,8 @@ impl OrphanProber {
         let is_held = |name: &String| self.keeper.blocker_of(name).is_some();
         let is_last_resort = !orphans.is_empty() && !self.has_prover() && self.resources.iter().any(is_held);
         self.probe::<D>(conn, orphans, is_last_resort).await?;
-        (self.probed_at, self.pause) = (Instant::now(), (self.pause + ROUND / 2).min(PAUSE_MAX));
+        self.probed_at = Instant::now();
+        self.pause = (self.pause + ROUND / 2).min(PAUSE_MAX);
         Ok(())
     }
 
@@ -292,7 +295,8 @@ impl OrphanProber {
     }
 
     fn log_findings(&self, found: &[(Arc<OrphanedSession>, ProbeFinding)]) {
-        let (backend, mut sessions) = (&*self.upstream, 0);
+        let backend = &*self.upstream;
+        let mut sessions = 0;
         for (orphan, finding) in found {
             match finding {
                 ProbeFinding::Gone => sessions += usize::from(orphan.finding() != Some(ProbeFinding::Gone)),
@@ -327,7 +331,8 @@ impl OrphanProber {
     /// The orphans to probe. If the gate has `upstream.username`, that user probes each orphan first.
     fn unresolved(&mut self) -> Vec<Arc<OrphanedSession>> {
         self.seen = self.keeper.orphans().count();
-        let (mut orphans, has_prover) = (self.recognize_orphans(), self.has_prover());
+        let mut orphans = self.recognize_orphans();
+        let has_prover = self.has_prover();
         orphans.retain(|orphan| !has_prover || orphan.finding().is_some());
         orphans
     }

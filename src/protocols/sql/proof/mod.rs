@@ -235,10 +235,8 @@ async fn probe<D: SessionQueries>(
     orphans: &[Arc<OrphanedSession>],
 ) -> Result<Vec<Option<ProbeFinding>>, SqlSessionEnd> {
     let here = |orphan: &Arc<OrphanedSession>| -> Result<SqlSessionId, NoProofReason> {
-        let (own, other) = (
-            own.as_ref().map_err(Arc::clone)?,
-            SqlSessionId::of::<D>(&orphan.session).ok_or(UNKNOWN)?,
-        );
+        let own = own.as_ref().map_err(Arc::clone)?;
+        let other = SqlSessionId::of::<D>(&orphan.session).ok_or(UNKNOWN)?;
         if !own.has_server_of(&other) {
             return Err(ELSEWHERE);
         }

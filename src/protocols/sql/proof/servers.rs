@@ -34,7 +34,8 @@ pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output 
             deadline,
             silent: "it did not answer upstream.username in time",
         };
-        let (server, indices) = (&probe.server, &probe.indices);
+        let server = &probe.server;
+        let indices = &probe.indices;
         let query = |visit: ProbeTarget| {
             let own = visit
                 .indexes

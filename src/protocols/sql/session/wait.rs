@@ -71,7 +71,8 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
             return Poll::Ready(Err(SqlSessionEnd::new(Reason::BadRequest, why)));
         }
         self.release_memory();
-        (self.release_at, self.early_releases) = (Instant::now() + RELEASE_EVERY, EARLY_RELEASES);
+        self.release_at = Instant::now() + RELEASE_EVERY;
+        self.early_releases = EARLY_RELEASES;
         self.poll_wait(cx)
     }
 
@@ -114,7 +115,8 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
 
     /// Whether bytes can be moved. The runtime makes a busy task pause here, so that others get their turn.
     fn poll_sockets(&self, cx: &mut Context<'_>) -> bool {
-        let (client, server) = (&self.link.client.stream, self.link.server.stream());
+        let client = &self.link.client.stream;
+        let server = self.link.server.stream();
         let down = if self.answer_len > 0 {
             client.poll_write_ready(cx)
         } else {

@@ -357,7 +357,8 @@ impl<C: SqlConversation> TransactionRelay<C> {
             return false;
         };
         if session.outbox.is_empty() {
-            (self.before_outbox, self.preface_len) = (Some(session.link.conversation.clone()), 0);
+            self.before_outbox = Some(session.link.conversation.clone());
+            self.preface_len = 0;
         }
         session.queue(len);
         true

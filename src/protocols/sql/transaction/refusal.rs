@@ -128,10 +128,8 @@ impl<C: SqlConversation> TransactionRelay<C> {
         mut end: SqlSessionEnd,
         len: usize,
     ) -> SqlSessionEnd {
-        let (piece, conversation) = (
-            &session.link.client.inbox.filled()[..len],
-            &session.link.conversation,
-        );
+        let piece = &session.link.client.inbox.filled()[..len];
+        let conversation = &session.link.conversation;
         if let SqlSessionEnd::Refused(refusal) = &mut end
             && refusal.reason == Reason::MissingToken
             && !conversation.is_sending()
@@ -168,7 +166,8 @@ async fn quiesce<D: TransactionDialect>(
     session: &mut SqlSession<'_, D>,
     cancelled: &CancelErrors,
 ) -> Option<(QuiesceOutcome, bool)> {
-    let (dialect, gate) = (&session.dialect, session.holder.gate());
+    let dialect = &session.dialect;
+    let gate = session.holder.gate();
     let expiry = session.flight.as_ref().and_then(Flight::expiry_waiter);
     let has_batch =
         session.has_fences() && session.link.conversation.has_batch() && !session.holder.may_lack_proof();

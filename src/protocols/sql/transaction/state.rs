@@ -145,7 +145,8 @@ impl SqlTransaction {
         if let Some(course) = self.after_refusal(message) {
             return Ok(course);
         }
-        let (mut past, mut works) = (self.queued, false);
+        let mut past = self.queued;
+        let mut works = false;
         let steps = match message {
             MessageSteps::Runs(steps) => &steps[..],
             MessageSteps::Hides(name) => {
@@ -347,7 +348,8 @@ impl SqlTransaction {
 
     /// The next statement will see all that is committed by then.
     pub fn record_no_snapshot(&mut self) {
-        (self.sent.has_snapshot, self.queued.has_snapshot) = (false, false);
+        self.sent.has_snapshot = false;
+        self.queued.has_snapshot = false;
     }
 
     /// The client has got the error of [`MessageHandling::Fails`].
@@ -400,11 +402,9 @@ impl SqlTransaction {
         holder.stop_watching();
         // An idle connection keeps no memory for them.
         self.presented = Vec::new();
-        (self.phase, self.sent, self.queued) = (
-            TransactionPhase::Empty,
-            TransactionHistory::default(),
-            TransactionHistory::default(),
-        );
+        self.phase = TransactionPhase::Empty;
+        self.sent = TransactionHistory::default();
+        self.queued = TransactionHistory::default();
         self.is_replaced = false;
     }
 }

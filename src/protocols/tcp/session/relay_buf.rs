@@ -46,7 +46,8 @@ impl RelayBuf {
     /// Gives the buffer back, if it is empty.
     pub fn release(&mut self) {
         if self.is_empty() {
-            (self.pipe, self.is_pipe_refused) = (None, false);
+            self.pipe = None;
+            self.is_pipe_refused = false;
             self.buf.release();
         }
     }

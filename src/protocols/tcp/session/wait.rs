@@ -60,7 +60,8 @@ impl TcpSession<'_, '_> {
             let committed = flight.is_committed();
             let watches = self.watch.is_some() && self.watched_as == committed;
             if !watches && flight.is_fenced_write() && !self.was_cut {
-                (self.watch, self.watched_as) = (Some(flight.watch()), committed);
+                self.watch = Some(flight.watch());
+                self.watched_as = committed;
             }
         }
         let is_at_rest = self.resting && self.outbox.is_empty() && self.reply.is_empty();

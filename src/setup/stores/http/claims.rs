@@ -28,7 +28,8 @@ pub(super) async fn may_stand_in(
     if file.is_s3 || !UNKNOWN_REQUEST.contains(&status.as_u16()) {
         return Ok(false);
     }
-    let (gate, subject) = (&file.target.gates[0], &file.target.subject);
+    let gate = &file.target.gates[0];
+    let subject = &file.target.subject;
     let folder = &subject[..=subject.rfind('/').unwrap_or_default()];
     let mut has_folder = false;
     for method in ["HEAD", "OPTIONS"] {

@@ -158,7 +158,8 @@ impl<'p> ScratchFile<'p> {
         request_target: &str,
         body: &str,
     ) -> StoreResponse {
-        let (port, required_headers) = (gate.port(token)?, self.required_headers.clone());
+        let port = gate.port(token)?;
+        let required_headers = self.required_headers.clone();
         let head = OutgoingHead {
             method,
             host: &host(gate, &port),

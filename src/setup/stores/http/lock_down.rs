@@ -53,7 +53,8 @@ pub(super) async fn of_listener(
     if options.direction == LockDownDirection::Open {
         let mut paths = Vec::from_iter(folders.iter().map(|folder| &*folder.path));
         paths.dedup();
-        let (site, folders) = (url.server_name(), paths.join(" and "));
+        let site = url.server_name();
+        let folders = paths.join(" and ");
         return Ok(format!(
             "{}: remove the lock-down's lines for {folders} of {site}, and reload.",
             server.name()

@@ -36,7 +36,8 @@ impl RequiredHeaders {
     /// key.
     pub fn fields(&self, method: &str) -> impl Iterator<Item = (&str, &str)> {
         let all = self.0.iter().map(|(name, value)| (&**name, &**value));
-        let (writes, reads) = (method == "PUT", method == "GET");
+        let writes = method == "PUT";
+        let reads = method == "GET";
         all.filter(move |(name, _)| writes || reads && OWN_KEY.iter().any(|(own, _)| own == name))
     }
 

@@ -157,7 +157,8 @@ fn request(
     framing: UploadFraming,
     byte: u8,
 ) -> io::Result<Vec<u8>> {
-    let (login, content) = (&file.login, vec![byte; CHUNKS * CHUNK]);
+    let login = &file.login;
+    let content = vec![byte; CHUNKS * CHUNK];
     let len = content.len().to_string();
     let of_aws = [
         ("content-encoding", "aws-chunked"),

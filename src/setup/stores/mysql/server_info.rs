@@ -39,7 +39,8 @@ impl MysqlServerInfo {
         };
         // After the job's lock-down, its account is only for this host on purpose.
         let is_known = existing_jobs.own.is_some();
-        let (user, hosts) = (&account.user, &info.hosts);
+        let user = &account.user;
+        let hosts = &info.hosts;
         if draft.serves_other_hosts() && !is_known && !hosts.contains(['%', '_', '/']) {
             return Err(io::Error::other(format!(
                 "the account '{user}'@'{hosts}' is only for this host, and the gate would lend it to the hosts of --jobs; drop or \

@@ -71,7 +71,9 @@ struct Body {
 /// Reads a body that comes `step` bytes at a time. `Ok(None)`: it is not over.
 fn read_body(framing: BodyFraming, raw: &[u8], step: usize) -> Result<Option<Body>, BodyFramingError> {
     let mut reader = BodyReader::new(framing, 4096);
-    let (mut payload, mut start, mut end) = (Vec::new(), 0, 0);
+    let mut payload = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
     loop {
         match reader.next(&raw[start..end])? {
             BodyPiece::Data { skip, len } => {

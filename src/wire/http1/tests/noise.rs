@@ -76,7 +76,8 @@ const PIECES: &[&[u8]] = &[
 #[test]
 fn a_mutated_request_is_refused_or_goes_on_with_the_same_reading() {
     let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
-    let (mut taken, mut refused) = (0, 0);
+    let mut taken = 0;
+    let mut refused = 0;
     for round in 0..20_000 {
         let mut raw = REQUESTS[round % REQUESTS.len()].to_vec();
         noise.mutate(&mut raw, PIECES);
@@ -263,7 +264,8 @@ fn a_lenient_reader_reads_mutated_chunks_the_same_in_pieces_and_gives_plain_trai
 /// The payload and the trailers, if `step` bytes come at a time. `None` if the body is incomplete.
 fn read_leniently(raw: &[u8], step: usize) -> Result<Option<[Vec<u8>; 2]>, BodyFramingError> {
     let mut reader = BodyReader::lenient(BodyFraming::Chunked, 1024);
-    let (mut payload, mut inbox) = (Vec::new(), Vec::new());
+    let mut payload = Vec::new();
+    let mut inbox = Vec::new();
     let mut pieces = raw.chunks(step);
     loop {
         match reader.next(&inbox)? {

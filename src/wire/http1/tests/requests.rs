@@ -188,7 +188,8 @@ fn the_facts_about_the_connection_are_read() {
             head.connection_auth,
         )
     };
-    let (v10, v11) = (HttpVersion::V10, HttpVersion::V11);
+    let v10 = HttpVersion::V10;
+    let v11 = HttpVersion::V11;
     assert_eq!(facts("1.1", ""), (v11, true, false, false));
     assert_eq!(facts("1.1", "Connection: CLOSE\r\n"), (v11, false, false, false));
     assert_eq!(

@@ -8,7 +8,8 @@ fn read(parts: &[&[u8]]) -> Result<Option<MysqlScanResult>, MalformedError> {
         has_attributes: true,
         ..MysqlStatements::default()
     };
-    let (command, names) = (packet(0, &parts.concat()), ReservedNames::new(["fencing_token"]));
+    let command = packet(0, &parts.concat());
+    let names = ReservedNames::new(["fencing_token"]);
     statements.read(&command, &MysqlConversation::new(true), &names)
 }
 

@@ -52,7 +52,8 @@ impl PreparedAssignments {
             .iter_mut()
             .for_each(SettingAssignment::make_later);
         self.assignments.truncate(ASSIGNMENTS_MAX);
-        (self.parameters, self.only_assigns) = (self.parameters | other.parameters, false);
+        self.parameters = self.parameters | other.parameters;
+        self.only_assigns = false;
     }
 }
 
@@ -123,7 +124,8 @@ impl PreparedStatements {
         }
         if parameters != 0 || self.prepared.contains_key(name) {
             let prepared = self.remember(name)?;
-            (prepared.parameters, prepared.only_assigns) = (prepared.parameters | parameters, false);
+            prepared.parameters = prepared.parameters | parameters;
+            prepared.only_assigns = false;
         }
         Ok(())
     }
@@ -158,7 +160,8 @@ impl PreparedStatements {
             }
             (None, Some(_)) if is_full => return Err(TOO_MANY),
             (None, Some(prepared)) => {
-                let (errors, is_synced) = (conversation.errors(), false);
+                let errors = conversation.errors();
+                let is_synced = false;
                 self.removed.insert(
                     name.to_vec(),
                     RemovedStatement {

@@ -121,7 +121,8 @@ fn long_texts_need_no_more_memory() {
         ("$", "a"),
         ("", "/*"),
     ] {
-        let (mut scanner, mut found) = (PostgresScanner::default(), Vec::new());
+        let mut scanner = PostgresScanner::default();
+        let mut found = Vec::new();
         let text = start.to_owned() + &part.repeat(50_000);
         scanner
             .read(text.as_bytes(), &ReservedNames::default(), &mut found)

@@ -152,7 +152,8 @@ pub(super) fn shards(reply: &mut RespTree, route: NodeRouter<'_>) -> Result<(), 
         let has_slots = shard.get("slots").is_some_and(|slots| !slots.items().is_empty());
         let entries = list(shard.get_mut("nodes").ok_or(RewriteError::Unreadable)?)?;
         // After a failover, the shard still has its failed primary.
-        let (has_working, was_empty) = (entries.iter().any(works), entries.is_empty());
+        let has_working = entries.iter().any(works);
+        let was_empty = entries.is_empty();
         retain(entries, |_, entry| {
             list(entry)?;
             let of = |key| entry.text_of(key);
@@ -186,7 +187,8 @@ fn set_hosts(map: &mut RespTree, endpoint: &ClientEndpoint) {
 }
 
 fn set_port(map: &mut RespTree, key: &str, port: Option<u16>) {
-    let (at, len) = (map.index_of(key), map.items().len());
+    let at = map.index_of(key);
+    let len = map.items().len();
     let pair = port.map(|port| [RespTree::bulk(key), RespTree::integer(port)]);
     if let Some(items) = map.items_mut() {
         items.splice(at.map_or(len..len, |at| at..at + 2), pair.into_iter().flatten());

@@ -144,7 +144,8 @@ impl AddressExtractor {
             }
             self.queued += 1;
         } else if awaited == AwaitedReply::Multi && parser.frame().starts_with(b"+OK") {
-            (self.queued, self.queued_listings) = (0, Vec::new());
+            self.queued = 0;
+            self.queued_listings = Vec::new();
         }
     }
 }

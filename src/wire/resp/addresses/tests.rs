@@ -50,7 +50,8 @@ fn resp(text: &str) -> String {
 #[track_caller]
 fn assert_rewritten(exchanges: &[(AwaitedReply, &str, &str)]) {
     for size in [1, 2, 7, usize::MAX] {
-        let (mut extractor, mut parser) = (AddressExtractor::default(), ReplyParser::default());
+        let mut extractor = AddressExtractor::default();
+        let mut parser = ReplyParser::default();
         for (awaited, reply, wanted) in exchanges {
             let mut out = Vec::new();
             for chunk in resp(reply).as_bytes().chunks(size) {
@@ -170,7 +171,8 @@ fn role_and_info_keep_all_entries() {
 
 #[test]
 fn only_the_queued_listing_is_rewritten_in_the_reply_to_exec() {
-    let (role, other) = (AwaitedReply::Listing(AddressListing::Role), AwaitedReply::Other);
+    let role = AwaitedReply::Listing(AddressListing::Role);
+    let other = AwaitedReply::Other;
     assert_rewritten(&[
         (AwaitedReply::Multi, "+OK", ""),
         (other, "+QUEUED", ""),

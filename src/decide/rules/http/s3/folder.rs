@@ -27,7 +27,8 @@ impl HttpRules {
     /// Makes `folder` stand for all keys below it, and compares it with the rules.
     pub(super) fn rules_below(&self, view: &RequestView<'_>, folder: &mut PathSegments) -> FolderRules<'_> {
         folder.descend(ANY_DEPTH);
-        let (mut rules, mut cover_all_keys) = (Vec::new(), false);
+        let mut rules = Vec::new();
+        let mut cover_all_keys = false;
         for rule in &self.rules {
             let head_match = rule.match_head(view, folder);
             rules.extend((!head_match.is_ruled_out()).then_some(rule));

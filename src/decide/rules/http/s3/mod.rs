@@ -148,7 +148,8 @@ impl<'r> S3Extractor<'r, '_, '_> {
         if segments.count() == 0 {
             return self.object(view);
         }
-        let (mut fields, query) = (S3WriteFields::of(view), view.query.unwrap_or_default());
+        let mut fields = S3WriteFields::of(view);
+        let query = view.query.unwrap_or_default();
         if !query.is_empty() {
             fields.read_query(query).map_err(ambiguous)?;
         }
@@ -262,7 +263,8 @@ impl<'r> S3Extractor<'r, '_, '_> {
     }
 
     fn source(&mut self, view: &RequestView<'_>, source: &str) -> Result<(), RuleObjection> {
-        let (path, segments) = (split_target(source).0, &mut self.scratch.segments);
+        let path = split_target(source).0;
+        let segments = &mut self.scratch.segments;
         if segments.read_source(path, self.rules.paths).is_err() || segments.count() == 0 {
             return Err(ambiguous(ODD_SOURCE));
         }

@@ -146,8 +146,10 @@ impl PathSegments {
             return Err("MinIO takes a key that ends with __XLDIR__ for one that ends with a slash");
         }
         self.firm.clear();
-        (self.tail, self.is_key) = (None, true);
-        let (bytes, mut start) = (self.text.as_bytes(), 1);
+        self.tail = None;
+        self.is_key = true;
+        let bytes = self.text.as_bytes();
+        let mut start = 1;
         for end in memchr::memchr_iter(b'/', bytes).skip(1).chain([bytes.len()]) {
             let is_empty = start == end;
             if is_empty && end == bytes.len() && self.tail.is_none() {
@@ -161,7 +163,8 @@ impl PathSegments {
             }
             if is_empty || first_control < end || self.tail.is_some() {
                 let tail = self.tail.get_or_insert_default();
-                (tail.least, tail.most) = (tail.least + usize::from(!is_empty), tail.most + 1);
+                tail.least = tail.least + usize::from(!is_empty);
+                tail.most = tail.most + 1;
             } else {
                 self.firm.push(start..end);
             }

@@ -42,9 +42,11 @@ pub(super) enum S3PostKind {
 impl<'a> S3WriteFields<'a> {
     #[inline]
     pub(super) fn of(view: &RequestView<'a>) -> S3WriteFields<'a> {
-        let (mut found, is_post) = (S3WriteFields::default(), view.request.method == "POST");
+        let mut found = S3WriteFields::default();
+        let is_post = view.request.method == "POST";
         for field in view.request.fields {
-            let (name, value) = (field.name, field.value);
+            let name = field.name;
+            let value = field.value;
             let is = |known: &str| name.len() == known.len() && same_variable(name, known);
             match name.as_bytes() {
                 [b'x' | b'X', .., b'6'] if is_post && is("x-amz-content-sha256") => {

@@ -37,7 +37,8 @@ fn buckets() -> HttpRules {
 
 fn denial(path: &str) -> HttpRule {
     let mut denial = rule(path, "none");
-    (denial.terms.action, denial.fences) = (RuleAction::Deny, Box::default());
+    denial.terms.action = RuleAction::Deny;
+    denial.fences = Box::default();
     denial
 }
 
@@ -52,7 +53,8 @@ fn judge(rules: &HttpRules, head: &str, keys: Option<&[&str]>) -> String {
     let fields: Vec<_> = fields.map(field).collect();
     let request = request(method, host, target, &fields);
     let keys: Option<Vec<String>> = keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect());
-    let (domains, mut scratch) = (S3Domains::new(vec!["s3.test".into()]), RuleScratch::default());
+    let domains = S3Domains::new(vec!["s3.test".into()]);
+    let mut scratch = RuleScratch::default();
     let judged = rules.extract_s3(&domains, &request, keys.as_deref(), &mut scratch);
     let claims = scratch.claims.all().map(|claim| {
         let kind = if claim.write { "" } else { "read " };

@@ -245,7 +245,8 @@ fn a_rule_with_conditions_covers_only_rules_with_narrower_ones() {
     assert!(query.covers(&asks(&[], &[], &[("delete", "1")])));
     assert!(!query.covers(&asks(&[], &[], &[("Delete", "1")])) && !query.covers(&plain()));
     let mut denying = plain();
-    (denying.terms.action, denying.fences) = (RuleAction::Deny, [].into());
+    denying.terms.action = RuleAction::Deny;
+    denying.fences = [].into();
     assert!(!denying.covers(&plain()), "reads go past it");
 }
 
@@ -288,7 +289,9 @@ fn every_backend_agrees_whether_the_condition_on_a_query_field_holds() {
     ];
     let rules = two(on_query(&[("kind", "ab")]));
     let mut random = xorshift(0x9e37_79b9_7f4a_7c15);
-    let (mut first, mut second, mut refused) = (0, 0, 0);
+    let mut first = 0;
+    let mut second = 0;
+    let mut refused = 0;
     for round in 0..12_000 {
         let mut query = String::from(["", "kind=ab&"][round % 2]);
         for _ in 0..=random(5) {

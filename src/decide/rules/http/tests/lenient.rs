@@ -106,7 +106,9 @@ fn no_backend_reads_another_resource_than_the_gate() {
     let mut rules = lenient(&[("/locked/{key}/{*rest}", "locked/{key}")]);
     rules.unmatched.writes = UnmatchedPolicy::Pass;
     let mut random = xorshift(0x2545_f491_4f6c_dd1d);
-    let (mut fenced, mut loose, mut passed) = (0, 0, 0);
+    let mut fenced = 0;
+    let mut loose = 0;
+    let mut passed = 0;
     for round in 0..60_000 {
         let mut path = String::from(["/", "/locked/", "/locked/a/"][round % 3]);
         for _ in 0..=random(6) {

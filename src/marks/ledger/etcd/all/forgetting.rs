@@ -102,7 +102,8 @@ async fn watch(
     sweepers: &[GroupSweeper<'_>],
     known_at: &mut i64,
 ) -> Result<(), EtcdError> {
-    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+    let cluster = &registration.cluster;
+    let keys = &registration.cluster.keys;
     let options = WatchOptions::new()
         .with_prefix()
         .with_filters([WatchFilterType::NoPut])
@@ -169,12 +170,16 @@ impl<'m> GroupSweeper<'m> {
 
     /// Scans the marks once, and returns the pause before the next scan.
     async fn sweep(&self) -> Result<Duration, EtcdReadError> {
-        let (cluster, after) = (&self.registration.cluster, self.idle_tracker.borrow().after);
-        let (revision, began) = (latest_revision(cluster).await?, Instant::now());
+        let cluster = &self.registration.cluster;
+        let after = self.idle_tracker.borrow().after;
+        let revision = latest_revision(cluster).await?;
+        let began = Instant::now();
         if !self.idle_tracker.borrow_mut().begin_period(revision, began) {
             return Ok(self.period());
         }
-        let (mut due, mut bytes, mut staying) = (Vec::new(), 0, 0_u32);
+        let mut due = Vec::new();
+        let mut bytes = 0;
+        let mut staying = 0_u32;
         for prefix in self.rules.prefixes(Some(after)) {
             let mut pages = SmallPages::below(cluster, cluster.keys.mark(prefix));
             while let Some(page) = pages.next().await? {
@@ -239,10 +244,12 @@ impl<'m> GroupSweeper<'m> {
     /// Raises the floors until they cover these marks, and returns the floors' revision. A mark that is in use must not
     /// raise its floor, so the highest marks are checked in etcd first. Marks that fail the check are removed from `due`.
     async fn raise_floors(&self, due: &mut Vec<IdleMark<'_>>) -> Result<Revision, EtcdReadError> {
-        let (cluster, keys) = (&self.registration.cluster, &self.registration.cluster.keys);
+        let cluster = &self.registration.cluster;
+        let keys = &self.registration.cluster.keys;
         let mut held = StoredFloors::read(cluster, 0).await?;
         self.exclude_beyond_max_step(due, &held.floors).await?;
-        let (before, width) = (held.floors.clone(), count_fitting(due, GROUP));
+        let before = held.floors.clone();
+        let width = count_fitting(due, GROUP);
         due.sort_by_key(|mark| mark.token);
         let mut untested = std::mem::take(due);
         while !untested.is_empty() {
@@ -336,7 +343,8 @@ impl<'m> GroupSweeper<'m> {
 
     /// Sends `writes` unless the floors have changed since that revision, because an operator may have lowered them.
     async fn write(&self, floors: Revision, writes: Vec<TxnOp>) -> Result<TxnResponse, EtcdError> {
-        let (registration, cluster) = (self.registration, &self.registration.cluster);
+        let registration = self.registration;
+        let cluster = &self.registration.cluster;
         if !is_responsible(registration, self.rules) || registration.is_blocked(None, RaiseWait::Unchecked) {
             return Err(EtcdError::Busy);
         }
@@ -365,7 +373,9 @@ impl<'m> GroupSweeper<'m> {
 
 impl IdleMark<'_> {
     fn floor(&self) -> Floor {
-        let (token, format, is_vacant) = (self.token, self.expiry.format, false);
+        let token = self.token;
+        let format = self.expiry.format;
+        let is_vacant = false;
         Floor {
             pattern: self.expiry.pattern.clone(),
             mark: mark_of(MarkLevel {

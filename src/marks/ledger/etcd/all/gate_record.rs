@@ -53,7 +53,8 @@ impl OwnGateRecord {
     /// Makes the other gates wait for at least `settle_after` if this gate crashes.
     pub(super) fn extend_settle_after(&mut self, settle_after: Duration) {
         if self.gate.settle_after() < settle_after {
-            (self.gate.settle_after_ms, self.is_dirty) = (ceil_millis(settle_after), true);
+            self.gate.settle_after_ms = ceil_millis(settle_after);
+            self.is_dirty = true;
         }
     }
 
@@ -82,7 +83,8 @@ impl OwnGateRecord {
         declared: PublishedRules,
     ) -> Result<(), String> {
         let mut outcome = Err(EtcdError::Busy.to_string());
-        let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+        let cluster = &registration.cluster;
+        let keys = &registration.cluster.keys;
         let about = AboutValue {
             rules: declared.rules.clone(),
             ..self.about.clone()

@@ -84,7 +84,8 @@ impl<'m> GateHeartbeat<'m> {
     /// Does the next step that is due. After a listing, returns the moment just before the listing was sent.
     async fn step(&mut self) -> Result<Option<Moment>, RenewalError> {
         if self.cursor.follow_preferred() {
-            (self.streams, self.next_listing) = (None, Instant::now());
+            self.streams = None;
+            self.next_listing = Instant::now();
         }
         if self.next_listing <= Instant::now() {
             return self.list().await.map(Some);
@@ -118,12 +119,11 @@ impl<'m> GateHeartbeat<'m> {
     }
 
     async fn list(&mut self) -> Result<Moment, RenewalError> {
-        let (registration, cluster, keys) = (
-            self.registration,
-            &self.registration.cluster,
-            &self.registration.cluster.keys,
-        );
-        let (sent_at, deadline) = (boot_now(), cluster.settings.renewal_deadline());
+        let registration = self.registration;
+        let cluster = &self.registration.cluster;
+        let keys = &self.registration.cluster.keys;
+        let sent_at = boot_now();
+        let deadline = cluster.settings.renewal_deadline();
         cluster
             .catch_up_at(self.cursor.at(), deadline)
             .await
@@ -196,7 +196,9 @@ impl<'m> GateHeartbeat<'m> {
     }
 
     fn keep_alive_loop(&self) -> KeepAliveLoop<'m> {
-        let (registration, at, lease) = (self.registration, self.cursor.at(), self.lease);
+        let registration = self.registration;
+        let at = self.cursor.at();
+        let lease = self.lease;
         let mut sent_at = Instant::now();
         Box::pin(async move {
             loop {
@@ -210,7 +212,8 @@ impl<'m> GateHeartbeat<'m> {
     }
 
     fn apply_events(&mut self, events: &WatchResponse) -> Result<(), RenewalError> {
-        let (registration, keys) = (self.registration, &self.registration.cluster.keys);
+        let registration = self.registration;
+        let keys = &self.registration.cluster.keys;
         let mut roster = registration.roster.borrow_mut();
         for event in events.events() {
             let Some(kv) = event.kv().filter(|kv| kv.mod_revision() > roster.listed_at) else {
@@ -235,11 +238,9 @@ impl<'m> GateHeartbeat<'m> {
 
     /// Replaces a lease that has expired, unless the other gates have already retired this one.
     async fn replace_lease(&mut self) -> Result<(), EtcdError> {
-        let (cluster, keys, me) = (
-            &self.registration.cluster,
-            &self.registration.cluster.keys,
-            self.registration.id,
-        );
+        let cluster = &self.registration.cluster;
+        let keys = &self.registration.cluster.keys;
+        let me = self.registration.id;
         self.lease = grant_alive_lease(cluster).await?;
         let leased = PutOptions::new().with_lease(self.lease.id);
         let is_member = Txn::new().when([Compare::create_revision(
@@ -249,14 +250,16 @@ impl<'m> GateHeartbeat<'m> {
         )]);
         let alive = TxnOp::put(keys.of_gate(ALIVE, me), EMPTY, Some(leased));
         cluster.transact(&is_member.and_then([alive])).await?;
-        (self.streams, self.next_listing) = (None, Instant::now());
+        self.streams = None;
+        self.next_listing = Instant::now();
         Ok(())
     }
 
     /// Switches to the next member of etcd after a failure.
     async fn recover(&mut self) {
         self.cursor.skip();
-        (self.streams, self.next_listing) = (None, Instant::now());
+        self.streams = None;
+        self.next_listing = Instant::now();
         sleep(self.pause.next()).await;
     }
 }

@@ -102,11 +102,9 @@ mod tests {
 
     #[test]
     fn a_write_and_a_leave_count_for_the_whole_time_and_at_most_one_period_more() {
-        let (mut idleness, start, id) = (
-            IdleTracker::new(Duration::from_secs(4)),
-            Instant::now(),
-            ResourceId::of("a"),
-        );
+        let mut idleness = IdleTracker::new(Duration::from_secs(4));
+        let start = Instant::now();
+        let id = ResourceId::of("a");
         for second in 0..9_u8 {
             let may_forget =
                 idleness.begin_period(10 * i64::from(second), start + Duration::from_secs(second.into()));

@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn only_a_small_transaction_of_a_gate_with_several_clients_waits_and_only_for_a_busy_etcd() {
-        let (mut pace, now) = (TransactionLinger::default(), Instant::now());
+        let mut pace = TransactionLinger::default();
+        let now = Instant::now();
         let mut wait = |millis, before, requests| {
             pace.record(Duration::from_millis(millis), before, now);
             pace.waits_until(requests)

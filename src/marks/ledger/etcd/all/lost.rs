@@ -54,7 +54,8 @@ pub(super) fn is_blocked(registration: &Registration, name: &str, tolerated: Rai
 /// The longest wait for a lost session that may write this resource, and a description of the reason. The session
 /// counts even if its gate has left the resource.
 pub(super) fn wait_for(registration: &Registration, name: &str) -> Option<(RaiseWait, String)> {
-    let (roster, own) = (registration.roster.borrow(), registration.own_lost.borrow());
+    let roster = registration.roster.borrow();
+    let own = registration.own_lost.borrow();
     if roster.lost.is_empty() && own.is_empty() {
         return None;
     }
@@ -130,10 +131,8 @@ pub(super) fn apply_response(
 
 /// Makes this gate track an orphaned session for each lost session in the roster, and drops the others.
 pub(super) fn open_orphans(registration: &Registration) {
-    let (roster, mut orphans) = (
-        registration.roster.borrow(),
-        registration.lost_orphans.borrow_mut(),
-    );
+    let roster = registration.roster.borrow();
+    let mut orphans = registration.lost_orphans.borrow_mut();
     if orphans.extract_if(|id, _| !roster.lost.contains_key(id)).count() > 0 {
         registration.reconsider();
     }

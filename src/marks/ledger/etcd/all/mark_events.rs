@@ -36,7 +36,8 @@ fn is_needed(registration: &Registration) -> bool {
 
 /// Forwards events until the watch fails or is no longer needed, or until another member of etcd is preferred.
 async fn follow(registration: &Registration, pause: &mut Backoff) -> Result<(), EtcdError> {
-    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+    let cluster = &registration.cluster;
+    let keys = &registration.cluster.keys;
     let next = registration
         .roster
         .borrow()

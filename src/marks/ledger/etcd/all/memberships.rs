@@ -160,7 +160,8 @@ impl MembershipTable {
         slot.format = format.unwrap_or(slot.format);
         // Don't poll too soon: a read in flight would delay the reaction to an event of the watch.
         let pause = (4 * self.round_trip).clamp(PAUSE_MIN, PAUSE_MAX);
-        (slot.waiter, slot.pause) = (Some(waiter), pause);
+        slot.waiter = Some(waiter);
+        slot.pause = pause;
         (id, slot)
     }
 
@@ -444,14 +445,10 @@ impl MembershipTable {
         id: ResourceId,
         work: impl FnOnce(&mut Membership, &PlanContext<'_>) -> T,
     ) -> T {
-        let (registration, slot) = (
-            &*self.registration,
-            self.slots.get_mut(&id).expect("a seat that is due has its place"),
-        );
-        let (name, has_own) = (
-            &*slot.name,
-            slot.membership.has_own() || slot.membership.proposed_token().is_some(),
-        );
+        let registration = &*self.registration;
+        let slot = self.slots.get_mut(&id).expect("a seat that is due has its place");
+        let name = &*slot.name;
+        let has_own = slot.membership.has_own() || slot.membership.proposed_token().is_some();
         // The new holder's login lets its gate probe old sessions. A gate without such a holder must not finish the
         // raise before that probe.
         let tolerated = || match has_own

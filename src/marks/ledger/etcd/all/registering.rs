@@ -86,7 +86,8 @@ pub(super) async fn compare_rules(
     own: &PublishedRules,
     me: Option<GateId>,
 ) -> Result<i64, RegisterError> {
-    let (roster, keys) = (read_roster(cluster).await?, &cluster.keys);
+    let roster = read_roster(cluster).await?;
+    let keys = &cluster.keys;
     for kv in all_below(cluster, &keys.at(ABOUT)).await? {
         let id = keys
             .strip_folder(ABOUT, kv.key())
@@ -122,7 +123,8 @@ pub(in crate::marks::ledger::etcd) async fn register(
         .0
         .clone()
         .ok_or(RegisterError::Conflict)?;
-    let (keys, settings) = (&cluster.keys, &cluster.settings);
+    let keys = &cluster.keys;
+    let settings = &cluster.settings;
     let compared_at = compare_rules(cluster, &declared, None).await?;
     if prefix_state.marker.is_none() {
         refuse_stray_marks(cluster).await?;
@@ -249,7 +251,8 @@ fn conversion_writes(
     leases: &OwnerLeases,
     by: GateId,
 ) -> Vec<TxnOp> {
-    let (keys, settings) = (&cluster.keys, &cluster.settings);
+    let keys = &cluster.keys;
+    let settings = &cluster.settings;
     let unclean = RunMarker {
         clean: false,
         settle_after: settings.settle_after.get(),
@@ -342,7 +345,8 @@ pub(in crate::marks::ledger::etcd) async fn convert_to_single_owner(
     cluster: &EtcdCluster,
     prefix_state: &PrefixState,
 ) -> Result<(), RegisterError> {
-    let (roster, keys) = (read_roster(cluster).await?, &cluster.keys);
+    let roster = read_roster(cluster).await?;
+    let keys = &cluster.keys;
     if let Some(who) = running_names(&roster) {
         return Err(RegisterError::Blocked(format!(
             "gates with store.active: all serve this prefix ({who}); set it here too, or stop them all"

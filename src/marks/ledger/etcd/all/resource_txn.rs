@@ -178,7 +178,8 @@ impl<'s> ResourceTxn<'s> {
     /// Translates `act`, which is an element of `acts`.
     fn act(&self, act: &PlannedOp, acts: &[PlannedOp]) -> TxnOp {
         let raiser = |level| self.raisers.of(level, acts).map(|record| &**record);
-        let (keys, audit) = (self.keys, || self.audit.clone().expect("a reset has its entry"));
+        let keys = self.keys;
+        let audit = || self.audit.clone().expect("a reset has its entry");
         match act {
             PlannedOp::If(tests, then, otherwise) => {
                 let when = self.comparisons(tests, then);
@@ -212,7 +213,8 @@ impl<'s> ResourceTxn<'s> {
     }
 
     fn test(&self, test: TxnCondition) -> Vec<Compare> {
-        let (keys, mark) = (self.keys, || self.keys.mark(self.name));
+        let keys = self.keys;
+        let mark = || self.keys.mark(self.name);
         match test {
             TxnCondition::MarkIs(revision) => vec![revision_is(mark(), revision.0)],
             TxnCondition::MarkBetween(format, least, above) => vec![
@@ -224,7 +226,8 @@ impl<'s> ResourceTxn<'s> {
             TxnCondition::NoOthers if crate::mistakes::makes("raise-ignores-users") => Vec::new(),
             TxnCondition::NoOthers => {
                 // etcd applies a comparison to all keys of its range, and treats an empty range as a missing key.
-                let (all, own) = (keys.usage_prefix(self.id), keys.usage_record(self.id, self.me));
+                let all = keys.usage_prefix(self.id);
+                let own = keys.usage_record(self.id, self.me);
                 let end = prefix_range_end(all.as_bytes());
                 vec![
                     revision_is(format!("{own}\0"), 0).with_range(end),

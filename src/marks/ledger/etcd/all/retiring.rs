@@ -32,7 +32,8 @@ use crate::observe::paced;
 /// Retires silent gates, deletes the keys of settled ones, and publishes the status of all. Never returns.
 pub(super) async fn run(registration: &Registration) -> WriterExit {
     let watching = async {
-        let (mut silent_since, mut pause) = (HashMap::new(), Backoff::new(TICK, PAUSE_MAX));
+        let mut silent_since = HashMap::new();
+        let mut pause = Backoff::new(TICK, PAUSE_MAX);
         loop {
             let outcome = retire_and_load(registration, &mut silent_since).await;
             if let Err(error) = &outcome {
@@ -43,7 +44,8 @@ pub(super) async fn run(registration: &Registration) -> WriterExit {
     };
     // The cleanup has its own loop, because it can take long.
     let clearing = async {
-        let (mut settled_since, mut pause) = (HashMap::new(), Backoff::new(5 * TICK, PAUSE_MAX));
+        let mut settled_since = HashMap::new();
+        let mut pause = Backoff::new(5 * TICK, PAUSE_MAX);
         loop {
             let outcome = delete_settled_gates(registration, &mut settled_since).await;
             if let Err(error) = &outcome {
@@ -85,7 +87,8 @@ async fn retire_and_load(
     registration: &Registration,
     silent_since: &mut HashMap<GateId, Instant>,
 ) -> Result<(), EtcdReadError> {
-    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+    let cluster = &registration.cluster;
+    let keys = &registration.cluster.keys;
     // A gate whose own lease has expired retires no other gate until it has a new lease.
     let alive = registration.roster.borrow().alive.clone();
     let is_silent = |id, gate: &RosterGate| {
@@ -159,7 +162,8 @@ async fn sessions_of(
     gate: &GateValue,
     revision: i64,
 ) -> Result<Vec<KeyValue>, EtcdReadError> {
-    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+    let cluster = &registration.cluster;
+    let keys = &registration.cluster.keys;
     if !gate.uses_all {
         return Ok(all_below(cluster, &keys.sessions_of(id)).await?);
     }
@@ -210,7 +214,8 @@ async fn delete_settled_gates(
     registration: &Registration,
     settled_since: &mut HashMap<GateId, Instant>,
 ) -> Result<(), EtcdReadError> {
-    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+    let cluster = &registration.cluster;
+    let keys = &registration.cluster.keys;
     let Some(rank) = registration.rank() else {
         return Ok(());
     };
@@ -265,11 +270,9 @@ async fn finish_abandoned_raises(registration: &Registration) -> Result<(), Etcd
 
 /// Publishes the status of the gates to the other threads, and wakes the writer when a wait has changed.
 fn publish_statuses(registration: &Registration, waits: &mut Vec<(GateId, Option<bool>)>) {
-    let (roster, keeper, now) = (
-        registration.roster.borrow(),
-        registration.keeper(),
-        Instant::now(),
-    );
+    let roster = registration.roster.borrow();
+    let keeper = registration.keeper();
+    let now = Instant::now();
     let is_timely = |gate: &RosterGate| {
         gate.unclean_run
             .as_ref()

@@ -91,17 +91,16 @@ impl Roster {
                 .iter()
                 .filter_map(|kv| Some((keys.parse_lost_key(kv.key())?, kv)));
             let read = lost.map(|(id, kv)| Ok((id, (values::read(kv)?, kv.mod_revision()))));
-            (self.lost, self.lost_at) = (read.collect::<Result<_, EtcdOpenError>>()?, revision);
+            self.lost = read.collect::<Result<_, EtcdOpenError>>()?;
+            self.lost_at = revision;
         }
         Ok(())
     }
 
     pub(super) fn put(&mut self, keys: &PrefixKeys, kv: &KeyValue) -> Result<(), EtcdOpenError> {
-        let (inside, revision, seen_at) = (
-            |folder| keys.strip_folder(folder, kv.key()),
-            kv.mod_revision(),
-            Instant::now(),
-        );
+        let inside = |folder| keys.strip_folder(folder, kv.key());
+        let revision = kv.mod_revision();
+        let seen_at = Instant::now();
         if let Some(id) = inside(ALIVE).and_then(GateId::parse) {
             self.alive.insert(id);
         } else if let Some(id) = keys.parse_lost_key(kv.key()).filter(|_| revision >= self.lost_at) {
@@ -110,7 +109,8 @@ impl Roster {
         } else if let Some(id) = inside(GATE).and_then(GateId::parse)
             && self.gates.get(&id).is_none_or(|known| known.revision != revision)
         {
-            let (value, unclean_run) = (values::read(kv)?, None);
+            let value = values::read(kv)?;
+            let unclean_run = None;
             self.gates.insert(
                 id,
                 RosterGate {
@@ -126,8 +126,8 @@ impl Roster {
                 .get(&id)
                 .is_none_or(|known| known.revision.0 != revision)
         {
-            let ((pending_change, resource), revision) =
-                (values::read_pending_change(kv)?, Revision(revision));
+            let (pending_change, resource) = values::read_pending_change(kv)?;
+            let revision = Revision(revision);
             self.pending_changes.insert(
                 id,
                 RosterChange {

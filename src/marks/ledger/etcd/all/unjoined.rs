@@ -57,7 +57,8 @@ pub(super) async fn raise(
     target: &dyn Fn(MarkLevel) -> Option<MarkLevel>,
 ) -> Result<Option<(MarkLevel, MarkLevel)>, EtcdReadError> {
     let mut resource_txn = ResourceTxn::for_non_member(&registration.cluster.keys, name);
-    let (mut acts, mut raised) = (Vec::new(), None);
+    let mut acts = Vec::new();
+    let mut raised = None;
     for _ in 0..ROUNDS_MAX {
         let parts = TxnParts {
             then: vec![resource_txn.operation(&acts)],
@@ -76,10 +77,8 @@ pub(super) async fn raise(
             Revision(response.origin()?.revision),
         )?;
         let at = |revision: Option<Revision>| revision.unwrap_or_default();
-        let (mark_at, pending_change_at) = (
-            at(view.mark.map(|mark| mark.1)),
-            at(view.want.map(|pending_change| pending_change.1)),
-        );
+        let mark_at = at(view.mark.map(|mark| mark.1));
+        let pending_change_at = at(view.want.map(|pending_change| pending_change.1));
         if !acts.is_empty() && mark_at.max(pending_change_at).0 == response.origin()?.revision {
             return Ok(raised);
         }
@@ -135,7 +134,8 @@ fn by_watch(registration: &Registration, level: MarkLevel) -> Arc<RaiseRecord> {
 /// that the other gates could still find doesn't settle by time alone. The task gives up when the other gates' wait
 /// is over anyway.
 pub(super) async fn report_settled(registration: Rc<Registration>, keeper: Arc<dyn KeeperHandle>) {
-    let (cluster, settings) = (&registration.cluster, &registration.cluster.settings);
+    let cluster = &registration.cluster;
+    let settings = &registration.cluster.settings;
     let key = cluster.keys.of_gate(GATE, registration.id);
     let record = async || -> Result<bool, EtcdReadError> {
         let found = cluster.get(key.clone(), None).await?;
@@ -168,7 +168,8 @@ pub(super) async fn reset_floor(
     registration: &Registration,
     change: &FloorChange,
 ) -> Result<(), LedgerError> {
-    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+    let cluster = &registration.cluster;
+    let keys = &registration.cluster.keys;
     let Some((name, mark, audit)) = change.audit_record() else {
         return Err(LedgerError::Failed(
             "only an operator changes floors in this way".to_owned(),

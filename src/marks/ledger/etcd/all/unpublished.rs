@@ -34,7 +34,8 @@ impl UnpublishedSessions {
 
     /// Takes out up to `count` values for one transaction.
     pub(super) fn take(&mut self, count: usize) -> UnpublishedSessions {
-        let (mut part, mut bytes) = (BTreeMap::new(), 0);
+        let mut part = BTreeMap::new();
+        let mut bytes = 0;
         while part.len() < count
             && bytes < BYTES_MAX
             && let Some((key, value)) = self.0.pop_first()

@@ -203,7 +203,8 @@ impl TransactionWriter {
                 drop(self.sessions.insert(number, (session, caller)))
             }
             WriterCommand::PublishLostSession(number, session, resources) => {
-                let (registration, value) = (&self.registration, LostSessionValue::new(session, &resources));
+                let registration = &self.registration;
+                let value = LostSessionValue::new(session, &resources);
                 self.lost
                     .add(registration.cluster.keys.lost(registration.id, number), &value);
                 registration.own_lost.borrow_mut().insert(number, value);
@@ -243,7 +244,8 @@ impl TransactionWriter {
 
     /// Takes as much of the due work as fits into one transaction.
     fn next_batch(&mut self) -> TransactionBatch {
-        let (mut batch, now) = (TransactionBatch::default(), Instant::now());
+        let mut batch = TransactionBatch::default();
+        let now = Instant::now();
         batch.lost = self.lost.take(self.width.div_ceil(2));
         batch.lost_at = self.registration.roster.borrow().lost_at;
         while batch.len() < self.width.div_ceil(2)
@@ -279,7 +281,8 @@ impl TransactionWriter {
 
     /// Sends one transaction, and passes its responses on. An error ends the registration.
     async fn transact(&mut self) -> Result<(), WriterExit> {
-        let (batch, started) = (self.next_batch(), Instant::now());
+        let batch = self.next_batch();
+        let started = Instant::now();
         let writes = batch.writes() || self.record.is_dirty();
         let responses = match self.operations(&batch).await {
             Ok(operations) => {
@@ -337,7 +340,8 @@ impl TransactionWriter {
     /// The operations, in this order: a read of the floors if they have changed, one operation for each membership,
     /// one for all leaves, the other writes, and the lost sessions.
     async fn operations(&self, batch: &TransactionBatch) -> Result<Vec<TxnOp>, EtcdError> {
-        let (keys, me) = (&self.registration.cluster.keys, self.registration.id);
+        let keys = &self.registration.cluster.keys;
+        let me = self.registration.id;
         let floors = Txn::new().when([revision_is(keys.floors(), self.floors_revision.0)]);
         let mut operations = vec![TxnOp::txn(floors.or_else([TxnOp::get(keys.floors(), None)]))];
         // A reset that has to wait leaves a gap in the numbers of the audit trail.
@@ -350,8 +354,8 @@ impl TransactionWriter {
             false => 0,
         };
         for (id, acts) in &batch.memberships {
-            let (mut resource_txn, slot) =
-                (self.resource_txn(*id, batch.lost_at), self.memberships.slot(*id));
+            let mut resource_txn = self.resource_txn(*id, batch.lost_at);
+            let slot = self.memberships.slot(*id);
             if let Some((PendingChange::Reset(level, _), audit)) =
                 slot.pending_change().zip(slot.audit.as_ref())
                 && resource_txn::audits(acts)
@@ -380,7 +384,8 @@ impl TransactionWriter {
         responses: OperationResponses,
         sent_at: Instant,
     ) -> Result<(), WriterExit> {
-        let (mut responses, revision) = (responses.0, Revision(responses.1));
+        let (mut responses, revision) = responses;
+        let revision = Revision(revision);
         let commit = TransactionCommit { sent_at, revision };
         self.record.finish_write(&Ok(()));
         if let Some(TxnOpResponse::Txn(floors)) = responses.next()
@@ -469,7 +474,8 @@ impl TransactionWriter {
         registration.group_state.declared.lock().1 = None;
         registration.group_state.wait_reasons.lock().clear();
         registration.group_state.gates.lock().clear();
-        let (keys, me) = (&registration.cluster.keys, registration.id);
+        let keys = &registration.cluster.keys;
+        let me = registration.id;
         self.record
             .extend_settle_after(registration.cluster.settings.settle_after.get());
         let is_over = clean && !registration.group_state.keeps_sessions.load(Ordering::SeqCst);

@@ -55,7 +55,8 @@ impl TransactionLimits {
     pub(super) fn take(&self, queue: &mut VecDeque<QueuedChange>) -> Vec<QueuedChange> {
         let mut batch: Vec<QueuedChange> = Vec::new();
         let mut names = HashSet::new();
-        let (mut keys, mut bytes) = (0, 0);
+        let mut keys = 0;
+        let mut bytes = 0;
         while let Some(next) = queue.front() {
             keys += 1 + usize::from(next.change.audit().is_some());
             bytes += next.bytes();

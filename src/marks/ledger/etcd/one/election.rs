@@ -117,7 +117,8 @@ fn election_transaction(
     identity: &IdentityValue,
     marker: &MarkerValue,
 ) -> TxnParts {
-    let (now, keys) = (wall_ms(), &cluster.keys);
+    let now = wall_ms();
+    let keys = &cluster.keys;
     let owner = OwnerValue {
         format: values::FORMAT,
         id: id.to_owned(),

@@ -143,7 +143,8 @@ pub(in crate::marks::ledger::etcd) async fn begin<'t>(
 impl SessionWriter<'_> {
     /// Runs until it is dropped at the end of the term. Callers that still wait then get an error.
     pub(in crate::marks::ledger::etcd) async fn run(mut self) -> Infallible {
-        let (cluster, mut pause) = (self.cluster, Backoff::new(PAUSE_MIN, PAUSE_MAX));
+        let cluster = self.cluster;
+        let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             self.wait_for_work().await;
             let batch = self.next_batch();
@@ -255,7 +256,8 @@ impl SessionWriter<'_> {
     /// Builds the transaction, which is safe to repeat. If a late put arrives after its key's deletion, the next owner
     /// deletes that key.
     fn transaction(&self, batch: &SessionBatch) -> Txn {
-        let (keys, revision) = (&self.cluster.keys, self.term.revision.0);
+        let keys = &self.cluster.keys;
+        let revision = self.term.revision.0;
         let all = keys.sessions();
         let own = format!("{all}{}/", self.term.id);
         let key = |number: &u64| format!("{own}{number}");

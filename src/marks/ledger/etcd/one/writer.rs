@@ -311,7 +311,8 @@ impl OwnerWriter {
         let record = change
             .audit_record()
             .map(|(name, mark, audit)| values::write_reset(&name, mark, audit));
-        let (mut left, mut rounds) = (&change.marks[..], 0);
+        let mut left = &change.marks[..];
+        let mut rounds = 0;
         let mut pause = Backoff::new(BUSY_MIN, BUSY_MAX);
         while rounds < ROUNDS_MAX {
             rounds += 1;
@@ -323,10 +324,8 @@ impl OwnerWriter {
                 let known = self.marks.get(name).filter(|known| known.token == *token)?;
                 Some((Arc::clone(name), known.revision))
             });
-            let (floors, marks) = (
-                self.floors.floors.with_change(change),
-                unchanged.collect::<Vec<_>>(),
-            );
+            let floors = self.floors.floors.with_change(change);
+            let marks = unchanged.collect::<Vec<_>>();
             let update = FloorsUpdate {
                 floors: &floors,
                 marks: &marks,
@@ -341,7 +340,8 @@ impl OwnerWriter {
                     self.floors.floors = floors;
                     marks.iter().for_each(|(name, _)| self.marks.forget(name));
                     self.next_audit += u64::from(record.is_some());
-                    (left, rounds) = (&left[count..], 0);
+                    left = &left[count..];
+                    rounds = 0;
                     if left.is_empty() {
                         return Ok(Ok(()));
                     }

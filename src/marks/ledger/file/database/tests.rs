@@ -101,8 +101,10 @@ fn a_raise_in_a_small_store_writes_seven_pages() {
     let path = folder.path().join("store");
     let (store, mut head) = two_marks(&path);
     let mut changed_pages = |token| {
-        let (name, mark) = ("a".into(), mark(token));
-        let (raise, before) = (MarkChange::Raise { name, mark }, std::fs::read(&path).unwrap());
+        let name = "a".into();
+        let mark = mark(token);
+        let raise = MarkChange::Raise { name, mark };
+        let before = std::fs::read(&path).unwrap();
         head = store
             .commit(&head, [&raise].into_iter(), None, &JournalEdit::Keep)
             .ok()

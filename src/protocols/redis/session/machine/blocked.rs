@@ -133,7 +133,8 @@ fn is_built_in(name: &str) -> bool {
 
 /// Where the timeout of an `XREADGROUP` stands. A group or a consumer can have the name of an option.
 fn value_of_block(words: &[&[u8]]) -> Option<usize> {
-    let (mut at, mut found) = (1, None);
+    let mut at = 1;
+    let mut found = None;
     loop {
         match &lower(words.get(at)?)[..] {
             b"streams" => return found,

@@ -238,7 +238,8 @@ impl CommandInput {
                         len
                     }
                     CommandStatus::More if self.parser.known().is_some() => {
-                        (self.progress, count) = (InputMode::Skipping, count + 1);
+                        self.progress = InputMode::Skipping;
+                        count = count + 1;
                         continue;
                     }
                     CommandStatus::More => 0,

@@ -174,7 +174,9 @@ fn is_of_a_subscription(bytes: &[u8]) -> Option<bool> {
     // The first three lines are enough, and they are short.
     let bytes = &bytes[..bytes.len().min(PEEK_BYTES_MAX)];
     let mut lines = bytes.split(|byte| *byte == b'\n');
-    let (_array, text, word) = (lines.next()?, lines.next(), lines.next());
+    let _array = lines.next()?;
+    let text = lines.next();
+    let word = lines.next();
     let whole = bytes.iter().filter(|byte| **byte == b'\n').count();
     if whole >= 2 && !text.is_some_and(|text| text.starts_with(b"$")) {
         return Some(false);

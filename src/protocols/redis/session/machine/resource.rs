@@ -105,7 +105,8 @@ impl CommandResource {
     #[inline]
     pub fn is(&self, claim: &MergedClaim<'_>) -> bool {
         // Most names differ at their ends, so comparing these first is fast.
-        let (name, claimed) = (&self.name[..], claim.resource.as_bytes());
+        let name = &self.name[..];
+        let claimed = claim.resource.as_bytes();
         (self.token, self.missing) == (claim.token, claim.missing)
             && name.len() == claimed.len()
             && name.last_chunk::<8>() == claimed.last_chunk()
