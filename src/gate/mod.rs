@@ -29,6 +29,7 @@ pub mod upstream;
 
 use std::fmt::Debug;
 use std::future::Future;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -45,6 +46,7 @@ pub(crate) use self::explain::VerdictUnit;
 pub use self::explain::{ExplainOutput, ExplainQuery};
 pub(crate) use self::login::{LoginFailure, ONLY_READS};
 pub use self::origin::{ClientOrigin, read_proxy_header};
+pub(crate) use self::other_host::RefusedHost;
 pub use self::phase::ListenerPhase;
 pub(crate) use self::session_state::{HeldToken, HolderKey, SessionState, TrackedSession};
 use self::sessions::OpenSessions;
@@ -163,6 +165,15 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         peer: SocketAddr,
         idle: Arc<IdleFlag>,
     ) -> impl Future<Output = ()> + Send;
+
+    /// Tells a client that the listener's `allow` doesn't include its address, and closes the connection.
+    #[doc(hidden)]
+    fn refuse_host(
+        _settings: &Self::Settings,
+        host: RefusedHost,
+    ) -> impl Future<Output = io::Result<()>> + Send + use<Self> {
+        host.respond_to_preface()
+    }
 
     /// Tests whether the backend is there and speaks this protocol, as far as that is possible without
     /// changing anything there.

@@ -17,6 +17,7 @@ mod h1;
 mod h2;
 mod log_info;
 mod login;
+mod other_host;
 mod redirect;
 mod referer;
 mod request;
@@ -25,6 +26,7 @@ mod side;
 mod site;
 mod spliced;
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -39,9 +41,9 @@ pub use self::settings::{
 };
 use crate::base::IdleFlag;
 use crate::config::{CheckedListener, ConfigReader, ListenerConfig, UpstreamCredentials};
-use crate::decide::rules::HttpRules;
+use crate::decide::rules::{HttpRules, RuleList};
 use crate::gate::upstream::UpstreamPool;
-use crate::gate::{self, CurrentGate, ExplainQuery, Protocol};
+use crate::gate::{self, CurrentGate, ExplainQuery, Protocol, RefusedHost};
 use crate::net::WatchedFiles;
 #[doc(hidden)]
 pub use crate::released::names::protocols::http::*;
@@ -104,6 +106,14 @@ impl Protocol for Http {
             pool: gate.pool(),
             spaces: Mutex::default(),
         }
+    }
+
+    fn refuse_host(
+        settings: &HttpSettings,
+        host: RefusedHost,
+    ) -> impl Future<Output = io::Result<()>> + Send + use<> {
+        let is_s3 = settings.rules.former().s3.is_some();
+        host.respond(move |host, start| Some(other_host::response(host, start, is_s3)))
     }
 
     async fn serve(

@@ -25,6 +25,7 @@ mod tables;
 mod warnings;
 
 use std::future::poll_fn;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
@@ -46,10 +47,11 @@ use crate::decide::rules::redis::RedisRules;
 use crate::gate::upstream::{
     OwnLoginStatus, PrimarySearch, SearchHandle, UpstreamPool, UpstreamProbeError, UpstreamRoute,
 };
-use crate::gate::{self, CurrentGate, ExplainQuery, Protocol};
+use crate::gate::{self, CurrentGate, ExplainQuery, Protocol, RefusedHost};
 use crate::net::WatchedFiles;
 #[doc(hidden)]
 pub use crate::released::names::protocols::redis::*;
+use crate::wire::refusal::OTHER_HOST;
 
 /// RESP, the protocol of Redis.
 #[derive(Debug)]
@@ -96,6 +98,14 @@ impl Protocol for Redis {
             spare: gate.pool().into_spare(),
             controls: ControlCache::default(),
         }
+    }
+
+    fn refuse_host(
+        _: &RedisSettings,
+        host: RefusedHost,
+    ) -> impl Future<Output = io::Result<()>> + Send + use<> {
+        let error = format!("-FENCED {}: {}\r\n", OTHER_HOST.replace('-', " "), host.detail);
+        host.respond(|_, _| Some(error.into()))
     }
 
     async fn serve(

@@ -28,6 +28,7 @@ pub(crate) mod spare;
 pub(crate) mod transaction;
 
 use std::fmt::Debug;
+use std::io;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -54,7 +55,7 @@ use crate::decide::rules::verdict::RequestClaims;
 use crate::gate::upstream::{
     self, OwnLoginStatus, PrimarySearch, SearchHandle, UpstreamConn, UpstreamPool, UpstreamProbeError,
 };
-use crate::gate::{CurrentGate, ExplainQuery, Gate, Protocol};
+use crate::gate::{CurrentGate, ExplainQuery, Gate, Protocol, RefusedHost};
 use crate::marks::keeper::Flight;
 use crate::observe::statement::RawStatement;
 #[doc(hidden)]
@@ -83,6 +84,12 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
         reader: &mut ConfigReader,
         keys: Self::Keys,
     ) -> Option<CheckedListener<SqlSettings<Self::Options>>>;
+
+    /// See [`Protocol::refuse_host`].
+    #[doc(hidden)]
+    fn refuse_host(host: RefusedHost) -> impl Future<Output = io::Result<()>> + Send {
+        host.respond_to_preface()
+    }
 
     /// See [`Protocol::search`].
     #[doc(hidden)]
@@ -300,6 +307,13 @@ impl<D: DatabaseDialect> Protocol for SqlProtocol<D> {
             has_logged_slow_batches: AtomicBool::new(false),
             has_only_account: OnceLock::new(),
         }
+    }
+
+    fn refuse_host(
+        _: &Self::Settings,
+        host: RefusedHost,
+    ) -> impl Future<Output = io::Result<()>> + Send + use<D> {
+        D::refuse_host(host)
     }
 
     /// A session stays with its server.

@@ -12,6 +12,7 @@ mod transaction;
 mod upstream_keys;
 mod variables;
 
+use std::io;
 use std::sync::Arc;
 
 use self::kill::{KillableSession, OwnMysqlUser};
@@ -26,9 +27,9 @@ use crate::config::{
 };
 use crate::decide::proof::{OrphanedSession, ProbeFinding};
 use crate::decide::rules::database::DatabaseLogin;
-use crate::gate::Gate;
 use crate::gate::admission::Refusal;
 use crate::gate::upstream::{OwnLoginStatus, PrimarySearch, SearchHandle, UpstreamConn};
+use crate::gate::{Gate, RefusedHost};
 use crate::protocols::sql::{
     self, ClientServerLink, DatabaseDialect, KillRights, ScreenResult, SessionNames, SqlClientConn,
     SqlHolder, SqlProtocol, SqlRuleKeys, SqlServerKeys, SqlSession, SqlSessionEnd, SqlSessionKeys,
@@ -128,6 +129,12 @@ impl DatabaseDialect for Mysql {
                 proof_covers,
             },
         )
+    }
+
+    /// In MySQL the server sends the first packet, before any TLS.
+    async fn refuse_host(host: RefusedHost) -> io::Result<()> {
+        let packet = error(0, &format!("fencegate: {}", host.text()));
+        host.send_and_close(&packet).await
     }
 
     fn search(guide: SearchHandle, options: &MysqlDialectOptions) -> Option<PrimarySearch> {

@@ -4,12 +4,14 @@
 mod authentication;
 mod cancel;
 mod login;
+mod other_host;
 mod proof;
 mod role;
 mod set;
 mod transaction;
 mod upstream_keys;
 
+use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -24,8 +26,8 @@ use crate::config::{
     ProofCoverage, Text, UpstreamConfig,
 };
 use crate::decide::proof::{OrphanedSession, ProbeFinding};
-use crate::gate::Gate;
 use crate::gate::upstream::{OwnLoginStatus, PrimarySearch, SearchHandle, UpstreamConn};
+use crate::gate::{Gate, RefusedHost};
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::{
     self, ClientServerLink, DatabaseDialect, KillRights, ScreenResult, SqlClientConn, SqlHolder, SqlProtocol,
@@ -121,6 +123,10 @@ impl DatabaseDialect for Postgres {
     ) -> Option<CheckedListener<SqlSettings<PostgresKeys>>> {
         let shared = (&keys.listener, &*keys.upstream, &keys.session);
         sql::check(reader, shared, &keys.rules, &[b"postgresql"], keys.clone())
+    }
+
+    async fn refuse_host(host: RefusedHost) -> io::Result<()> {
+        other_host::refuse(host).await
     }
 
     fn search(guide: SearchHandle, PostgresKeys { upstream, .. }: &PostgresKeys) -> Option<PrimarySearch> {
