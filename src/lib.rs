@@ -31,7 +31,7 @@
 //!
 //! ```text
 //! 16 main.rs                   the program: it only calls cli/
-//!    released/                 paths and functions that only older callers use
+//!    released/                 names, paths and functions that only older callers use
 //! 15 cli/                      the commands
 //! 14 server/                   start, reload and stop of the gates
 //!    protocols/                the table of protocols, a line for each
@@ -52,13 +52,13 @@
 //!  6 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
 //!    setup/                    the steps of `init`, `verify` and `bypass`; one trait, with a folder for each store
 //!  5 hold/                     runs a job under a lock, and adds the lock's token to its writes. In it, `verdict/` is pure
-//!  4 locks/                    lock services: take a lock, keep it, give it back, and read its number
+//!  4 locks/                    lock services: acquire, renew and release a lock, and read its token
 //!    decide/                   decisions without input or output
 //!  3 clients/                  our own connections to HTTP, Redis, etcd, PostgreSQL and MySQL, and their one error
 //!    decide/resource/          pure: the keeper's decisions for one resource: joins, changes of the mark, other gates
-//!  2 endpoint/                 a URL's hosts, login, TLS and place. It is parsed once
+//!  2 endpoint/                 a URL's hosts, login, TLS and path. It is parsed once
 //!    report.rs                 what a gate tells `hold` and `verify` about a write
-//!    decide/proof/             old sessions at a store, and which raises wait for them
+//!    decide/proof/             orphaned sessions at a store, and which raises wait for them
 //!    decide/membership/        pure: how several active gates share the fences
 //!  1 decide/owner/             pure: which instance may admit writes where several share the marks
 //!    decide/rules/             pure: from a request to its claims, and from the claims to one verdict
@@ -72,49 +72,32 @@
 //!
 //! # Glossary
 //!
-//! These words have one meaning each:
+//! The code uses the usual words of proxies and consensus, such as lease, term, fast path and probe. These words have a
+//! meaning of their own here:
 //!
-//! - *token*: the number that a client sends with a request.
+//! - *store*: the user's storage behind the gate. The code also calls it the *backend* or the *upstream*.
+//! - *token*: the number that a client sends with a request. It grows with each holder of a lock.
 //! - *claim*: a resource that a request names, with the token that it presents for it.
-//! - *verdict*: what the rules say about a request, before any mark is looked at. In `hold`, whether the success of
-//!   a job is shown, refuted or unknown.
+//! - *verdict*: what the rules say about a request, before any mark is read. In `hold`, it says whether the writes of a job
+//!   have reached the store.
 //! - *mark*: the highest token of a resource that is stored durably.
-//! - *fence*: the state of one resource.
-//! - *raise*: a higher token lifts the mark.
-//! - *flight*: a request that was let through and isn't settled yet.
-//! - *commit point*: the moment before the last byte of a write goes to the backend. After it the write can't be cut any more.
-//! - *in doubt*: a write that has passed its commit point, and whose answer was lost. It may still take effect.
-//! - *settled*: a write that was answered, was cut before its commit point, or is no longer in doubt.
-//! - *drain*: a raise waits until older flights are settled.
-//! - *ledger*: where marks are durable.
+//! - *ledger*: the place where the marks are durable: a file or etcd.
+//! - *fence*: the state of one resource in memory. The *keeper* holds all fences of a gate.
+//! - *raise*: the change of a mark to a higher token.
+//! - *floor*: the lowest token that the resources accept whose marks were deleted.
+//! - *vacant*: a fence is vacant if the gate itself has raised its mark, to refuse a holder that has lost its lock.
+//! - *flight*: a request that the gate has admitted, until it is settled.
+//! - *commit point*: the moment before the last byte of a write goes to the store. Until then, the gate can *cut* the write.
+//! - *in doubt*: a write is in doubt if it has passed its commit point and its response was lost. It may still take effect.
+//! - *settled*: a write is settled if the store has responded, if it was cut, or if it is no longer in doubt.
+//! - *drain*: the wait of a raise until the flights with older tokens are settled.
+//! - *proof*: the store's confirmation that a session is gone, so that its writes are settled. An *orphaned session* is one
+//!   that awaits proof.
 //! - *owner*: an instance that may admit writes.
-//! - *join*: a gate records durably that it uses a resource. Until then, and after it *leaves*, the fence is *away*.
-//! - *use*: the ledger's record that a gate has joined a resource and has not left it. (The pool's `Use` only says what a
-//!   connection is for.)
-//! - *footprint*: what a gate records about itself in the ledger, so that others wait less after its crash: its backends,
-//!   its sessions and its uses.
-//! - *proof*: the store confirms that a session is gone, so that its writes have settled.
-//! - *case*: a session that awaits proof.
-//! - *look*: one check of something that can change. A look for a case asks the store whether the session is still there.
-//! - *sighting*: the result of the latest look for a case, as the gates share it: gone, alive or out of sight.
-//! - *door*: the atomics of a fence. A request with the current token needs nothing else.
-//! - *floor*: the lowest token for the resources whose marks are forgotten.
-//! - *vacant*: no known holder has the fence's highest token. The watch has set it, to shut out a holder that is gone.
-//! - *hold* (of a change): the moment before which a change of a mark must not go to the ledger, as after a crash.
-//! - *link*: after a rename, it makes the new name of a resource wait for the writes under the old one.
-//! - *tenure*: one period of ownership. It *lapses* when the instance can't be sure of it.
-//! - *crew*: all active gates. A *seat* is one gate's part in one resource.
-//! - *brief use*: a gate leaves a resource right after a new holder's requests, so that the next holder need not wait for it.
-//! - *want*: a raise or a reset that is recorded in the shared ledger, and waits until the other gates have left the resource.
-//! - *offer*: a token that comes with a join. If it is higher than the mark, it becomes the mark, or a want if the
-//!   change has to wait.
-//! - *cached mark*: a mark that a join has read without recording a use. It refuses stale tokens for a moment.
-//! - *standing*: the shared ledger's answer to a join or a change: whether the gate has joined, the mark, and any want that
-//!   has kept the gate out.
-//! - *memo*: a list that is stored beside the marks.
-//! - *way*: one `--via` or `--catch` of `hold`.
-//! - *prelude*: a request that only prepares writes, such as a login or a `BEGIN`. If it fails, the client may give up a
-//!   write that `hold` never sees.
+//! - *join*: a gate stores a *usage record* in the ledger before it admits writes to a resource. It deletes the record when
+//!   it *leaves* the resource.
+//! - *pending change*: a raise or a reset that is recorded in the ledger, and waits until the other gates have left the resource.
+//! - *recovery record*: what a gate stores about its backends, sessions and resources, so that others wait less after its crash.
 
 pub mod base;
 pub mod cli;

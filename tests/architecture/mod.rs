@@ -5,13 +5,14 @@
 mod client_side;
 mod cycles;
 mod paths;
+mod released;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use self::paths::{as_written, children, is_within, mentioned, module_of};
+use self::paths::{children, is_within, mentioned, module_of};
 
 const LINES_MAX: usize = 500;
 
@@ -73,31 +74,6 @@ fn the_picture_shows_every_module_and_no_other() {
             );
         }
     }
-}
-
-#[test]
-fn only_the_tests_of_releases_use_the_old_paths() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let released = code_of(&read(&src().join("released/mod.rs")));
-    let old = old_names(&released);
-    assert!(old.contains(&"keeper") && old.contains(&"database"), "{old:?}");
-    let exempt = [
-        "src/lib.rs",
-        "src/released",
-        "tests/released",
-        "tests/command_line/released.rs",
-    ];
-    let mut found = vec![];
-    for file in ["src", "tests", "benches"]
-        .iter()
-        .flat_map(|folder| rust_files(&root.join(folder)))
-    {
-        let path = file.strip_prefix(root).unwrap();
-        if !exempt.iter().any(|exempt| path.starts_with(exempt)) {
-            found.extend(old_paths(path.to_str().unwrap(), &code_of(&read(&file)), &old));
-        }
-    }
-    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 #[test]
@@ -193,32 +169,6 @@ fn upward_imports(path: &str, code: &str, layers: &Layers) -> Vec<String> {
         .filter_map(|mentioned| layers.of(mentioned))
         .filter(|(module, layer)| *module != here && *layer >= own)
         .map(|(module, layer)| format!("{path} (layer {own}) imports from {module} (layer {layer})"))
-        .collect()
-}
-
-/// The names that the code of `src/released/mod.rs` adds to the crate's root.
-fn old_names(released: &str) -> Vec<&str> {
-    let exports = released
-        .split(';')
-        .filter(|statement| statement.contains("pub use "));
-    let paths = exports.flat_map(|export| export.split([',', '}']));
-    let names = paths.filter_map(|path| path.trim().rsplit([' ', ':', '{']).next());
-    names
-        .filter(|name| !name.is_empty())
-        .chain(["released"])
-        .collect()
-}
-
-/// `path` is relative to the repository. Outside `src/`, `crate` is another crate.
-fn old_paths(path: &str, code: &str, old: &[&str]) -> Vec<String> {
-    let of_the_library = |path: &String| Some(path.strip_prefix("fencegate::")?.to_owned());
-    let used = match path.strip_prefix("src/") {
-        Some(file) => mentioned(&module_of(file), code),
-        None => as_written(code).iter().filter_map(of_the_library).collect(),
-    };
-    used.iter()
-        .filter(|used| old.iter().any(|name| is_within(used, name)))
-        .map(|used| format!("{path} uses the old path {used}"))
         .collect()
 }
 
@@ -347,7 +297,7 @@ fn read_sources() -> Vec<Source> {
             let path = path.strip_prefix(&root).expect("it was found there");
             Source {
                 path: path.display().to_string(),
-                code: code_of(&text),
+                code: released::without_re_export(&code_of(&text)),
                 text,
             }
         })
@@ -493,19 +443,6 @@ mod a_check_catches {
             ("a/down/mod.rs", "\nmod tests { use super::D; }", 0),
         ] {
             assert_eq!(upward_imports(path, code, &layers).len(), count, "{path}: {code}");
-        }
-    }
-
-    #[test]
-    fn an_old_path() {
-        let old = old_names("mod a;\npub use crate::b::{self as c, http};\npub use crate::d::e;");
-        assert_eq!(old, ["c", "http", "e", "released"]);
-        for (path, code, count) in [
-            ("src/a.rs", "use crate::{b::http, http::Gate}; super::e::f()", 2),
-            ("benches/a.rs", "use fencegate::{b, c};", 1),
-            ("tests/a.rs", "use crate::http; use http::Uri;", 0),
-        ] {
-            assert_eq!(old_paths(path, code, &old).len(), count, "{path}: {code}");
         }
     }
 
