@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 use super::declaration::{DeclaredListener, DeclaredRules, GateDeclaration, LISTS_BYTES_MAX};
 use crate::base::TokenFormat;
-use crate::decide::rules::{LockNames, RenameEffect, TokenKinds};
+use crate::decide::rules::{FenceSummary, LockNames, RenameEffect, TokenKinds};
 use crate::gate::{AnySettings, GateConfig, SettingsParser};
 
 /// When the comparison is made. It selects some of the checks, and the hint for the operator.
@@ -25,6 +25,81 @@ pub(super) enum AgreementOccasion {
     Resume,
     Reload,
     ForgetOldNames,
+}
+
+impl AgreementOccasion {
+    /// What the operator should do if two gates name resources differently.
+    fn renaming_hint(self) -> &'static str {
+        match self {
+            AgreementOccasion::Start | AgreementOccasion::Resume => {
+                "give this gate the rules of the running gates; to rename resources, reload each gate with the new rules"
+            }
+            AgreementOccasion::Reload => {
+                "first bring all gates to the same rules, then reload each of them with the new ones"
+            }
+            AgreementOccasion::ForgetOldNames => {
+                "reload every gate, also this one, with the new rules before you use --forget-old-names; a gate that was \
+                 killed counts until its owner_ttl is over"
+            }
+        }
+    }
+}
+
+/// An objection to running beside another gate. In the texts, "its" refers to that gate.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum AgreementError {
+    #[error(
+        "this version of fencegate can't read its rules, so it can't tell whether both name resources alike; run the \
+         same version on all gates"
+    )]
+    Unreadable,
+    /// Neither declaration has the list of rules of this listener.
+    #[error(
+        "those of its listener {listener:?} can't be compared with this gate's, because its rules take more than {} KiB; \
+         change so many rules by reloading each gate with the same file",
+        LISTS_BYTES_MAX >> 10
+    )]
+    TooManyRules { listener: String },
+    #[error(
+        "its listener {:?} has {} as tokens for the resource {:?}, and this gate's listener {:?} has {} for {:?}; these \
+         can't be compared, so keep the token's format, or give the resource another name",
+        .its.listener, .its.kind, .its.resource, .mine.listener, .mine.kind, .mine.resource
+    )]
+    OtherTokenKind {
+        its: Box<ConflictingFence>,
+        mine: Box<ConflictingFence>,
+    },
+    #[error(
+        "its key locks has another lock for the resource {resource:?}, so the gates would compare the tokens of two locks; \
+         give this gate the locks of the running gates; to change them, reload each gate"
+    )]
+    OtherLock { resource: String },
+    #[error(
+        "its listener {listener:?} still fences under earlier names of resources, so a holder from before their change \
+         could pass at this gate; start this gate with the earlier rules and reload it, or end the rename with `fencegate \
+         reload --forget-old-names` at each running gate"
+    )]
+    EarlierNames { listener: String },
+    #[error(
+        "its listener {its:?} names some resources differently from this gate's listener {mine:?}{}, so an old holder could \
+         pass at one of the two; {}",
+        if *.s3_differs { " (the key s3 differs, which counts as a part of the rules)" } else { "" },
+        .occasion.renaming_hint()
+    )]
+    OtherNames {
+        its: String,
+        mine: String,
+        s3_differs: bool,
+        occasion: AgreementOccasion,
+    },
+}
+
+/// One of two fences whose tokens can't be compared.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct ConflictingFence {
+    listener: String,
+    resource: String,
+    kind: &'static str,
 }
 
 /// The rules that this gate runs, or is about to.
@@ -52,9 +127,9 @@ impl RulesProposal {
     }
 
     /// The objection to running beside the gate that has declared `text`, with a hint. `None` if the gates agree.
-    pub(super) fn objection(&self, text: &str) -> Option<String> {
+    pub(super) fn objection(&self, text: &str) -> Option<AgreementError> {
         let Some(other) = GateDeclaration::read(text) else {
-            return Some(UNREADABLE.to_owned());
+            return Some(AgreementError::Unreadable);
         };
         let comparison = GateComparison {
             proposal: self,
@@ -139,7 +214,7 @@ fn versions(listener: &DeclaredListener, beside: &DeclaredListener) -> Vec<Rules
         .collect()
 }
 
-/// The comparison with one other gate. Each `Err` is an objection.
+/// The comparison with one other gate.
 struct GateComparison<'c> {
     proposal: &'c RulesProposal,
     lists: [&'c BTreeMap<String, DeclaredRules>; 2],
@@ -148,8 +223,12 @@ struct GateComparison<'c> {
 }
 
 impl GateComparison<'_> {
-    fn check_kinds(&self, own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), String> {
-        let fences = |listeners: &[DeclaredListener]| -> Result<Vec<_>, String> {
+    fn check_kinds(
+        &self,
+        own: &[DeclaredListener],
+        theirs: &[DeclaredListener],
+    ) -> Result<(), AgreementError> {
+        let fences = |listeners: &[DeclaredListener]| -> Result<Vec<_>, AgreementError> {
             let mut all = Vec::new();
             for listener in listeners {
                 all.extend(self.list(listener, &listener.rules)?.fences(&listener.name));
@@ -168,18 +247,25 @@ impl GateComparison<'_> {
             TokenFormat::Pair => ("pairs", "single numbers"),
             TokenFormat::Integer | TokenFormat::Hex => ("single numbers", "pairs"),
         };
-        Err(format!(
-            "its listener {:?} has {its_kind} as tokens for the resource {:?}, and this gate's listener {:?} has {my_kind} \
-             for {:?}; these can't be compared, so keep the token's format, or give the resource another name",
-            its.rule,
-            its.shape.as_str(),
-            mine.rule,
-            mine.shape.as_str(),
-        ))
+        let describe = |fence: &FenceSummary, kind| {
+            Box::new(ConflictingFence {
+                listener: fence.rule.to_string(),
+                resource: fence.shape.as_str().to_owned(),
+                kind,
+            })
+        };
+        Err(AgreementError::OtherTokenKind {
+            its: describe(its, its_kind),
+            mine: describe(mine, my_kind),
+        })
     }
 
     /// Compares the listeners that may get the same requests: each [`counterpart`], and those with the same backend.
-    fn check_names(&self, own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), String> {
+    fn check_names(
+        &self,
+        own: &[DeclaredListener],
+        theirs: &[DeclaredListener],
+    ) -> Result<(), AgreementError> {
         for mine in own {
             let its_counterpart = counterpart(mine, own, theirs);
             for its in theirs.iter().filter(|its| its.protocol == mine.protocol) {
@@ -189,7 +275,9 @@ impl GateComparison<'_> {
                     AgreementOccasion::Start | AgreementOccasion::Resume
                 );
                 if are_counterparts && begins && self.lacks_names_of(mine, its) {
-                    return Err(old_names(its));
+                    return Err(AgreementError::EarlierNames {
+                        listener: its.name.clone(),
+                    });
                 }
                 if !are_counterparts && its.upstream != mine.upstream || self.share_names(mine, its)? {
                     continue;
@@ -216,7 +304,7 @@ impl GateComparison<'_> {
     }
 
     /// Whether each request that both listeners fence has a resource name that both use.
-    fn share_names(&self, one: &DeclaredListener, other: &DeclaredListener) -> Result<bool, String> {
+    fn share_names(&self, one: &DeclaredListener, other: &DeclaredListener) -> Result<bool, AgreementError> {
         Ok(!self.differ(Some(one), other)?
             || self.keeps_names_of(one, other)
             || self.keeps_names_of(other, one))
@@ -227,7 +315,11 @@ impl GateComparison<'_> {
     }
 
     /// Whether the present rules of two listeners may give a request different names.
-    fn differ(&self, one: Option<&DeclaredListener>, other: &DeclaredListener) -> Result<bool, String> {
+    fn differ(
+        &self,
+        one: Option<&DeclaredListener>,
+        other: &DeclaredListener,
+    ) -> Result<bool, AgreementError> {
         let renaming = one.map(|one| self.renaming((one, 0), other)).transpose()?;
         Ok(renaming == Some(RenameEffect::Renamed))
     }
@@ -237,7 +329,7 @@ impl GateComparison<'_> {
         &self,
         (one, at): (&DeclaredListener, usize),
         other: &DeclaredListener,
-    ) -> Result<RenameEffect, String> {
+    ) -> Result<RenameEffect, AgreementError> {
         let after = &versions(one, other)[at];
         let before = &versions(other, one)[0];
         if after == before {
@@ -245,14 +337,14 @@ impl GateComparison<'_> {
         }
         let before = self.settings(other, before)?;
         let renaming = self.settings(other, after)?.renaming(&*before);
-        renaming.ok_or_else(|| UNREADABLE.to_owned())
+        renaming.ok_or(AgreementError::Unreadable)
     }
 
     fn settings(
         &self,
         listener: &DeclaredListener,
         version: &RulesVersion,
-    ) -> Result<Rc<dyn AnySettings>, String> {
+    ) -> Result<Rc<dyn AnySettings>, AgreementError> {
         if let Some(settings) = self.read.borrow().get(version) {
             return Ok(Rc::clone(settings));
         }
@@ -260,29 +352,27 @@ impl GateComparison<'_> {
             .list(listener, &version.0)?
             .configuration(version.1.as_deref());
         let reader = self.proposal.readers.get(&*listener.protocol);
-        let settings: Rc<dyn AnySettings> = reader.and_then(|read| read(&text)).ok_or(UNREADABLE)?.into();
+        let settings: Rc<dyn AnySettings> = reader
+            .and_then(|read| read(&text))
+            .ok_or(AgreementError::Unreadable)?
+            .into();
         self.read
             .borrow_mut()
             .insert(version.clone(), Rc::clone(&settings));
         Ok(settings)
     }
 
-    fn list(&self, listener: &DeclaredListener, digest: &str) -> Result<&DeclaredRules, String> {
+    fn list(&self, listener: &DeclaredListener, digest: &str) -> Result<&DeclaredRules, AgreementError> {
         let list = self.lists.iter().find_map(|lists| lists.get(digest));
-        list.ok_or_else(|| {
-            format!(
-                "those of its listener {:?} can't be compared with this gate's, because its rules take more than \
-                 {} KiB; change so many rules by reloading each gate with the same file",
-                listener.name,
-                LISTS_BYTES_MAX >> 10
-            )
+        list.ok_or_else(|| AgreementError::TooManyRules {
+            listener: listener.name.clone(),
         })
     }
 }
 
 /// Objects if the gates have different locks for a resource, because the tokens of both locks would be compared with
 /// one mark. A reload only warns of this. No gate can serve both locks, so no gate could be the first to change.
-fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), String> {
+fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), AgreementError> {
     let entries = |listeners: &[DeclaredListener]| -> Vec<LockNames> {
         let reading = listeners.first().and_then(|listener| listener.reading.as_ref());
         let locks = reading.into_iter().flat_map(|reading| &reading.locks);
@@ -302,11 +392,9 @@ fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<
         .find(|mine| theirs.iter().any(|its| conflict(mine, its)))
     {
         None => Ok(()),
-        Some(mine) => Err(format!(
-            "its key locks has another lock for the resource {:?}, so the gates would compare the tokens of two locks; \
-             give this gate the locks of the running gates; to change them, reload each gate",
-            mine.shape.as_str()
-        )),
+        Some(mine) => Err(AgreementError::OtherLock {
+            resource: mine.shape.as_str().to_owned(),
+        }),
     }
 }
 
@@ -324,43 +412,21 @@ fn counterpart<'d>(
     })
 }
 
-fn old_names(its: &DeclaredListener) -> String {
-    format!(
-        "its listener {:?} still fences under earlier names of resources, so a holder from before their change could pass \
-         at this gate; start this gate with the earlier rules and reload it, or end the rename with `fencegate reload \
-         --forget-old-names` at each running gate",
-        its.name
-    )
-}
-
-fn other_names(mine: &DeclaredListener, its: &DeclaredListener, occasion: AgreementOccasion) -> String {
-    let hint = match occasion {
-        AgreementOccasion::Start | AgreementOccasion::Resume => {
-            "give this gate the rules of the running gates; to rename resources, reload each gate with the new rules"
-        }
-        AgreementOccasion::Reload => {
-            "first bring all gates to the same rules, then reload each of them with the new ones"
-        }
-        AgreementOccasion::ForgetOldNames => {
-            "reload every gate, also this one, with the new rules before you use --forget-old-names; a gate that was \
-             killed counts until its owner_ttl is over"
-        }
-    };
-    let cause = match versions(mine, its)[0].1 == versions(its, mine)[0].1 {
-        true => "",
-        false => " (the key s3 differs, which counts as a part of the rules)",
-    };
-    format!(
-        "its listener {:?} names some resources differently from this gate's listener {:?}{cause}, so an old holder could pass \
-         at one of the two; {hint}",
-        its.name, mine.name
-    )
+fn other_names(
+    mine: &DeclaredListener,
+    its: &DeclaredListener,
+    occasion: AgreementOccasion,
+) -> AgreementError {
+    AgreementError::OtherNames {
+        its: its.name.clone(),
+        mine: mine.name.clone(),
+        s3_differs: versions(mine, its)[0].1 != versions(its, mine)[0].1,
+        occasion,
+    }
 }
 
 pub(super) const UNKNOWN: &str = "an active gate of version 0.6.0 or older doesn't publish its s3, paths and locks, so \
     they can't be compared; keep them the same at all gates until it is upgraded";
-const UNREADABLE: &str = "this version of fencegate can't read its rules, so it can't tell whether both name resources \
-    alike; run the same version on all gates";
 
 #[cfg(test)]
 mod tests;

@@ -37,6 +37,11 @@ struct KernelTimer {
     time: Mutex<KillDeadline>,
 }
 
+/// The kernel refuses to create a timer.
+#[derive(Debug, thiserror::Error)]
+#[error("timer_create: {0}; allow that call, and raise `ulimit -i`, or use `version: 1`")]
+struct TimerCreateError(io::Error);
+
 impl KillTimer {
     /// Creates a timer that is not armed.
     pub(super) fn new(cores: WorkerCores) -> io::Result<KillTimer> {
@@ -73,10 +78,7 @@ impl KernelTimer {
         let mut id = null_mut();
         // SAFETY: both pointers are valid during the call.
         if unsafe { libc::timer_create(libc::CLOCK_BOOTTIME, &raw mut event, &raw mut id) } != 0 {
-            return Err(io::Error::other(format!(
-                "timer_create: {}; allow that call, and raise `ulimit -i`, or use `version: 1`",
-                io::Error::last_os_error()
-            )));
+            return Err(io::Error::other(TimerCreateError(io::Error::last_os_error())));
         }
         let time = Mutex::default();
         Ok(KernelTimer { id, time })

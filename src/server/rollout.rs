@@ -101,7 +101,7 @@ impl DeclarationPublisher {
         let objection = objection(both, after, occasion, Arc::clone(&warnings));
         self.is_declared = false;
         let declared = self.agent.declare(text, Arc::clone(&objection));
-        declared.map_err(ReloadError)?;
+        declared.map_err(|error| ReloadError(error.to_string()))?;
         let warnings = warnings.lock().take().unwrap_or_default();
         Ok(AgreedReload {
             next,
@@ -143,7 +143,7 @@ fn objection(
         }
         let cached = cache.entry(digest_of(text)).or_insert_with(|| {
             if let Some(objection) = proposal.objection(text) {
-                return Some(objection);
+                return Some(objection.to_string());
             }
             for warning in proposal.warnings(text) {
                 match &mut *warnings.lock() {

@@ -62,7 +62,8 @@ fn declared(config: &GateConfig) -> GateDeclaration {
 }
 
 fn objection(config: &GateConfig, text: &str) -> Option<String> {
-    RulesProposal::new(declared(config), config, AgreementOccasion::Start).objection(text)
+    let proposal = RulesProposal::new(declared(config), config, AgreementOccasion::Start);
+    proposal.objection(text).map(|objection| objection.to_string())
 }
 
 /// Whether the gates can run together. The result must not depend on which gate makes the comparison.

@@ -220,9 +220,11 @@ fn upstreams_of(all: &[ConfiguredListener]) -> ProofUpstreams {
     }
 }
 
-#[allow(clippy::needless_pass_by_value)] // for `map_err`
+/// The ledger has not stored which resources can be written at which backend.
+#[derive(Debug, thiserror::Error)]
+#[error("the stores can't be recorded beside the marks: {0}")]
+struct RecordStoresError(LedgerError);
+
 fn not_described(error: LedgerError) -> ServerError {
-    ServerError::System(std::io::Error::other(format!(
-        "the stores can't be recorded beside the marks: {error}"
-    )))
+    ServerError::System(std::io::Error::other(RecordStoresError(error)))
 }

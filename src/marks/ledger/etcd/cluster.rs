@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::error::EtcdError;
-use super::history::{KnownHistory, ResponseOrigin};
+use super::history::{HistoryError, KnownHistory, ResponseOrigin};
 use super::member::EtcdMember;
 use super::settings::{DEADLINE, EtcdLedgerSettings};
 use super::stamps::{Stamp, StampList};
@@ -202,7 +202,7 @@ impl EtcdCluster {
             let stamps = StampList::read(&ranges_read(&response).last().unwrap_or_default());
             stamps
                 .check_against(known.as_ref())
-                .map_err(|undone| EtcdError::ForeignHistory(undone.to_string()))?;
+                .map_err(|undone| EtcdError::ForeignHistory(undone.into()))?;
             self.history.lock().record_stamp(stamps.newest());
         }
         Ok(response)
@@ -301,7 +301,7 @@ impl EtcdCluster {
         let before = self.history.lock().latest();
         let response = self.request_unchecked(at, deadline, request).await?;
         let origin = response.origin()?;
-        KnownHistory::allows(before, origin).map_err(|why| self.report_foreign(at, &why))?;
+        KnownHistory::allows(before, origin).map_err(|why| self.report_foreign(at, why))?;
         self.history.lock().record_response(origin);
         *self.members[at].foreign.lock() = false;
         Ok(response)
@@ -322,7 +322,7 @@ impl EtcdCluster {
     }
 
     /// Records that a member has another history, logs that once, and returns the matching error.
-    pub(super) fn report_foreign(&self, at: usize, why: &str) -> EtcdError {
+    pub(super) fn report_foreign(&self, at: usize, why: HistoryError) -> EtcdError {
         let member = &self.members[at];
         if !std::mem::replace(&mut *member.foreign.lock(), true) {
             tracing::error!(
@@ -330,7 +330,10 @@ impl EtcdCluster {
                 "this member of etcd has another history than the known one, so its answers are ignored: {why}"
             );
         }
-        EtcdError::ForeignHistory(format!("{}: {why}", member.endpoint))
+        EtcdError::ForeignHistory(HistoryError::AtMember {
+            endpoint: member.endpoint.clone(),
+            error: Box::new(why),
+        })
     }
 
     pub(super) fn record_reachable(&self, at: usize) {

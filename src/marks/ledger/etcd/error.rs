@@ -4,6 +4,7 @@
 
 use etcd_client::Error;
 
+use super::history::HistoryError;
 use crate::clients::etcd::{
     INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNAVAILABLE, code_of,
     error_chain, is_login_expired, with_causes,
@@ -13,7 +14,7 @@ use crate::marks::ledger::LedgerError;
 /// Why a request to etcd has failed. Nothing was written, unless the request
 /// [is unanswered](EtcdError::is_unanswered) or the error is [`EtcdError::ForeignHistory`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum EtcdError {
+pub(crate) enum EtcdError {
     /// There was no response, or an unclear one: a write may have taken effect, or may still do so.
     #[error("etcd gives no answer: {0}")]
     Unreachable(String),
@@ -22,7 +23,7 @@ pub(super) enum EtcdError {
     NoLeader(String),
     /// The member belongs to another cluster, or to a restored copy. A write there doesn't count.
     #[error("etcd has another history: {0}")]
-    ForeignHistory(String),
+    ForeignHistory(HistoryError),
     /// The database is over its quota. Only an operator can help.
     #[error("etcd's database is over its quota; compact and defragment it, then disarm the alarm NOSPACE")]
     NoSpace,

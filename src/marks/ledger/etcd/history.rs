@@ -8,7 +8,7 @@
 //! A restore that keeps the cluster id shows only in a lower revision, or in the [stamps](super::stamps). So only a
 //! gate that was already running notices it.
 
-use super::stamps::Stamp;
+use super::stamps::{RollbackError, Stamp};
 use super::values::{IdentityValue, format_cluster_id};
 
 /// The id of the cluster that has sent a response, and its revision at that time.
@@ -45,7 +45,49 @@ pub(super) enum HistoryTrust {
     /// An operator has adopted the prefix in the cluster that answered.
     Adopted,
     /// The prefix can't be trusted, for this reason.
-    Untrusted(String),
+    Untrusted(HistoryError),
+}
+
+/// Why a response of etcd doesn't continue the known history.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum HistoryError {
+    #[error(
+        "the answer came from cluster {}, but cluster {} was expected",
+        format_cluster_id(*.found),
+        format_cluster_id(*.known)
+    )]
+    OtherCluster { found: u64, known: u64 },
+    #[error("it has revision {found}, but revision {known} was seen before: an older copy was restored")]
+    LowerRevision { found: i64, known: i64 },
+    #[error(
+        "it had answered with an older revision than the known one, and only an operator can say that nothing is missing"
+    )]
+    WentBackEarlier,
+    #[error(transparent)]
+    MissingWrite(#[from] RollbackError),
+    #[error(
+        "the keys of the prefix are gone; stop all gates and holders, and begin anew with `fencegate store create`"
+    )]
+    PrefixGone,
+    #[error("the keys of the prefix were gone, and another gate has begun it again")]
+    PrefixRecreated,
+    #[error("a gate has found that writes are missing: an older copy was restored, or keys were deleted")]
+    Disowned,
+    #[error(
+        "the prefix belongs to cluster {recorded}, and cluster {} answers: a copy was restored",
+        format_cluster_id(*.found)
+    )]
+    PrefixOfOtherCluster { recorded: String, found: u64 },
+    #[error("the prefix is an older copy of the known one")]
+    OlderAdoption,
+    #[error("the prefix's identity can't be read")]
+    UnreadableIdentity,
+    /// One of the other errors, with the member whose response has caused it.
+    #[error("{endpoint}: {error}")]
+    AtMember {
+        endpoint: String,
+        error: Box<HistoryError>,
+    },
 }
 
 impl KnownHistory {
@@ -56,17 +98,19 @@ impl KnownHistory {
 
     /// Checks that a response can belong to this history. `before` is the newest origin that was known when the
     /// request was sent. A linearizable response never has a lower revision than that.
-    pub(super) fn allows(before: Option<ResponseOrigin>, response: ResponseOrigin) -> Result<(), String> {
+    pub(super) fn allows(
+        before: Option<ResponseOrigin>,
+        response: ResponseOrigin,
+    ) -> Result<(), HistoryError> {
         match before {
-            Some(known) if known.cluster != response.cluster => Err(format!(
-                "the answer came from cluster {}, but cluster {} was expected",
-                format_cluster_id(response.cluster),
-                format_cluster_id(known.cluster)
-            )),
-            Some(known) if known.revision > response.revision => Err(format!(
-                "it has revision {}, but revision {} was seen before: an older copy was restored",
-                response.revision, known.revision
-            )),
+            Some(known) if known.cluster != response.cluster => Err(HistoryError::OtherCluster {
+                found: response.cluster,
+                known: known.cluster,
+            }),
+            Some(known) if known.revision > response.revision => Err(HistoryError::LowerRevision {
+                found: response.revision,
+                known: known.revision,
+            }),
             Some(_) | None => Ok(()),
         }
     }
@@ -103,47 +147,33 @@ impl KnownHistory {
     /// `allowed` says whether that response's revision and stamps fit this history.
     pub(super) fn trust(
         &self,
-        allowed: Result<(), String>,
+        allowed: Result<(), HistoryError>,
         response: ResponseOrigin,
         found: Option<&IdentityValue>,
     ) -> HistoryTrust {
         match (&self.identity, found) {
-            (Some(_), None) => {
-                return HistoryTrust::Untrusted(
-                    "the keys of the prefix are gone; stop all gates and holders, and begin anew with `fencegate store create`"
-                        .to_owned(),
-                );
-            }
+            (Some(_), None) => return HistoryTrust::Untrusted(HistoryError::PrefixGone),
             (_, Some(found)) if found.is_disowned() => {
-                return HistoryTrust::Untrusted(
-                    "a gate has found that writes are missing: an older copy was restored, or keys were deleted".to_owned(),
-                );
+                return HistoryTrust::Untrusted(HistoryError::Disowned);
             }
             (_, Some(found)) if found.cluster != format_cluster_id(response.cluster) => {
-                return HistoryTrust::Untrusted(format!(
-                    "the prefix belongs to cluster {}, and cluster {} answers: a copy was restored",
-                    found.cluster,
-                    format_cluster_id(response.cluster)
-                ));
+                return HistoryTrust::Untrusted(HistoryError::PrefixOfOtherCluster {
+                    recorded: found.cluster.clone(),
+                    found: response.cluster,
+                });
             }
             (Some(known), Some(found)) if known.earlier.contains(&found.adoption) => {
-                return HistoryTrust::Untrusted("the prefix is an older copy of the known one".to_owned());
+                return HistoryTrust::Untrusted(HistoryError::OlderAdoption);
             }
             (Some(known), Some(found)) if known.adoption != found.adoption && found.earlier.is_empty() => {
-                return HistoryTrust::Untrusted(
-                    "the keys of the prefix were gone, and another gate has begun it again".to_owned(),
-                );
+                return HistoryTrust::Untrusted(HistoryError::PrefixRecreated);
             }
             (Some(known), Some(found)) if known.adoption != found.adoption => return HistoryTrust::Adopted,
             (Some(_) | None, Some(_)) | (None, None) => {}
         }
         match allowed {
             Err(why) => HistoryTrust::Untrusted(why),
-            Ok(()) if self.went_back => HistoryTrust::Untrusted(
-                "it had answered with an older revision than the known one, and only an operator can say that nothing \
-                 is missing"
-                    .to_owned(),
-            ),
+            Ok(()) if self.went_back => HistoryTrust::Untrusted(HistoryError::WentBackEarlier),
             Ok(()) => HistoryTrust::Known,
         }
     }

@@ -98,7 +98,7 @@ impl AgentLifecycle {
             Ok(prefix_state) => prefix_state,
             Err(PrefixPollError::Fatal(error)) => return self.fatal(error),
             Err(PrefixPollError::Untrusted(why)) => {
-                self.set_distrust(Some(why));
+                self.set_distrust(Some(why.to_string()));
                 return NextStep::Wait(backoff.next());
             }
             Err(PrefixPollError::Unreachable(_)) => {

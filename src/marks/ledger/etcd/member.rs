@@ -91,7 +91,7 @@ impl EtcdMember {
                 .connect_timeout(DEADLINE)
         };
         let tls = settings.tls_of(&self.endpoint, "h2");
-        let tls = tls.map_err(|why| self.unreachable(&why))?;
+        let tls = tls.map_err(|error| self.unreachable(&error.to_string()))?;
         let client = etcd::client(&self.endpoint, tls.as_ref(), &self.login, tune).await;
         let connection = Arc::new(MemberConnection {
             client: client.map_err(|error| self.unreachable(&etcd::error_chain(&error)))?,

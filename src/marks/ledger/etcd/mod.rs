@@ -45,7 +45,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
 pub use self::adopt::{AdoptionResult, PrefixReader, PrefixSummary, adopt};
-use self::all::GroupLedgerHandle;
+use self::all::{DeclareError, GroupLedgerHandle};
 pub(crate) use self::all::{GateStatus, GateStatusKind, RulesCheck, WaitingChange};
 use self::cluster::EtcdCluster;
 use self::error::EtcdError;
@@ -313,10 +313,7 @@ impl EtcdAgent {
 
     /// Publishes this gate's rules for naming resources to the other active gates. `check` checks the rules of
     /// each other gate. While this gate serves, the call waits for etcd.
-    ///
-    /// # Errors
-    /// Why the rules must not be used.
-    pub(crate) fn declare(&self, rules: String, check: RulesCheck) -> Result<(), String> {
+    pub(crate) fn declare(&self, rules: String, check: RulesCheck) -> Result<(), DeclareError> {
         self.health
             .group_state
             .as_ref()

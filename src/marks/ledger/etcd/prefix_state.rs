@@ -9,7 +9,7 @@ use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnResponse};
 use super::EtcdOpenError;
 use super::cluster::{EtcdCluster, EtcdResponse, ranges_read};
 use super::error::EtcdError;
-use super::history::{HistoryTrust, KnownHistory, ResponseOrigin};
+use super::history::{HistoryError, HistoryTrust, KnownHistory, ResponseOrigin};
 use super::settings::DEADLINE;
 use super::stamps::StampList;
 use super::values::{self, IdentityValue, MarkerValue, OwnerValue, PrefixKeys, ValueDecodeError};
@@ -51,7 +51,7 @@ pub(super) enum PrefixPollError {
     Unreachable(#[from] EtcdError),
     /// Only members of another cluster, or of a restored copy, answer.
     #[error("{0}")]
-    Untrusted(String),
+    Untrusted(HistoryError),
     /// A value can't be decoded, and a retry won't help.
     #[error(transparent)]
     Fatal(#[from] EtcdOpenError),
@@ -146,7 +146,7 @@ pub(super) async fn poll_quietly(cluster: &EtcdCluster) -> Result<(usize, Prefix
             )));
             continue;
         }
-        cluster.report_foreign(at, &why);
+        cluster.report_foreign(at, why.clone());
         disown_older_copy(cluster, at, &before, &raw).await;
         untrusted = Some((why, raw.origin));
     }
@@ -178,13 +178,10 @@ fn judge(
 ) -> Result<HistoryTrust, EtcdOpenError> {
     let origin = raw.origin;
     let has_stamp = raw.stamps.check_against(before.stamp());
-    let allowed =
-        KnownHistory::allows(before.latest(), origin).and(has_stamp.map_err(|rollback| rollback.to_string()));
+    let allowed = KnownHistory::allows(before.latest(), origin).and(has_stamp.map_err(HistoryError::from));
     let identity = match raw.identity() {
         Err(_) if allowed.is_err() => {
-            return Ok(HistoryTrust::Untrusted(
-                "the prefix's identity can't be read".to_owned(),
-            ));
+            return Ok(HistoryTrust::Untrusted(HistoryError::UnreadableIdentity));
         }
         identity => identity?.map(|identity| identity.value),
     };

@@ -9,7 +9,7 @@ use crate::clients::etcd;
 use crate::clients::tls::ServiceTls;
 use crate::config::{EtcdTls, PasswordSource, read_secret};
 use crate::marks::ledger::SettleAfter;
-use crate::net::ClientTlsFiles;
+use crate::net::{ClientTlsFiles, TlsFileError};
 
 /// The settings of an [`super::EtcdAgent`].
 #[derive(Clone, Debug)]
@@ -38,6 +38,11 @@ pub struct EtcdLedgerLogin {
     /// The password, or the file that holds it.
     pub password: PasswordSource,
 }
+
+/// A file that `store.tls` names can't be used.
+#[derive(Debug, thiserror::Error)]
+#[error("store.tls.{key}: {0}", key = .0.key)]
+pub(super) struct EtcdTlsError(TlsFileError);
 
 impl EtcdLedgerSettings {
     /// Rejects settings that can't be used.
@@ -72,7 +77,11 @@ impl EtcdLedgerSettings {
     }
 
     /// The TLS settings for this member. `None` if its URL is not `https`.
-    pub(super) fn tls_of(&self, endpoint: &str, alpn: &'static str) -> Result<Option<ServiceTls>, String> {
+    pub(super) fn tls_of(
+        &self,
+        endpoint: &str,
+        alpn: &'static str,
+    ) -> Result<Option<ServiceTls>, EtcdTlsError> {
         let check = || self.tls.clone().unwrap_or_default().check(alpn);
         endpoint.starts_with("https://").then(check).transpose()
     }
@@ -104,15 +113,14 @@ impl EtcdLedgerLogin {
 }
 
 impl EtcdTls {
-    fn check(self, alpn: &'static str) -> Result<ServiceTls, String> {
+    fn check(self, alpn: &'static str) -> Result<ServiceTls, EtcdTlsError> {
         let files = ClientTlsFiles {
             ca: self.ca_file,
             pair: self.pair,
             alpn: Some(alpn),
         };
         let tls = etcd::tls(files, self.server_name);
-        tls.load()
-            .map_err(|invalid| format!("store.tls.{}: {invalid}", invalid.key))?;
+        tls.load().map_err(EtcdTlsError)?;
         Ok(tls)
     }
 }

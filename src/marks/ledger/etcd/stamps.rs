@@ -36,7 +36,7 @@ pub(super) struct StampList(Vec<Stamp>);
 /// A known stamp is missing in etcd, so acknowledged writes were lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the write of revision {revision} is missing: an older copy was restored, or keys were deleted")]
-pub(super) struct RollbackError {
+pub(crate) struct RollbackError {
     pub(super) revision: i64,
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use etcd_client::{Txn, TxnOp, TxnOpResponse};
 
+use super::error::DeclareError;
 use super::handle::PublishedRules;
 use super::registering::compare_rules;
 use super::registration::Registration;
@@ -81,8 +82,8 @@ impl OwnGateRecord {
         registration: &Registration,
         sequencer: &mut TxnSequencer,
         declared: PublishedRules,
-    ) -> Result<(), String> {
-        let mut outcome = Err(EtcdError::Busy.to_string());
+    ) -> Result<(), DeclareError> {
+        let mut outcome = Err(DeclareError::Write(EtcdError::Busy));
         let cluster = &registration.cluster;
         let keys = &registration.cluster.keys;
         let about = AboutValue {
@@ -97,7 +98,7 @@ impl OwnGateRecord {
             let revision = match compare_rules(cluster, &declared, Some(registration.id)).await {
                 Ok(revision) => revision,
                 Err(why) => {
-                    outcome = Err(why.to_string());
+                    outcome = Err(DeclareError::Comparison(why));
                     break;
                 }
             };
@@ -115,7 +116,7 @@ impl OwnGateRecord {
                 }
                 Err(SequencerError::Overtaken | SequencerError::Retired) => {}
                 Err(SequencerError::Failure(failure)) => {
-                    outcome = Err(failure.to_string());
+                    outcome = Err(DeclareError::Write(failure));
                     break;
                 }
             }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender};
 
+use super::error::DeclareError;
 use crate::base::Moment;
 use crate::decide::membership::{GateId, JoinPurpose, MarkLevel, PendingChange, RequestedChange};
 use crate::decide::proof::{ResourceId, StoreSession, UpstreamReach};
@@ -129,7 +130,7 @@ impl GroupState {
         &self,
         rules: String,
         check: RulesCheck,
-    ) -> Result<(), String> {
+    ) -> Result<(), DeclareError> {
         let new = PublishedRules { rules, check };
         let mut declared = self.declared.lock();
         let Some(commands) = declared.1.as_ref().and_then(WeakUnboundedSender::upgrade) else {
@@ -139,9 +140,7 @@ impl GroupState {
         drop(declared);
         let (reply, response) = sync_channel(1);
         let _refused = commands.send(WriterCommand::Declare(new, reply));
-        response
-            .recv()
-            .unwrap_or_else(|_| Err("this gate is entering the crew again; repeat the reload".to_owned()))
+        response.recv().unwrap_or(Err(DeclareError::RegistrationEnded))
     }
 }
 
@@ -166,7 +165,7 @@ pub(super) enum WriterCommand {
     EraseSession(u64),
     RecordReaches(Vec<UpstreamReach>, Option<SyncSender<Result<(), LedgerError>>>),
     ListPending(String, usize, SyncSender<Vec<WaitingChange>>),
-    Declare(PublishedRules, SyncSender<Result<(), String>>),
+    Declare(PublishedRules, SyncSender<Result<(), DeclareError>>),
 }
 
 /// The callback of a fence that waits for a join result. If it is dropped, the fence gets [`LedgerError::NotOwner`].

@@ -13,6 +13,7 @@
 //! - [`mark_events`] reports the marks of other gates to the keeper.
 
 mod batch;
+mod error;
 mod forgetting;
 mod gate_record;
 mod handle;
@@ -45,10 +46,11 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
+pub(super) use self::error::{DeclareError, RegisterError};
 pub(crate) use self::handle::{GateStatus, GateStatusKind, RulesCheck, WaitingChange};
 pub(super) use self::handle::{GroupLedgerHandle, GroupState};
 pub(super) use self::registering::{
-    NewRegistration, RegisterError, convert_to_single_owner, delete_group_keys, others_running, register,
+    NewRegistration, convert_to_single_owner, delete_group_keys, others_running, register,
 };
 use self::registration::Registration;
 use self::writer::TransactionWriter;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use etcd_client::{GetOptions, PutOptions, Txn, TxnOp};
 
+use super::error::RegisterError;
 use super::handle::{GroupState, PublishedRules};
 use super::roster::Roster;
 use super::values::{
@@ -41,30 +42,6 @@ pub(in crate::marks::ledger::etcd) struct NewRegistration {
     pub(super) about: AboutValue,
     pub(in crate::marks::ledger::etcd) floors: Floors,
     pub(super) floors_revision: Revision,
-}
-
-/// Why a registration, or a conversion of the prefix, has failed.
-#[derive(Debug, thiserror::Error)]
-pub(in crate::marks::ledger::etcd) enum RegisterError {
-    /// Another attempt may succeed.
-    #[error("the prefix has changed meanwhile")]
-    Conflict,
-    /// Another gate's mode or rules conflict with those of this gate.
-    #[error("{0}")]
-    Blocked(String),
-    #[error(transparent)]
-    Failure(#[from] EtcdError),
-    #[error(transparent)]
-    Fatal(#[from] EtcdOpenError),
-}
-
-impl From<EtcdReadError> for RegisterError {
-    fn from(read_error: EtcdReadError) -> RegisterError {
-        match read_error {
-            EtcdReadError::Failure(failure) => failure.into(),
-            EtcdReadError::Fatal(error) => error.into(),
-        }
-    }
 }
 
 /// Reads the records of all gates, and which gates have a lease, at one revision.

@@ -101,9 +101,7 @@ impl TxnSequencer {
             let undone = RollbackError {
                 revision: self.revision,
             };
-            return Err(SequencerError::Failure(EtcdError::ForeignHistory(
-                undone.to_string(),
-            )));
+            return Err(SequencerError::Failure(EtcdError::ForeignHistory(undone.into())));
         }
         // While the key is unchanged, an earlier transaction can still take effect.
         self.has_write_in_doubt &= found == self.revision;
