@@ -13,12 +13,12 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::client::ApiServerClient;
 use super::credentials::{ContextConfig, KubeconfigSource};
-use super::kubeconfig::{KubeconfigUser, data_or_file};
+use super::kubeconfig::{DataOrFileError, KubeconfigUser, data_or_file};
 use super::plugin::CredentialPlugin;
 use super::record::is_namespace;
 use crate::clients::tls::warn_of_renewal;
 use crate::locks::LockError;
-use crate::net::{CertRules, CertVerifier, ClientTls, FileContents, VerifyLevel};
+use crate::net::{CertRules, CertVerifier, ClientTls, FileContents, TlsFileError, VerifyLevel};
 
 /// The cached settings, client and credentials for one API server. No file is read before the first request.
 pub(super) struct ApiConnection {
@@ -159,7 +159,18 @@ fn client_of(
     Ok(ApiServerClient::new(server, last_tls.clone()))
 }
 
-fn tls_of(config: &ContextConfig, issued: Option<(&String, &String)>) -> Result<ClientTls, Box<dyn Error>> {
+/// Why the certificates of a context can't be used for TLS.
+#[derive(Debug, thiserror::Error)]
+enum ApiTlsError {
+    #[error(transparent)]
+    Unreadable(#[from] DataOrFileError),
+    #[error("the user needs both client-certificate and client-key, or neither")]
+    IncompletePair,
+    #[error("{}", .0.for_options("certificate-authority", "client-certificate"))]
+    Invalid(TlsFileError),
+}
+
+fn tls_of(config: &ContextConfig, issued: Option<(&String, &String)>) -> Result<ClientTls, ApiTlsError> {
     let cluster = &config.cluster;
     let user = &config.user;
     let (certificate, key) = match issued {
@@ -174,7 +185,7 @@ fn tls_of(config: &ContextConfig, issued: Option<(&String, &String)>) -> Result<
         ),
     };
     if certificate.is_some() != key.is_some() {
-        return Err("the user needs both client-certificate and client-key, or neither".into());
+        return Err(ApiTlsError::IncompletePair);
     }
     let mut contents = FileContents(Vec::new());
     for (role, name, pem) in [
@@ -190,10 +201,9 @@ fn tls_of(config: &ContextConfig, issued: Option<(&String, &String)>) -> Result<
     } else {
         VerifyLevel::OriginAndName
     };
-    let tls = CertVerifier::new(&contents, CertRules::Go, checked)
+    CertVerifier::new(&contents, CertRules::Go, checked)
         .and_then(|check| ClientTls::of_contents(contents, check, name, Some("http/1.1")))
-        .map_err(|invalid| invalid.for_options("certificate-authority", "client-certificate"))?;
-    Ok(tls)
+        .map_err(ApiTlsError::Invalid)
 }
 
 fn request_of(user: &KubeconfigUser, token: Option<&str>) -> Result<Builder, LockError> {

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use http::Uri;
 
 use super::kubeconfig::{
-    Kubeconfig, KubeconfigCluster, KubeconfigEntry, KubeconfigError, KubeconfigUser, data_or_file,
+    DataOrFileError, Kubeconfig, KubeconfigCluster, KubeconfigEntry, KubeconfigError, KubeconfigUser,
+    data_or_file,
 };
 use crate::endpoint::{variable, variable_os};
 
@@ -49,7 +50,7 @@ pub(super) enum CredentialsError {
         "the pod's service account can't be used: {error}; set automountServiceAccountToken: true, or add \
          ?kubeconfig=FILE to the URL"
     )]
-    ServiceAccount { error: io::Error },
+    ServiceAccount { error: ContextError },
     #[error("the kubeconfig has no current context; add ?context=NAME to the URL")]
     NoCurrentContext,
     #[error(
@@ -62,7 +63,22 @@ pub(super) enum CredentialsError {
     #[error("the kubeconfig has no context {name:?}; `kubectl config get-contexts` lists them")]
     UnknownContext { name: String },
     #[error("the kubeconfig's context {name:?} can't be used: {error}")]
-    InvalidContext { name: String, error: io::Error },
+    InvalidContext { name: String, error: ContextError },
+}
+
+/// Why a context of the kubeconfig, or the pod's service account, can't be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ContextError {
+    #[error("it needs a cluster with a server such as https://HOST:6443")]
+    NoServer,
+    #[error(transparent)]
+    Authorities(#[from] DataOrFileError),
+    /// The pod lacks this environment variable.
+    #[error("{0} is not set")]
+    UnsetVariable(&'static str),
+    /// The file with the pod's namespace can't be read.
+    #[error(transparent)]
+    Namespace(io::Error),
 }
 
 impl KubeconfigSource {
@@ -130,9 +146,9 @@ fn of_context(all: Kubeconfig, name: &str) -> Result<ContextConfig, CredentialsE
     Ok(config)
 }
 
-fn of_pod() -> io::Result<ContextConfig> {
+fn of_pod() -> Result<ContextConfig, ContextError> {
     let file = |name: &str| format!("/var/run/secrets/kubernetes.io/serviceaccount/{name}");
-    let set = |name: &str| variable(name).ok_or_else(|| io::Error::other(format!("{name} is not set")));
+    let set = |name: &'static str| variable(name).ok_or(ContextError::UnsetVariable(name));
     let host = set("KUBERNETES_SERVICE_HOST")?;
     let port = set("KUBERNETES_SERVICE_PORT")?;
     let mut cluster = KubeconfigCluster::default();
@@ -143,21 +159,22 @@ fn of_pod() -> io::Result<ContextConfig> {
     };
     cluster.certificate_authority = file("ca.crt");
     user.token_file = file("token");
-    ContextConfig::new(cluster, user, std::fs::read_to_string(file("namespace"))?)
+    let namespace = std::fs::read_to_string(file("namespace")).map_err(ContextError::Namespace)?;
+    ContextConfig::new(cluster, user, namespace)
 }
 
 impl ContextConfig {
-    fn new(cluster: KubeconfigCluster, user: KubeconfigUser, namespace: String) -> io::Result<ContextConfig> {
+    fn new(
+        cluster: KubeconfigCluster,
+        user: KubeconfigUser,
+        namespace: String,
+    ) -> Result<ContextConfig, ContextError> {
         let server: Uri = cluster.server.parse().unwrap_or_default();
         let user = match server.scheme_str() {
             Some("https") => user,
             // Like kubectl, the client sends no credentials without TLS.
             Some("http") => KubeconfigUser::default(),
-            _ => {
-                return Err(io::Error::other(
-                    "it needs a cluster with a server such as https://HOST:6443",
-                ));
-            }
+            _ => return Err(ContextError::NoServer),
         };
         let data = &cluster.certificate_authority_data;
         let file = &cluster.certificate_authority;

@@ -94,6 +94,20 @@ pub(super) enum KubeconfigError {
     Invalid { file: PathBuf },
 }
 
+/// Why a certificate or a key can't be read. `key` is the name of the setting, such as `client-key`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DataOrFileError {
+    #[error("the {key} {file} can't be read: {error}")]
+    Unreadable {
+        key: &'static str,
+        file: String,
+        error: io::Error,
+    },
+    /// The decoder's error is left out, because it shows a byte of the secret.
+    #[error("{key}-data is not base64")]
+    NotBase64 { key: &'static str },
+}
+
 impl Kubeconfig {
     /// Reads and merges the files. The first current context wins, and so does the first entry of each name.
     pub(super) fn read(files: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
@@ -136,15 +150,23 @@ impl Kubeconfig {
 }
 
 /// Reads a value that is given inline or as a file, as by `client-key-data` or `client-key`. `None` if neither is set.
-pub(super) fn data_or_file(key: &str, data: &str, file: &str) -> io::Result<Option<Vec<u8>>> {
+pub(super) fn data_or_file(
+    key: &'static str,
+    data: &str,
+    file: &str,
+) -> Result<Option<Vec<u8>>, DataOrFileError> {
     let bytes = match (data, file) {
         ("", "") => return Ok(None),
-        ("", file) => fs::read(file).map_err(|error| format!("the {key} {file} can't be read: {error}")),
+        ("", file) => fs::read(file).map_err(|error| DataOrFileError::Unreadable {
+            key,
+            file: file.to_owned(),
+            error,
+        }),
         (data, _) => BASE64_STANDARD
             .decode(data.replace(['\r', '\n'], ""))
-            .map_err(|_| format!("{key}-data is not base64")),
+            .map_err(|_| DataOrFileError::NotBase64 { key }),
     };
-    bytes.map(Some).map_err(io::Error::other)
+    bytes.map(Some)
 }
 
 fn boolean<'d, D: Deserializer<'d>>(word: D) -> Result<bool, D::Error> {
