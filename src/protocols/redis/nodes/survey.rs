@@ -20,7 +20,7 @@ use crate::config::{ListenerConfig, UpstreamTarget, UpstreamUrl};
 use crate::gate::upstream;
 use crate::net::as_libpq::{self, VerifyLevel};
 use crate::net::{ClientTlsFiles, NetStream, TlsSession, dial};
-use crate::protocols::redis::control::ControlConnection;
+use crate::protocols::redis::control::{ControlConnection, ControlError};
 use crate::protocols::redis::settings::RedisSettings;
 use crate::wire::resp::RespValue;
 use crate::wire::resp::addresses::{ClusterNode, GATE_PROBE, NodeLine, has_slot, is_from_gate};
@@ -71,6 +71,16 @@ pub(super) struct SurveyedNode {
 pub(super) enum ResponderKind {
     Gate,
     Server,
+}
+
+/// Why a server has not reported its cluster or its role.
+#[derive(Debug, thiserror::Error)]
+enum TopologyQueryError {
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    /// The server has answered `CLUSTER NODES` with this error, which doesn't show whether it is in a cluster.
+    #[error("CLUSTER NODES: {0:.200}")]
+    Refused(String),
 }
 
 /// An address that has answered is not asked again for so long.
@@ -156,11 +166,15 @@ impl NodeListener {
         if let Some(addresses) = addresses {
             found.addresses = addresses.collect();
         }
-        found.error = asked.err();
+        found.error = asked.err().map(|error| error.to_string());
         found
     }
 
-    async fn query_topology(&self, found: &mut ServerTopology, skips_standalone: bool) -> Result<(), String> {
+    async fn query_topology(
+        &self,
+        found: &mut ServerTopology,
+        skips_standalone: bool,
+    ) -> Result<(), TopologyQueryError> {
         let control = ControlConnection::new(
             &self.listener,
             None,
@@ -169,9 +183,7 @@ impl NodeListener {
         );
         let send = |query: &'static [&'static [u8]]| control.query_once(query);
         if !(skips_standalone && found.is_standalone) {
-            let reply = send(&[b"CLUSTER", b"NODES"])
-                .await
-                .map_err(|error| error.to_string())?;
+            let reply = send(&[b"CLUSTER", b"NODES"]).await?;
             found.is_standalone = reply.text().is_none();
             match reply {
                 RespValue::Text(text) => {
@@ -182,12 +194,14 @@ impl NodeListener {
                     return Ok(());
                 }
                 RespValue::Error(text) if !text.starts_with(b"ERR") => {
-                    return Err(format!("CLUSTER NODES: {:.200}", String::from_utf8_lossy(&text)));
+                    return Err(TopologyQueryError::Refused(
+                        String::from_utf8_lossy(&text).into_owned(),
+                    ));
                 }
                 _ => found.nodes.clear(),
             }
         }
-        let role = send(&[b"ROLE"]).await.map_err(|error| error.to_string())?;
+        let role = send(&[b"ROLE"]).await?;
         if let [_, RespValue::Text(name), RespValue::Integer(_port), ..] = role.list() {
             let name = String::from_utf8_lossy(name).into_owned();
             if let Some(addresses) = self.with_timeout(lookup_host((name.clone(), 0))).await {
