@@ -1,11 +1,11 @@
 //! Model checks of how the gates agree on a lost session: three gates, one key, and holders who look.
 //!
-//! The gates run the real `Agreement`. Each hears of the key late, and the response to a write can get lost. The session
+//! The gates run the real `ProbeSync`. Each hears of the key late, and the response to a write can get lost. The session
 //! lives at first. Then it ends, or its server is restarted, after which no look can tell anything.
 
 use std::collections::{HashSet, VecDeque};
 
-use self::probe_result::{Agreement, Seen, Sighting, Stored, Update};
+use self::probe_result::{LocalProbeState, ProbeResult, ProbeSync, ProbeSyncStep, StoredProbeResult};
 
 #[path = "../../src/decide/proof/probe_result.rs"]
 mod probe_result;
@@ -37,8 +37,8 @@ enum Rule {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct State {
     /// What a look shows.
-    session: Sighting,
-    key: Stored,
+    session: ProbeResult,
+    key: StoredProbeResult,
     gates: [Gate; GATES],
     was_seen_alive: bool,
     lost_responses_left: u8,
@@ -46,16 +46,16 @@ struct State {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct Gate {
-    seen: Seen,
-    heard: Stored,
-    agreement: Agreement,
+    seen: LocalProbeState,
+    heard: StoredProbeResult,
+    agreement: ProbeSync,
 }
 
 impl Gate {
-    fn find(&mut self, probe_result: Sighting) {
-        if self.seen.latest != Some(Sighting::Gone) {
+    fn find(&mut self, probe_result: ProbeResult) {
+        if self.seen.latest != Some(ProbeResult::Gone) {
             self.seen.times_alive +=
-                u64::from(probe_result == Sighting::Alive && self.seen.latest != Some(probe_result));
+                u64::from(probe_result == ProbeResult::Alive && self.seen.latest != Some(probe_result));
             self.seen.latest = Some(probe_result);
         }
     }
@@ -64,7 +64,7 @@ impl Gate {
 impl State {
     fn looked(mut self, at: usize) -> State {
         self.gates[at].find(self.session);
-        self.was_seen_alive |= self.session == Sighting::Alive;
+        self.was_seen_alive |= self.session == ProbeResult::Alive;
         self
     }
 
@@ -77,19 +77,20 @@ impl State {
         let gate = &mut self.gates[at];
         let mut revision = gate.heard.revision;
         match gate.agreement.next(gate.seen, gate.heard) {
-            Some(Update::Take(_)) if at != OWN && mutant == Some(Mutant::OthersTakeNothing) => {}
-            Some(Update::Take(probe_result)) => {
-                if probe_result == Sighting::OutOfSight && mutant != Some(Mutant::NoTimeAfterAProbeResult) {
-                    gate.find(Sighting::Alive);
+            Some(ProbeSyncStep::Take(_)) if at != OWN && mutant == Some(Mutant::OthersTakeNothing) => {}
+            Some(ProbeSyncStep::Take(probe_result)) => {
+                if probe_result == ProbeResult::OutOfSight && mutant != Some(Mutant::NoTimeAfterAProbeResult)
+                {
+                    gate.find(ProbeResult::Alive);
                 }
                 gate.find(probe_result);
             }
-            Some(Update::Write(_)) if at == OWN && mutant == Some(Mutant::OwnGateIsSilent) => {}
-            Some(Update::Write(_)) if revision != self.key.revision => return self,
-            Some(Update::Write(probe_result)) => {
+            Some(ProbeSyncStep::Write(_)) if at == OWN && mutant == Some(Mutant::OwnGateIsSilent) => {}
+            Some(ProbeSyncStep::Write(_)) if revision != self.key.revision => return self,
+            Some(ProbeSyncStep::Write(probe_result)) => {
                 revision += 1;
                 let probe_result = Some(probe_result);
-                self.key = Stored {
+                self.key = StoredProbeResult {
                     probe_result,
                     revision,
                 };
@@ -100,7 +101,7 @@ impl State {
             }
             None => {}
         }
-        gate.agreement.note(gate.seen, revision);
+        gate.agreement.record(gate.seen, revision);
         self
     }
 
@@ -121,8 +122,8 @@ impl State {
 
     fn next(self, mutant: Option<Mutant>) -> Vec<State> {
         let mut all = Vec::new();
-        if self.session == Sighting::Alive {
-            for session in [Sighting::Gone, Sighting::OutOfSight] {
+        if self.session == ProbeResult::Alive {
+            for session in [ProbeResult::Gone, ProbeResult::OutOfSight] {
                 all.push(State { session, ..self });
             }
         }
@@ -134,11 +135,11 @@ impl State {
     }
 
     fn breaks(self, rule: Rule, mutant: Option<Mutant>) -> bool {
-        let is_alive = |gate: &Gate| gate.seen.latest == Some(Sighting::Alive);
+        let is_alive = |gate: &Gate| gate.seen.latest == Some(ProbeResult::Alive);
         let has_no_time =
-            |gate: &Gate| gate.seen.times_alive == 0 && gate.seen.latest != Some(Sighting::Gone);
+            |gate: &Gate| gate.seen.times_alive == 0 && gate.seen.latest != Some(ProbeResult::Gone);
         let at_rest = |holder| self.at_rest(holder, mutant).gates;
-        match (rule, self.session == Sighting::Alive) {
+        match (rule, self.session == ProbeResult::Alive) {
             (Rule::Holds, true) => self.was_seen_alive && !at_rest(None).iter().all(is_alive),
             (Rule::CountsTheTime, _) => self.was_seen_alive && at_rest(None).iter().any(has_no_time),
             (Rule::Ends, false) => (0..GATES).any(|holder| at_rest(Some(holder)).iter().any(is_alive)),
@@ -149,12 +150,12 @@ impl State {
 
 /// Gives the number of states, or the first one that breaks one of these rules.
 fn explore(rules: &[Rule], mutant: Option<Mutant>) -> Result<usize, Box<(Rule, State)>> {
-    let key = Stored {
-        sighting: None,
+    let key = StoredProbeResult {
+        probe_result: None,
         revision: 1,
     };
     let first = State {
-        session: Sighting::Alive,
+        session: ProbeResult::Alive,
         key,
         gates: [Gate {
             heard: key,
