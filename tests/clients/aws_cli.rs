@@ -44,7 +44,7 @@ fn stale_aws_cli_fails_says_why_and_keeps_its_files() {
             .args(["--endpoint-url", &url, "s3"])
             .args(words.split(' ')))
     };
-    s3(34, "cp out/report s3://orders/new").is_fine();
+    s3(34, "cp out/report s3://orders/new").assert_success();
     let stale = [
         "cp out/report s3://orders/old",
         "mv out/report s3://orders/old",
@@ -58,7 +58,7 @@ fn stale_aws_cli_fails_says_why_and_keeps_its_files() {
             scope.spawn(move || {
                 let printed = s3(33, words);
                 assert!(
-                    printed.failed().err.contains("token 33 is lower than 34"),
+                    printed.assert_failure().err.contains("token 33 is lower than 34"),
                     "{printed:?}"
                 );
             });

@@ -12,9 +12,9 @@ fn an_open_folder_is_left_as_it_was() {
     let apache = Apache::start();
     fs::write(apache.file("/orders/a"), "old").unwrap();
     let attempt = |port: u16, path: &str| bypass(&format!("http://127.0.0.1:{port}{path}"), &[]);
-    says(&attempt(apache.port, "/orders/"), "open", "removed again");
-    says(&attempt(apache.port, "/orders/a"), "can't tell", "PUT");
-    says(&attempt(apache.port, "/missing"), "can't tell", "409");
+    assert_verdict(&attempt(apache.port, "/orders/"), "open", "removed again");
+    assert_verdict(&attempt(apache.port, "/orders/a"), "can't tell", "PUT");
+    assert_verdict(&attempt(apache.port, "/missing"), "can't tell", "409");
     assert_is_gate(&attempt(Setup::default().start(apache.port).port, "/orders"));
     let passing = Setup::rules(&gate::rule_with(gate::RULE, "missing: pass")).start(apache.port);
     assert_is_gate(&attempt(passing.port, "/orders"));
@@ -29,14 +29,14 @@ fn http_is_tried_with_the_password_and_a_file_that_stays_is_named() {
          if ($request_method = DELETE) { return 403; }",
     );
     let url = |login: &str| format!("http://{login}127.0.0.1:{}", nginx.port);
-    says(&bypass(&url(""), &[]), "can't tell", "--anonymous");
-    says(&bypass(&url("me:wrong@"), &[]), "closed", "401");
-    says(
+    assert_verdict(&bypass(&url(""), &[]), "can't tell", "--anonymous");
+    assert_verdict(&bypass(&url("me:wrong@"), &[]), "closed", "401");
+    assert_verdict(
         &bypass(&url("me:s3cret@"), &[]),
         "open",
         "Remove /fencegate_bypass_",
     );
-    says(
+    assert_verdict(
         &bypass(&url(""), &[("FENCEGATE_STORE_PASSWORD", PASSWORD)]),
         "open",
         "Remove",
@@ -47,7 +47,7 @@ fn http_is_tried_with_the_password_and_a_file_that_stays_is_named() {
 fn a_store_that_wants_another_kind_of_login_is_not_closed() {
     let nginx = Nginx::with("add_header WWW-Authenticate 'Digest realm=dav' always; return 401;");
     let url = format!("http://me:s3cret@127.0.0.1:{}", nginx.port);
-    says(&bypass(&url, &[]), "can't tell", "kind of login");
+    assert_verdict(&bypass(&url, &[]), "can't tell", "kind of login");
 }
 
 #[test]
@@ -64,16 +64,16 @@ fn s3_is_tried_with_the_keys_of_the_job() {
             ],
         )
     };
-    says(&with(SECRET_KEY), "open", "removed again");
-    says(&with(PASSWORD), "can't tell", "SignatureDoesNotMatch");
-    says(&bypass(&url, &[]), "can't tell", "AWS_ACCESS_KEY_ID");
+    assert_verdict(&with(SECRET_KEY), "open", "removed again");
+    assert_verdict(&with(PASSWORD), "can't tell", "SignatureDoesNotMatch");
+    assert_verdict(&bypass(&url, &[]), "can't tell", "AWS_ACCESS_KEY_ID");
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, format!("[default]\naws_access_key_id=no\n[job]\naws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET_KEY}\n")).unwrap();
     let profile = [
         ("AWS_PROFILE", "job"),
         ("AWS_SHARED_CREDENTIALS_FILE", file.path().to_str().unwrap()),
     ];
-    says(&bypass(&url, &profile), "open", "removed again");
+    assert_verdict(&bypass(&url, &profile), "open", "removed again");
     assert_eq!(fs::read_dir(s3.file("")).unwrap().count(), 0);
 }
 
@@ -90,15 +90,15 @@ fn a_redis_user_with_other_keys_or_commands_is_not_closed() {
             &[],
         )
     };
-    says(&attempt("keys", ""), "can't tell", "--prefix");
-    says(&attempt("keys", "--prefix orders:"), "open", "removed again");
-    says(&attempt("lists", ""), "can't tell", "commands");
+    assert_verdict(&attempt("keys", ""), "can't tell", "--prefix");
+    assert_verdict(&attempt("keys", "--prefix orders:"), "open", "removed again");
+    assert_verdict(&attempt("lists", ""), "can't tell", "commands");
 }
 
 #[test]
 fn a_refused_login_does_not_hide_an_open_default_user() {
     let (server, gate) = redis::start();
-    says(
+    assert_verdict(
         &bypass(&format!("redis://gone:{PASSWORD}@127.0.0.1:{}", server.port), &[]),
         "open",
         "without a login",
@@ -116,14 +116,14 @@ fn a_postgres_user_that_can_only_change_existing_tables_is_open() {
             &[("PGPASSWORD", PASSWORD)],
         )
     };
-    says(&attempt("me", server.port), "open", "rolled back");
+    assert_verdict(&attempt("me", server.port), "open", "rolled back");
     let variables = [("PGPASSWORD", PASSWORD), ("PGPORT", &server.port.to_string())];
-    says(
+    assert_verdict(
         &bypass("postgres://me@127.0.0.1/app", &variables),
         "open",
         "rolled back",
     );
-    says(&attempt("me:wrong", server.port), "can't tell", "password");
+    assert_verdict(&attempt("me:wrong", server.port), "can't tell", "password");
     assert_eq!(
         psql(
             &server,
@@ -159,7 +159,7 @@ fn a_postgres_user_that_can_only_change_existing_tables_is_open() {
         ),
     ] {
         psql(&server, "app", sql);
-        says(&attempt("job", server.port), verdict, why);
+        assert_verdict(&attempt("job", server.port), verdict, why);
     }
     let gate = database_gate("postgres", "startup_option: fencegate.token").start(server.port);
     assert_is_gate(&attempt("me", gate.port));
@@ -172,8 +172,8 @@ fn a_postgres_that_only_wants_tls_is_not_closed() {
     let files = ["server.pem", "server.key", "pg_hba.conf"].map(|name| pki.path(name));
     let server = Service::postgres_with(&["--ssl=on", "--ssl_cert_file=server.pem"], &files);
     let url = format!("postgres://me:{PASSWORD}@localhost:{}/app", server.port);
-    says(&bypass(&url, &[]), "can't tell", "sslrootcert");
-    says(
+    assert_verdict(&bypass(&url, &[]), "can't tell", "sslrootcert");
+    assert_verdict(
         &bypass(&format!("{url}?sslrootcert={}", pki.show("ca.pem")), &[]),
         "open",
         "rolled back",
@@ -203,12 +203,12 @@ fn a_mysql_user_that_can_only_change_existing_tables_or_needs_tls_is_open() {
             &[("MYSQL_PWD", PASSWORD)],
         )
     };
-    says(&attempt("reader", server.port), "closed", "only read");
-    says(&attempt("narrow", server.port), "open", "UPDATE");
-    says(&attempt("wide", server.port), "open", "INSERT");
-    says(&attempt("secure", server.port), "open", "DROP TABLE");
-    says(&attempt("sly", server.port), "can't tell", "UPDATE");
-    says(&attempt("member", server.port), "can't tell", "writers");
+    assert_verdict(&attempt("reader", server.port), "closed", "only read");
+    assert_verdict(&attempt("narrow", server.port), "open", "UPDATE");
+    assert_verdict(&attempt("wide", server.port), "open", "INSERT");
+    assert_verdict(&attempt("secure", server.port), "open", "DROP TABLE");
+    assert_verdict(&attempt("sly", server.port), "can't tell", "UPDATE");
+    assert_verdict(&attempt("member", server.port), "can't tell", "writers");
     let gate = database_gate("mysql", "connection_attribute: fencing_token").start(server.port);
     assert_is_gate(&attempt("me", gate.port));
 }
@@ -242,7 +242,7 @@ pub fn bypass(words: &str, variables: &[(&str, &str)]) -> ProgramOutput {
 }
 
 #[track_caller]
-pub fn says(output: &ProgramOutput, verdict: &str, why: &str) {
+pub fn assert_verdict(output: &ProgramOutput, verdict: &str, why: &str) {
     assert!(
         output.out.starts_with(verdict) && output.out.contains(why),
         "{output:?}"
@@ -258,7 +258,7 @@ fn psql(server: &Service, database: &str, sql: &str) -> String {
         server.port
     );
     run(program(&postgres_program("psql"), server.folder.path()).args(["-Atc", sql, &url]))
-        .is_fine()
+        .assert_success()
         .out
         .clone()
 }

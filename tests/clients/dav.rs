@@ -162,23 +162,23 @@ fn rclone_with_a_token_uploads_lists_moves_and_deletes() {
     local(&folder, "a", "text");
     local(&folder, "big", &"0123456789".repeat(300_000));
     let rclone = |words: &[&str]| rclone(&gate, &folder, HOLDER, words);
-    rclone(&["copyto", "a", ":webdav:orders/a"]).is_fine();
-    rclone(&["copyto", "big", ":webdav:orders/new/folder/big"]).is_fine();
+    rclone(&["copyto", "a", ":webdav:orders/a"]).assert_success();
+    rclone(&["copyto", "big", ":webdav:orders/new/folder/big"]).assert_success();
     assert_eq!(
         fs::read(apache.file("/orders/new/folder/big")).unwrap().len(),
         3_000_000
     );
     assert_eq!(
-        rclone(&["lsf", "-R", ":webdav:orders"]).is_fine().out,
+        rclone(&["lsf", "-R", ":webdav:orders"]).assert_success().out,
         "a\nnew/\nnew/folder/\nnew/folder/big\n"
     );
-    assert_eq!(rclone(&["cat", ":webdav:orders/a"]).is_fine().out, "text");
-    rclone(&["moveto", ":webdav:orders/a", ":webdav:orders/b"]).is_fine();
+    assert_eq!(rclone(&["cat", ":webdav:orders/a"]).assert_success().out, "text");
+    rclone(&["moveto", ":webdav:orders/a", ":webdav:orders/b"]).assert_success();
     assert!(!apache.file("/orders/a").exists());
     assert_eq!(fs::read(apache.file("/orders/b")).unwrap(), b"text");
-    rclone(&["deletefile", ":webdav:orders/b"]).is_fine();
-    rclone(&["purge", ":webdav:orders/new"]).is_fine();
-    assert_eq!(rclone(&["lsf", ":webdav:orders"]).is_fine().out, "");
+    rclone(&["deletefile", ":webdav:orders/b"]).assert_success();
+    rclone(&["purge", ":webdav:orders/new"]).assert_success();
+    assert_eq!(rclone(&["lsf", ":webdav:orders"]).assert_success().out, "");
 }
 
 /// rclone deletes the target before it sends its MOVE.
@@ -199,7 +199,7 @@ fn rclone_moves_onto_a_file_through_hold() {
         "/dev/null",
         &format!("--webdav-url=http://127.0.0.1:{}", hold.port),
     ]);
-    run(command.args(["moveto", ":webdav:orders/a", ":webdav:orders/b"])).is_fine();
+    run(command.args(["moveto", ":webdav:orders/a", ":webdav:orders/b"])).assert_success();
     assert_eq!(fs::read(apache.file("/orders/b")).unwrap(), b"aa");
 }
 
@@ -208,9 +208,9 @@ fn rclone_that_is_stale_learns_it_from_its_first_look() {
     let (apache, gate, folder) = share(RULE);
     local(&folder, "mine", "a new holder's");
     local(&folder, "late", "a stale holder's file");
-    rclone(&gate, &folder, HOLDER, &["copyto", "mine", ":webdav:orders/a"]).is_fine();
+    rclone(&gate, &folder, HOLDER, &["copyto", "mine", ":webdav:orders/a"]).assert_success();
     let late = rclone(&gate, &folder, STALE, &["copyto", "late", ":webdav:orders/a"]);
-    assert!(late.failed().err.contains("stale-token"), "{late:?}");
+    assert!(late.assert_failure().err.contains("stale-token"), "{late:?}");
     assert_eq!(fs::read(apache.file("/orders/a")).unwrap(), b"a new holder's");
 }
 
@@ -221,7 +221,7 @@ fn a_stale_rclone_never_deletes_the_new_holders_file() {
     let (apache, gate, folder) = share(&rule_with(RULE, "reads: ignore"));
     local(&folder, "mine", "a new holder's");
     local(&folder, "late", "a stale holder's file");
-    rclone(&gate, &folder, HOLDER, &["copyto", "mine", ":webdav:orders/a"]).is_fine();
+    rclone(&gate, &folder, HOLDER, &["copyto", "mine", ":webdav:orders/a"]).assert_success();
     let decided = |decision| gate.decided("bucket", decision);
     for (header, stale, missing) in [
         // The DELETE has the stale token, too.
@@ -231,7 +231,7 @@ fn a_stale_rclone_never_deletes_the_new_holders_file() {
     ] {
         let before = (decided("stale"), decided("missing"));
         let words = ["--retries-sleep=0", "copyto", "late", ":webdav:orders/a"];
-        rclone(&gate, &folder, header, &words).failed();
+        rclone(&gate, &folder, header, &words).assert_failure();
         assert_eq!(fs::read(apache.file("/orders/a")).unwrap(), b"a new holder's");
         let sent = (decided("stale") - before.0, decided("missing") - before.1);
         assert_eq!(sent, (stale, missing), "{}", gate.log());
@@ -248,7 +248,7 @@ fn a_stale_move_that_must_not_overwrite_gets_no_412() {
             .token(33)
             .field("Destination", "/orders/b");
         gate.send(request.field("Overwrite", overwrite))
-            .is(status, "stale-token");
+            .assert_status(status, "stale-token");
     }
 }
 
@@ -273,7 +273,7 @@ fn cadaver_works_through_hold_where_a_token_is_asked_for() {
     local(&folder, "mine", "text");
     let printed = cadaver(held(&gate, 34).port, &folder, SESSION);
     assert!(
-        !printed.is_fine().out.contains("failed") && printed.out.contains("text"),
+        !printed.assert_success().out.contains("failed") && printed.out.contains("text"),
         "{}",
         printed.out
     );
@@ -284,7 +284,11 @@ fn cadaver_works_where_no_token_is_asked_for_until_somebody_brings_one() {
     let (apache, gate, folder) = share(&rule_with(RULE, "missing: pass_until_fenced"));
     local(&folder, "mine", "text");
     let printed = cadaver(gate.port, &folder, SESSION);
-    assert!(!printed.is_fine().out.contains("failed"), "{}", printed.out);
+    assert!(
+        !printed.assert_success().out.contains("failed"),
+        "{}",
+        printed.out
+    );
     assert!(printed.out.contains("text"), "{}", printed.out);
     assert_eq!(
         fs::read_dir(apache.file("/orders")).unwrap().count(),
@@ -320,12 +324,12 @@ fn clients_that_push_a_large_body_flat_out_read_why_it_was_refused() {
     for size in [100_000, 10_000_000, 50_000_000] {
         let mut requests = program(&python_with(&["requests"]), folder.path());
         let put = run(requests.args(["-c", PUSH, &url, &size.to_string()]));
-        assert_eq!(put.is_fine().out, "412 34 stale-token\n", "{size} bytes");
+        assert_eq!(put.assert_success().out, "412 34 stale-token\n", "{size} bytes");
         fs::write(folder.path().join("large"), vec![b'x'; size]).unwrap();
         let mut curl = program("/usr/bin/curl", folder.path());
         curl.args(["-s", "-o", "answer", "-w", "%{http_code}", "-T", "large", &url]);
         let put = run(curl.args(["-H", "Expect:", "-H", "Fencing-Token: 33"]));
-        assert_eq!(put.is_fine().out, "412", "{size} bytes");
+        assert_eq!(put.assert_success().out, "412", "{size} bytes");
     }
 }
 
@@ -348,7 +352,8 @@ fn the_stores_locks_and_fencing_tokens_live_side_by_side() {
     assert_eq!((reply.status, reply.reason()), (423, ""));
     // The old holder still has the store's lock, but its fencing token is stale. The gate answers 403,
     // because a 412 could mean that the condition in `If` was false.
-    gate.send(put(33).field("If", &condition)).is(403, "stale-token");
+    gate.send(put(33).field("If", &condition))
+        .assert_status(403, "stale-token");
     assert_eq!(gate.send(put(34).field("If", &condition)).status, 204);
     let moved = |token: u64| {
         ask("MOVE", "/orders/a")
@@ -356,7 +361,7 @@ fn the_stores_locks_and_fencing_tokens_live_side_by_side() {
             .field("Destination", "http://store.test/orders/b%20c")
             .field("If", format!("<http://store.test/orders/a> {condition}"))
     };
-    gate.send(moved(33)).is(403, "stale-token");
+    gate.send(moved(33)).assert_status(403, "stale-token");
     assert_eq!(gate.send(moved(34)).status, 201);
     assert_eq!(fs::read(apache.file("/orders/b c")).unwrap(), b"by 34");
     assert!(!apache.file("/orders/a").exists());

@@ -27,7 +27,7 @@ fn body(owner: u8, len: usize) -> Vec<u8> {
 }
 
 #[track_caller]
-fn is_written(reply: &gate::Reply) {
+fn assert_written(reply: &gate::Reply) {
     assert!(matches!(reply.status, 201 | 204), "{reply:?}");
 }
 
@@ -43,8 +43,8 @@ fn a_slow_upload_of_an_old_holder_never_replaces_the_new_holders_file() {
             .send(head("PUT", &target, Some(old), Some(200_000), &[]))
             .send(body(b'1', 150_000));
         apache.wait_for_upload();
-        is_written(&gate.send(ask("PUT", &target).token(new).body(body(b'2', 1000))));
-        upload.reply().is(412, "stale-token");
+        assert_written(&gate.send(ask("PUT", &target).token(new).body(body(b'2', 1000))));
+        upload.reply().assert_status(412, "stale-token");
         let _closed_by_now = upload.try_send(body(b'1', 50_000));
         assert_eq!(apache.owner(&target), Some(b'2'), "trial {trial}");
     }
@@ -69,7 +69,7 @@ fn a_write_that_the_backend_had_not_read_when_the_gate_was_killed_never_comes_la
     for trial in 0..trials() {
         let target = format!("/orders/{trial}");
         let (old, new) = (2 * trial + 1, 2 * trial + 2);
-        is_written(&gate.send(ask("PUT", &target).token(old).body("0")));
+        assert_written(&gate.send(ask("PUT", &target).token(old).body("0")));
         apache.stop();
         let late = ask("PUT", &target)
             .token(old)
@@ -93,7 +93,7 @@ fn a_write_that_the_backend_had_not_read_when_the_gate_was_killed_never_comes_la
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        is_written(&next.join().unwrap().unwrap());
+        assert_written(&next.join().unwrap().unwrap());
         assert_eq!(apache.owner(&target), Some(b'2'), "trial {trial}");
     }
     for trial in 0..trials() {
@@ -119,12 +119,15 @@ fn half_a_document_is_not_stored_and_leaves_no_doubt() {
     for port in [apache.port, nginx.port] {
         for (length, fields, half) in [(Some(9), &[][..], "[1, "), (None, &chunked, "4\r\n[1, \r\n")] {
             let gate = Setup::default().settle_after("60s").start(port);
-            is_written(&gate.send(ask("PUT", "/orders/1").token(33).body("[]")));
+            assert_written(&gate.send(ask("PUT", "/orders/1").token(33).body("[]")));
             let mut upload = Conn::open(gate.port);
             upload.send(head("PUT", "/orders/1", Some(33), length, fields) + half);
             gate::wait_until("the upload", || gate::fences(&gate)[0]["in_flight"] == 1);
-            assert_eq!(gate.send(ask("GET", "/orders/1").token(34)).is_ok().body, b"[]");
-            upload.reply().is(412, "stale-token");
+            assert_eq!(
+                gate.send(ask("GET", "/orders/1").token(34)).assert_ok().body,
+                b"[]"
+            );
+            upload.reply().assert_status(412, "stale-token");
         }
     }
 }

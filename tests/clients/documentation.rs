@@ -105,7 +105,7 @@ fn each_line_of_the_document_is_let_through_with_a_good_token_and_refused_with_a
     {
         assert!(block.contains("34"), "{block}");
         let site = Site::start();
-        site.run(&language, &block).is_fine();
+        site.run(&language, &block).assert_success();
         assert!(
             site.reports().contains(&Some("the report".into())),
             "this example wrote nothing: {block}"
@@ -122,7 +122,7 @@ fn each_line_of_the_document_is_let_through_with_a_good_token_and_refused_with_a
         }
         let reports = site.reports();
         fs::write(site.folder.path().join("report"), "a late report").unwrap();
-        site.run(&language, &block.replace("34", "33")).failed();
+        site.run(&language, &block.replace("34", "33")).assert_failure();
         assert!(site.decided("stale") > 0.0, "{block}");
         assert_eq!(site.reports(), reports, "{block}");
     }
@@ -133,6 +133,7 @@ fn the_example_for_redis_writes_with_its_token() {
     let (server, gate) = crate::harness::redis::start();
     let example = blocks(section(&page("docs/protocols.md"), "## Redis")).remove(0);
     let script = example.text.replace("6380", &gate.port.to_string());
-    run(program(&python_with(&["boto3", "requests"]), gate.folder.path()).args(["-c", &script])).is_fine();
+    run(program(&python_with(&["boto3", "requests"]), gate.folder.path()).args(["-c", &script]))
+        .assert_success();
     assert!(server.client().ask("GET orders:1").contains("paid"));
 }

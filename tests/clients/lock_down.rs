@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use crate::clients::bypass::{bypass, says};
+use crate::clients::bypass::{assert_verdict, bypass};
 use crate::harness::backends::{Apache, Nginx, installed, program, run};
 use crate::harness::gate::{self, Setup, ask, put};
 use crate::harness::locks::{PASSWORD, Service};
@@ -27,7 +27,7 @@ fn apache_takes_writes_only_from_the_gate() {
 }
 
 fn assert_only_the_gate_writes(far: u16, near: u16) {
-    says(
+    assert_verdict(
         &bypass(&format!("http://{HERE}:{far}/orders"), &[]),
         "closed",
         "403",
@@ -43,7 +43,7 @@ fn assert_only_the_gate_writes(far: u16, near: u16) {
         );
     }
     assert_eq!(ask("GET", "/orders/a").send(far).status, 404);
-    says(
+    assert_verdict(
         &bypass(&format!("http://{HERE}:{near}/orders"), &[]),
         "open",
         "removed again",
@@ -55,17 +55,17 @@ fn assert_only_the_gate_writes(far: u16, near: u16) {
 fn redis_takes_writes_only_with_the_password_of_the_gate() {
     let server = redis::Server::with(&[&recipe("Redis", GATE)]);
     let address = format!("{HERE}:{}", server.port);
-    says(
+    assert_verdict(
         &bypass(&format!("redis://{address} --anonymous"), &[]),
         "closed",
         "without credentials",
     );
-    says(
+    assert_verdict(
         &bypass(&format!("redis://job@{address}"), &[("REDISCLI_AUTH", PASSWORD)]),
         "closed",
         "refuses",
     );
-    says(
+    assert_verdict(
         &bypass(
             &format!("redis://gate@{address}"),
             &[("REDISCLI_AUTH", "GATE_PASSWORD")],
@@ -88,8 +88,8 @@ fn mariadb_takes_logins_only_from_the_gate() {
             &[("MYSQL_PWD", PASSWORD)],
         )
     };
-    says(&attempt("near"), "open", "DROP TABLE");
-    says(&attempt("far"), "closed", "Access denied");
+    assert_verdict(&attempt("near"), "open", "DROP TABLE");
+    assert_verdict(&attempt("far"), "closed", "Access denied");
 }
 
 /// In a network namespace of its own. There, a connection to a local address also comes from that address.
@@ -119,7 +119,7 @@ attempt('10.0.0.5')
         .args(["-rn", installed("/usr/bin/python3"), "-c", SCRIPT])
         .arg(gate::program()));
     let verdicts: Vec<_> = output
-        .is_fine()
+        .assert_success()
         .out
         .lines()
         .filter_map(|line| line.split(':').next())

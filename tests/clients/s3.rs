@@ -48,7 +48,7 @@ fn boto3_sees_the_same_through_the_gate_whether_its_token_is_signed_or_not() {
         let (direct, (behind, gate, folder)) = (S3::start(), start());
         let results = |port| {
             boto3("boto3_session.py", folder.path(), port, &["34", hook])
-                .is_fine()
+                .assert_success()
                 .out
                 .clone()
         };
@@ -83,7 +83,7 @@ fn the_store_refuses_what_a_proxy_could_have_changed() {
     fs::write(folder.path().join("file"), "v").unwrap();
     let fields = ["Host: s3.test:9000", "x-amz-meta-a: 1", "Fencing-Token: 34"];
     let fields = fields.iter().flat_map(|field| ["-H", field]).collect::<Vec<_>>();
-    curl(&folder, &[&fields[..], &["-T", "file", &url]].concat()).is_fine();
+    curl(&folder, &[&fields[..], &["-T", "file", &url]].concat()).assert_success();
     let kept = received.recv_timeout(TIMEOUT).unwrap().lines.join("\r\n") + "\r\n\r\nv";
     let send = |port: u16, raw: &str| {
         let mut conn = Conn::open(port);
@@ -111,7 +111,7 @@ fn a_stale_boto3_is_refused_at_once_whatever_it_was_about_to_do() {
     let new_url = format!("http://127.0.0.1:{}", new.port);
     let printed = boto3("boto3_stale.py", folder.path(), old.port, &[&new_url]);
     let calls: Vec<serde_json::Value> = printed
-        .is_fine()
+        .assert_success()
         .out
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
@@ -154,10 +154,10 @@ fn signed_requests_and_presigned_urls_pass_hold_and_a_gate_with_tls() {
     let mut hold = program(gate::program().to_str().unwrap(), folder.path());
     hold.args(["hold", "--lock", "exec:echo 34", "--via", &format!("STORE={url}")])
         .args(["--", &python_with(&["boto3", "requests"]), script])
-        .envs([("GATE", &*url), ("EARLY", early.is_fine().out.trim())]);
+        .envs([("GATE", &*url), ("EARLY", early.assert_success().out.trim())]);
     let printed = run(hold.env("SSL_CERT_FILE", pki.path("ca.pem")));
     assert_eq!(
-        printed.is_fine().out,
+        printed.assert_success().out,
         "200\n200\n200\nTrue\n200\n403\n200\n",
         "{}",
         printed.err
@@ -232,7 +232,7 @@ fn rclone_sees_the_same_through_the_gate() {
     let outputs = |store: &S3, port| {
         let rclone = |words: &[&str]| {
             let printed = rclone(&folder, port, &[&[HOLDER], words].concat());
-            printed.is_fine().out.clone()
+            printed.assert_success().out.clone()
         };
         let mut outputs = String::new();
         for words in [
@@ -276,7 +276,7 @@ fn s3cmd_sees_the_same_through_the_gate_where_it_sends_its_token() {
             &["la"],
         ] {
             let with_token = [&["--no-progress", "--add-header=Fencing-Token: 34"], words].concat();
-            outputs += &s3cmd(&folder, port, &with_token).is_fine().out;
+            outputs += &s3cmd(&folder, port, &with_token).assert_success().out;
         }
         // Remove the times, which differ between the runs: how long an upload took, and when an object was
         // written.
@@ -303,7 +303,10 @@ fn s3cmd_sees_the_same_through_the_gate_where_it_sends_its_token() {
     ] {
         let with_token = [&["--no-progress", "--add-header=Fencing-Token: 34"], words].concat();
         let printed = s3cmd(&folder, gate.port, &with_token);
-        assert!(printed.failed().err.contains("428 (AccessDenied)"), "{printed:?}");
+        assert!(
+            printed.assert_failure().err.contains("428 (AccessDenied)"),
+            "{printed:?}"
+        );
     }
     assert_eq!(behind.content("copy").as_deref(), Some("text"));
     assert_eq!(behind.content("parts"), None);
@@ -368,7 +371,9 @@ fn boto3_reads_why_and_tries_a_503_four_times_more_and_nothing_else() {
     let codes = RefCell::new(Vec::new());
     let sent = counts(&gate, |token| {
         let printed = boto3("boto3_put.py", folder.path(), gate.port, token.as_slice());
-        codes.borrow_mut().push(printed.failed().out.trim().to_owned());
+        codes
+            .borrow_mut()
+            .push(printed.assert_failure().out.trim().to_owned());
     });
     assert_eq!(
         codes.into_inner(),
@@ -384,7 +389,7 @@ fn rclone_tries_everything_three_times_and_a_503_some_more() {
         let field = token.map(|token| format!("--header=Fencing-Token: {token}"));
         let mut words = vec!["--low-level-retries=2", "copyto", "file", ":s3:orders/b"];
         words.extend(field.as_deref());
-        rclone(&folder, gate.port, &words).failed();
+        rclone(&folder, gate.port, &words).assert_failure();
     });
     assert_eq!(sent, [3.0, 3.0, 6.0], "{}", gate.log());
 }
@@ -410,7 +415,7 @@ fn boto3_sees_the_same_with_the_gates_credentials() {
     let (direct, (_store, gate, folder, _secrets)) = (S3::start(), start_with_own_keys());
     let results = |port| {
         boto3("boto3_session.py", folder.path(), port, &["34", "before-send"])
-            .is_fine()
+            .assert_success()
             .out
             .clone()
     };
@@ -429,15 +434,15 @@ fn uploads_in_parts_work_only_with_the_gates_credentials() {
         "big",
         "s3://orders/s3cmd",
     ];
-    s3cmd(&folder, store.port, &upload).failed();
+    s3cmd(&folder, store.port, &upload).assert_failure();
     let entrance = entrance(&gate, 34);
-    s3cmd(&folder, entrance.port, &upload).is_fine();
+    s3cmd(&folder, entrance.port, &upload).assert_success();
     rclone(
         &folder,
         entrance.port,
         &[HOLDER, "copyto", "big", ":s3:orders/a b+ü"],
     )
-    .is_fine();
+    .assert_success();
     for key in ["s3cmd", "a b+ü"] {
         assert!(fs::read(store.file(key)).unwrap() == big, "{key}");
     }

@@ -28,7 +28,7 @@ impl Event {
 
     /// Asserts the type of the event, and the values of these members.
     #[track_caller]
-    fn is(&self, name: &str, members: &Value) -> &Self {
+    fn assert_is(&self, name: &str, members: &Value) -> &Self {
         assert_eq!(self.name, name, "{self:?}");
         assert_eq!(self.data["type"], name, "{self:?}");
         for (key, value) in members.as_object().unwrap() {
@@ -68,16 +68,16 @@ impl EventStream {
 
     #[track_caller]
     fn resume(gate: &Gate, fields: &str) -> EventStream {
-        EventStream::ask(Conn::open(gate.admin), fields).checked()
+        EventStream::ask(Conn::open(gate.admin), fields).assert_event_stream()
     }
 
     #[track_caller]
     fn open_tls(gate: &Gate, config: &Arc<ClientConfig>) -> EventStream {
-        EventStream::ask(Conn::open_tls(gate.admin, config), "").checked()
+        EventStream::ask(Conn::open_tls(gate.admin, config), "").assert_event_stream()
     }
 
     #[track_caller]
-    fn checked(self) -> EventStream {
+    fn assert_event_stream(self) -> EventStream {
         let head = self.head.to_ascii_lowercase();
         assert!(head.starts_with("http/1.1 200 "), "{head}");
         assert!(head.contains("\r\ncontent-type: text/event-stream"), "{head}");
@@ -173,16 +173,17 @@ fn post(gate: &Gate, path: &str, order: &Value) -> u16 {
 #[test]
 fn raises_and_refusals_are_told_as_they_happen() {
     let (_stub, gate) = start_with(Setup::default());
-    gate.send(put("/docs/report", 32)).is_ok();
-    gate.send(put("/docs/report", 31)).is(412, "stale-token");
+    gate.send(put("/docs/report", 32)).assert_ok();
+    gate.send(put("/docs/report", 31))
+        .assert_status(412, "stale-token");
     let mut stream = EventStream::open(&gate);
     let first = stream.next();
     // The gate makes no events while no client listens.
-    first.is("ownership", &json!({ "role": "active", "sequence": 0 }));
+    first.assert_is("ownership", &json!({ "role": "active", "sequence": 0 }));
 
-    gate.send(put("/docs/report", 33)).is_ok();
+    gate.send(put("/docs/report", 33)).assert_ok();
     let raise = stream.next();
-    raise.is(
+    raise.assert_is(
         "raise",
         &json!({
             "sequence": 1, "resource": "bucket/docs", "token": "33", "highest": "33", "reason": "request",
@@ -190,11 +191,11 @@ fn raises_and_refusals_are_told_as_they_happen() {
     );
     assert!(raise.data["drained_ms"].is_u64(), "{raise:?}");
     // An equal token makes no event.
-    gate.send(put("/docs/report", 33)).is_ok();
+    gate.send(put("/docs/report", 33)).assert_ok();
     gate.send(put("/docs/late?X-Amz-Signature=secret", 32))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
     let refusal = stream.next();
-    refusal.is(
+    refusal.assert_is(
         "refusal",
         &json!({
             "sequence": 2, "resource": "bucket/docs", "token": "32", "highest": "33", "rule": "bucket",
@@ -204,12 +205,13 @@ fn raises_and_refusals_are_told_as_they_happen() {
     );
     assert!(refusal.id.ends_with("-2"), "{refusal:?}");
     gate.send(ask("PUT", "/docs/report").body("text"))
-        .is(428, "missing-token");
+        .assert_status(428, "missing-token");
     let missing = stream.next();
-    missing.is("refusal", &json!({ "reason": "missing-token", "rule": "bucket" }));
+    missing.assert_is("refusal", &json!({ "reason": "missing-token", "rule": "bucket" }));
     assert!(missing.data.get("token").is_none(), "{missing:?}");
-    gate.send(put("/docs/..%2Fother", 99)).is(400, "ambiguous-path");
-    stream.next().is(
+    gate.send(put("/docs/..%2Fother", 99))
+        .assert_status(400, "ambiguous-path");
+    stream.next().assert_is(
         "refusal",
         &json!({ "reason": "ambiguous-path", "path": "/docs/..%2Fother" }),
     );
@@ -228,35 +230,35 @@ fn tokens_are_written_in_the_rules_format() {
     let (_stub, gate) = start_with(Setup::rules(rule));
     let mut stream = EventStream::open(&gate);
     let send = |token: &str| ask("PUT", "/docs/a").token(token).body("text").send(gate.port);
-    send("0xFF").is_ok();
+    send("0xFF").assert_ok();
     stream
         .next_of("raise")
-        .is("raise", &json!({ "token": "ff", "highest": "ff" }));
-    send("fe").is(412, "stale-token");
+        .assert_is("raise", &json!({ "token": "ff", "highest": "ff" }));
+    send("fe").assert_status(412, "stale-token");
     stream
         .next_of("refusal")
-        .is("refusal", &json!({ "token": "fe", "highest": "ff" }));
+        .assert_is("refusal", &json!({ "token": "fe", "highest": "ff" }));
     ask("PUT", "/docs/a")
         .token("ff")
         .field("x-stub-drop", "never")
         .body("text")
         .send(gate.port)
-        .is(502, "upstream-failed");
+        .assert_status(502, "upstream-failed");
     stream
         .next_of("in-doubt")
-        .is("in-doubt", &json!({ "token": "ff", "resource": "bucket/docs" }));
+        .assert_is("in-doubt", &json!({ "token": "ff", "resource": "bucket/docs" }));
 }
 
 #[test]
 fn a_write_whose_answer_is_lost_is_told_with_its_resource_and_the_end_of_the_doubt() {
     let (_stub, gate) = start_with(Setup::default());
-    gate.send(put("/docs/report", 34)).is_ok();
+    gate.send(put("/docs/report", 34)).assert_ok();
     let mut stream = EventStream::open(&gate);
     // A fence at rest doesn't store its name. The event must have the name all the same.
     gate.send(put("/docs/report", 34).field("x-stub-drop", "never"))
-        .is(502, "upstream-failed");
+        .assert_status(502, "upstream-failed");
     let doubt = stream.next_of("in-doubt");
-    doubt.is(
+    doubt.assert_is(
         "in-doubt",
         &json!({
             "resource": "bucket/docs", "token": "34", "rule": "bucket", "listener": "store",
@@ -268,14 +270,14 @@ fn a_write_whose_answer_is_lost_is_told_with_its_resource_and_the_end_of_the_dou
     // A 504 comes from a proxy, so the backend may still be working on the write.
     let response = gate.send(put("/docs/report", 34).field("x-stub-status", "504"));
     assert_eq!(response.status, 504);
-    stream.next_of("in-doubt").is(
+    stream.next_of("in-doubt").assert_is(
         "in-doubt",
         &json!({ "resource": "bucket/docs", "reason": "in-doubt-status" }),
     );
     // A raise waits for both writes, and its event says how long.
-    gate.send(put("/docs/report", 35)).is_ok();
+    gate.send(put("/docs/report", 35)).assert_ok();
     let raise = stream.next_of("raise");
-    raise.is("raise", &json!({ "token": "35" }));
+    raise.assert_is("raise", &json!({ "token": "35" }));
     assert!(raise.data["drained_ms"].as_u64().unwrap() > 0, "{raise:?}");
 }
 
@@ -285,7 +287,7 @@ fn what_an_operator_does_is_told_as_an_operators() {
     let mut stream = EventStream::open(&gate);
     let order = json!({ "resource": "bucket/a", "token": "7" });
     assert_eq!(post(&gate, "/api/v1/fences/raise", &order), 200);
-    stream.next_of("raise").is(
+    stream.next_of("raise").assert_is(
         "raise",
         &json!({ "resource": "bucket/a", "token": "7", "reason": "operator" }),
     );
@@ -293,7 +295,7 @@ fn what_an_operator_does_is_told_as_an_operators() {
     let order = json!({ "resource": "bucket/a", "token": "3", "reason": words });
     assert_eq!(post(&gate, "/api/v1/fences/reset", &order), 200);
     let reset = stream.next_of("reset");
-    reset.is(
+    reset.assert_is(
         "reset",
         &json!({ "resource": "bucket/a", "token": "3", "before": "7", "reason": words }),
     );
@@ -301,10 +303,10 @@ fn what_an_operator_does_is_told_as_an_operators() {
         reset.data["by"].as_str().unwrap().starts_with("127.0.0.1:"),
         "{reset:?}"
     );
-    gate.send(put("/a/b", 4)).is_ok();
+    gate.send(put("/a/b", 4)).assert_ok();
     stream
         .next_of("raise")
-        .is("raise", &json!({ "token": "4", "reason": "request" }));
+        .assert_is("raise", &json!({ "token": "4", "reason": "request" }));
 }
 
 #[test]
@@ -319,10 +321,10 @@ fn what_a_rule_that_observes_would_refuse_is_told_as_observed() {
     let (_stub, gate) = start_with(Setup::rules(rule));
     let mut stream = EventStream::open(&gate);
     stream.next_of("ownership");
-    gate.send(put("/a/b", 4)).is_ok();
-    gate.send(put("/a/c", 3)).is_ok();
+    gate.send(put("/a/b", 4)).assert_ok();
+    gate.send(put("/a/c", 3)).assert_ok();
     let refusal = stream.next();
-    refusal.is(
+    refusal.assert_is(
         "refusal",
         &json!({
             "mode": "observe", "reason": "stale-token", "token": "3", "highest": "4", "rule": "watched",
@@ -344,12 +346,12 @@ fn a_command_that_is_refused_is_told_by_its_name_and_one_that_would_be_as_observ
     stream.next_of("ownership");
     let mut client = redis::Client::of(gate.port);
     client.ask("SET watched:1 x");
-    stream.next().is(
+    stream.next().assert_is(
         "refusal",
         &json!({ "mode": "observe", "reason": "missing-token", "rule": "watched", "method": "SET" }),
     );
     client.ask("RPUSH orders:1 x");
-    stream.next().is(
+    stream.next().assert_is(
         "refusal",
         &json!({
             "mode": "enforce", "reason": "missing-token", "rule": "orders", "method": "RPUSH", "resource": "orders/1",
@@ -362,11 +364,12 @@ fn a_long_name_is_cut_and_says_so() {
     let (_stub, gate) = start_with(in_memory());
     let mut stream = EventStream::open(&gate);
     let long = "n".repeat(2_000);
-    gate.send(put(&format!("/{long}/a"), 4)).is_ok();
+    gate.send(put(&format!("/{long}/a"), 4)).assert_ok();
     let raise = stream.next_of("raise");
     let shown = raise.data["resource"].as_str().unwrap();
     assert!(shown.ends_with("n…") && shown.len() < 600, "{shown}");
-    gate.send(put(&format!("/{long}/a"), 3)).is(412, "stale-token");
+    gate.send(put(&format!("/{long}/a"), 3))
+        .assert_status(412, "stale-token");
     let refusal = stream.next_of("refusal");
     let path = refusal.data["path"].as_str().unwrap();
     assert!(path.ends_with("n…") && path.len() < 600, "{path}");
@@ -376,31 +379,31 @@ fn a_long_name_is_cut_and_says_so() {
 fn who_comes_back_is_told_what_it_missed_and_nothing_twice() {
     let (_stub, gate) = start_with(in_memory());
     let mut stream = EventStream::open(&gate);
-    gate.send(put("/a/b", 4)).is_ok();
+    gate.send(put("/a/b", 4)).assert_ok();
     let raise = stream.next_of("raise");
     drop(stream);
     for token in [1, 2, 3] {
-        gate.send(put("/a/b", token)).is(412, "stale-token");
+        gate.send(put("/a/b", token)).assert_status(412, "stale-token");
     }
     let mut stream = EventStream::resume(&gate, &format!("Last-Event-ID: {}\r\n", raise.id));
     for token in ["1", "2", "3"] {
-        stream.next().is("refusal", &json!({ "token": token }));
+        stream.next().assert_is("refusal", &json!({ "token": token }));
     }
     let present = stream.next();
-    present.is(
+    present.assert_is(
         "ownership",
         &json!({ "role": "active", "sequence": raise.sequence() + 3 }),
     );
-    gate.send(put("/a/b", 5)).is_ok();
-    stream.next().is("raise", &json!({ "token": "5" }));
+    gate.send(put("/a/b", 5)).assert_ok();
+    stream.next().assert_is("raise", &json!({ "token": "5" }));
     // These ids are from another process, or are malformed, or are higher than the last one.
     let (run, _) = raise.id.split_once('-').unwrap();
     for id in ["12", "1-1", "x", &format!("{run}-99999"), &format!("{run}-01")] {
         let mut stream = EventStream::resume(&gate, &format!("Last-Event-ID: {id}\r\n"));
         stream
             .next()
-            .is("missed", &json!({ "missed": null, "reason": "not-kept" }));
-        stream.next().is("raise", &json!({ "token": "4" }));
+            .assert_is("missed", &json!({ "missed": null, "reason": "not-kept" }));
+        stream.next().assert_is("raise", &json!({ "token": "4" }));
     }
     // Without an id, the stream begins with the next event.
     let mut stream = EventStream::open(&gate);
@@ -411,7 +414,7 @@ fn who_comes_back_is_told_what_it_missed_and_nothing_twice() {
 fn who_comes_back_too_late_is_told_how_many_it_missed() {
     let (_stub, gate) = start_with(in_memory());
     let mut stream = EventStream::open(&gate);
-    gate.send(put("/a/b", 4)).is_ok();
+    gate.send(put("/a/b", 4)).assert_ok();
     let raise = stream.next_of("raise");
     drop(stream);
     raise_often(&gate, 100, "b");
@@ -422,7 +425,7 @@ fn who_comes_back_too_late_is_told_how_many_it_missed() {
     }
     let mut stream = EventStream::resume(&gate, &format!("Last-Event-ID: {}\r\n", raise.id));
     let missed = stream.next();
-    missed.is("missed", &json!({ "missed": 100, "reason": "not-kept" }));
+    missed.assert_is("missed", &json!({ "missed": 100, "reason": "not-kept" }));
     // The id of this event is the last one of the gap. A client that resumes from it isn't told of the gap
     // again.
     assert_eq!(missed.sequence(), raise.sequence() + 100);
@@ -434,7 +437,7 @@ fn raise_often(gate: &Gate, times: usize, bucket: &str) {
     let mut conn = Conn::open(gate.port);
     for token in 1..=times {
         conn.send(ask("GET", &format!("/{bucket}/key")).token(token as u64).bytes());
-        conn.reply().is_ok();
+        conn.reply().assert_ok();
     }
 }
 
@@ -450,7 +453,7 @@ fn with_small_buffer(gate: &Gate) -> Conn {
 #[test]
 fn a_slow_reader_holds_nobody_up_and_is_told_what_it_missed() {
     let (_stub, gate) = start_with(in_memory());
-    let mut slow = EventStream::ask(with_small_buffer(&gate), "").checked();
+    let mut slow = EventStream::ask(with_small_buffer(&gate), "").assert_event_stream();
     let mut quick = EventStream::open(&gate);
     quick.next_of("ownership");
     // More events than the buffers of the kernel and of the gate hold together.
@@ -493,7 +496,7 @@ fn a_slow_reader_holds_nobody_up_and_is_told_what_it_missed() {
 #[test]
 fn a_refused_herd_is_told_in_part_and_counted_in_full() {
     let (_stub, gate) = start_with(in_memory());
-    gate.send(put("/a/b", 1_000)).is_ok();
+    gate.send(put("/a/b", 1_000)).assert_ok();
     let mut stream = EventStream::open(&gate);
     stream.next_of("ownership");
     let times = 12 * u64::from(REFUSALS_PER_SECOND_MAX);
@@ -507,7 +510,7 @@ fn a_refused_herd_is_told_in_part_and_counted_in_full() {
     std::thread::scope(|scope| {
         scope.spawn(move || io::Write::write_all(&mut &writes, &requests).unwrap());
         for _ in 0..times {
-            conn.reply().is(412, "stale-token");
+            conn.reply().assert_status(412, "stale-token");
         }
     });
     let (mut sent, mut omitted) = (0, 0);
@@ -535,7 +538,7 @@ fn a_refused_herd_is_told_in_part_and_counted_in_full() {
 #[test]
 fn an_open_stream_ends_with_the_stop_and_does_not_hold_it_up() {
     let (stub, mut gate) = start_with(Setup::default());
-    gate.send(put("/a/b", 4)).is_ok();
+    gate.send(put("/a/b", 4)).assert_ok();
     let mut stream = EventStream::open(&gate);
     let mut unread = EventStream::open(&gate);
     stream.next_of("ownership");
@@ -549,10 +552,12 @@ fn an_open_stream_ends_with_the_stop_and_does_not_hold_it_up() {
     gate.wait_for_log("stopping");
     stub.release("last");
     assert_eq!(last.join().unwrap().unwrap().status, 502);
-    stream.next().is("in-doubt", &json!({ "resource": "bucket/a" }));
+    stream
+        .next()
+        .assert_is("in-doubt", &json!({ "resource": "bucket/a" }));
     // The stream ends with its last chunk, and not because the process has ended.
     assert!(stream.try_next().is_none());
-    stream.conn.is_closed();
+    stream.conn.assert_closed();
     assert_eq!(gate.wait().code(), Some(0), "{}", gate.log());
     assert!(unread.next_of("in-doubt").id.ends_with("-1"));
 }
@@ -580,7 +585,7 @@ fn a_page_of_another_site_may_not_listen() {
     let (_stub, gate) = start_with(in_memory());
     let mut conn = Conn::open(gate.admin);
     conn.send(format!("GET {EVENTS} HTTP/1.1\r\nHost: evil.example\r\n\r\n"));
-    conn.reply().is(403, "not-allowed");
+    conn.reply().assert_status(403, "not-allowed");
 }
 
 #[test]
@@ -595,8 +600,8 @@ fn by_tls_it_is_the_same_stream() {
     let mut gate = setup.start(stub.port);
     let mut stream = EventStream::open_tls(&gate, &pki.client(Some("operator")));
     stream.next_of("ownership");
-    gate.send(put("/a/b", 4)).is_ok();
-    stream.next().is("raise", &json!({ "token": "4" }));
+    gate.send(put("/a/b", 4)).assert_ok();
+    stream.next().assert_is("raise", &json!({ "token": "4" }));
     // With TLS 1.3, a client learns only after the handshake that its certificate is missing.
     let nobody = Conn::try_open_tls(gate.admin, &pki.client(None)).and_then(|mut conn| {
         conn.try_send(format!("GET {EVENTS} HTTP/1.1\r\nHost: localhost\r\n\r\n"))?;
@@ -626,7 +631,7 @@ fn a_head_ends_and_other_methods_are_refused() {
         conn.send(format!(
             "{method} {EVENTS} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{{}}"
         ));
-        conn.reply().is(405, "method-not-allowed");
+        conn.reply().assert_status(405, "method-not-allowed");
     }
 }
 

@@ -16,7 +16,7 @@ fn start(keys: &str) -> (Stub, Gate) {
         ..Setup::default()
     };
     let gate = setup.start(stub.port);
-    gate.send(ask("PUT", "/docs/report").token(34)).is_ok();
+    gate.send(ask("PUT", "/docs/report").token(34)).assert_ok();
     (stub, gate)
 }
 
@@ -182,10 +182,10 @@ fn by_tls_a_page_of_another_site_can_not_raise_and_its_own_name_may_be_any() {
     };
     assert_eq!(raise("https://evil.example"), "403 1.1");
     assert_eq!(raise(&format!("http://gate.internal:{}", gate.admin)), "403 1.1");
-    gate.send(ask("PUT", "/docs/report").token(34)).is_ok();
+    gate.send(ask("PUT", "/docs/report").token(34)).assert_ok();
     assert_eq!(raise(&format!("https://gate.internal:{}", gate.admin)), "200 1.1");
     gate.send(ask("PUT", "/docs/report").token(34))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
 }
 
 #[test]

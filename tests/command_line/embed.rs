@@ -15,11 +15,11 @@ fn an_embedded_gate_refuses_a_stale_write_also_after_a_restart() {
         environment: vec![("EMBED", example.display().to_string())],
         ..Setup::default()
     });
-    gate.send(put("/b/k", 34)).is_ok();
-    gate.send(put("/b/k", 33)).is(412, "stale-token");
+    gate.send(put("/b/k", 34)).assert_ok();
+    gate.send(put("/b/k", 33)).assert_status(412, "stale-token");
     assert_eq!(gate.stop(), Some(0));
     gate.start();
-    gate.send(put("/b/k", 33)).is(412, "stale-token");
+    gate.send(put("/b/k", 33)).assert_status(412, "stale-token");
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn a_new_secret_is_for_the_gate_and_no_new_reader() {
         let Some(site) = Site::new(marks, file, earlier) else {
             return;
         };
-        site.add(&store).is_fine();
+        site.add(&store).assert_success();
         let secrets = site.new_secrets();
         assert!(!secrets.is_empty());
         assert_eq!(
@@ -53,14 +53,19 @@ fn root_is_told_what_the_gates_user_can_not_read() {
         return;
     };
     let checked = site.run("check -c fence.yaml");
-    assert!(!checked.is_fine().out.contains(": ok"), "{checked:?}");
+    assert!(!checked.assert_success().out.contains(": ok"), "{checked:?}");
     assert!(checked.err.contains("admin.token_file") && checked.err.contains("chown 54321"));
 
     site.set("token", (GATE, 0, 0o600));
     let _gate = site.serve();
-    site.add(&store()).is_fine();
-    assert!(site.run("check -c fence.yaml").is_fine().out.contains(": ok ("));
-    site.run("reload -c fence.yaml").is_fine();
+    site.add(&store()).assert_success();
+    assert!(
+        site.run("check -c fence.yaml")
+            .assert_success()
+            .out
+            .contains(": ok (")
+    );
+    site.run("reload -c fence.yaml").assert_success();
 
     site.set("token", (0, 0, 0o600));
     let checked = site.run("check -c fence.yaml");
@@ -70,7 +75,12 @@ fn root_is_told_what_the_gates_user_can_not_read() {
     );
     site.set("fence.yaml", (0, 0, 0o600));
     let checked = site.run("check -c fence.yaml");
-    assert!(checked.failed().err.contains("the configuration can't be read"));
+    assert!(
+        checked
+            .assert_failure()
+            .err
+            .contains("the configuration can't be read")
+    );
 }
 
 #[test]
@@ -82,7 +92,7 @@ fn a_process_alone_gets_no_secret_and_init_stops() {
     let _gate = site.serve();
     let before = fs::read(site.path("fence.yaml")).unwrap();
     let added = site.add(&store());
-    assert!(added.failed().err.contains("its user 54321"), "{added:?}");
+    assert!(added.assert_failure().err.contains("its user 54321"), "{added:?}");
     assert!(site.new_secrets().is_empty());
     assert_eq!(fs::read(site.path("fence.yaml")).unwrap(), before);
 }

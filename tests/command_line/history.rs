@@ -13,8 +13,8 @@ fn raises_refusals_resets_and_reloads_are_found_in_both_formats() {
     for format in ["text", "json"] {
         let (_stub, gate) = start_with(Setup::default().top(&format!("log: {{ format: {format} }}")));
         let (target, name) = ("/a%22%20token=9%E2%80%AE/k", "bucket/a\" token=9\u{202e}");
-        gate.send(put(target, 5)).is_ok();
-        gate.send(put(target, 4)).is(412, "stale-token");
+        gate.send(put(target, 5)).assert_ok();
+        gate.send(put(target, 4)).assert_status(412, "stale-token");
         let reset = Command::new(program())
             .args([
                 "fences",
@@ -48,12 +48,12 @@ fn raises_refusals_resets_and_reloads_are_found_in_both_formats() {
 #[test]
 fn a_busy_client_hides_no_raise_and_no_refused_resource() {
     let (_stub, gate) = start_with(Setup::default());
-    gate.send(put("/quiet/k", 2)).is_ok();
+    gate.send(put("/quiet/k", 2)).assert_ok();
     for token in 2..122 {
-        gate.send(put("/busy/k", token)).is_ok();
-        gate.send(put("/busy/k", 1)).is(412, "stale-token");
+        gate.send(put("/busy/k", token)).assert_ok();
+        gate.send(put("/busy/k", 1)).assert_status(412, "stale-token");
     }
-    gate.send(put("/quiet/k", 1)).is(412, "stale-token");
+    gate.send(put("/quiet/k", 1)).assert_status(412, "stale-token");
     gate.signal(libc::SIGTERM);
     gate.wait_for_log("stopped cleanly");
     let events = |name| column(&history(name, &[gate.log()], &[]), "event");
@@ -64,7 +64,7 @@ fn a_busy_client_hides_no_raise_and_no_refused_resource() {
 #[test]
 fn a_level_that_hides_raises_is_a_gap() {
     let (_stub, mut gate) = start_with(Setup::default());
-    gate.send(put("/b/k", 1)).is_ok();
+    gate.send(put("/b/k", 1)).assert_ok();
     gate.setup.top.push("log: { level: error }".into());
     gate.reload();
     gate.wait_for_log("log.level hides");

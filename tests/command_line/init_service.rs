@@ -15,7 +15,7 @@ use crate::harness::{pages, redis};
 fn the_units_user_can_start_the_gate_and_a_second_job_is_added() {
     let Some(host) = Host::new() else { return };
     let init = host.run(&format!("umask 077; {INIT}"));
-    assert_eq!(init.is_fine().err, "");
+    assert_eq!(init.assert_success().err, "");
     for command in [
         "    systemctl enable --now fencegate\n",
         "    fencegate hold -f nightly.yaml\n",
@@ -27,12 +27,14 @@ fn the_units_user_can_start_the_gate_and_a_second_job_is_added() {
     }
     let places = "/etc/fencegate{,/*.yaml,/*.admin-token} /var/l{ib,og}/fencegate /var/lib/fencegate/marks nightly.yaml";
     assert_eq!(
-        host.run(&format!("stat -c '%U:%G %a' {places}")).is_fine().out,
+        host.run(&format!("stat -c '%U:%G %a' {places}"))
+            .assert_success()
+            .out,
         "root:fencegate 750\nroot:fencegate 640\nfencegate:root 600\nfencegate:fencegate 750\nfencegate:fencegate 750\n\
          fencegate:fencegate 700\nanna:anna 644\n"
     );
     host.run(&format!("! grep {PASSWORD} nightly.yaml {FILE}"))
-        .is_fine();
+        .assert_success();
 
     let second = store();
     let add = format!(
@@ -41,13 +43,16 @@ fn the_units_user_can_start_the_gate_and_a_second_job_is_added() {
     );
     let added = host.run(&format!("{}; {add}", serve()));
     assert!(
-        added.is_fine().out.contains("    systemctl reload fencegate\n"),
+        added
+            .assert_success()
+            .out
+            .contains("    systemctl reload fencegate\n"),
         "{added:?}"
     );
     host.run(&format!(
         "grep 'name: \"team/billing\"' team-billing.yaml; {AS_GATE} check -c {FILE}"
     ))
-    .is_fine();
+    .assert_success();
 }
 
 #[test]
@@ -64,14 +69,17 @@ fn the_jobs_file_runs_as_written_and_names_only_the_variables_that_init_had() {
         let job = host.run(&format!(
             "{lock}; echo '{own}' > job.env; {INIT} > /dev/null; cat nightly.yaml"
         ));
-        assert!(job.is_fine().out.contains(&format!("\n{wanted} ")), "{job:?}");
+        assert!(
+            job.assert_success().out.contains(&format!("\n{wanted} ")),
+            "{job:?}"
+        );
     }
     let job = "echo 'redis-cli -u ${REDIS_URL/job@/job:$OF_JOB@} --no-auth-warning SET a b' > job; sed -i '1i #!/bin/bash' job; chmod +x job";
     let via = "sed -i s/@127.0.0.1:[0-9]*/@127.0.0.1:$PORT/ nightly.yaml";
     let timer = "sed -i -E 's/^# (if_busy|at_most)/\\1/' nightly.yaml";
     let hold = "OF_JOB=$REDISCLI_AUTH; export OF_JOB; unset REDISCLI_AUTH; fencegate hold -f nightly.yaml";
     let held = host.run(&format!("{}; {job}; {via}; {timer}; {hold}", serve()));
-    assert_eq!((&*held.is_fine().out, &*held.err), ("OK\n", ""));
+    assert_eq!((&*held.assert_success().out, &*held.err), ("OK\n", ""));
 }
 
 #[test]
@@ -85,7 +93,7 @@ fn a_further_store_of_a_job_leaves_its_file_alone() {
     ));
     assert!(
         added
-            .is_fine()
+            .assert_success()
             .out
             .contains("\n    REDIS_URL: \"redis://job@127.0.0.1:"),
         "{added:?}"
@@ -99,14 +107,15 @@ fn the_packages_example_is_replaced_and_the_marks_of_its_gate_stay() {
     let Some(host) = Host::new() else { return };
     let marks = "fencegate store export --folder /var/lib/fencegate/marks -";
     let raise = format!("fencegate fences raise -c {FILE} --new share/a 34");
-    host.run(&format!("{PACKAGE}; {}; {raise}", serve())).is_fine();
+    host.run(&format!("{PACKAGE}; {}; {raise}", serve()))
+        .assert_success();
     let init = host.run(&format!("{PACKAGE}; {INIT}"));
     assert!(
-        init.is_fine().out.contains("The marks of an earlier gate"),
+        init.assert_success().out.contains("The marks of an earlier gate"),
         "{init:?}"
     );
     host.run(&format!("{marks} | grep share/a; {}", serve()))
-        .is_fine();
+        .assert_success();
 }
 
 #[test]
@@ -184,7 +193,7 @@ fn a_refusal_names_its_hint_and_changes_nothing() {
         let refused = host.run(&format!(
             "{before}; OLD=$({all}); {init} && exit 1; diff <(echo \"$OLD\") <({all})"
         ));
-        assert!(refused.is_fine().err.contains(hint), "{hint}: {refused:?}");
+        assert!(refused.assert_success().err.contains(hint), "{hint}: {refused:?}");
     }
 }
 
@@ -201,7 +210,7 @@ fn a_gate_that_runs_with_the_example_is_left_alone() {
     let Some(host) = Host::new() else { return };
     let refused = host.run(&format!("{PACKAGE}; {}; {PACKAGE}; {INIT}", serve()));
     assert!(
-        refused.failed().err.contains("systemctl stop fencegate"),
+        refused.assert_failure().err.contains("systemctl stop fencegate"),
         "{refused:?}"
     );
 }
@@ -209,7 +218,7 @@ fn a_gate_that_runs_with_the_example_is_left_alone() {
 #[test]
 fn a_command_without_its_file_names_that_of_the_service_and_does_not_read_it() {
     let Some(host) = Host::new() else { return };
-    host.run(PACKAGE).is_fine();
+    host.run(PACKAGE).assert_success();
     let verbs = [
         "serve",
         "check",
@@ -222,15 +231,18 @@ fn a_command_without_its_file_names_that_of_the_service_and_does_not_read_it() {
         for verb in verbs {
             let failed = host.run(&format!("{program} {verb}"));
             assert!(
-                failed.failed().err.contains(&format!("-c {FILE}")),
+                failed.assert_failure().err.contains(&format!("-c {FILE}")),
                 "{verb}: {failed:?}"
             );
         }
     }
     let of_anna = host.run(&format!("{AS_ANNA} lock-down -c {FILE}"));
-    assert!(of_anna.failed().err.contains("Run this as root"), "{of_anna:?}");
+    assert!(
+        of_anna.assert_failure().err.contains("Run this as root"),
+        "{of_anna:?}"
+    );
     let added = host.run("fencegate init --add $STORE");
-    assert!(added.failed().err.contains("add --service"), "{added:?}");
+    assert!(added.assert_failure().err.contains("add --service"), "{added:?}");
     let with_variable =
         format!("mkdir /etc/default; touch /etc/default/fencegate; sed -i 's/share/${{SHARE}}/' {FILE}");
     for command in [format!("fencegate lock-down -c {FILE}"), format!("{INIT} --add")] {
@@ -238,7 +250,7 @@ fn a_command_without_its_file_names_that_of_the_service_and_does_not_read_it() {
             "rm -rf /etc/default; {PACKAGE}; {with_variable}; {command}"
         ));
         assert!(
-            failed.failed().err.contains(". /etc/default/fencegate"),
+            failed.assert_failure().err.contains(". /etc/default/fencegate"),
             "{failed:?}"
         );
     }

@@ -13,7 +13,7 @@ use crate::harness::ports::free_port;
 fn a_refused_edit_does_not_hide_the_gate() {
     let pki = Pki::new();
     let (_stub, gate) = start_with_token(&pki);
-    gate.send(put("/docs/report", 34)).is_ok();
+    gate.send(put("/docs/report", 34)).assert_ok();
     let (file, good) = (file_of(&gate), text_of(&gate));
     let edits = [
         format!("{good}\n  broken: ["),
@@ -94,7 +94,7 @@ fn the_gate_of_a_file_comes_before_the_address_in_it() {
     let (stub, mut gate) = start_with(Setup::default());
     let other = Setup::default().start(stub.port);
     let file = file_of(&gate);
-    gate.send(put("/mine/report", 34)).is_ok();
+    gate.send(put("/mine/report", 34)).assert_ok();
     fs::write(&file, with_admin_port(&gate, other.admin)).unwrap();
     assert_ends(&run(&["fences", "list"], &file), 0, "mine");
     // Without a gate of its own, a file stands for its address, as a copy of another gate's file does.

@@ -17,7 +17,7 @@ fn a_release_needs_a_clean_commit_with_its_tag_and_its_date() {
     let checkout = Checkout::new();
     let refused = |line: &str, hint: &str| {
         let output = checkout.run(line);
-        assert!(output.failed().err.contains(hint), "{line}: {output:?}");
+        assert!(output.assert_failure().err.contains(hint), "{line}: {output:?}");
     };
     let git = format!(
         "{} -c user.name=test -c user.email=test@example.test",
@@ -34,7 +34,7 @@ fn a_release_needs_a_clean_commit_with_its_tag_and_its_date() {
     );
     checkout
         .run(&format!("{git} add . && {git} commit -qm one"))
-        .is_fine();
+        .assert_success();
     refused(".ci/artifacts v1.2.4", "the tag must be v1.2.3");
     refused(".ci/artifacts v1.2.3", "doesn't name this commit");
     refused(
@@ -55,20 +55,20 @@ fn only_whole_files_of_the_tags_version_are_published_with_its_notes() {
     checkout.write("target/artifacts/fencegate-1.2.3.jar", "jar");
     checkout
         .run("cd target/artifacts && sha256sum * >../sums && mv ../sums SHA256SUMS")
-        .is_fine();
+        .assert_success();
     let publish = |tag| {
         checkout.run(&format!(
             "gh() {{ echo \"$*\"; cat; }}; export -f gh; .ci/publish {tag}"
         ))
     };
     assert_eq!(
-        publish("v1.2.3").is_fine().out,
+        publish("v1.2.3").assert_success().out,
         "release create v1.2.3 --verify-tag --title fencegate 1.2.3 --notes-file - \
          target/artifacts/SHA256SUMS target/artifacts/fencegate-1.2.3.jar\n### Added\nnew\n"
     );
-    assert!(!publish("v1.2.2").failed().out.contains("release create"));
+    assert!(!publish("v1.2.2").assert_failure().out.contains("release create"));
     checkout.write("target/artifacts/fencegate-1.2.3.jar", "changed");
-    assert!(!publish("v1.2.3").failed().out.contains("release create"));
+    assert!(!publish("v1.2.3").assert_failure().out.contains("release create"));
 }
 
 #[test]
@@ -85,23 +85,23 @@ fn the_long_suites_run_again_until_they_have_passed_with_this_program() {
         "broken | FAILED",
         "absent | can't run here",
     ] {
-        assert!(first.failed().out.contains(row), "{first:?}");
+        assert!(first.assert_failure().out.contains(row), "{first:?}");
     }
     checkout
         .run("touch mended && .ci/long && .ci/long --table")
-        .is_fine();
+        .assert_success();
     assert_eq!(checkout.read("ran"), "fine\nbroken\nbroken\n");
-    checkout.run(".ci/long fine").is_fine();
+    checkout.run(".ci/long fine").assert_success();
     assert_eq!(checkout.read("ran"), "fine\nbroken\nbroken\nfine\n");
     assert!(
         checkout
             .run(".ci/long fien")
-            .failed()
+            .assert_failure()
             .err
             .contains("Use one of: fine")
     );
     let other = checkout.run("FENCEGATE_BIN=/bin/ls .ci/long --table");
-    assert!(other.failed().out.contains("fine | not run"), "{other:?}");
+    assert!(other.assert_failure().out.contains("fine | not run"), "{other:?}");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn a_stopped_long_suite_ends_with_its_processes_and_counts_as_not_run() {
         assert!(!long.wait().unwrap().success());
         wait_until("its end", || !is_alive(checkout.read("pid").trim()));
         let table = checkout.run(".ci/long --table");
-        assert!(table.failed().out.contains("slow | not run"), "{table:?}");
+        assert!(table.assert_failure().out.contains("slow | not run"), "{table:?}");
     }
 }
 

@@ -34,7 +34,7 @@ fn systemd_hears_of_the_start_a_refused_reload_and_the_stop() {
         .push(("NOTIFY_SOCKET", path.display().to_string()));
     let (_stub, mut gate) = start_with(setup);
     hear("READY=1\nSTATUS=active; fences: 0");
-    gate.send(put("/b/k", 1)).is_ok();
+    gate.send(put("/b/k", 1)).assert_ok();
     hear("WATCHDOG=1\nSTATUS=active; fences: 1");
     fs::write(gate.folder.path().join("fencegate.yaml"), "wrong").unwrap();
     gate.signal(libc::SIGHUP);

@@ -133,7 +133,7 @@ impl System {
             .args(["-ec", &format!(". \"$0\"; {script}")])
             .arg(pages::at("tests/command_line/setup.sh"))
             .env("INSTALL", pages::at(".ci/apt/install")));
-        println!("{}", output.is_fine().err);
+        println!("{}", output.assert_success().err);
         output
     }
 }

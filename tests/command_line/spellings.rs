@@ -401,7 +401,7 @@ fn a_running_gate_and_its_commands_take_the_other_spellings() {
             .url("http://127.0.0.1:{port}")
     };
     let gate = setup.start(stub.port);
-    gate.send(put("/a/b", 34)).is_ok();
+    gate.send(put("/a/b", 34)).assert_ok();
     let ask = |method: &str, path: &str| {
         let request = gate::ask(method, path).field("Content-Type", "application/json");
         let text = String::from_utf8(request.body("{}").bytes()).unwrap();

@@ -16,7 +16,7 @@ use crate::harness::etcd;
 use crate::harness::gate::{self, Ask, TIMEOUT, ask, sessions, wait_until};
 use crate::harness::locks::{PASSWORD, Service, postgres_program};
 use crate::harness::pages;
-use crate::harness::redis::{Client, Server, says};
+use crate::harness::redis::{Client, Server, assert_contains};
 
 /// Makes a test for each file, and the list of these files.
 macro_rules! examples {
@@ -56,7 +56,7 @@ examples! {
 fn every_example_has_a_case() {
     let mut find = program("/usr/bin/find", &pages::at("config"));
     let found = run(find.args([".", "-name", "*.yaml", "-printf", "%P\\n"]));
-    let files: BTreeSet<&str> = found.is_fine().out.lines().collect();
+    let files: BTreeSet<&str> = found.assert_success().out.lines().collect();
     assert_eq!(files, FILES.iter().copied().collect());
 }
 
@@ -86,12 +86,15 @@ fn assert_file_is_safe(
     }
     let others = ["/other/file", "/cluster/file", "/file", "/other/", "/"];
     for other in &others[..3] {
-        ask("PUT", other).body("late").send(apache.port).is(201, "");
+        ask("PUT", other)
+            .body("late")
+            .send(apache.port)
+            .assert_status(201, "");
     }
     request("PUT", path, holder)
         .body("from 34")
         .send(port)
-        .is(201, "");
+        .assert_status(201, "");
 
     let bare = folders[1..].iter().map(|folder| folder.trim_end_matches('/'));
     let targets: Vec<&str> = bare.chain(folders.iter().copied()).chain([path]).collect();
@@ -119,7 +122,10 @@ fn assert_file_is_safe(
             assert!(reply.status >= 400, "{sent}\n{}", reply.head);
         }
     }
-    request("PUT", path, holder).body("again").send(port).is(204, "");
+    request("PUT", path, holder)
+        .body("again")
+        .send(port)
+        .assert_status(204, "");
     (apache, example)
 }
 
@@ -137,12 +143,14 @@ fn observed(file: &str) {
     request("PUT", "/orders/1", HOLDER)
         .body("from 34")
         .send(port)
-        .is(201, "");
+        .assert_status(201, "");
     request("PUT", "/orders/1", STALE)
         .body("late")
         .send(port)
-        .is(204, "");
-    request("DELETE", "/orders/", STALE).send(port).is(204, "");
+        .assert_status(204, "");
+    request("DELETE", "/orders/", STALE)
+        .send(port)
+        .assert_status(204, "");
     let metrics = String::from_utf8(ask("GET", "/metrics").send(example.admin).body).unwrap();
     let stale = metrics.lines().filter(|line| line.contains("decision=\"stale\""));
     let counts = stale.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
@@ -153,7 +161,7 @@ fn webhdfs(file: &str) {
     let stub = gate::Stub::start();
     let example = Example::start(file, &[stub.port], &[]);
     let put = |target: &str, token| gate::put(&format!("/webhdfs/v1{target}"), token).send(example.ports[0]);
-    put("/reports/a?op=CREATE&noredirect=false", 34).is_ok();
+    put("/reports/a?op=CREATE&noredirect=false", 34).assert_ok();
     for (target, status) in [
         ("/reports/a?op=CREATE&overwrite=true", 412),
         ("/reports/a?op=RENAME&destination=/stage/f", 412),
@@ -168,7 +176,7 @@ fn webhdfs(file: &str) {
     ] {
         assert_eq!(put(target, 33).status, status, "{target}");
     }
-    put("/stage/f?op=RENAME&destination=/reports/a", 34).is_ok();
+    put("/stage/f?op=RENAME&destination=/reports/a", 34).assert_ok();
     assert_eq!(stub.tokens(), [34, 34]);
 }
 
@@ -355,7 +363,7 @@ fn cluster(file: &str) {
         let mut stream = TcpStream::connect(("127.0.0.1", example.ports[0])).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         writeln!(stream, "FENCE - {token} TO {address}").unwrap();
-        sessions::reads(&mut stream, response.as_bytes());
+        sessions::assert_reads(&mut stream, response.as_bytes());
     }
 }
 
@@ -368,7 +376,7 @@ fn redisson(file: &str) {
     ] {
         let mut client = Client::of(example.ports[0]);
         client.ask(&format!("CLIENT SETNAME fencing-token={token}"));
-        says(&client.ask(&format!("SET {key} x")), &[reply]);
+        assert_contains(&client.ask(&format!("SET {key} x")), &[reply]);
     }
 }
 
@@ -401,7 +409,7 @@ fn postgres(file: &str) {
         "",
         &["CREATE DATABASE ledger OWNER me", &reader],
     )
-    .is_fine();
+    .assert_success();
     let port = example.ports[0];
     let (holder, stale) = ("-c fencegate.token=34", "-c fencegate.token=33");
     psql(
@@ -411,7 +419,7 @@ fn postgres(file: &str) {
         holder,
         &["CREATE TABLE t AS SELECT 34 AS n"],
     )
-    .is_fine();
+    .assert_success();
     let update = "UPDATE t SET n = 33";
     for (user, database, options, sql, error) in [
         ("me", "ledger", stale, update, "stale-token"),
@@ -425,13 +433,15 @@ fn postgres(file: &str) {
         ),
         ("reports", "ledger", "", update, "ERROR"),
     ] {
-        says(
-            &psql(port, user, database, options, &[sql]).failed().err,
+        assert_contains(
+            &psql(port, user, database, options, &[sql]).assert_failure().err,
             &[error],
         );
     }
     assert_eq!(
-        psql(port, "reports", "ledger", "", &["TABLE t"]).is_fine().out,
+        psql(port, "reports", "ledger", "", &["TABLE t"])
+            .assert_success()
+            .out,
         "34\n"
     );
 }
@@ -456,9 +466,9 @@ fn mysql(file: &str) {
         let hold = format!("hold --lock 'exec:echo {token}' --via DB=mysql://me@127.0.0.1:{port}/shop");
         shell(format!("{} {hold} -- sh -c '{job}'", gate::program().display()))
     };
-    by_attribute(34, "CREATE TABLE t AS SELECT 34 AS n").is_fine();
+    by_attribute(34, "CREATE TABLE t AS SELECT 34 AS n").assert_success();
     let update = "UPDATE shop.t SET n = 33";
-    says(&by_attribute(33, update).failed().err, &["stale-token"]);
+    assert_contains(&by_attribute(33, update).assert_failure().err, &["stale-token"]);
     for (user, database, error) in [
         ("legacy+33", "shop", "stale-token"),
         ("me", "shop", "missing-token"),
@@ -466,10 +476,12 @@ fn mysql(file: &str) {
         ("me", "", "fencegate"),
         ("me", "app", "fencegate"),
     ] {
-        says(&by_user(user, database, update).failed().err, &[error]);
+        assert_contains(&by_user(user, database, update).assert_failure().err, &[error]);
     }
     assert_eq!(
-        by_user("legacy+34", "shop", "SELECT n FROM t").is_fine().out,
+        by_user("legacy+34", "shop", "SELECT n FROM t")
+            .assert_success()
+            .out,
         "34\n"
     );
 }

@@ -118,10 +118,10 @@ fn a_read_that_shuts_out_a_writer_is_shown_everywhere_with_both_statements() {
         let (_stub, gate) = start_with(logging(format));
         let mut stream = listen(&gate);
         let write = || gate.send(saying(put("/raw/k", 10), WRITER, "tables/raw"));
-        write().is_ok();
+        write().assert_ok();
         gate.send(saying(get("/raw/k", 20), READER, "tables%2Freport"));
         let refused = write();
-        let told = refused.is(412, "stale-token").json().to_string();
+        let told = refused.assert_status(412, "stale-token").json().to_string();
         assert!(
             !told.contains("report"),
             "the client learns who the reader is: {told}"
@@ -181,7 +181,7 @@ fn a_successor_that_reads_first_causes_no_advice() {
         for ask in successor {
             gate.send(ask);
         }
-        gate.send(stale).is(412, "stale-token");
+        gate.send(stale).assert_status(412, "stale-token");
         assert!(!has_advice(&gate, &format!("bucket/{bucket}")), "{bucket}");
     }
 }
@@ -195,7 +195,7 @@ fn of_a_command_with_two_keys_only_the_key_that_is_read_gets_the_advice() {
         new.ask("SUNIONSTORE orders:to orders:from");
     }
     for (key, advice) in [("from", true), ("to", false)] {
-        redis::says(&old.ask(&format!("SADD orders:{key} x")), &["stale token"]);
+        redis::assert_contains(&old.ask(&format!("SADD orders:{key} x")), &["stale token"]);
         assert_eq!(has_advice(&gate, &format!("orders/{key}")), advice, "{key}");
     }
     new.ask("SADD orders:from x");
@@ -206,11 +206,11 @@ fn of_a_command_with_two_keys_only_the_key_that_is_read_gets_the_advice() {
 #[test]
 fn holders_behind_one_address_are_told_apart_and_a_statement_ends_with_its_request() {
     let (_stub, gate) = start_with(Setup::default());
-    gate.send(saying(put("/b/k", 2), READER, "l")).is_ok();
-    gate.send(put("/b/k", 3)).is_ok();
+    gate.send(saying(put("/b/k", 2), READER, "l")).assert_ok();
+    gate.send(put("/b/k", 3)).assert_ok();
     let mut conn = Conn::open(gate.port);
     for ask in [saying(put("/b/k", 1), WRITER, "l"), put("/b/k", 1)] {
-        conn.send(ask.bytes()).reply().is(412, "stale-token");
+        conn.send(ask.bytes()).reply().assert_status(412, "stale-token");
     }
     let found = refusals(&gate, "bucket/b");
     let mut said: Vec<_> = found.iter().map(|one| one["client_says"].as_str()).collect();
@@ -226,9 +226,9 @@ fn a_statement_is_never_refused_and_stays_short_plain_text() {
     for format in ["text", "json"] {
         let (_stub, gate) = start_with(logging(format));
         let twice = put("/b/k", 2).field("Fencing-Holder", "");
-        gate.send(twice.field("Fencing-Holder", &odd)).is_ok();
+        gate.send(twice.field("Fencing-Holder", &odd)).assert_ok();
         gate.send(saying(put("/b/k", 1), &odd, &odd))
-            .is(412, "stale-token");
+            .assert_status(412, "stale-token");
         let log = whole_log(&gate);
         let (table, found) = history(&log, "bucket/b");
         for text in [&log, &table] {
@@ -249,7 +249,7 @@ fn a_write_with_a_wrong_lock_is_counted_and_shown_with_the_lock_that_it_names() 
     let (_stub, gate) = start_with(Setup::default().top(LOCKS));
     let mut stream = listen(&gate);
     gate.send(saying(put("/raw/k", 20), READER, "tables/report"))
-        .is(403, "wrong-lock");
+        .assert_status(403, "wrong-lock");
     let event =
         json!({ "type": "refusal", "reason": "wrong-lock", "resource": "bucket/raw", "client_says": READER });
     assert_events(&mut stream, vec![event]);

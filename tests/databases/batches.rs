@@ -1,7 +1,7 @@
 //! In MySQL, the statements of a batch go to the server ahead of their responses, but only inside a transaction.
 
 use crate::databases::client::Client;
-use crate::databases::database::{BLOCKED, BY_USER, Database, fails, insert, output};
+use crate::databases::database::{BLOCKED, BY_USER, Database, assert_error, insert, output};
 use crate::databases::proof::with_user;
 use crate::harness::backends::installed;
 use crate::harness::gate::{Gate, Setup};
@@ -78,9 +78,9 @@ fn only_plain_statements_in_a_transaction_share_a_round_trip() {
             "(SELECT n FROM writes LIMIT 1)",
             &insert(1),
         ];
-        trips.are(1, "plain statements", || run_all(client, &plain.repeat(50)));
+        trips.assert_exactly(1, "plain statements", || run_all(client, &plain.repeat(50)));
         let execution = client.prepare(&insert(1)).unwrap();
-        trips.are(1, "prepared ones", || {
+        trips.assert_exactly(1, "prepared ones", || {
             client.write(&execution.repeat(200));
             (0..200).for_each(|_| drop(client.answer().unwrap()));
         });
@@ -96,7 +96,7 @@ fn only_plain_statements_in_a_transaction_share_a_round_trip() {
         ];
         let stream = commands.map(|payload| [&[payload.len() as u8, 0, 0, 0], &payload[..]].concat());
         client.run("SELECT 1");
-        trips.are(1, "values in commands of their own", || {
+        trips.assert_exactly(1, "values in commands of their own", || {
             client.write(&stream.concat().repeat(50));
             (0..50).for_each(|_| drop(client.answer().unwrap()));
         });
@@ -106,7 +106,7 @@ fn only_plain_statements_in_a_transaction_share_a_round_trip() {
             "/*!99999 DELETE */ DO 1",
             "SAVEPOINT a",
         ] {
-            trips.are(3, other, || {
+            trips.assert_exactly(3, other, || {
                 run_all(client, &[&insert(1), &insert(1), other, &insert(1), &insert(1)])
             });
         }
@@ -114,7 +114,7 @@ fn only_plain_statements_in_a_transaction_share_a_round_trip() {
     }
     let gate = Scope::Session.setup(&db).start(trips.port);
     let client = &mut db.holder(&gate, 33);
-    trips.are(5, "autocommit", || run_all(client, &[&insert(1); 5]));
+    trips.assert_exactly(5, "autocommit", || run_all(client, &[&insert(1); 5]));
 
     for (setup, count, what) in [
         (
@@ -127,7 +127,7 @@ fn only_plain_statements_in_a_transaction_share_a_round_trip() {
     ] {
         let gate = setup.start(trips.port);
         let client = &mut Scope::Session.begin(&db, &gate, 33);
-        trips.are(count, what, || run_all(client, &[&insert(1); 5]));
+        trips.assert_exactly(count, what, || run_all(client, &[&insert(1); 5]));
     }
 }
 
@@ -146,7 +146,7 @@ fn each_statement_of_a_long_batch_gets_its_own_answer() {
         send_all(&mut client, &statements);
         for n in 0..=2100 {
             match (n % 700, client.answer()) {
-                (5, response) => fails(response, "nowhere"),
+                (5, response) => assert_error(response, "nowhere"),
                 (6, response) => assert_eq!(response, Ok(vec![n.to_string()])),
                 (_, response) => assert_eq!(response, Ok(Vec::new())),
             }
@@ -167,7 +167,7 @@ fn a_token_in_the_middle_of_a_batch_is_found() {
             &[&insert(1), "SELECT 99 INTO @fencing_token", "COMMIT"],
         );
         client.answer().unwrap();
-        db.refuses(client.answer(), "not-allowed");
+        db.assert_refused(client.answer(), "not-allowed");
         drop(client);
         assert!(db.final_writes().is_empty());
     }
@@ -184,7 +184,7 @@ fn a_commit_behind_a_batch_is_compared_when_it_is_sent() {
         let mut new = scope.begin(&db, &gate, 34);
         new.run(&format!("{}; COMMIT", insert(34)));
         old.answer().unwrap();
-        db.refuses(old.answer(), "stale-token");
+        db.assert_refused(old.answer(), "stale-token");
         drop((old, new));
         assert_eq!(db.final_writes(), [34], "{scope:?}");
         db.direct().run("DELETE FROM writes");
@@ -206,7 +206,7 @@ fn a_new_holder_does_not_wait_for_each_statement_of_a_slow_batch() {
         let mut new = scope.begin(&db, &gate, 34);
         new.run("DELETE FROM at_once; COMMIT");
         drop((lock, new));
-        fails(old.answer(), "stale-token");
+        assert_error(old.answer(), "stale-token");
         drop(old);
         assert!(db.final_writes().is_empty());
         assert!(db.direct().run("SELECT n FROM at_once").is_empty(), "{scope:?}");
@@ -231,7 +231,7 @@ fn a_batch_that_a_deadlock_has_left_without_its_transaction_is_broken_off() {
         old.answer().unwrap();
         db.wait_until_blocked();
         rival.run("UPDATE other SET n = 2; ROLLBACK");
-        fails(old.answer(), "Deadlock");
+        assert_error(old.answer(), "Deadlock");
         old.answer().unwrap();
 
         let mut new = scope.begin(&db, &gate, 34);
@@ -260,7 +260,7 @@ fn a_reload_that_would_refuse_a_batch_breaks_it_off() {
     db.wait_until_blocked();
     gate.setup = setup("other");
     gate.reload();
-    fails(old.answer(), "fencegate: ");
+    assert_error(old.answer(), "fencegate: ");
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn connector_j_needs_few_round_trips_for_a_batch() {
     let gate = with_user(db.setup_with(&[BY_USER])).start(trips.port);
     let url = format!("jdbc:mariadb://127.0.0.1:{}/{}", gate.port, db.name);
     // Each of its two sessions has a login and 3,000 statements.
-    trips.are_at_most(200, "two batches", || {
+    trips.assert_at_most(200, "two batches", || {
         let mut java = db.program("java", gate.port, 0);
         java.args(SMALL_JVM)
             .args(["-cp", installed("/usr/share/java/mariadb-java-client.jar")])

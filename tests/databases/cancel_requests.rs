@@ -4,7 +4,7 @@
 use std::thread;
 
 use crate::databases::client::{CANCEL_REQUEST, opening};
-use crate::databases::database::{BLOCKED, Database, fails, raise};
+use crate::databases::database::{BLOCKED, Database, assert_error, raise};
 use crate::harness::gate::{TIMEOUT, wait_until};
 use crate::harness::locks::Service;
 use crate::harness::relay::{Relay, Way};
@@ -22,7 +22,7 @@ fn pgbouncer_survives_a_statement_that_ends_before_its_request_to_cancel() {
         drop(lock);
     });
     old.answer().unwrap();
-    db.refuses(old.answer(), "stale-token");
+    db.assert_refused(old.answer(), "stale-token");
     assert_survives(&db, &relay, &pooler);
 }
 
@@ -38,14 +38,14 @@ fn pgbouncer_survives_a_request_of_a_client_that_takes_longer_than_login_timeout
     relay.hold(Way::Up, TIMEOUT);
     wait_until("the request to cancel", || {
         let mut request = db.login(gate.port).connect().unwrap();
-        db.refuses(
+        db.assert_refused(
             request.write(&opening(CANCEL_REQUEST, &client.key)).message(),
             "bad-request",
         );
         relay.is_holding()
     });
     assert_survives(&db, &relay, &pooler);
-    fails(client.answer(), "57014");
+    assert_error(client.answer(), "57014");
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn each_statement_of_a_pipeline_is_cancelled_through_pgbouncer() {
     old.write(&pipeline);
     db.wait_until_blocked();
     db.holder(&gate, 34).run("SELECT 1");
-    db.refuses(old.answer(), "stale-token");
+    db.assert_refused(old.answer(), "stale-token");
     assert_is_content(&pooler);
 }
 
@@ -70,9 +70,9 @@ fn cancelled_transaction_keeps_its_connection_through_pgbouncer() {
     let mut old = db.begin(&gate, "order/7", 33);
     let _lock = db.block(&mut old);
     db.begin(&gate, "order/7", 34).run("SELECT n FROM latch; COMMIT");
-    db.refuses(old.answer(), "stale-token");
+    db.assert_refused(old.answer(), "stale-token");
     old.run("ROLLBACK");
-    db.is_usable(&mut old, 1);
+    db.assert_usable(&mut old, 1);
     assert_is_content(&pooler);
 }
 

@@ -198,14 +198,14 @@ impl Database {
 
     /// Asserts that this is the gate's error for this reason, with the documented SQLSTATE.
     #[track_caller]
-    pub fn refuses<T: Debug>(&self, result: Result<T, String>, reason: &str) {
+    pub fn assert_refused<T: Debug>(&self, result: Result<T, String>, reason: &str) {
         let state = match reason {
             "draining" | "not-owner" | "upstream-unreachable" => "57P03",
             "upstream-failed" | "upstream-timeout" => "08007",
             "bad-request" => "08P01",
             _ => "ZF001",
         };
-        fails(
+        assert_error(
             result,
             &format!("{} fencegate: {reason}", self.pick(state, "45000")),
         );
@@ -278,7 +278,7 @@ pub fn output(command: &mut Command) -> Result<String, String> {
 }
 
 #[track_caller]
-pub fn fails<T: Debug>(result: Result<T, String>, part: &str) {
+pub fn assert_error<T: Debug>(result: Result<T, String>, part: &str) {
     let error = result.unwrap_err();
     assert!(error.contains(part), "{part:?} is not in: {error}");
 }

@@ -36,7 +36,7 @@ fn promoted_standby_replaces_a_primary_that_still_runs() {
     new.kill();
     wait_for_upstream(&gate, "no-primary", None, "timeline 1");
     assert_has_primary(&gate, false);
-    shared(old).refuses(
+    shared(old).assert_refused(
         login(old, gate.port).token(1_000_000).try_open().map(drop),
         "upstream-unreachable",
     );
@@ -137,7 +137,7 @@ fn hung_primary_is_left_and_its_open_write_is_in_doubt() {
     wait_for_upstream(&gate, "unconfirmed", Some(pair.old.port()), "no answer");
 
     pair.new.promote();
-    shared(&pair.old).refuses(holder.answer(), "upstream-failed");
+    shared(&pair.old).assert_refused(holder.answer(), "upstream-failed");
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
     wait_for_upstream(&gate, "primary", Some(pair.new.port()), "no answer");
     login(&pair.new, gate.port)
@@ -306,7 +306,7 @@ impl Pair {
     /// Gives the number of lost writes.
     fn assert_no_stale_write(&self, gate: &Gate, holders: Holders) -> usize {
         let acknowledged = holders.stop();
-        shared(&self.new).refuses(
+        shared(&self.new).assert_refused(
             login(&self.new, gate.port).token(1).try_open().map(drop),
             "stale-token",
         );

@@ -1,7 +1,7 @@
 //! Sessions of an older holder that take all of `upstream.max_connections` can't keep a new holder out.
 
 use crate::databases::client::{Client, Login};
-use crate::databases::database::{Database, fails, insert};
+use crate::databases::database::{Database, assert_error, insert};
 use crate::harness::gate::{Gate, Setup, wait_until};
 
 for_both!(
@@ -18,7 +18,7 @@ fn new_holders_log_in_although_older_sessions_have_all_connections(db: &Database
     for token in 34..40 {
         old.run(&format!("BEGIN; {}", insert(token)));
         let new = enter(&db.login(gate.port).token(token));
-        db.refuses(old.ask("COMMIT"), "stale-token");
+        db.assert_refused(old.ask("COMMIT"), "stale-token");
         old = new;
     }
     assert!(db.writes().is_empty());
@@ -31,7 +31,7 @@ fn wrong_password_at_a_full_gate_closes_nothing(db: &Database) {
         password: "wrong",
         ..db.login(gate.port).token(99)
     };
-    fails(stranger.try_open(), db.pick("28P01", "28000"));
+    assert_error(stranger.try_open(), db.pick("28P01", "28000"));
     for session in &mut old {
         session.run(&insert(33));
     }
@@ -42,10 +42,10 @@ fn full_gate_takes_no_more_sessions_than_max_connections(db: &Database) {
     let gate = start(db, 2);
     let mut old = [(); 2].map(|()| db.holder(&gate, 33));
     let login = || db.login(gate.port);
-    fails(login().token(33).try_open(), "fencegate: overloaded");
-    fails(login().token(32).try_open(), "fencegate: stale-token");
+    assert_error(login().token(33).try_open(), "fencegate: overloaded");
+    assert_error(login().token(32).try_open(), "fencegate: stale-token");
     // The holder of another resource closes no session. `overloaded` would say that its token did not count.
-    fails(login().user("other").token(7).try_open(), "fencegate: draining");
+    assert_error(login().user("other").token(7).try_open(), "fencegate: draining");
     for session in &mut old {
         session.run(&insert(33));
     }
@@ -54,7 +54,7 @@ fn full_gate_takes_no_more_sessions_than_max_connections(db: &Database) {
 fn pool_gets_no_spare_connection(db: &Database) {
     let gate = limited(db.pooled_setup(""), 2).start(db.port);
     let _pool = [(); 2].map(|()| db.login(gate.port).open());
-    fails(db.login(gate.port).try_open(), "fencegate: overloaded");
+    assert_error(db.login(gate.port).try_open(), "fencegate: overloaded");
 }
 
 /// On a loaded machine, the older sessions can need longer than `connect_timeout` to close.

@@ -3,7 +3,7 @@
 use std::net::Shutdown;
 
 use crate::databases::client::Login;
-use crate::databases::database::{BLOCKED, Database, fails, insert, raise};
+use crate::databases::database::{BLOCKED, Database, assert_error, insert, raise};
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::dice::Dice;
 use crate::harness::gate::sessions::wait_for_metric;
@@ -37,12 +37,12 @@ fn paused_transaction_rolls_back_and_frees_its_locks(db: &Database) {
     let mut old = db.holder(&gate, 33);
     old.run(&format!("BEGIN; {BLOCKED}; {}", insert(33)));
     db.holder(&gate, 34).run(&format!("{BLOCKED}; {}", insert(34)));
-    db.refuses(
+    db.assert_refused(
         old.ask("COMMIT"),
         "stale-token: token 33 is lower than 34, the highest seen for db",
     );
     assert!(old.is_closed());
-    db.refuses(db.login(gate.port).token(33).try_open(), "stale-token");
+    db.assert_refused(db.login(gate.port).token(33).try_open(), "stale-token");
     assert_eq!(db.final_writes(), [34]);
     assert_eq!(fences(&gate)[0]["refused"], 2);
 }
@@ -57,7 +57,7 @@ fn new_holder_waits_for_a_commit_on_its_way(db: &Database) {
     wait_until("the COMMIT", || relay.is_holding());
     let new = db.login(gate.port).token(34).spawn();
     wait_until("the new holder", || waiting(&gate) == 1);
-    db.refuses(db.login(gate.port).token(33).try_open(), "stale-token");
+    db.assert_refused(db.login(gate.port).token(33).try_open(), "stale-token");
     assert!(!new.is_finished());
     relay.calm();
     let seen = new.join().unwrap().run("SELECT n FROM writes");
@@ -76,7 +76,7 @@ fn statement_without_its_last_byte_is_cut(db: &Database) {
         let (most, last) = bytes.split_at(bytes.len() - 1);
         old.write(most);
         db.holder(&gate, token + 1);
-        db.refuses(old.write(last).answer(), "stale-token");
+        db.assert_refused(old.write(last).answer(), "stale-token");
     }
     assert!(db.final_writes().is_empty());
 }
@@ -87,7 +87,7 @@ fn prepared_statement_does_not_outlive_its_token(db: &Database) {
     let execute = old.prepare(&insert(33)).unwrap();
     old.write(&execute).answer().unwrap();
     raise(&gate, 34);
-    db.refuses(old.write(&execute).answer(), "stale-token");
+    db.assert_refused(old.write(&execute).answer(), "stale-token");
     assert_eq!(db.final_writes(), [33]);
 }
 
@@ -100,7 +100,7 @@ fn upload_of_an_old_holder_never_gets_its_end(db: &Database) {
     }
     old.begin_upload(&"33\n".repeat(5000)).unwrap();
     db.holder(&gate, 34);
-    db.refuses(old.end_upload(), "stale-token");
+    db.assert_refused(old.end_upload(), "stale-token");
     assert_eq!(db.final_writes(), [1, 2]);
 }
 
@@ -110,7 +110,7 @@ fn running_statement_is_stopped(db: &Database) {
     let lock = db.block(&mut old);
     let mut new = db.holder(&gate, 34);
     drop(lock);
-    db.refuses(old.answer(), "stale-token");
+    db.assert_refused(old.answer(), "stale-token");
     assert_eq!(new.run("SELECT n FROM latch FOR UPDATE"), ["0"]);
 }
 
@@ -180,10 +180,10 @@ fn lost_response_keeps_new_holders_out_but_not_the_current_one(db: &Database) {
     let mut old = db.holder(&gate, 33);
     let _lock = db.block(&mut old);
     relay.cut(1);
-    db.refuses(old.answer(), "upstream-failed");
+    db.assert_refused(old.answer(), "upstream-failed");
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
     db.holder(&gate, 33).run(&insert(33));
-    db.refuses(db.login(gate.port).token(34).try_open(), "draining");
+    db.assert_refused(db.login(gate.port).token(34).try_open(), "draining");
 }
 
 fn lost_idle_connection_leaves_no_doubt(db: &Database) {
@@ -205,9 +205,9 @@ fn silent_server_leaves_a_doubt_when_a_new_holder_comes(db: &Database) {
     relay.hold_open(Way::Up, 2 * TIMEOUT, 1);
     old.send(&insert(33));
     wait_until("the statement", || relay.is_holding());
-    db.refuses(db.login(gate.port).token(34).try_open(), "draining");
-    db.refuses(old.answer(), "upstream-timeout");
-    db.refuses(db.login(gate.port).token(34).try_open(), "draining");
+    db.assert_refused(db.login(gate.port).token(34).try_open(), "draining");
+    db.assert_refused(old.answer(), "upstream-timeout");
+    db.assert_refused(db.login(gate.port).token(34).try_open(), "draining");
 }
 
 fn killed_gate_keeps_its_mark_and_lets_new_holders_wait(db: &Database) {
@@ -217,9 +217,9 @@ fn killed_gate_keeps_its_mark_and_lets_new_holders_wait(db: &Database) {
     let lock = db.block(&mut running);
     gate.kill();
     gate.start();
-    db.refuses(db.login(gate.port).token(32).try_open(), "stale-token");
+    db.assert_refused(db.login(gate.port).token(32).try_open(), "stale-token");
     db.holder(&gate, 33).run(&insert(33));
-    db.refuses(db.login(gate.port).token(34).try_open(), "draining");
+    db.assert_refused(db.login(gate.port).token(34).try_open(), "draining");
     drop(lock);
     assert_eq!(db.final_writes(), [33]);
 }
@@ -231,13 +231,13 @@ fn stopped_owner_sends_no_commit_after_another_instance_took_over(db: &Database)
     let mut old = db.holder(&first, 33);
     old.run(&format!("BEGIN; {}", insert(33)));
     let second = instance(db, &etcd.endpoint(0));
-    db.refuses(db.login(second.port).token(34).try_open(), "not-owner");
+    db.assert_refused(db.login(second.port).token(34).try_open(), "not-owner");
     first.signal(libc::SIGSTOP);
     wait_until_active(&second);
     old.send("COMMIT");
     db.holder(&second, 34).run(&insert(34));
     first.signal(libc::SIGCONT);
-    db.refuses(old.answer(), "not-owner");
+    db.assert_refused(old.answer(), "not-owner");
     assert_eq!(db.final_writes(), [34]);
 }
 
@@ -250,17 +250,17 @@ fn owner_that_loses_etcd_ends_its_transactions(db: &Database) {
     idle.run(&format!("BEGIN; {}", insert(33)));
     let lock = db.block(&mut running);
     forwarder.set(Mode::Hold);
-    db.refuses(running.answer(), "upstream-failed");
+    db.assert_refused(running.answer(), "upstream-failed");
     drop(lock);
     assert!(db.final_writes().is_empty());
-    db.refuses(idle.ask("COMMIT"), "not-owner");
+    db.assert_refused(idle.ask("COMMIT"), "not-owner");
 }
 
 fn wrong_password_raises_nothing(db: &Database) {
     let gate = db.gate();
     let mut holder = db.holder(&gate, 33);
     let login = db.login(gate.port).token(99);
-    fails(
+    assert_error(
         Login {
             password: "wrong",
             ..login.clone()
@@ -268,7 +268,7 @@ fn wrong_password_raises_nothing(db: &Database) {
         .try_open(),
         db.pick("28P01", "28000"),
     );
-    fails(
+    assert_error(
         Login {
             database: "absent".into(),
             ..login
@@ -284,7 +284,7 @@ fn statement_directly_behind_the_password_is_fenced(db: &Database) {
     let early = db.holder(&gate, 34).query(&insert(33));
     for login in [db.login(gate.port).token(33), db.login(gate.port)] {
         let mut client = login.connect().unwrap();
-        fails(
+        assert_error(
             client.log_in(&login, &early).and_then(|_| client.answer()),
             "fencegate: ",
         );

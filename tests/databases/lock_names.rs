@@ -1,7 +1,7 @@
 //! A token belongs to its lock: a login can say which lock that is.
 
 use crate::databases::client::Login;
-use crate::databases::database::{Database, fails, insert};
+use crate::databases::database::{Database, assert_error, insert};
 use crate::harness::gate::{Gate, Setup, fences};
 
 for_both!(
@@ -46,14 +46,14 @@ fn foreign_session_is_refused_with_both_names(db: &Database) {
     let gate = setup(db, "").top(LOCKS).start(db.port);
     let mut own = holder(db, &gate, "tables/a", 10).open();
     let foreign = saying(db, holder(db, &gate, "tables/b", 20), "holder", "host=a,pid=1");
-    db.refuses(
+    db.assert_refused(
         foreign.try_open(),
         r#"wrong-lock: table/a belongs to the lock "tables/a", and the client holds "tables/b""#,
     );
     gate.wait_for_log("host=a,pid=1");
     let twice = saying(db, holder(db, &gate, "tables/a", 20), "lock", "tables/a");
-    db.refuses(twice.try_open(), "malformed-token");
-    db.refuses(db.login(gate.port).token("by-lock").try_open(), "malformed-token");
+    db.assert_refused(twice.try_open(), "malformed-token");
+    db.assert_refused(db.login(gate.port).token("by-lock").try_open(), "malformed-token");
     own.run(&insert(10));
     assert_eq!(marks(&gate), "table/a=10");
     let explained = gate.explain(&["--token", "20", "--lock", "tables/b", "user=job"]);
@@ -64,8 +64,8 @@ fn each_fence_takes_its_own_token_from_a_list(db: &Database) {
     let fence = |table| format!("{{ resource: table/{table}, token: {{ SOURCE: fencegate.token }} }}");
     let rule = format!("name: all, fences: [{}, {}]", fence("a"), fence("b"));
     let gate = db.setup_with(&[&rule]).top(LOCKS).start(db.port);
-    db.refuses(holder(db, &gate, "tables/a", 9).try_open(), "wrong-lock");
-    db.refuses(
+    db.assert_refused(holder(db, &gate, "tables/a", 9).try_open(), "wrong-lock");
+    db.assert_refused(
         with_list(db, &gate, "tables/a=9,tables/c=9").try_open(),
         "wrong-lock",
     );
@@ -73,7 +73,7 @@ fn each_fence_takes_its_own_token_from_a_list(db: &Database) {
         .open()
         .run(&insert(1));
     assert_eq!(marks(&gate), "table/a=3 table/b=7");
-    db.refuses(
+    db.assert_refused(
         with_list(db, &gate, "tables/b=6,tables/a=3").try_open(),
         "stale-token",
     );
@@ -86,7 +86,7 @@ fn reload_of_the_locks_ends_a_foreign_transaction(db: &Database) {
     foreign.run(&format!("BEGIN; {}", insert(2)));
     gate.setup.top.push(LOCKS.into());
     gate.reload();
-    db.refuses(foreign.ask("COMMIT"), "wrong-lock");
+    db.assert_refused(foreign.ask("COMMIT"), "wrong-lock");
     own.run("COMMIT");
     assert_eq!(db.writes(), [1]);
 }
@@ -104,19 +104,19 @@ fn a_foreign_session_of_psql_is_read_only_where_one_without_a_token_is() {
     psql("tables/a", 10, &insert(10)).unwrap();
     for token in [1, 20] {
         assert_eq!(psql("tables/b", token, "SELECT n FROM writes").unwrap(), "10");
-        fails(psql("tables/b", token, &insert(0)), "read-only");
+        assert_error(psql("tables/b", token, &insert(0)), "read-only");
         for start in [
             "BEGIN READ WRITE",
             "begin; set transaction read\nwrite",
             "BEGIN; SET transaction_read_only = off",
         ] {
-            fails(
+            assert_error(
                 psql("tables/b", token, &format!("{start}; {}; COMMIT", insert(0))),
                 "wrong-lock",
             );
         }
     }
-    fails(
+    assert_error(
         psql("tables/b", 20, "SET fencegate.lock = 'tables/a'"),
         "this session is read-only",
     );
@@ -129,7 +129,7 @@ fn a_foreign_session_of_psql_is_read_only_where_one_without_a_token_is() {
     assert_eq!(marks(&gate), "table/a=10");
     let mut own = holder(&db, &gate, "tables/a", 10).open();
     own.run("SET fencegate.lock = 'tables/b'");
-    db.refuses(own.ask(&insert(0)), "wrong-lock");
+    db.assert_refused(own.ask(&insert(0)), "wrong-lock");
 }
 
 #[test]
@@ -146,17 +146,17 @@ fn set_changes_the_lock_and_the_list_and_a_new_token_keeps_its_lock() {
     client.run("SET fencegate.token = '2'");
     client.run("SET app.resource = 'table/b'; SET fencegate.lock = 'tables/b'; SET fencegate.token = '7'");
     client.run("SET app.resource = 'table/c'");
-    db.refuses(client.ask("SET fencegate.token = '8'"), "wrong-lock");
+    db.assert_refused(client.ask("SET fencegate.token = '8'"), "wrong-lock");
 
     let mut client = at_a(holder(&db, &gate, "tables/a", 2));
     client.run("BEGIN");
-    db.refuses(client.ask("SET fencegate.lock = 'tables/b'"), "not-allowed");
+    db.assert_refused(client.ask("SET fencegate.lock = 'tables/b'"), "not-allowed");
 
     let mut client = at_a(with_list(&db, &gate, "tables/a=2"));
     client.run("SET fencegate.holder = 'second'; SET fencegate.tokens = 'tables/a=3,tables/b=8'");
     client.run("SET app.resource = 'table/b'");
     client.run(&insert(1));
-    db.refuses(client.ask("SET fencegate.token = '9'"), "not-allowed");
+    db.assert_refused(client.ask("SET fencegate.token = '9'"), "not-allowed");
     gate.wait_for_log("second");
     assert_eq!(marks(&gate), "table/a=3 table/b=8");
 }
@@ -167,7 +167,7 @@ fn a_change_of_user_brings_its_own_lock_or_none() {
     let gate = setup(&db, "").top(LOCKS).start(db.port);
     let mut client = with_list(&db, &gate, "tables/a=1").open();
     client.change_user(&db.login(gate.port).token(2)).unwrap();
-    db.refuses(
+    db.assert_refused(
         client.change_user(&holder(&db, &gate, "tables/b", 3)),
         "wrong-lock",
     );

@@ -1,7 +1,7 @@
 //! The parts of MySQL's protocol that PostgreSQL doesn't have.
 
 use crate::databases::client::{DEPRECATE_EOF, Login, PACKET_MAX};
-use crate::databases::database::{BLOCKED, Database, PKI, fails, insert, raise};
+use crate::databases::database::{BLOCKED, Database, PKI, assert_error, insert, raise};
 use crate::harness::gate::{Gate, wait_until, waiting};
 
 #[test]
@@ -14,7 +14,7 @@ fn new_holder_waits_for_a_statement_that_it_may_not_stop() {
     drop(lock);
     assert_eq!(new.join().unwrap().run("SELECT n FROM latch"), ["1"]);
     old.answer().unwrap();
-    db.refuses(old.ask(BLOCKED), "stale-token");
+    db.assert_refused(old.ask(BLOCKED), "stale-token");
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn gate_with_its_own_user_stops_a_statement_without_a_login() {
         let mut old = db.holder(&gate, 33);
         let _lock = db.block(&mut old);
         raise(&gate, 34);
-        db.refuses(old.answer(), "stale-token");
+        db.assert_refused(old.answer(), "stale-token");
     }
 }
 
@@ -47,7 +47,7 @@ fn packets_around_the_largest_size_pass_in_both_directions() {
         assert!(client.run(&format!("SELECT '{large}' a")) == [large]);
     }
     raise(&gate, 34);
-    db.refuses(client.ask(&" ".repeat(PACKET_MAX + 1)), "stale-token");
+    db.assert_refused(client.ask(&" ".repeat(PACKET_MAX + 1)), "stale-token");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn command_is_in_flight_until_its_last_result() {
             ["", "2", "3"]
         );
         assert_eq!(client.run("SELECT seq FROM seq_1_to_90000").len(), 90_000);
-        fails(
+        assert_error(
             client.ask("SELECT 1; SELECT (SELECT 1 UNION SELECT seq) FROM seq_1_to_3"),
             "21000",
         );
@@ -76,7 +76,7 @@ fn command_is_in_flight_until_its_last_result() {
         client.send("DO 1; CALL p()");
         db.wait_until_blocked();
         db.holder(&gate, token + 1);
-        db.refuses(client.answer(), "stale-token");
+        db.assert_refused(client.answer(), "stale-token");
     }
 }
 
@@ -122,7 +122,7 @@ fn cursors_and_rare_commands_get_the_responses_of_the_server() {
         }
         let _lock = db.block(&mut client);
         db.holder(&gate, token + 1);
-        db.refuses(client.answer(), "stale-token");
+        db.assert_refused(client.answer(), "stale-token");
     }
 }
 
@@ -164,7 +164,7 @@ fn change_of_user_is_a_new_login() {
     let (mut client, mut old) = (db.holder(&gate, 33), db.holder(&gate, 33));
     client.run(&format!("BEGIN; {}", insert(33)));
     client.change_user(&other().token(34)).unwrap();
-    db.refuses(old.change_user(&other().token(33)), "stale-token");
+    db.assert_refused(old.change_user(&other().token(33)), "stale-token");
     for (login, error) in [
         (other(), "missing-token"),
         (other().token(33), "stale-token"),
@@ -177,7 +177,7 @@ fn change_of_user_is_a_new_login() {
         ),
     ] {
         let mut failed = db.holder(&gate, 34);
-        fails(failed.change_user(&login), error);
+        assert_error(failed.change_user(&login), error);
         assert!(failed.is_closed());
     }
     assert_eq!(client.run("COMMIT; SELECT current_user()"), ["other@%"]);
@@ -191,7 +191,7 @@ fn reset_of_the_connection_keeps_the_token() {
     client.command(0x1f, "").answer().unwrap();
     client.run(&insert(33));
     raise(&gate, 34);
-    db.refuses(client.command(0x1f, "").answer(), "stale-token");
+    db.assert_refused(client.command(0x1f, "").answer(), "stale-token");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn change_to_the_database_of_another_resource_is_refused() {
         .start(db.port);
     let mut client = db.holder(&gate, 33);
     client.command(0x02, &db.name).answer().unwrap();
-    fails(client.command(0x02, &other.name).answer(), "45000 fencegate: ");
+    assert_error(client.command(0x02, &other.name).answer(), "45000 fencegate: ");
     assert_eq!(client.run("SELECT database()"), [db.name.as_str()]);
 }
 
@@ -210,7 +210,7 @@ fn change_to_the_database_of_another_resource_is_refused() {
 fn client_that_insists_on_compression_gets_an_error() {
     let (db, gate) = start();
     for flags in [1 << 5, 1 << 26] {
-        db.refuses(
+        db.assert_refused(
             Login {
                 flags,
                 ..db.login(gate.port).token(33)

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use mysql_async::prelude::Queryable;
 
-use crate::databases::database::{BY_USER, Database, PKI, fails, output, raise};
+use crate::databases::database::{BY_USER, Database, PKI, assert_error, output, raise};
 use crate::databases::tls::with_tls;
 use crate::harness::backends::{installed, python_with};
 use crate::harness::gate::{Gate, fences, is_long_run, program};
@@ -24,7 +24,7 @@ fn mysql_client_logs_in_under_hold() {
             );
             under_hold(db, gate, "mysql://GATE", &script)
         };
-        fails(job("-pwrong"), "Access denied");
+        assert_error(job("-pwrong"), "Access denied");
         assert!(fences(gate).is_empty());
         for options in ["", "--get-server-public-key"] {
             assert_eq!(job(options).unwrap(), account(db));
@@ -40,7 +40,7 @@ fn client_of_mariadb_11_logs_in_under_hold() {
             let script = format!("{PORT}; {client} -h127.0.0.1 -P$port -u$USER -p{password} -e '{WHO}' 2>&1");
             under_hold(db, gate, "mysql://GATE", &script)
         };
-        fails(job("wrong"), "Access denied");
+        assert_error(job("wrong"), "Access denied");
         assert_eq!(job(PASSWORD).unwrap(), account(db));
     });
 }
@@ -144,7 +144,7 @@ fn own_user_of_the_gate_stops_a_statement() {
         let mut old = db.holder(&gate, 33);
         let _lock = db.block(&mut old);
         raise(&gate, 34);
-        db.refuses(old.answer(), "stale-token");
+        db.assert_refused(old.answer(), "stale-token");
     }
 }
 

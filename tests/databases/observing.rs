@@ -33,7 +33,7 @@ fn a_draft_leads_from_no_rules_to_a_refused_late_write(db: &Database) {
     assert_shows(&gate, 0, &["admits its token"]);
     enforce(&mut gate);
     with_token(5).open().run(&insert(3));
-    db.refuses(with_token(4).ask(&insert(4)), "stale-token");
+    db.assert_refused(with_token(4).ask(&insert(4)), "stale-token");
     assert!(
         early.ask(&insert(5)).is_err(),
         "a session without a token has outlasted the reload"

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use crate::databases::client::{FLUSH, SYNC, extended};
-use crate::databases::database::{BLOCKED, Database, fails, insert, output};
+use crate::databases::database::{BLOCKED, Database, assert_error, insert, output};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Conn, program, wait_until};
 use crate::harness::pages::{blocks, page, section};
@@ -29,11 +29,11 @@ fn open_session_falls_under_reloaded_rules(db: &Database) {
     old.run(&format!("BEGIN; {}", insert(33)));
     gate.setup = db.setup("");
     gate.reload();
-    db.refuses(tokenless.ask(&insert(0)), "missing-token");
+    db.assert_refused(tokenless.ask(&insert(0)), "missing-token");
     old.run(&insert(33));
     db.holder(&gate, 34);
     assert!(db.final_writes().is_empty());
-    db.refuses(old.ask("COMMIT"), "stale-token");
+    db.assert_refused(old.ask("COMMIT"), "stale-token");
 }
 
 fn paused_transaction_falls_under_reloaded_rules(db: &Database) {
@@ -45,7 +45,7 @@ fn paused_transaction_falls_under_reloaded_rules(db: &Database) {
     gate.reload();
     db.holder(&gate, 34);
     assert!(db.final_writes().is_empty());
-    db.refuses(old.ask("COMMIT"), "stale-token");
+    db.assert_refused(old.ask("COMMIT"), "stale-token");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn open_pipeline_falls_under_stricter_rules() {
         old.write(&statement(2)).until(b'C').unwrap();
         if is_overtaken {
             db.holder(&gate, 34);
-            db.refuses(old.write(&[&statement(3), SYNC].concat()).answer(), "stale-token");
+            db.assert_refused(old.write(&[&statement(3), SYNC].concat()).answer(), "stale-token");
             assert!(db.final_writes().is_empty());
         } else {
             old.write(SYNC).answer().unwrap();
@@ -92,7 +92,7 @@ fn running_statement_that_was_only_observed_is_stopped_for_a_new_holder(db: &Dat
     gate.reload();
     db.wait_until_blocked();
     db.holder(&gate, 34);
-    db.refuses(old.answer(), "stale-token");
+    db.assert_refused(old.answer(), "stale-token");
 }
 
 /// In PostgreSQL, the `DO` block catches the cancel. In MySQL, the gate has no login for a `KILL`.
@@ -116,7 +116,7 @@ fn whole_pipeline_that_stricter_rules_refuse_is_cancelled() {
     db.wait_until_blocked();
     gate.setup = db.setup("");
     gate.reload();
-    db.refuses(tokenless.answer(), "missing-token");
+    db.assert_refused(tokenless.answer(), "missing-token");
     drop(lock);
     assert!(db.final_writes().is_empty());
 }
@@ -131,7 +131,7 @@ fn session_with_an_earlier_server_ends_when_the_rules_get_stricter(db: &Database
     gate.reload();
     gate.wait_for_log("ended_sessions=1");
     assert!(db.final_writes().is_empty());
-    db.refuses(old.ask("COMMIT"), "draining");
+    db.assert_refused(old.ask("COMMIT"), "draining");
 }
 
 fn clean_stop_waits_for_a_statement_and_leaves_no_doubt(db: &Database) {
@@ -179,7 +179,7 @@ fn raise_and_refusal_appear_in_metrics_and_events(db: &Database) {
     next("ownership");
     let mut holder = db.holder(&gate, 34);
     assert!(next("raise").contains(r#""token":"34""#));
-    db.refuses(db.login(gate.port).token(33).try_open(), "stale-token");
+    db.assert_refused(db.login(gate.port).token(33).try_open(), "stale-token");
     assert!(next("refusal").contains(r#""resource":"db","token":"33","highest":"34""#));
     let lock = db.block(&mut holder);
     wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 1.0);
@@ -193,7 +193,7 @@ fn raise_and_refusal_appear_in_metrics_and_events(db: &Database) {
 
 fn client_learns_that_the_server_is_unreachable(db: &Database) {
     let gate = db.setup("").start(1);
-    fails(
+    assert_error(
         db.login(gate.port).token(1).try_open(),
         "fencegate: upstream-unreachable",
     );
@@ -232,7 +232,7 @@ fn mistakes_in_the_configuration_are_named() {
             "read_only_without_token",
         ),
     ] {
-        fails(run(&documented().replace(right, wrong), "check"), part);
+        assert_error(run(&documented().replace(right, wrong), "check"), part);
     }
 }
 
@@ -287,7 +287,7 @@ fn rule_for_transactions_is_checked_and_explained() {
             "none that writes",
         ),
     ] {
-        fails(run(&documented.replace(right, &wrong), "check"), part);
+        assert_error(run(&documented.replace(right, &wrong), "check"), part);
     }
 }
 

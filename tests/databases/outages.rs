@@ -1,18 +1,18 @@
 //! With `version: 2`, a client of MySQL sees an outage as a lost connection. Pools retry that, and not error 1644.
 
 use crate::databases::client::CLOSED;
-use crate::databases::database::{Database, fails, insert, raise};
+use crate::databases::database::{Database, assert_error, insert, raise};
 use crate::harness::ports::free_port;
 
 #[test]
 fn a_server_that_is_down_is_a_lost_connection_only_with_version_2() {
     let db = Database::mysql();
     let [old, new] = [1, 2].map(|version| db.setup("").version(version).start(free_port()));
-    fails(
+    assert_error(
         db.login(old.port).token(1).ask("SELECT 1"),
         "upstream-unreachable",
     );
-    fails(db.login(new.port).token(1).ask("SELECT 1"), CLOSED);
+    assert_error(db.login(new.port).token(1).ask("SELECT 1"), CLOSED);
     new.wait_for_log("upstream-unreachable");
 }
 
@@ -24,7 +24,7 @@ fn a_lost_response_is_a_lost_connection() {
     let mut client = db.holder(&gate, 1);
     let _latch = db.block(&mut client);
     relay.cut(1);
-    fails(client.answer(), CLOSED);
+    assert_error(client.answer(), CLOSED);
     gate.wait_for_log("upstream-failed");
 }
 
@@ -39,7 +39,7 @@ fn a_stop_delivers_the_response_that_it_owes_and_then_only_closes() {
     drop(latch);
     client.answer().unwrap();
     let failure = std::iter::repeat_with(|| client.ask("SELECT 1")).find(Result::is_err);
-    fails(failure.unwrap(), CLOSED);
+    assert_error(failure.unwrap(), CLOSED);
     assert!(gate.wait().success());
 }
 
@@ -49,7 +49,7 @@ fn a_refusal_of_a_token_stays_an_error() {
     let gate = db.setup("").version(2).start(db.port);
     let mut old = db.holder(&gate, 1);
     raise(&gate, 2);
-    db.refuses(old.ask(&insert(1)), "stale-token");
-    db.refuses(db.login(gate.port).token(1).ask("SELECT 1"), "stale-token");
-    db.refuses(db.login(gate.port).ask("SELECT 1"), "missing-token");
+    db.assert_refused(old.ask(&insert(1)), "stale-token");
+    db.assert_refused(db.login(gate.port).token(1).ask("SELECT 1"), "stale-token");
+    db.assert_refused(db.login(gate.port).ask("SELECT 1"), "missing-token");
 }

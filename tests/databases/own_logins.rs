@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use crate::databases::database::{PKI, fails, output};
+use crate::databases::database::{PKI, assert_error, output};
 use crate::harness::backends::installed;
 use crate::harness::gate::sessions::database;
 use crate::harness::gate::{Gate, Setup, program};
@@ -102,7 +102,7 @@ fn account_with_an_unknown_plugin_gets_an_error_with_its_hint() {
     let hint = "the plugin dialog, which fencegate lacks; use an account with";
     gate.wait_for_log(hint);
     let lock = format!("mysql://asked@127.0.0.1:{}/app", server.port);
-    fails(job(&lock, &gate, "me", "true"), hint);
+    assert_error(job(&lock, &gate, "me", "true"), hint);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn account_with_two_plugins_gets_an_error_for_the_password_of_the_second() {
     let server = mariadb_with_plugins(&format!("CREATE USER two IDENTIFIED VIA {plugins};\n"));
     let gate = database("mysql").start(server.port);
     let lock = format!("mysql://two@127.0.0.1:{}/app", server.port);
-    fails(
+    assert_error(
         job(&lock, &gate, "me", "true"),
         "the account's first plugin refuses the password",
     );

@@ -1,7 +1,7 @@
 //! In PostgreSQL, a message that may commit waits for the earlier responses, unless a login can end the session.
 
 use crate::databases::client::{Client, extended, message};
-use crate::databases::database::{Database, fails, insert};
+use crate::databases::database::{Database, assert_error, insert};
 use crate::databases::proof::with_user;
 use crate::harness::round_trips::RoundTrips;
 
@@ -53,7 +53,7 @@ fn only_commits_take_round_trips_and_only_without_a_login() {
         let gate = setup.start(trips.port);
         let client = &mut db.holder(&gate, 33);
         for (what, bytes, responses, count) in &pipelines {
-            trips.are(if has_login { 1 } else { *count }, what, || {
+            trips.assert_exactly(if has_login { 1 } else { *count }, what, || {
                 run(client, bytes, *responses)
             });
         }
@@ -129,6 +129,6 @@ fn sync_that_is_held_back_is_compared_when_it_is_sent_and_is_no_silence() {
     old.write(&slow(100));
     db.wait_for_sessions("wait_event = 'PgSleep'", "1");
     db.holder(&gate, 34).run(&insert(34));
-    fails(old.answer(), "stale-token");
+    assert_error(old.answer(), "stale-token");
     assert_eq!(db.final_writes(), [33, 34]);
 }

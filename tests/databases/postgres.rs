@@ -4,7 +4,7 @@ use crate::databases::client::{
     BIND, CANCEL_REQUEST, Client, EXECUTE, FLUSH, GSS_REQUEST, Login, SSL_REQUEST, SYNC, extended, message,
     opening, parse, text,
 };
-use crate::databases::database::{BLOCKED, Database, fails, insert, raise};
+use crate::databases::database::{BLOCKED, Database, assert_error, insert, raise};
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::{Gate, TIMEOUT, wait_until, waiting};
 use crate::harness::relay::Way;
@@ -20,7 +20,7 @@ fn requests_for_encryption_are_declined_in_both_orders() {
         }
         client.log_in(&login, &[]).unwrap();
     }
-    db.refuses(
+    db.assert_refused(
         login
             .connect()
             .unwrap()
@@ -40,7 +40,7 @@ fn client_of_protocol_3_2_is_fenced() {
     .open();
     let _lock = db.block(&mut old);
     raise(&gate, 34);
-    db.refuses(old.answer(), "stale-token");
+    db.assert_refused(old.answer(), "stale-token");
 }
 
 #[test]
@@ -57,9 +57,9 @@ fn token_is_found_in_each_spelling_of_the_options() {
         "-e-fencegate.token=33",
         r"-c a.b=x\ -cfencegate.token=99  -c fencegate.token=33",
     ] {
-        db.refuses(login(options).try_open(), "stale-token");
+        db.assert_refused(login(options).try_open(), "stale-token");
     }
-    db.refuses(
+    db.assert_refused(
         login("-c fencegate.token=34").token(35).try_open(),
         "malformed-token",
     );
@@ -76,7 +76,7 @@ fn second_name_of_a_database_does_not_avoid_its_rule() {
         database: "app".into(),
         ..db.login(gate.port)
     };
-    fails(login.with("database", &db.name).ask(&insert(0)), "fencegate: ");
+    assert_error(login.with("database", &db.name).ask(&insert(0)), "fencegate: ");
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn name_that_the_server_shortens_does_not_get_another_resource() {
         ..db.login(gate.port)
     };
     login(longest.clone()).token(34).open();
-    fails(login(longest + "b").token(33).ask("SELECT 1"), "fencegate: ");
+    assert_error(login(longest + "b").token(33).ask("SELECT 1"), "fencegate: ");
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn cancel_request_stops_only_the_session_with_its_key() {
     client.answer().unwrap();
     let _lock = db.block(&mut client);
     cancel(&client.key);
-    fails(client.answer(), "57014");
+    assert_error(client.answer(), "57014");
     client.run(&insert(33));
 }
 
@@ -129,7 +129,7 @@ fn executed_statement_without_sync_rolls_back() {
         .until(b'C')
         .unwrap();
     raise(&gate, 34);
-    db.refuses(old.write(SYNC).answer(), "stale-token");
+    db.assert_refused(old.write(SYNC).answer(), "stale-token");
     assert!(db.final_writes().is_empty());
 }
 
@@ -145,7 +145,7 @@ fn commit_without_sync_is_not_reported_as_refused() {
     };
     commit(1, &[]).unwrap();
     // In the middle of a message, the gate can't ask the server for its responses.
-    db.refuses(commit(2, &BIND[..8]), "upstream-failed");
+    db.assert_refused(commit(2, &BIND[..8]), "upstream-failed");
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn commit_behind_a_large_result_is_not_reported_as_refused() {
     new.join().unwrap();
     // The whole response can pass before the session notices the raise.
     if let Err(error) = old.answer() {
-        db.refuses::<()>(Err(error), "upstream-failed");
+        db.assert_refused::<()>(Err(error), "upstream-failed");
     }
 }
 
@@ -268,7 +268,7 @@ fn large_queries_results_and_cursors_pass() {
     client.run("BEGIN; DECLARE c CURSOR FOR SELECT generate_series(1, 100000)");
     assert_eq!(client.run("FETCH 90000 FROM c").len(), 90_000);
     raise(&gate, 34);
-    db.refuses(client.ask("FETCH c"), "stale-token");
+    db.assert_refused(client.ask("FETCH c"), "stale-token");
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn idle_client_gets_notifications_and_then_its_error() {
     db.direct().run("NOTIFY news, 'hello'");
     assert!(client.until(b'A').unwrap().ends_with(b"hello\0"));
     raise(&gate, 34);
-    db.refuses(client.answer(), "stale-token");
+    db.assert_refused(client.answer(), "stale-token");
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn every_statement_of_a_long_pipeline_is_cancelled() {
             .ask("SET fencegate.token = '34'")
             .is_ok()
     });
-    db.refuses(old.answer(), "stale-token");
+    db.assert_refused(old.answer(), "stale-token");
 }
 
 #[test]
@@ -310,8 +310,8 @@ fn set_renews_the_token_in_its_place_in_a_pipeline() {
         [(); 3].map(|()| client.answer().unwrap().concat()),
         ["1", "", "2"]
     );
-    db.refuses(other.answer(), "stale-token");
-    db.refuses(client.ask("SET fencegate.token = '34'"), "stale-token");
+    db.assert_refused(other.answer(), "stale-token");
+    db.assert_refused(client.ask("SET fencegate.token = '34'"), "stale-token");
 }
 
 #[test]
@@ -343,8 +343,8 @@ fn reader_without_a_token_outlives_raises_but_does_not_write() {
     reader.run("RESET ALL; BEGIN");
     db.holder(&gate, 34).run(&insert(34));
     assert_eq!(reader.run("SELECT n FROM writes; COMMIT"), ["34"]);
-    fails(reader.ask(&insert(0)), "25006");
-    fails(
+    assert_error(reader.ask(&insert(0)), "25006");
+    assert_error(
         reader
             .ask("SET default_transaction_read_only = off")
             .and_then(|_| reader.ask(&insert(0))),

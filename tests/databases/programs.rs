@@ -3,7 +3,7 @@
 use mysql_async::prelude::Queryable;
 
 use crate::databases::client::block_on;
-use crate::databases::database::{BY_USER, Database, fails, insert, output};
+use crate::databases::database::{BY_USER, Database, assert_error, insert, output};
 use crate::harness::backends::{installed, python_with};
 use crate::harness::gate::Gate;
 use crate::harness::locks::zookeeper::SMALL_JVM;
@@ -29,7 +29,7 @@ fn pgbench_and_pg_dump_work_until_their_token_is_stale() {
         );
     }
     assert!(run("pg_dump", 5, "-a").unwrap().lines().count() > 100_000);
-    fails(run("pg_dump", 4, "-a"), "FATAL:  fencegate: stale-token");
+    assert_error(run("pg_dump", 4, "-a"), "FATAL:  fencegate: stale-token");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn mysql_async_is_fenced() {
         old.reset().await.unwrap();
         old.query_drop(format!("BEGIN; {}", insert(33))).await.unwrap();
         db.login(gate.port).user("job+34").open();
-        fails(
+        assert_error(
             old.query_drop("COMMIT").await.map_err(|error| error.to_string()),
             "fencegate: stale-token",
         );

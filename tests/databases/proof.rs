@@ -148,7 +148,7 @@ fn user_without_rights_waits_until_the_session_has_gone(db: &Database) {
     gate.kill();
     gate.start();
     let blind = db.login(gate.port).user(add_user(db, "blind", ""));
-    is_kept_out(db, &gate, &blind, "the old session belongs to another user");
+    assert_kept_out(db, &gate, &blind, "the old session belongs to another user");
     drop(lock);
     wait_until("the new holder", || blind.clone().token(34).try_open().is_ok());
     db.wait_for_sessions(db.pick("usename = 'job'", "user = 'job'"), "0");
@@ -287,7 +287,7 @@ fn behind_a_pooler_the_new_holder_waits_for_the_time_and_ends_nothing() {
     gate.wait_for_log("a pooler stands before the server");
     gate.kill();
     gate.start();
-    db.refuses(db.login(gate.port).token(34).try_open(), "draining");
+    db.assert_refused(db.login(gate.port).token(34).try_open(), "draining");
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn restarted_mariadb_gives_no_proof_and_loses_no_session() {
     // One of them has the old session's number.
     let mut others: Vec<_> = (0..20).map(|_| direct.open()).collect();
     gate.start();
-    is_kept_out(
+    assert_kept_out(
         &db,
         &gate,
         &db.login(gate.port).user("me"),
@@ -339,14 +339,14 @@ fn mysql_session_in_a_procedure_of_another_definer_is_not_taken_for_gone() {
     drop(lock);
     match new {
         Ok(mut new) => assert_eq!(new.run(LATCH), ["0"]),
-        refused => db.refuses(refused, "draining"),
+        refused => db.assert_refused(refused, "draining"),
     }
 }
 
 /// Asserts that a new holder has to wait, and that the log says why.
-fn is_kept_out(db: &Database, gate: &Gate, login: &Login, why: &str) {
+fn assert_kept_out(db: &Database, gate: &Gate, login: &Login, why: &str) {
     wait_until("the reason", || {
-        db.refuses(login.clone().token(34).try_open(), "draining");
+        db.assert_refused(login.clone().token(34).try_open(), "draining");
         gate.log().contains(why)
     });
 }
@@ -355,7 +355,7 @@ fn is_kept_out(db: &Database, gate: &Gate, login: &Login, why: &str) {
 fn lose_answer(db: &Database, relay: &Relay, mut old: Client) -> Client {
     let lock = db.block(&mut old);
     relay.cut(1);
-    db.refuses(old.answer(), "upstream-failed");
+    db.assert_refused(old.answer(), "upstream-failed");
     lock
 }
 

@@ -1,7 +1,7 @@
 //! Refusals name their statements, and a token's statement with a guard fails wherever nothing fences it.
 
 use crate::databases::client::{EXECUTE, SYNC, message};
-use crate::databases::database::{Database, fails, insert};
+use crate::databases::database::{Database, assert_error, insert};
 
 for_both!(
     missing_token_names_the_statement_without_its_literals,
@@ -42,7 +42,7 @@ fn missing_token_names_the_statement_without_its_literals(db: &Database) {
         let error = client.ask(sql).unwrap_err();
         assert_eq!(error.split_once("; refused: ").map(|(_, end)| end), Some(shown));
         assert!(error.len() < 512, "{error}");
-        db.refuses(Err::<(), _>(error), "missing-token");
+        db.assert_refused(Err::<(), _>(error), "missing-token");
     }
     gate.wait_for_log("UPDATE t SET a = ?");
     assert!(!gate.log().contains("hunter2"));
@@ -68,7 +68,7 @@ fn missing_token_names_a_statement_that_was_prepared_earlier(db: &Database) {
         let [first, _] = sqls.map(|sql| client.prepare(sql).unwrap());
         client.write(&first);
     }
-    fails(client.answer(), "; refused: DELETE FROM latch WHERE n = ?");
+    assert_error(client.answer(), "; refused: DELETE FROM latch WHERE n = ?");
 }
 
 fn prepared_statement_needs_a_token_once_a_reload_has_taken_it_from_the_list(db: &Database) {
@@ -88,7 +88,7 @@ fn prepared_statement_needs_a_token_once_a_reload_has_taken_it_from_the_list(db:
 
     gate.setup = listing(&[kept]);
     gate.reload();
-    db.refuses(client.write(&run_dropped).answer(), "missing-token");
+    db.assert_refused(client.write(&run_dropped).answer(), "missing-token");
     client.write(&run_kept).answer().unwrap();
     client.run(&format!("BEGIN; {}", db.present("a", 34)));
     client.write(&run_dropped).answer().unwrap();
@@ -103,7 +103,7 @@ fn prepared_statement_needs_a_token_once_a_reload_has_taken_it_from_the_list(db:
 fn statement_before_the_token_of_a_session_is_named() {
     let db = Database::postgres();
     let gate = db.gate();
-    fails(
+    assert_error(
         db.login(gate.port).ask("SET extra_float_digits = 3"),
         "; refused: SET extra_float_digits = ?",
     );
@@ -122,7 +122,7 @@ fn guard_passes_only_where_the_transaction_is_fenced(db: &Database) {
         "schema \"fencegate\" does not exist",
         "Unknown system variable 'fencegate'",
     );
-    fails(db.direct().ask(&write(1)), unknown);
+    assert_error(db.direct().ask(&write(1)), unknown);
     for (setup, error) in [
         (db.pooled_setup("mode: observe"), unknown),
         (
@@ -133,16 +133,16 @@ fn guard_passes_only_where_the_transaction_is_fenced(db: &Database) {
         (db.setup("missing: pass"), "not-allowed"),
     ] {
         let gate = setup.start(db.port);
-        fails(db.login(gate.port).ask(&write(2)), error);
+        assert_error(db.login(gate.port).ask(&write(2)), error);
     }
     let gate = db.pooled_setup("missing: pass").start(db.port);
     let ask = |sql: &str| db.login(gate.port).ask(sql);
-    fails(
+    assert_error(
         ask(&write(3).replace(db.pick("'fence", "@fenc"), db.pick("'typo", "@typo"))),
         unknown,
     );
     ask(&write(34)).unwrap();
-    db.refuses(ask(&write(33)), "stale-token");
+    db.assert_refused(ask(&write(33)), "stale-token");
     assert_eq!(db.writes(), [34]);
 }
 

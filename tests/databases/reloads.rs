@@ -2,7 +2,7 @@
 
 use crate::databases::database::{Database, insert};
 use crate::harness::gate::{Gate, Setup};
-use crate::http::merges::{raise_waits, reload_by_signal};
+use crate::http::merges::{assert_raise_waits, reload_by_signal};
 
 for_both!(
     lost_response_settles_by_the_new_settings,
@@ -35,7 +35,7 @@ fn lost_response_settles_by_the_new_settings(db: &Database) {
         drop(lock);
         db.final_writes();
         db.begin(&gate, "b", 1).run(&insert(1));
-        raise_waits(&gate, "a", 34);
+        assert_raise_waits(&gate, "a", 34);
     }
 }
 
@@ -52,7 +52,7 @@ fn session_ends_if_its_login_would_be_another_one(db: &Database) {
         old.run("SELECT 1");
         gate.setup = changed;
         gate.reload();
-        db.refuses(old.ask(&insert(33)), "draining");
+        db.assert_refused(old.ask(&insert(33)), "draining");
     }
     assert!(db.final_writes().is_empty());
 }
@@ -77,14 +77,14 @@ fn running_statement_counts_under_the_merged_name(db: &Database) {
         let new = db.pick(None, Some(db.login(gate.port).token(34)));
         match new {
             Some(new) => {
-                raise_waits(&gate, "all", 34);
+                assert_raise_waits(&gate, "all", 34);
                 new.open();
             }
             None => gate.raise("all", 34),
         }
         db.wait_for_sessions(db.pick("wait_event_type = 'Lock'", "state = 'Updating'"), "0");
         if let Some(mut old) = old {
-            db.refuses(old.answer(), "stale-token");
+            db.assert_refused(old.answer(), "stale-token");
         }
     }
 }
@@ -97,7 +97,7 @@ fn holder_of_the_merged_name_stops_a_running_statement(db: &Database) {
     merge(&mut gate);
     db.holder(&gate, 34).run(&insert(34));
     drop(lock);
-    db.refuses(old.answer(), "stale-token");
+    db.assert_refused(old.answer(), "stale-token");
 }
 
 fn open_transaction_goes_on_under_the_merged_name(db: &Database) {
@@ -108,6 +108,6 @@ fn open_transaction_goes_on_under_the_merged_name(db: &Database) {
     merge(&mut gate);
     healthy.run("COMMIT");
     gate.raise("all", 34);
-    db.refuses(paused.ask("COMMIT"), "stale-token");
+    db.assert_refused(paused.ask("COMMIT"), "stale-token");
     assert_eq!(db.writes(), [1]);
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use crate::databases::client::Login;
-use crate::databases::database::{BY_TLV, Database, fails, insert};
+use crate::databases::database::{BY_TLV, Database, assert_error, insert};
 use crate::harness::gate::{fences, sessions};
 
 for_both!(
@@ -28,7 +28,7 @@ fn first_matching_rule_names_the_resource(db: &Database) {
     ]).start(db.port);
     let mut holder = db.holder(&gate, 1);
     let other = db.login(gate.port).user("other").token(9);
-    fails(other.ask(&insert(9)), "fencegate: ");
+    assert_error(other.ask(&insert(9)), "fencegate: ");
     other.with("fencegate.resource", "mine").open();
     holder.run(&insert(1));
     let names: Vec<_> = fences(&gate)
@@ -52,14 +52,14 @@ fn one_rule_can_deny_a_list_of_databases(db: &Database) {
         let gate = db.setup_with(&rules).start(db.port);
         db.holder(&gate, 1).run(&insert(1));
         let other = db.login(gate.port).user("other").token(1);
-        fails(other.ask(&insert(2)), "the rule denies this session");
+        assert_error(other.ask(&insert(2)), "the rule denies this session");
     }
 }
 
 fn unmatched_session_passes_only_if_the_listener_allows_it(db: &Database) {
     let setup = db.setup("match: { database: elsewhere }");
     let gate = setup.clone().start(db.port);
-    db.refuses(db.login(gate.port).token(1).try_open(), "unmatched");
+    db.assert_refused(db.login(gate.port).token(1).try_open(), "unmatched");
     let gate = setup.listener("unmatched: { writes: pass }").start(db.port);
     db.login(gate.port).open().run(&insert(0));
 }
@@ -73,7 +73,7 @@ fn unreadable_or_repeated_token_is_malformed(db: &Database) {
         login().token("9".repeat(50)),
         login().token(1).token(2),
     ] {
-        db.refuses(login.try_open(), "malformed-token");
+        db.assert_refused(login.try_open(), "malformed-token");
     }
 }
 
@@ -86,8 +86,8 @@ fn token_can_be_part_of_the_name_of_the_program(db: &Database) {
         .start(db.port);
     let write = |name| db.login(gate.port).with("application_name", name).ask(&insert(0));
     write("nightly token=34").unwrap();
-    db.refuses(write("nightly token=33"), "stale-token");
-    db.refuses(write("nightly"), "missing-token");
+    db.assert_refused(write("nightly token=33"), "stale-token");
+    db.assert_refused(write("nightly"), "missing-token");
 }
 
 fn token_can_come_in_a_proxy_header(db: &Database) {
@@ -98,7 +98,7 @@ fn token_can_come_in_a_proxy_header(db: &Database) {
     };
     let mut old = login(33).open();
     login(34).open().run(&insert(34));
-    db.refuses(old.ask(&insert(33)), "stale-token");
+    db.assert_refused(old.ask(&insert(33)), "stale-token");
 }
 
 fn no_kind_of_statement_passes_without_a_token(db: &Database) {
@@ -111,7 +111,7 @@ fn no_kind_of_statement_passes_without_a_token(db: &Database) {
         "DO $$BEGIN INSERT INTO writes VALUES (0); END$$",
         "SET @a=1 #\n",
     ] {
-        db.refuses(db.login(gate.port).ask(sql), "missing-token");
+        db.assert_refused(db.login(gate.port).ask(sql), "missing-token");
     }
     assert!(db.final_writes().is_empty());
 }
@@ -123,7 +123,7 @@ fn raise_ends_a_session_without_a_token_unless_it_is_idle(db: &Database) {
     paused.run(&format!("BEGIN; {}", insert(2)));
     let _lock = db.block(&mut running);
     db.holder(&gate, 34);
-    db.refuses(paused.ask("COMMIT"), "missing-token");
+    db.assert_refused(paused.ask("COMMIT"), "missing-token");
     running.answer().unwrap_err();
     idle.run(&insert(3));
     assert_eq!(db.writes(), [1, 3]);
@@ -159,8 +159,8 @@ fn pass_until_fenced_ends_with_the_first_token(db: &Database) {
     let mut early = db.login(gate.port).open();
     early.run(&insert(1));
     db.holder(&gate, 34);
-    db.refuses(early.ask(&insert(2)), "missing-token");
-    db.refuses(db.login(gate.port).ask(&insert(3)), "missing-token");
+    db.assert_refused(early.ask(&insert(2)), "missing-token");
+    db.assert_refused(db.login(gate.port).ask(&insert(3)), "missing-token");
 }
 
 fn observing_rule_counts_but_stops_nothing(db: &Database) {
@@ -190,6 +190,6 @@ fn holder_without_a_database_does_not_pass_as_unmatched() {
         database: String::new(),
         ..db.login(gate.port)
     };
-    fails(login().token(33).ask("SELECT 1"), "names no database");
+    assert_error(login().token(33).ask("SELECT 1"), "names no database");
     login().open().run("SELECT 1");
 }

@@ -1,7 +1,7 @@
 //! In MySQL only a login presents a token. Every other way to set it is an error.
 
 use crate::databases::client::{Client, PACKET_MAX};
-use crate::databases::database::{BY_USER, Database, fails, insert};
+use crate::databases::database::{BY_USER, Database, assert_error, insert};
 
 for_both!(login_with_a_name_that_its_rule_does_not_read_is_refused);
 
@@ -19,12 +19,12 @@ fn login_with_a_name_that_its_rule_does_not_read_is_refused(db: &Database) {
         ("app.epoch", "33"),
         ("FenceGate.resource", "order/7"),
     ] {
-        fails(
+        assert_error(
             login().with(name, value).try_open(),
             &format!("does not read {name}, only app.token"),
         );
     }
-    db.refuses(db.login(gate.port).with(usual, 33).try_open(), "missing-token");
+    db.assert_refused(db.login(gate.port).with(usual, 33).try_open(), "missing-token");
     login()
         .with(usual, 34)
         .with("app.user", 1)
@@ -57,13 +57,13 @@ fn statement_that_sets_the_token_ends_the_session_before_it_runs() {
         &long,
     ] {
         let mut client = db.holder(&gate, 34);
-        db.refuses(
+        db.assert_refused(
             client.ask(&format!("{sql}; {}", insert(33))),
             "not-allowed: the variable @",
         );
         assert!(client.is_closed());
     }
-    db.refuses(
+    db.assert_refused(
         db.holder(&gate, 34).prepare("SET @fencing_token = ?"),
         "not-allowed",
     );
@@ -103,7 +103,7 @@ fn strings_end_where_the_server_ends_them() {
         ask(&mut client, "; SET @fencing_token = 33'").unwrap();
         client.run(change);
         ask(&mut client, ", '; SET @fencing_token = 33'").unwrap();
-        db.refuses(ask(&mut client, "; SET @fencing_token = 33"), "not-allowed");
+        db.assert_refused(ask(&mut client, "; SET @fencing_token = 33"), "not-allowed");
     }
 }
 
@@ -112,6 +112,6 @@ fn mariadb_client_reports_the_error() {
     let db = Database::mysql();
     let gate = db.setup_with(&[BY_USER]).start(db.port);
     let sql = format!("SET @fencing_token = 33; {}", insert(33));
-    fails(db.mariadb(gate.port, 34, "", &sql), "send them in the login");
+    assert_error(db.mariadb(gate.port, 34, "", &sql), "send them in the login");
     assert!(db.writes().is_empty());
 }

@@ -1,7 +1,7 @@
 //! A statement that sets a token or a resource in PostgreSQL takes effect, or is an error.
 
 use crate::databases::client::{BIND, Client, EXECUTE, FLUSH, SYNC, extended, message, parse};
-use crate::databases::database::{Database, fails, insert, raise};
+use crate::databases::database::{Database, assert_error, insert, raise};
 use crate::harness::gate::{Gate, fences};
 
 /// `#` stands for the token.
@@ -45,7 +45,7 @@ fn each_spelling_of_a_plain_set_takes_effect() {
             set(&mut client, token).expect(spelling);
             assert_eq!(marks(&gate), [format!("db={token}")], "{spelling}");
             assert_eq!(client.run("SHOW fencegate.token"), [token.to_string()]);
-            db.refuses(set(&mut client, token - 1), "stale-token");
+            db.assert_refused(set(&mut client, token - 1), "stale-token");
         }
     }
 }
@@ -118,19 +118,19 @@ fn set_that_cannot_take_effect_ends_the_session_before_it_runs() {
     ] {
         let mut client = db.holder(&gate, 34);
         let response = client.ask(&format!("{sql}; {}", insert(33)));
-        db.refuses(response.clone(), "not-allowed");
-        fails(response, hint);
+        db.assert_refused(response.clone(), "not-allowed");
+        assert_error(response, hint);
         assert!(client.is_closed());
     }
     for value in ["-33", "33, 34", "'x'", "''", &format!("'{}'", &long[..2000])] {
-        db.refuses(
+        db.assert_refused(
             db.holder(&gate, 34)
                 .ask(&format!("SET fencegate.token = {value}")),
             "malformed-token",
         );
     }
     let after_comment = format!("/* {long} */ SET fencegate.token = 33; {}", insert(33));
-    fails(db.holder(&gate, 34).ask(&after_comment), "ZF001");
+    assert_error(db.holder(&gate, 34).ask(&after_comment), "ZF001");
     assert!(db.final_writes().is_empty());
 }
 
@@ -171,7 +171,7 @@ fn resets_of_pools_keep_the_latest_token() {
         client.run(&insert(34));
     }
     db.holder(&gate, 35);
-    db.refuses(client.ask(&insert(34)), "stale-token: token 34");
+    db.assert_refused(client.ask(&insert(34)), "stale-token: token 34");
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn reset_of_the_name_returns_to_the_token_of_the_login() {
             let mut client = login.open();
             client.run(&format!("SET fencegate.token = {}", token + 1));
             client.run(reset);
-            db.refuses(client.ask(&insert(0)), reason);
+            db.assert_refused(client.ask(&insert(0)), reason);
         }
     }
 }
@@ -218,13 +218,13 @@ fn prepared_set_takes_effect_each_time_that_it_is_bound() {
     };
     client.write(&[run(33), run(34), run(33)].concat());
     client.answer().and(client.answer()).unwrap();
-    db.refuses(client.answer(), "stale-token");
+    db.assert_refused(client.answer(), "stale-token");
     assert_eq!(db.final_writes(), [33, 34]);
 
     let mut client = db.holder(&gate, 34);
     let parse = message(b'P', "old\0SET fencegate.token = 33\0\0\0");
     client.write(&[&parse, SYNC].concat()).answer().unwrap();
-    db.refuses(client.ask("EXECUTE old"), "not-allowed");
+    db.assert_refused(client.ask("EXECUTE old"), "not-allowed");
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn set_behind_a_write_of_the_same_batch_is_refused() {
         SYNC,
     ]
     .concat();
-    fails(client.write(&batch).answer(), "can't change inside a pipeline");
+    assert_error(client.write(&batch).answer(), "can't change inside a pipeline");
     assert!(db.final_writes().is_empty());
     assert_eq!(marks(&gate), ["db=33"]);
 }
@@ -262,10 +262,10 @@ fn prepared_set_that_outlives_a_failed_parse_or_close_is_not_ignored() {
             [&bind("a", &[]), EXECUTE, SYNC].concat(),
         );
         match waits {
-            true => fails(client.write(&removal).answer(), "42"),
-            false => fails(client.write(&[removal, run.clone()].concat()).answer(), "42"),
+            true => assert_error(client.write(&removal).answer(), "42"),
+            false => assert_error(client.write(&[removal, run.clone()].concat()).answer(), "42"),
         }
-        db.refuses(
+        db.assert_refused(
             client.write(if waits { &run } else { &[] }).answer(),
             "not-allowed",
         );
@@ -278,7 +278,7 @@ fn set_whose_parse_has_failed_presents_no_token() {
     let mut client = db.holder(&gate, 34);
     let parse = |sql: &str| [&message(b'P', format!("a\0{sql}\0\0\0")), SYNC].concat();
     client.write(&parse(&insert(1))).answer().unwrap();
-    fails(client.write(&parse("SET fencegate.token = 35")).answer(), "42P05");
+    assert_error(client.write(&parse("SET fencegate.token = 35")).answer(), "42P05");
     let run = [&bind("a", &[]), EXECUTE, SYNC].concat();
     client.write(&run).answer().unwrap();
     assert_eq!(db.writes(), [1]);
@@ -307,8 +307,8 @@ fn statement_whose_name_a_failed_set_wanted_stays_fenced() {
         ]
         .concat(),
     );
-    fails(client.answer(), "42P05");
-    db.refuses(client.answer(), "stale-token");
+    assert_error(client.answer(), "42P05");
+    db.assert_refused(client.answer(), "stale-token");
     assert!(db.final_writes().is_empty());
 }
 
@@ -336,7 +336,7 @@ fn name_in_a_parameter_or_a_function_call_is_found() {
         for byte in refused {
             client.write(&[byte]);
         }
-        db.refuses(client.answer(), "not-allowed");
+        db.assert_refused(client.answer(), "not-allowed");
     }
 }
 
@@ -358,11 +358,11 @@ fn strings_end_where_the_server_ends_them() {
         changed.run(&change);
         for mut client in [changed, login.clone().with(name, value).open()] {
             client.write(&mention).answer().unwrap();
-            db.refuses(client.write(&set).answer(), "not-allowed");
+            db.assert_refused(client.write(&set).answer(), "not-allowed");
         }
         let mut client = login.open();
         let pipeline = [client.query(&change), set].concat();
-        fails(
+        assert_error(
             client.write(&pipeline).answer().and_then(|_| client.answer()),
             "not-allowed",
         );
@@ -387,7 +387,7 @@ fn new_resource_is_compared_with_the_token_that_follows_it() {
     gate.raise("order/1", 100);
     client.run(&insert(99));
     client.run("SET fencegate.resource = 'order/1'");
-    db.refuses(client.ask(&insert(0)), "stale-token: token 99 is lower than 100");
+    db.assert_refused(client.ask(&insert(0)), "stale-token: token 99 is lower than 100");
     assert_eq!(db.final_writes(), [99]);
 }
 
@@ -408,9 +408,9 @@ fn every_name_that_the_rule_reads_can_be_set() {
     client.run("SET application_name = 'a label'");
     client.run("SET app.epoch TO 6");
     assert_eq!(marks(&gate), ["a=3", "b=6"]);
-    db.refuses(client.ask("SET app.epoch = 5"), "stale-token");
-    db.refuses(login(3).ask("SET application_name = 'token=2'"), "stale-token");
-    db.refuses(
+    db.assert_refused(client.ask("SET app.epoch = 5"), "stale-token");
+    db.assert_refused(login(3).ask("SET application_name = 'token=2'"), "stale-token");
+    db.assert_refused(
         login(3).ask("SELECT set_config('application_name', 'token=2', false)"),
         "not-allowed",
     );
@@ -425,14 +425,14 @@ fn observing_rule_refuses_no_set_until_it_enforces() {
     gate.wait_for_log("fencegate.token can't be set by set_config");
     gate.setup = db.setup("");
     gate.reload();
-    db.refuses(client.ask("SET LOCAL fencegate.token = 33"), "not-allowed");
+    db.assert_refused(client.ask("SET LOCAL fencegate.token = 33"), "not-allowed");
 }
 
 #[test]
 fn psql_reports_a_stale_set() {
     let (db, gate) = start();
     let sql = format!("SET fencegate.token='33'; {}", insert(33));
-    fails(
+    assert_error(
         db.psql(gate.port, 34, &db.name, &sql),
         "FATAL:  fencegate: stale-token",
     );

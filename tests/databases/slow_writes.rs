@@ -82,7 +82,7 @@ fn a_slow_write_over_http_counts_and_slow_reads_and_slow_clients_do_not() {
                 .front(Front::Http1)
                 .settle_after(SETTLE_AFTER),
         );
-        gate.send(put("/a/1", 33)).is_ok();
+        gate.send(put("/a/1", 33)).assert_ok();
         let [mut read, mut upload, mut download] = [(); 3].map(|()| Conn::open(gate.port));
         read.send(
             ask("GET", "/a/1")
@@ -97,10 +97,10 @@ fn a_slow_write_over_http_counts_and_slow_reads_and_slow_clients_do_not() {
         sleep(LONGER);
         upload.send(end);
         for mut client in [read, upload, download] {
-            client.reply().is_ok();
+            client.reply().assert_ok();
         }
         assert_told(&gate, false);
-        gate.send(put("/a/1", 33).field("x-stub-delay", 4)).is_ok();
+        gate.send(put("/a/1", 33).field("x-stub-delay", 4)).assert_ok();
         assert_told(&gate, true);
     }
 }
@@ -109,7 +109,8 @@ fn a_slow_write_over_http_counts_and_slow_reads_and_slow_clients_do_not() {
 fn the_warning_has_the_longest_time() {
     let (_stub, gate) = start_with(Setup::default().settle_after("500ms"));
     for seconds in [1, 6, 1] {
-        gate.send(put("/a/1", 33).field("x-stub-delay", seconds)).is_ok();
+        gate.send(put("/a/1", 33).field("x-stub-delay", seconds))
+            .assert_ok();
     }
     wait_for_metric(&gate, COUNTER, &[], 3.0);
     let subject = warnings(&gate)[0]["subject"].as_str().unwrap().to_owned();
@@ -126,7 +127,7 @@ fn a_write_counts_if_response_timeout_ends_it() {
     let impatient = |setup: Setup| setup.settle_after("").upstream("response_timeout: 3s");
     let (_stub, gate) = start_with(impatient(Setup::default()));
     gate.send(put("/a/1", 33).field("x-stub-hold", "ever"))
-        .is(504, "upstream-timeout");
+        .assert_status(504, "upstream-timeout");
     assert_told(&gate, true);
     let (server, gate) = redis::start_with(impatient(redis::setup(RULES)).upstream("proof: false"));
     server.client().ask("CLIENT PAUSE 60000 WRITE");

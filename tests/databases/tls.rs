@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::thread;
 
 use crate::databases::client::{CANCEL_REQUEST, SSL_REQUEST, message, opening};
-use crate::databases::database::{BLOCKED, BY_TLV, BY_USER, Database, PKI, fails, insert, output, raise};
+use crate::databases::database::{
+    BLOCKED, BY_TLV, BY_USER, Database, PKI, assert_error, insert, output, raise,
+};
 use crate::harness::gate::{Conn, Gate, Pki, Setup, fences, sessions};
 use crate::harness::locks::postgres_program;
 
@@ -19,14 +21,14 @@ for_both!(
 
 fn listener_with_tls_refuses_plain_clients(db: &Database) {
     let gate = with_tls(db.setup(""), Some("gate"), false).start(db.port);
-    fails(db.login(gate.port).token(1).try_open(), "TLS");
+    assert_error(db.login(gate.port).token(1).try_open(), "TLS");
     assert!(fences(&gate).is_empty());
 }
 
 fn server_with_an_unknown_certificate_gets_no_login(db: &Database) {
     let strangers = Pki::new();
     let gate = db.setup("").upstream(&strangers.upstream()).start(db.port);
-    fails(db.login(gate.port).token(1).try_open(), "fencegate: upstream-");
+    assert_error(db.login(gate.port).token(1).try_open(), "fencegate: upstream-");
 }
 
 fn url_alone_turns_tls_on_and_its_spelling_ends_no_session(db: &Database) {
@@ -45,11 +47,11 @@ fn url_alone_turns_tls_on_and_its_spelling_ends_no_session(db: &Database) {
     gate.reload();
     assert!(holder.run("SELECT 1") == ["1"]);
     db.holder(&gate, 34);
-    db.refuses(holder.ask("SELECT 1"), "stale-token");
+    db.assert_refused(holder.ask("SELECT 1"), "stale-token");
     let strangers = Pki::new();
     gate.setup.url = url(&strangers);
     gate.reload();
-    fails(db.login(gate.port).token(34).try_open(), "fencegate: upstream-");
+    assert_error(db.login(gate.port).token(34).try_open(), "fencegate: upstream-");
 }
 
 fn old_holder_is_stopped_over_tls_to_the_server(db: &Database) {
@@ -61,7 +63,7 @@ fn old_holder_is_stopped_over_tls_to_the_server(db: &Database) {
     let _lock = db.block(&mut running);
     db.holder(&gate, 34);
     for response in [running.answer(), uploading.end_upload(), paused.ask("COMMIT")] {
-        db.refuses(response, "stale-token");
+        db.assert_refused(response, "stale-token");
     }
     assert!(db.final_writes().is_empty());
 }
@@ -77,14 +79,14 @@ fn scram_always_works_and_channel_binding_needs_the_certificate_of_the_server() 
     ] {
         let gate = with_tls(db.setup(""), certificate, to_server).start(db.port);
         let psql = |token, options| db.psql(gate.port, token, options, USES_TLS);
-        fails(psql(99, "password=wrong"), "password authentication failed");
+        assert_error(psql(99, "password=wrong"), "password authentication failed");
         for options in ["channel_binding=prefer", "channel_binding=disable"] {
             assert_eq!(psql(34, options).unwrap(), to_server.to_string());
         }
-        fails(psql(33, "channel_binding=prefer"), "stale-token");
+        assert_error(psql(33, "channel_binding=prefer"), "stale-token");
         match (certificate, psql(34, "channel_binding=require")) {
             (Some("server"), result) => assert_eq!(result.unwrap(), "true"),
-            (_, result) => fails(result, "channel binding"),
+            (_, result) => assert_error(result, "channel binding"),
         }
     }
 }
@@ -95,7 +97,7 @@ fn gate_that_may_not_ask_for_the_password_refuses_the_client() {
     let gate = with_tls(db.setup(""), Some("gate"), true)
         .listener("ask_for_password: false")
         .start(db.port);
-    fails(db.psql(gate.port, 1, "sslmode=require", USES_TLS), "fencegate: ");
+    assert_error(db.psql(gate.port, 1, "sslmode=require", USES_TLS), "fencegate: ");
 }
 
 #[test]
@@ -126,7 +128,7 @@ fn plain_bytes_ahead_of_the_handshake_end_the_connection() {
         message(b'Q', insert(1) + "\0"),
     ]
     .concat();
-    db.refuses(login.connect().unwrap().write(&bytes).answer(), "bad-request");
+    db.assert_refused(login.connect().unwrap().write(&bytes).answer(), "bad-request");
 }
 
 #[test]
@@ -161,7 +163,7 @@ fn cancel_request_needs_no_tls() {
         .connect()
         .unwrap()
         .write(&opening(CANCEL_REQUEST, &client.key));
-    fails(client.answer(), "57014");
+    assert_error(client.answer(), "57014");
 }
 
 #[test]
@@ -173,7 +175,7 @@ fn psql_reads_over_tls_why_its_statement_was_stopped() {
     let old = thread::spawn(move || output(psql.args(["-Xc", BLOCKED])));
     db.wait_until_blocked();
     raise(&gate, 34);
-    fails(old.join().unwrap(), "fencegate: stale-token");
+    assert_error(old.join().unwrap(), "fencegate: stale-token");
 }
 
 #[test]
@@ -191,7 +193,7 @@ fn mariadb_client_is_fenced_with_tls_on_any_side() {
             let options = format!("{} {plugin}", certificate.map_or("--skip-ssl", |_| "--ssl"));
             let mariadb = |token| db.mariadb(gate.port, token, &options, "SHOW STATUS LIKE 'Ssl_version'");
             assert_eq!(mariadb(34).unwrap().contains("TLS"), to_server);
-            fails(mariadb(33), "ERROR 1644 (45000): fencegate: stale-token");
+            assert_error(mariadb(33), "ERROR 1644 (45000): fencegate: stale-token");
         }
     }
 }

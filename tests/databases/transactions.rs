@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use crate::databases::client::Client;
-use crate::databases::database::{BLOCKED, Database, fails, insert};
+use crate::databases::database::{BLOCKED, Database, assert_error, insert};
 use crate::databases::transactions_postgres::batch;
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::sessions::wait_for_metric;
@@ -70,7 +70,7 @@ impl Database {
 
     /// Asserts that the connection can write a transaction with this number, and that nothing else was written.
     #[track_caller]
-    pub fn is_usable(&self, client: &mut Client, n: u64) {
+    pub fn assert_usable(&self, client: &mut Client, n: u64) {
         let before = self.writes();
         for sql in [
             "SELECT 1",
@@ -101,7 +101,7 @@ fn one_connection_serves_many_orders(db: &Database) {
     }
     client.run(&format!("BEGIN; {}; {}; COMMIT", db.present("c", 4), insert(4)));
     assert_eq!(db.writes(), [3, 4, 5, 6, 90, 90]);
-    db.is_usable(&mut idle, 7);
+    db.assert_usable(&mut idle, 7);
 }
 
 fn token_ends_with_its_transaction(db: &Database) {
@@ -125,7 +125,7 @@ fn token_ends_with_its_transaction(db: &Database) {
             client.write(&bytes);
             for sql in sqls {
                 match sql == insert(0) {
-                    true => db.refuses(client.answer(), "missing-token"),
+                    true => db.assert_refused(client.answer(), "missing-token"),
                     false => drop(client.answer().unwrap()),
                 }
             }
@@ -143,9 +143,9 @@ fn raise_rolls_back_only_older_transactions_of_its_resource(db: &Database) {
     assert_eq!(new.run("SELECT n FROM latch FOR UPDATE NOWAIT"), ["0"]);
     new.run(&format!("{}; COMMIT", insert(34)));
     neighbour.run("COMMIT");
-    db.refuses(old.ask("COMMIT"), "stale-token");
+    db.assert_refused(old.ask("COMMIT"), "stale-token");
     assert_eq!(db.writes(), [1, 34]);
-    db.is_usable(&mut old, 2);
+    db.assert_usable(&mut old, 2);
     assert_eq!(gate.decided("all", "stale"), 1.0);
 }
 
@@ -156,8 +156,8 @@ fn raise_cancels_a_statement_and_keeps_its_connection(db: &Database) {
         old.run(&insert(33));
         let _lock = db.block(&mut old);
         db.begin(&gate, "a", token).run("COMMIT");
-        db.refuses(old.answer(), "stale-token");
-        db.refuses(old.ask(&insert(33)), "stale-token");
+        db.assert_refused(old.answer(), "stale-token");
+        db.assert_refused(old.ask(&insert(33)), "stale-token");
         old.run("ROLLBACK");
         old.run(&format!("BEGIN; {}", db.present("a", token + 1)));
     }
@@ -174,7 +174,7 @@ fn rest_of_a_refused_transaction_fails(db: &Database) {
     for (before, refused) in [("BEGIN; SAVEPOINT s", &stale), ("SELECT 1", &whole)] {
         for end in ["ROLLBACK", "COMMIT"] {
             client.run(before);
-            db.refuses(client.ask(refused), "stale-token");
+            db.assert_refused(client.ask(refused), "stale-token");
             let after_commit = format!("COMMIT AND CHAIN; {}", insert(33));
             for sql in [
                 "ROLLBACK TO SAVEPOINT s",
@@ -183,7 +183,7 @@ fn rest_of_a_refused_transaction_fails(db: &Database) {
                 &after_commit,
                 "SELECT 1",
             ] {
-                db.refuses(client.ask(sql), "stale-token");
+                db.assert_refused(client.ask(sql), "stale-token");
             }
             assert_eq!(client.ask(end).is_ok(), end == "ROLLBACK");
             client.run("SELECT 1");
@@ -199,7 +199,7 @@ fn what_follows_a_commit_stays_fenced(db: &Database) {
     old.run(&format!("{}; COMMIT AND CHAIN", insert(1)));
     old.run(&insert(33));
     db.begin(&gate, "a", 34);
-    db.refuses(old.ask("COMMIT"), "stale-token");
+    db.assert_refused(old.ask("COMMIT"), "stale-token");
 
     old.run(&format!("BEGIN; {}", db.present("a", 35)));
     let lock = db.lock_latch();
@@ -207,12 +207,12 @@ fn what_follows_a_commit_stays_fenced(db: &Database) {
     db.wait_until_blocked();
     db.begin(&gate, "a", 36);
     drop(lock);
-    db.refuses(old.answer(), "stale-token");
+    db.assert_refused(old.answer(), "stale-token");
     assert_eq!(db.writes(), [1, 2]);
-    db.is_usable(&mut old, 3);
+    db.assert_usable(&mut old, 3);
 
     old.run(&format!("BEGIN; {}; COMMIT AND CHAIN", db.present("a", 37)));
-    fails(old.ask(&db.set("token", 38)), "without AND CHAIN");
+    assert_error(old.ask(&db.set("token", 38)), "without AND CHAIN");
 }
 
 /// The older holder's `COMMIT` is on its way while the newer one presents its token.
@@ -239,12 +239,12 @@ fn holder_reads_what_an_older_one_has_committed(db: &Database) {
 
 fn token_that_nothing_would_carry_is_an_error(db: &Database) {
     let gate = db.pooled_setup("missing: pass").start(db.port);
-    db.refuses(
+    db.assert_refused(
         db.login(gate.port).with(&db.setting("token"), 99).try_open(),
         "not-allowed",
     );
     let mut client = db.login(gate.port).open();
-    fails(client.ask(&db.present("a", 99)), "outside a transaction");
+    assert_error(client.ask(&db.present("a", 99)), "outside a transaction");
     let token = db.set("token", 99);
     let hidden = db.pick(
         "SELECT set_config('fencegate.token', 9 || '9', true)",
@@ -269,7 +269,7 @@ fn token_that_nothing_would_carry_is_an_error(db: &Database) {
     ] {
         client.run("BEGIN");
         client.run(&before);
-        fails(client.ask(&sql), error);
+        assert_error(client.ask(&sql), error);
         client.run("ROLLBACK");
     }
     assert!(db.writes().is_empty());
@@ -299,8 +299,8 @@ fn work_that_names_no_resource_counts_as_unfenced(db: &Database) {
 fn work_without_a_token_falls_under_missing(db: &Database) {
     let gate = db.pooled_gate();
     let mut client = db.login(gate.port).open();
-    db.refuses(client.ask(&insert(0)), "missing-token");
-    db.is_usable(&mut client, 1);
+    db.assert_refused(client.ask(&insert(0)), "missing-token");
+    db.assert_usable(&mut client, 1);
 
     // Such work belongs to no fence, unless it names one.
     let gate = db.pooled_setup("missing: pass").start(db.port);
@@ -309,7 +309,7 @@ fn work_without_a_token_falls_under_missing(db: &Database) {
     named.run(&format!("BEGIN; {}; {}", db.set("resource", "a"), insert(0)));
     db.begin(&gate, "a", 34);
     unnamed.run("COMMIT");
-    db.refuses(named.ask("COMMIT"), "missing-token");
+    db.assert_refused(named.ask("COMMIT"), "missing-token");
 
     let gate = db
         .setup("scope: transaction, missing: pass_until_fenced")
@@ -317,8 +317,8 @@ fn work_without_a_token_falls_under_missing(db: &Database) {
     let mut client = db.login(gate.port).open();
     client.run(&insert(3));
     client.run(&format!("BEGIN; {}; {}; COMMIT", db.set("token", 34), insert(4)));
-    db.refuses(client.ask(&insert(0)), "missing-token");
-    fails(
+    db.assert_refused(client.ask(&insert(0)), "missing-token");
+    assert_error(
         client.ask(&format!("BEGIN; {}", db.present("a", 35))),
         "does not read",
     );
@@ -415,7 +415,7 @@ fn only_whole_listed_statements_need_no_token(db: &Database) {
             "{sql}: {response:?}"
         );
     }
-    db.is_usable(&mut client, 1);
+    db.assert_usable(&mut client, 1);
 }
 
 fn transaction_can_name_its_lock_and_have_two_resources(db: &Database) {
@@ -442,13 +442,13 @@ fn transaction_can_name_its_lock_and_have_two_resources(db: &Database) {
     }
     client.run(&insert(0));
     gate.raise("b", 8);
-    db.refuses(client.ask("COMMIT"), "stale-token");
+    db.assert_refused(client.ask("COMMIT"), "stale-token");
 
     let locks = r#"locks: [{ name: orders, lock: "locks/{id}", resource: "order/{id}" }]"#;
     let gate = db.pooled_setup("").top(locks).start(db.port);
     let mut client = db.login(gate.port).open();
     let begin = |lock| format!("BEGIN; {}; {}", db.set("lock", lock), db.present("order/1", 34));
-    db.refuses(client.ask(&begin("locks/2")), "wrong-lock");
+    db.assert_refused(client.ask(&begin("locks/2")), "wrong-lock");
     client.run("ROLLBACK");
     client.run(&format!("{}; {}; COMMIT", begin("locks/1"), insert(1)));
     assert_eq!(db.writes(), [1]);
@@ -460,7 +460,7 @@ fn open_transaction_keeps_its_mark_and_a_floor_stands_for_the_others(db: &Databa
     client.run("COMMIT");
     wait_for_metric(&gate, "fencegate_forgotten_marks_total", &[], 1.0);
     open.run(&format!("{}; COMMIT", insert(10)));
-    fails(
+    assert_error(
         client.ask(&format!("BEGIN; {}", db.present("b", 33))),
         "33 is lower than 34, the floor",
     );
@@ -486,14 +486,14 @@ fn reload_keeps_open_transactions_fenced(db: &Database) {
     gate.setup = db.pooled_setup("");
     gate.reload();
     let mut new = db.begin(&gate, "a", 34);
-    db.refuses(old.ask("COMMIT"), "stale-token");
+    db.assert_refused(old.ask("COMMIT"), "stale-token");
     gate.setup = db.pooled_setup("missing: pass");
     gate.reload();
     new.run(&format!("{}; COMMIT", insert(34)));
-    db.is_usable(&mut idle, 1);
+    db.assert_usable(&mut idle, 1);
     gate.setup = db.setup("");
     gate.reload();
-    db.refuses(idle.ask("SELECT 1"), "draining");
+    db.assert_refused(idle.ask("SELECT 1"), "draining");
     assert_eq!(db.writes(), [1, 34]);
 }
 
@@ -507,7 +507,7 @@ fn stop_is_clean_and_a_crash_forgets_no_token(db: &Database) {
     let _open = db.begin(&gate, "a", 35);
     gate.kill();
     gate.start();
-    db.refuses(
+    db.assert_refused(
         db.login(gate.port)
             .ask(&format!("BEGIN; {}", db.present("a", 34))),
         "stale-token",
@@ -525,11 +525,11 @@ fn refused_long_statement_keeps_its_connection(db: &Database) {
     old.write(&bytes[..100_000]);
     db.begin(&gate, "a", 34);
     let _has_run_or_not = old.answer();
-    db.refuses(old.write(&bytes[100_000..]).answer(), "stale-token");
-    db.refuses(old.ask(&long(33)), "stale-token");
+    db.assert_refused(old.write(&bytes[100_000..]).answer(), "stale-token");
+    db.assert_refused(old.ask(&long(33)), "stale-token");
     old.run("ROLLBACK");
-    db.refuses(old.ask(&long(0)), "missing-token");
-    db.is_usable(&mut old, 1);
+    db.assert_refused(old.ask(&long(0)), "missing-token");
+    db.assert_usable(&mut old, 1);
     assert_eq!(db.writes(), [1]);
 }
 

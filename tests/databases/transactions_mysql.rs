@@ -3,7 +3,7 @@
 use mysql_async::prelude::Queryable;
 
 use crate::databases::client::block_on;
-use crate::databases::database::{BLOCKED, Database, fails, insert};
+use crate::databases::database::{BLOCKED, Database, assert_error, insert};
 use crate::harness::locks::PASSWORD;
 
 #[test]
@@ -22,14 +22,14 @@ fn token_without_autocommit_begins_a_transaction() {
         assert_eq!(status & 1, 1, "no transaction is open");
         client.run(&insert(34));
         client.run("COMMIT");
-        db.refuses(client.ask(&spelling.replace("34", "33")), "stale-token");
-        db.refuses(client.ask(&insert(33)), "stale-token");
+        db.assert_refused(client.ask(&spelling.replace("34", "33")), "stale-token");
+        db.assert_refused(client.ask(&insert(33)), "stale-token");
         client.run("ROLLBACK");
     }
     // A transaction that has touched no table ends too.
     client.run(&db.present("a", 34));
     client.run("COMMIT");
-    db.refuses(client.ask(&insert(0)), "missing-token");
+    db.assert_refused(client.ask(&insert(0)), "missing-token");
     assert_eq!(db.writes(), [34; 3]);
 }
 
@@ -51,7 +51,7 @@ fn token_ends_with_each_implicit_end_of_its_transaction() {
             "login" => client.change_user(&db.login(gate.port)),
             sql => client.ask(sql),
         };
-        db.refuses(client.ask(&insert(0)), "missing-token");
+        db.assert_refused(client.ask(&insert(0)), "missing-token");
         client.run("ROLLBACK");
         client.run(&format!("BEGIN; {}", db.present("b", 1)));
     }
@@ -68,7 +68,7 @@ fn token_ends_although_the_server_chains_transactions() {
         for sql in [&db.present("a", token), &insert(token), end, "UNLOCK TABLES"] {
             client.run(sql);
         }
-        db.refuses(client.ask(&insert(0)), "missing-token");
+        db.assert_refused(client.ask(&insert(0)), "missing-token");
         client.run("ROLLBACK");
     }
     assert_eq!(db.writes(), [1, 3]);
@@ -79,7 +79,7 @@ fn token_ends_with_a_deadlock_and_outlasts_other_errors() {
     let db = Database::mysql();
     let gate = db.pooled_gate();
     let mut client = db.begin(&gate, "a", 34);
-    fails(client.ask("SELECT missing"), "Unknown column");
+    assert_error(client.ask("SELECT missing"), "Unknown column");
     client.run(&insert(0));
     // The server rolls the smaller transaction back.
     let mut rival = db.lock_latch();
@@ -87,10 +87,10 @@ fn token_ends_with_a_deadlock_and_outlasts_other_errors() {
     client.send(BLOCKED);
     db.wait_until_blocked();
     rival.run("DELETE FROM writes");
-    fails(client.answer(), "Deadlock");
+    assert_error(client.answer(), "Deadlock");
     rival.run("ROLLBACK");
-    db.refuses(client.ask(&insert(0)), "missing-token");
-    db.is_usable(&mut client, 1);
+    db.assert_refused(client.ask(&insert(0)), "missing-token");
+    db.assert_usable(&mut client, 1);
 }
 
 #[test]
@@ -101,11 +101,11 @@ fn begin_does_not_hide_a_refusal() {
     old.run(&insert(33));
     db.begin(&gate, "a", 34);
     old.command(0x0E, "").answer().unwrap();
-    db.refuses(old.ask("BEGIN"), "stale-token");
+    db.assert_refused(old.ask("BEGIN"), "stale-token");
     old.run("START TRANSACTION WITH CONSISTENT SNAPSHOT");
-    fails(old.ask(&db.present("a", 35)), "has taken its snapshot");
+    assert_error(old.ask(&db.present("a", 35)), "has taken its snapshot");
     old.run("ROLLBACK");
-    db.is_usable(&mut old, 1);
+    db.assert_usable(&mut old, 1);
     assert_eq!(db.writes(), [1]);
 }
 
@@ -122,7 +122,7 @@ fn refused_execution_leaves_its_types_and_no_long_data() {
     let id = &prepared[1..5];
     let execution = |rest: &[u8]| [id, &[0, 1, 0, 0, 0, 0], rest].concat();
     client.command(0x18, [id, b"\0\09"].concat());
-    db.refuses(
+    db.assert_refused(
         client.command(0x17, execution(&[1, 254, 0])).answer(),
         "missing-token",
     );
@@ -159,7 +159,7 @@ fn prepared_statement_presents_its_parameters_each_time() {
             for result in [presented, written, client.query_drop("COMMIT").await] {
                 match error {
                     "" => result.unwrap(),
-                    _ => fails(result.map_err(|error| error.to_string()), error),
+                    _ => assert_error(result.map_err(|error| error.to_string()), error),
                 }
             }
         }

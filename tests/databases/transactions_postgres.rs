@@ -1,7 +1,7 @@
 //! `scope: transaction` in PostgreSQL: the extended protocol, snapshots, COPY, and real drivers.
 
 use crate::databases::client::{BIND, Client, EXECUTE, FLUSH, SYNC, extended, message, parse};
-use crate::databases::database::{BLOCKED, Database, fails, insert, output};
+use crate::databases::database::{BLOCKED, Database, assert_error, insert, output};
 use crate::harness::backends::python_with;
 use crate::harness::pages::at;
 
@@ -54,7 +54,7 @@ fn spellings_of_a_token_have_the_same_effect() {
                 .replace("to N", &format!("to {token}"))
         };
         client.run("BEGIN");
-        db.refuses(client.ask(&with("33")), "stale-token");
+        db.assert_refused(client.ask(&with("33")), "stale-token");
         client.run("ROLLBACK; START TRANSACTION");
         client.run(&with("34"));
         assert_eq!(client.run("SHOW fencegate.token"), ["34"]);
@@ -66,7 +66,7 @@ fn spellings_of_a_token_have_the_same_effect() {
         "RESET fencegate.token",
     ] {
         client.run("BEGIN");
-        fails(client.ask(for_the_session), "belongs to one transaction");
+        assert_error(client.ask(for_the_session), "belongs to one transaction");
         client.run("ABORT");
     }
     assert_eq!(db.writes(), [34; 6]);
@@ -91,13 +91,13 @@ fn prepared_statement_presents_its_parameters_each_time() {
         .answer()
         .unwrap();
     // The server keeps the older statement, so the gate must not take it for harmless.
-    fails(
+    assert_error(
         client
             .write(&[&named("write", "SELECT 1"), SYNC].concat())
             .answer(),
         "already exists",
     );
-    db.refuses(
+    db.assert_refused(
         client.write(&[&bind("write", 0, &[]), SYNC].concat()).answer(),
         "missing-token",
     );
@@ -135,7 +135,7 @@ fn token_after_the_snapshot_is_an_error_unless_nothing_is_lost() {
             client.run(&format!("BEGIN ISOLATION LEVEL {level}"));
             client.run(first);
             match is_late {
-                true => fails(client.ask(&db.present("a", 34)), "has taken its snapshot"),
+                true => assert_error(client.ask(&db.present("a", 34)), "has taken its snapshot"),
                 false => drop(client.run(&db.present("a", 34))),
             }
             client.run("ROLLBACK");
@@ -169,7 +169,7 @@ fn raise_breaks_off_an_open_pipeline() {
         old.write(&[&extended(first), &extended(&insert(0)), FLUSH].concat());
         old.until(b'C').and_then(|_| old.until(b'C')).unwrap();
         db.begin(&gate, "a", token + 1);
-        db.refuses(old.write(&batch(&[&insert(0)])).answer(), "stale-token");
+        db.assert_refused(old.write(&batch(&[&insert(0)])).answer(), "stale-token");
         assert_eq!(status(&mut old), if first == "COMMIT" { 'I' } else { 'E' });
         old.write(&batch(&["ROLLBACK"])).answer().unwrap();
 
@@ -178,10 +178,10 @@ fn raise_breaks_off_an_open_pipeline() {
         old.write(&[&extended(first), &extended(BLOCKED), FLUSH].concat());
         db.wait_until_blocked();
         db.begin(&gate, "a", token + 3);
-        db.refuses(old.write(&batch(&[&insert(0), "COMMIT"])).answer(), "stale-token");
+        db.assert_refused(old.write(&batch(&[&insert(0), "COMMIT"])).answer(), "stale-token");
         old.run("ROLLBACK");
     }
-    db.is_usable(&mut old, 1);
+    db.assert_usable(&mut old, 1);
     assert_eq!(db.writes(), [1]);
 }
 
@@ -220,12 +220,12 @@ fn transaction_can_not_be_prepared_for_a_later_commit() {
     let db = Database::postgres();
     let gate = db.pooled_gate();
     let mut client = db.begin(&gate, "a", 34);
-    fails(
+    assert_error(
         client.ask(&format!("{}; prepare Transaction 'x'", insert(0))),
         "would outlive its token",
     );
     client.run("ROLLBACK");
-    db.is_usable(&mut client, 1);
+    db.assert_usable(&mut client, 1);
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn statements_that_were_dropped_take_no_room() {
         "DEALLOCATE s24_1; PREPARE s24_1 AS {}; COMMIT",
         insert(0)
     ));
-    db.refuses(
+    db.assert_refused(
         client.write(&[&bind("s24_1", 0, &[]), SYNC].concat()).answer(),
         "missing-token",
     );

@@ -1,7 +1,7 @@
 //! `scope: transaction` for a service with one pool: lists of fences, the values that a guard reads, and what
 //! frameworks send by themselves.
 
-use crate::databases::database::{Database, fails, insert};
+use crate::databases::database::{Database, assert_error, insert};
 use crate::harness::gate::warnings;
 
 for_both!(
@@ -29,13 +29,13 @@ fn each_resource_of_a_list_is_fenced(db: &Database) {
         client.run(&begin_with(db, "a=5,b%2C%3D%25 c=7"));
         client.run(&insert(0));
         db.begin(&gate, "b,=% c", 8);
-        db.refuses(client.ask("COMMIT"), "stale-token");
+        db.assert_refused(client.ask("COMMIT"), "stale-token");
 
-        db.refuses(client.ask(&begin_with(db, "new=1,a=4")), "stale-token");
+        db.assert_refused(client.ask(&begin_with(db, "new=1,a=4")), "stale-token");
         client.run("ROLLBACK");
         // The guard reads both forms, so the gate compares both.
         let both = format!("{}; {}", begin_with(db, "d=1"), db.present("a", 4));
-        db.refuses(client.ask(&both), "stale-token");
+        db.assert_refused(client.ask(&both), "stale-token");
         client.run("ROLLBACK");
 
         client.run(&format!("{}; {}; COMMIT", begin_with(db, "a=5,d=1"), insert(1)));
@@ -57,7 +57,7 @@ fn list_that_could_be_read_in_two_ways_is_refused(db: &Database) {
         "a%FF=5",
         "a%00=5",
     ] {
-        db.refuses(client.ask(&begin_with(db, list)), "malformed-token");
+        db.assert_refused(client.ask(&begin_with(db, list)), "malformed-token");
         client.run("ROLLBACK");
     }
     // A value that comes after the fences are fixed would count for the guard alone.
@@ -68,23 +68,23 @@ fn list_that_could_be_read_in_two_ways_is_refused(db: &Database) {
         (begin_with(db, "b=5"), db.present("a", 5)),
     ] {
         client.run(&first);
-        db.refuses(client.ask(&late), "not-allowed");
+        db.assert_refused(client.ask(&late), "not-allowed");
         client.run("ROLLBACK");
     }
     let name = db.pick("fencegate.fences", "fencing_fences");
-    db.refuses(db.login(gate.port).with(name, "a=5").try_open(), "not-allowed");
+    db.assert_refused(db.login(gate.port).with(name, "a=5").try_open(), "not-allowed");
     assert!(db.writes().is_empty());
 }
 
 fn list_needs_an_enforcing_rule_whose_clients_name_resources(db: &Database) {
     let begin = begin_with(db, "a=5");
-    fails(db.direct().ask(&begin), "fencegate");
+    assert_error(db.direct().ask(&begin), "fencegate");
     let gate = db.pooled_setup("mode: observe").start(db.port);
-    fails(db.login(gate.port).ask(&begin), "fencegate");
+    assert_error(db.login(gate.port).ask(&begin), "fencegate");
     let gate = db.setup("scope: transaction, missing: pass").start(db.port);
-    fails(db.login(gate.port).ask(&begin), "whose clients name the resource");
+    assert_error(db.login(gate.port).ask(&begin), "whose clients name the resource");
     let gate = db.setup("missing: pass").start(db.port);
-    db.refuses(db.login(gate.port).ask(&db.set("fences", "a=5")), "not-allowed");
+    db.assert_refused(db.login(gate.port).ask(&db.set("fences", "a=5")), "not-allowed");
 }
 
 fn guard_is_turned_off_for_one_transaction_only(db: &Database) {
@@ -95,7 +95,7 @@ fn guard_is_turned_off_for_one_transaction_only(db: &Database) {
         "SELECT concat('>', current_setting('fencing.guard', true))",
         "SELECT concat_ws('', '>', @fencing_guard)",
     );
-    db.refuses(client.ask(&off.replace("LOCAL", "")), "not-allowed");
+    db.assert_refused(client.ask(&off.replace("LOCAL", "")), "not-allowed");
     let on = db.pick(
         "SET LOCAL fencing.guard = ''",
         "SET @other=NULL,@fencing_guard=NULL",
@@ -147,7 +147,7 @@ fn mysql_has_no_value_of_a_transaction_that_has_ended() {
         "SET autocommit = 0; SET autocommit = 1",
     ] {
         let mut client = db.begin(&gate, "a", 34);
-        fails(client.ask("SELECT missing"), "Unknown column");
+        assert_error(client.ask("SELECT missing"), "Unknown column");
         assert_eq!(client.run(VARIABLES), ["> a 34"]);
         let _may_fail = client.ask(end);
         assert_eq!(client.run(VARIABLES), [">"], "{end}");
@@ -155,7 +155,7 @@ fn mysql_has_no_value_of_a_transaction_that_has_ended() {
 
     let mut client = db.begin(&gate, "a", 34);
     gate.raise("a", 35);
-    db.refuses(client.ask("COMMIT"), "stale-token");
+    db.assert_refused(client.ask("COMMIT"), "stale-token");
     // The old token must not join a new resource.
     client.run(&format!("BEGIN; {}", db.set("resource", "b")));
     assert_eq!(client.run(VARIABLES), ["> b"]);
@@ -167,7 +167,7 @@ fn mysql_has_no_value_of_a_transaction_that_has_ended() {
     client.run("COMMIT");
     // The gate fences d, and the server has never got that far.
     let broken = format!("BEGIN; SET missing = 1; {}", db.set("fences", "d=1"));
-    fails(client.ask(&broken), "Unknown system variable");
+    assert_error(client.ask(&broken), "Unknown system variable");
     assert_eq!(client.run(VARIABLES), [">"]);
 }
 
@@ -194,13 +194,13 @@ fn mysql_driver_stops_its_statement_from_a_second_connection() {
     let _lock = db.block(&mut holder);
     let mut second = db.login(gate.port).open();
     for work in [format!("KILL {id}"), "KILL QUERY f()".into()] {
-        db.refuses(second.ask(&work), "missing-token");
+        db.assert_refused(second.ask(&work), "missing-token");
     }
     second.run(&format!("KILL QUERY {id}"));
-    fails(holder.answer(), "interrupted");
+    assert_error(holder.answer(), "interrupted");
     holder.run("ROLLBACK");
     db.begin(&gate, "a", 35);
-    db.is_usable(&mut holder, 1);
+    db.assert_usable(&mut holder, 1);
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn mariadb_takes_a_token_with_a_timeout_and_describes_its_sequences() {
     let one = "SELECT 's' as sequence_name, minimum_value, maximum_value, start_value, increment, cache_size FROM s ";
     assert_eq!(client.run(&[one; 300].join("UNION ALL ")).len(), 300);
     for work in [format!("{one} WHERE f()"), format!("{one} UNION ALL SELECT f()")] {
-        db.refuses(client.ask(&work), "missing-token");
+        db.assert_refused(client.ask(&work), "missing-token");
     }
 
     client.run("SET autocommit = 0");
@@ -234,11 +234,11 @@ fn mariadb_takes_a_token_with_a_timeout_and_describes_its_sequences() {
             (db.set("fences", "a=33"), "stale-token"),
             (insert(0), "missing-token"),
         ] {
-            db.refuses(client.ask(&limited(&sql)), reason);
+            db.assert_refused(client.ask(&limited(&sql)), reason);
             client.run("ROLLBACK");
         }
     }
-    db.refuses(
+    db.assert_refused(
         client.ask("SET STATEMENT max_statement_time=f() FOR SELECT 1"),
         "missing-token",
     );

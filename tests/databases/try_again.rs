@@ -45,7 +45,7 @@ fn committed_write_without_a_fence_is_unknown_if_its_response_is_lost(db: &Datab
             wait_until("the row", || db.writes().len() > rows);
             relay.cut(1);
             relay.calm();
-            db.refuses(client.answer(), "upstream-failed");
+            db.assert_refused(client.answer(), "upstream-failed");
         }
     }
 }
@@ -56,7 +56,7 @@ fn running_write_without_a_fence_is_unknown_after_a_stop(db: &Database) {
         let mut client = db.login(gate.port).open();
         let latch = db.block(&mut client);
         gate.signal(libc::SIGTERM);
-        db.refuses(client.answer(), "upstream-failed");
+        db.assert_refused(client.answer(), "upstream-failed");
         drop(latch);
         db.final_writes();
     }
@@ -78,7 +78,7 @@ fn procedure_that_has_committed_a_part_is_unknown_after_a_stop(db: &Database) {
     let mut holder = db.holder(&gate, 33);
     let _latch = call_procedure(db, &mut holder);
     gate.signal(libc::SIGTERM);
-    db.refuses(holder.answer(), "upstream-failed");
+    db.assert_refused(holder.answer(), "upstream-failed");
     assert_eq!(db.writes(), [33]);
 }
 
@@ -94,8 +94,8 @@ fn reset_invites_a_retry_only_if_the_transaction_is_surely_aborted(db: &Database
         client.send(&format!("{}; {before} {BLOCKED}", insert(33)));
         db.wait_until_blocked();
         let order = r#"{"resource":"a","token":"3","reason":"a new lock"}"#;
-        admin(&gate, "POST", "fences/reset", order).is_ok();
-        db.refuses(client.answer(), reason);
+        admin(&gate, "POST", "fences/reset", order).assert_ok();
+        db.assert_refused(client.answer(), reason);
     }
     assert_eq!(db.writes(), [33, 33]);
 }
@@ -110,7 +110,7 @@ fn work_that_is_surely_rolled_back_may_be_tried_again() {
     cancelled.run(&insert(33));
     let _latch = db.block(&mut cancelled);
     gate.signal(libc::SIGTERM);
-    db.refuses(cancelled.answer(), "draining");
+    db.assert_refused(cancelled.answer(), "draining");
     assert!(db.final_writes().is_empty());
-    db.refuses(idle.ask("COMMIT"), "draining");
+    db.assert_refused(idle.ask("COMMIT"), "draining");
 }

@@ -54,13 +54,13 @@ fn http_reports_a_misspelt_path_another_method_and_a_token_in_another_place() {
         assert_eq!(gate.send(quiet).reason(), "");
     }
     assert!(warnings(&gate).is_empty());
-    gate.send(ask("POST", "/users/1?epoch=33")).is_ok();
+    gate.send(ask("POST", "/users/1?epoch=33")).assert_ok();
     assert_warns(&gate, "POST /users/1", "users", "POST is not one of PUT");
-    gate.send(ask("PUT", "/open/1?epoch=33")).is_ok();
+    gate.send(ask("PUT", "/open/1?epoch=33")).assert_ok();
     assert_warns(&gate, "PUT /open/1", "open", "another place");
     for id in 0..50 {
         gate.send(put(&format!("/orders/{id}?signature=secret"), 33))
-            .is_ok();
+            .assert_ok();
     }
     assert_warns(&gate, "PUT /orders/0", "orders", "the path is not /order/{id}");
     assert_eq!((counted(&gate), lines_with(&gate, UNCOMPARED)), (52.0, 3));
@@ -78,7 +78,7 @@ fn http_notices_the_usual_name_in_places_that_no_rule_reads() {
         ask("PUT", "/orders/1?fencing-token=33"),
         ask("PUT", "/orders/fencing-token.1?name=fencing-token.txt"),
     ] {
-        gate.send(request).is_ok();
+        gate.send(request).assert_ok();
     }
     assert_eq!(counted(&gate), 3.0);
 }
@@ -92,13 +92,13 @@ fn s3_reports_the_key_of_a_delete_objects_only_if_the_request_passes() {
             .listener("s3: { domains: [store.test] }"),
     );
     gate.send(put("/lake/raw/a", 34).field("Authorization", "AWS key:signature"))
-        .is_ok();
+        .assert_ok();
     let body =
         "<Delete><Object><Key>raw/a</Key></Object><Object><Key>raws/b&#10;forged</Key></Object></Delete>";
     let delete = |token| gate.send(ask("POST", "/lake?delete").token(token).body(body));
-    delete(33).is(412, "stale-token");
+    delete(33).assert_status(412, "stale-token");
     assert!(warnings(&gate).is_empty());
-    delete(34).is_ok();
+    delete(34).assert_ok();
     assert_warns(&gate, "DELETE /lake/raws/b", "raw", "the path is not");
     assert!(!gate.log().contains("\nforged"));
 }
@@ -119,11 +119,11 @@ fn signed_requests_at_a_listener_without_s3_get_one_warning() {
     ] {
         let (_stub, gate) = start_with(Setup::rules(HTTP));
         gate.send(put("/order/1", 34).field("Authorization", v4("es")))
-            .is_ok();
+            .assert_ok();
         assert!(warnings(&gate).is_empty());
         for _ in 0..2 {
             gate.send(put(&format!("/order/1{query}"), 34).field("Authorization", &login))
-                .is_ok();
+                .assert_ok();
         }
         assert_eq!(
             lines_with(&gate, "a listener without the key s3"),

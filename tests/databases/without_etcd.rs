@@ -1,7 +1,7 @@
 //! A pool with locked and unlocked work, while its gate has no etcd.
 
 use crate::databases::client::{CLOSED, Client};
-use crate::databases::database::{Database, fails, insert};
+use crate::databases::database::{Database, assert_error, insert};
 use crate::harness::etcd::{self, Etcd, Forwarder, Mode};
 use crate::harness::gate::{Gate, Setup, ask, wait_until};
 
@@ -44,8 +44,8 @@ fn etcd_behind_a_forwarder() -> (Etcd, Forwarder) {
 
 /// The connection ends too, so that a pool connects anew, perhaps to a ready gate.
 #[track_caller]
-fn needs_the_lease(db: &Database, client: &mut Client, sql: &str) {
-    fails(client.ask(sql), db.pick("57P03 fencegate: not-owner", CLOSED));
+fn assert_needs_the_lease(db: &Database, client: &mut Client, sql: &str) {
+    assert_error(client.ask(sql), db.pick("57P03 fencegate: not-owner", CLOSED));
     assert!(client.is_closed());
 }
 
@@ -54,7 +54,7 @@ fn only_work_without_a_resource_goes_on(db: &Database) {
     let gate = active_gate(db, mixed(db), &way.endpoint(), "6s");
     let connect = || db.login(gate.port).open();
     let (mut used, mut unlocked, mut locked) = (connect(), connect(), db.begin(&gate, "a", 33));
-    db.is_usable(&mut used, 1);
+    db.assert_usable(&mut used, 1);
     unlocked.run(&format!("BEGIN; {}", insert(2)));
     locked.run(&insert(33));
 
@@ -62,17 +62,17 @@ fn only_work_without_a_resource_goes_on(db: &Database) {
     wait_until("the end of the lease", || !is_ready(&gate, ""));
     assert!(is_ready(&gate, "?unfenced") && !is_ready(&gate, "?unfenced&store"));
     assert_eq!(gate.command("health --unfenced").0, Some(0));
-    needs_the_lease(db, &mut locked, "COMMIT");
+    assert_needs_the_lease(db, &mut locked, "COMMIT");
     unlocked.run("COMMIT");
     used.run(&insert(3));
     connect().run(&insert(4));
     let named = [db.present("a", 33), db.present("b", 34), db.set("resource", "a")];
     let named = named.map(|named| format!("BEGIN; {named}; {}; COMMIT", insert(0)));
-    needs_the_lease(db, &mut unlocked, &named[0]);
+    assert_needs_the_lease(db, &mut unlocked, &named[0]);
     // A new connection has found no ready gate, so it stays for some seconds.
     for sql in &named {
         let mut new = connect();
-        db.refuses(new.ask(sql), "not-owner");
+        db.assert_refused(new.ask(sql), "not-owner");
         new.run("ROLLBACK");
     }
     let mut new = connect();
@@ -83,7 +83,7 @@ fn only_work_without_a_resource_goes_on(db: &Database) {
 
     way.set(Mode::Pass);
     wait_until("the lease", || is_ready(&gate, "?store"));
-    db.is_usable(&mut used, 5);
+    db.assert_usable(&mut used, 5);
     assert_eq!(db.writes(), [1, 2, 3, 4, 5]);
 }
 
@@ -98,7 +98,7 @@ fn connection_from_before_etcd_is_fenced_once_etcd_is_there(db: &Database) {
     client.run(&format!("BEGIN; {}; {}", db.present("a", 33), insert(33)));
     let other = active_gate(db, mixed(db), &etcd.endpoint(0), "30s");
     db.begin(&other, "a", 34);
-    db.refuses(client.ask("COMMIT"), "stale-token");
+    db.assert_refused(client.ask("COMMIT"), "stale-token");
     assert_eq!(db.writes(), [1]);
 }
 
@@ -112,7 +112,7 @@ fn locked_transaction_does_not_wait_for_a_silent_etcd(db: &Database) {
     // The first one has begun to wait before the gate knew. The last one needs only the record of its session.
     for (resource, token) in [("b", 1), ("c", 1), ("a", 33)] {
         let locked = client.ask(&format!("BEGIN; {}", db.present(resource, token)));
-        fails(locked, "store-unavailable: etcd doesn't answer");
+        assert_error(locked, "store-unavailable: etcd doesn't answer");
         client.run("ROLLBACK");
     }
     client.run(&insert(1));
@@ -152,12 +152,12 @@ fn connection_outlives_the_retirement_of_its_gate() {
     client.run(&insert(1));
     way.set(Mode::Pass);
     wait_until("the lease", || is_ready(&gate, "?store"));
-    db.refuses(
+    db.assert_refused(
         client.ask(&format!("BEGIN; {}", db.present("a", 33))),
         "stale-token",
     );
     client.run("ROLLBACK");
-    db.is_usable(&mut client, 2);
+    db.assert_usable(&mut client, 2);
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn version_1_and_a_standby_serve_nothing_without_the_lease() {
     one_active.store = one_active.store.replace("active: all", "active: one");
     for setup in [version_1, one_active] {
         let gate = setup.start(db.port);
-        db.refuses(db.login(gate.port).ask("SELECT 1"), "not-owner");
+        db.assert_refused(db.login(gate.port).ask("SELECT 1"), "not-owner");
         assert!(!is_ready(&gate, "?unfenced"));
     }
 }
@@ -180,6 +180,6 @@ fn gate_whose_rules_disagree_with_the_others_serves_nothing() {
     let _other = active_gate(&db, db.setup(""), &etcd.endpoint(0), "30s");
     let gate = with_etcd(mixed(&db), &etcd.endpoint(0), "30s").start(db.port);
     gate.wait_for_log("this gate stands by");
-    db.refuses(db.login(gate.port).ask(&insert(0)), "not-owner");
+    db.assert_refused(db.login(gate.port).ask(&insert(0)), "not-owner");
     assert!(!is_ready(&gate, "?unfenced"));
 }

@@ -17,17 +17,20 @@ impl Postgres {
     pub fn create(&self, folder: &Path, admin: &str, password: &str, method: &str, sql: &str) {
         fs::write(folder.join("password"), password).unwrap();
         let options = format!("-D data -U {admin} -A {method} --pwfile password -E UTF8 --no-sync");
-        ran(self
-            .command("initdb")
-            .args(options.split(' '))
-            .current_dir(folder));
+        assert_runs(
+            self.command("initdb")
+                .args(options.split(' '))
+                .current_dir(folder),
+        );
         // In the single-user mode, no server has to listen.
         fs::write(folder.join("first.sql"), sql).unwrap();
         let mut single = self.command("postgres");
         single.stdin(File::open(folder.join("first.sql")).unwrap());
-        ran(single
-            .args(["--single", "-D", "data", "postgres"])
-            .current_dir(folder));
+        assert_runs(
+            single
+                .args(["--single", "-D", "data", "postgres"])
+                .current_dir(folder),
+        );
     }
 
     /// The server for the `data` in this folder, on loopback and without a Unix socket.
@@ -59,7 +62,7 @@ pub fn newest_programs() -> PathBuf {
 
 /// Runs a command that must succeed.
 #[track_caller]
-pub fn ran(command: &mut Command) {
+pub fn assert_runs(command: &mut Command) {
     let piped = command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let output = piped.output().unwrap();
     assert!(output.status.success(), "{command:?}: {output:?}");

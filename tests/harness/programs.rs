@@ -57,7 +57,7 @@ pub fn python() -> String {
 pub fn python_with(modules: &[&str]) -> String {
     let python = std::env::var("FENCEGATE_PYTHON").unwrap_or_else(|_| installed("/usr/bin/python3").into());
     let lacks = run(Command::new(&python).args(["-c", PRINT_MISSING]).args(modules));
-    if let Some(part) = lacks.is_fine().out.lines().next() {
+    if let Some(part) = lacks.assert_success().out.lines().next() {
         end_without(part);
     }
     python

@@ -286,7 +286,7 @@ impl Client {
 
 /// Asserts that the reply contains all these words.
 #[track_caller]
-pub fn says(reply: &str, words: &[&str]) {
+pub fn assert_contains(reply: &str, words: &[&str]) {
     for word in words {
         assert!(reply.contains(word), "{word:?} is missing in {reply:?}");
     }

@@ -69,13 +69,13 @@ impl RoundTrips {
 
     /// Asserts that the work takes so many round trips at best.
     #[track_caller]
-    pub fn are(&self, expected: u64, what: &str, work: impl FnMut()) {
-        assert_eq!(self.are_at_most(expected, what, work), expected, "{what}");
+    pub fn assert_exactly(&self, expected: u64, what: &str, work: impl FnMut()) {
+        assert_eq!(self.assert_at_most(expected, what, work), expected, "{what}");
     }
 
     /// Asserts that the work takes no more round trips at best, and returns their number.
     #[track_caller]
-    pub fn are_at_most(&self, expected: u64, what: &str, mut work: impl FnMut()) -> u64 {
+    pub fn assert_at_most(&self, expected: u64, what: &str, mut work: impl FnMut()) -> u64 {
         let mut counts = Vec::new();
         let Shared { answered, hold_ms } = &*self.shared;
         for hold in HOLDS_MS {

@@ -52,14 +52,14 @@ pub fn assert_passed_or_skipped(script: &ProgramOutput) {
     match script.code {
         Some(CANNOT_RUN) if script.out.contains(".ci/setup") => end_test(&script.out),
         Some(CANNOT_RUN) => skip(&script.out),
-        _ => _ = script.is_fine(),
+        _ => _ = script.assert_success(),
     }
 }
 
 /// Asserts that one test has passed in another process of the test program, and repeats its skips.
 #[track_caller]
 pub fn assert_passed_in_child(child: &ProgramOutput) {
-    assert!(child.is_fine().out.contains(" 1 passed"), "{child:?}");
+    assert!(child.assert_success().out.contains(" 1 passed"), "{child:?}");
     let skips = child
         .err
         .lines()

@@ -65,15 +65,16 @@ fn each_gate_serves_each_holder_and_the_present_token_costs_no_write_to_etcd() {
         for turn in 0..3 {
             gates[(token as usize + turn) % 3]
                 .send(put("/orders/1", token))
-                .is_ok();
+                .assert_ok();
         }
         for gate in &gates {
-            gate.send(put("/orders/1", token - 1)).is(412, "stale-token");
+            gate.send(put("/orders/1", token - 1))
+                .assert_status(412, "stale-token");
         }
     }
     let revision = etcd.control().revision();
     for gate in gates.iter().cycle().take(30) {
-        gate.send(put("/orders/1", 12)).is_ok();
+        gate.send(put("/orders/1", 12)).assert_ok();
     }
     assert_eq!(etcd.control().revision(), revision);
     assert_never_backwards(&stub.journal());
@@ -86,10 +87,10 @@ fn a_lone_raise_is_one_transaction_and_a_join_keeps_the_largest_step() {
         rules: RULE.replace("Fencing-Token", "Fencing-Token, max_step: 10"),
         ..setup
     });
-    gate.send(put("/warm/1", 1)).is_ok();
+    gate.send(put("/warm/1", 1)).assert_ok();
     let costs_one = |gate: &Gate, token| {
         let before = etcd.control().revision();
-        gate.send(put("/orders/1", token)).is_ok();
+        gate.send(put("/orders/1", token)).assert_ok();
         assert_eq!(etcd.control().revision(), before + 1, "{token}");
         gate.wait_for_log(&format!("taken over resource=\"bucket/orders\" token={token} "));
     };
@@ -102,7 +103,7 @@ fn a_lone_raise_is_one_transaction_and_a_join_keeps_the_largest_step() {
         wait_until("the end of the stopped gate's keys", || {
             count(&etcd, "all:gate/") == 1
         });
-        gate.send(put("/warm/1", 1)).is_ok();
+        gate.send(put("/warm/1", 1)).assert_ok();
         match status {
             200 => costs_one(&gate, token),
             _ => assert_eq!(gate.send(put("/orders/1", token)).status, status),
@@ -121,14 +122,14 @@ fn a_raise_waits_for_the_writes_of_another_gate_and_cuts_its_uploads() {
         .send("x");
     stub.wait(|state| state.arrived.len() == 2);
     let newer = put("/orders/1", 6).spawn(two.port);
-    upload.reply().is(412, "stale-token");
-    three.send(put("/orders/1", 5)).is(412, "stale-token");
-    three.send(put("/other/1", 9)).is_ok();
+    upload.reply().assert_status(412, "stale-token");
+    three.send(put("/orders/1", 5)).assert_status(412, "stale-token");
+    three.send(put("/other/1", 9)).assert_ok();
     assert_eq!(stub.tokens(), [9]);
     stub.release("slow");
-    slow.join().unwrap().unwrap().is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
     if newer.join().unwrap().unwrap().status != 200 {
-        insist(&two, "/orders/1", 6).is_ok();
+        insist(&two, "/orders/1", 6).assert_ok();
     }
     assert_eq!(stub.tokens(), [9, 5, 6]);
 }
@@ -136,15 +137,15 @@ fn a_raise_waits_for_the_writes_of_another_gate_and_cuts_its_uploads() {
 #[test]
 fn the_others_refuse_the_old_token_while_the_raising_gate_still_drains() {
     let (_etcd, stub, [one, two]) = group(|setup| setup);
-    two.send(put("/orders/1", 5)).is_ok();
+    two.send(put("/orders/1", 5)).assert_ok();
     let slow = put("/orders/1", 5).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait(|state| state.arrived.len() == 2);
     let newer = put("/orders/1", 6).spawn(one.port);
     two.wait_until_stale("/orders/1", 5);
     stub.release("slow");
-    slow.join().unwrap().unwrap().is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
     newer.join().unwrap().unwrap();
-    insist(&two, "/orders/1", 6).is_ok();
+    insist(&two, "/orders/1", 6).assert_ok();
 }
 
 #[test]
@@ -152,14 +153,14 @@ fn after_a_kill_only_new_holders_of_that_gates_resources_wait() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let mut dying = start(setup(&etcd.endpoints(), "all", BRIEF).settle_after("3s"), &stub);
     let gate = start(setup(&etcd.endpoints(), "all", CALM), &stub);
-    gate.send(put("/other/1", 1)).is_ok();
-    insist(&dying, "/orders/1", 5).is_ok();
+    gate.send(put("/other/1", 1)).assert_ok();
+    insist(&dying, "/orders/1", 5).assert_ok();
     let killed_at = Instant::now();
     dying.kill();
-    gate.send(put("/orders/1", 5)).is_ok();
-    gate.send(put("/other/1", 2)).is_ok();
+    gate.send(put("/orders/1", 5)).assert_ok();
+    gate.send(put("/other/1", 2)).assert_ok();
     assert_eq!(count(&etcd, "all:want/"), 0);
-    insist(&gate, "/orders/1", 6).is_ok();
+    insist(&gate, "/orders/1", 6).assert_ok();
     assert!(
         killed_at.elapsed() >= Duration::from_secs(BRIEF + 3),
         "the dead gate's own settings count"
@@ -174,19 +175,19 @@ fn a_frozen_gate_is_retired_finishes_no_old_write_and_comes_back() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let frozen = start(setup(&etcd.endpoints(), "all", BRIEF), &stub);
     let gate = start(setup(&etcd.endpoints(), "all", CALM), &stub);
-    insist(&frozen, "/orders/1", 4).is_ok();
+    insist(&frozen, "/orders/1", 4).assert_ok();
     let mut upload = Conn::open(frozen.port);
     upload
         .send(head("PUT", "/orders/1", Some(5), Some(2), &[]))
         .send("x");
     stub.wait_for_head(5);
     frozen.signal(libc::SIGSTOP);
-    insist(&gate, "/orders/1", 6).is_ok();
+    insist(&gate, "/orders/1", 6).assert_ok();
     upload.send("x");
     frozen.signal(libc::SIGCONT);
     assert_eq!(upload.reply().json()["applied"], "no");
-    insist(&frozen, "/orders/1", 5).is(412, "stale-token");
-    insist(&frozen, "/orders/1", 6).is_ok();
+    insist(&frozen, "/orders/1", 5).assert_status(412, "stale-token");
+    insist(&frozen, "/orders/1", 6).assert_ok();
     assert_eq!(stub.tokens(), [4, 6, 6]);
 }
 
@@ -195,11 +196,11 @@ fn a_gate_that_was_retired_by_mistake_ends_the_wait_for_itself_when_it_is_back()
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let paused = start(setup(&etcd.endpoints(), "all", BRIEF).settle_after("600s"), &stub);
     let gate = start(setup(&etcd.endpoints(), "all", CALM), &stub);
-    insist(&paused, "/orders/1", 5).is_ok();
+    insist(&paused, "/orders/1", 5).assert_ok();
     paused.signal(libc::SIGSTOP);
     gate.wait_for_log("another gate has not stopped cleanly");
     paused.signal(libc::SIGCONT);
-    insist(&gate, "/orders/1", 6).is_ok();
+    insist(&gate, "/orders/1", 6).assert_ok();
 }
 
 #[test]
@@ -207,10 +208,11 @@ fn without_etcd_holders_go_on_where_the_gate_has_joined_and_a_lost_response_leav
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let network = Forwarder::before(port_of(&etcd.endpoint(0)));
     let gate = start(setup(&[network.endpoint()], "all", 60), &stub);
-    gate.send(put("/orders/1", 5)).is_ok();
+    gate.send(put("/orders/1", 5)).assert_ok();
     network.set(Mode::HoldResponses);
-    gate.send(put("/other/1", 1)).is(503, "store-unavailable");
-    gate.send(put("/orders/1", 5)).is_ok();
+    gate.send(put("/other/1", 1))
+        .assert_status(503, "store-unavailable");
+    gate.send(put("/orders/1", 5)).assert_ok();
     assert!(
         etcd.control()
             .get(&format!("{PREFIX}mark/bucket/other"))
@@ -219,8 +221,8 @@ fn without_etcd_holders_go_on_where_the_gate_has_joined_and_a_lost_response_leav
     );
     network.set(Mode::Pass);
     let other = start(setup(&etcd.endpoints(), "all", CALM), &stub);
-    insist(&other, "/other/1", 2).is_ok();
-    insist(&gate, "/other/1", 1).is(412, "stale-token");
+    insist(&other, "/other/1", 2).assert_ok();
+    insist(&gate, "/other/1", 1).assert_status(412, "stale-token");
 }
 
 #[test]
@@ -236,12 +238,12 @@ fn a_reset_at_any_gate_waits_for_the_others_and_is_recorded_once() {
         });
         assert!(!reset.is_finished());
         stub.release("slow");
-        reset.join().unwrap().is_ok();
+        reset.join().unwrap().assert_ok();
     });
-    slow.join().unwrap().unwrap().is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
     for gate in [&two, &one] {
-        insist(gate, "/orders/1", 3).is_ok();
-        gate.send(put("/orders/1", 2)).is(412, "stale-token");
+        insist(gate, "/orders/1", 3).assert_ok();
+        gate.send(put("/orders/1", 2)).assert_status(412, "stale-token");
         let trail = admin(gate, "GET", "audit", "").json().to_string();
         assert_eq!(trail.matches("a new lock").count(), 1, "{trail}");
         assert!(trail.contains("\"50\""), "{trail}");
@@ -264,9 +266,9 @@ fn a_raise_waits_for_writes_without_a_token_at_another_gate() {
     });
     assert!(stub.journal().is_empty());
     stub.release("slow");
-    slow.join().unwrap().unwrap().is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
     first.join().unwrap().unwrap();
-    insist(&two, "/orders/1", 1).is_ok();
+    insist(&two, "/orders/1", 1).assert_ok();
     assert_eq!(one.send(bare()).status, 428);
 }
 
@@ -276,18 +278,18 @@ fn an_idle_resource_is_left_and_then_forgotten_below_a_floor_for_all_gates() {
         rules: rule_with(RULE, "forget_after: 1s"),
         ..setup
     });
-    two.send(put("/gone/1", 7)).is_ok();
-    one.send(put("/gone/1", 7)).is_ok();
+    two.send(put("/gone/1", 7)).assert_ok();
+    one.send(put("/gone/1", 7)).assert_ok();
     wait_until("the end of one mark", || {
-        two.send(put("/busy/1", 3)).is_ok();
+        two.send(put("/busy/1", 3)).assert_ok();
         etcd.control().get(&format!("{PREFIX}mark/bucket/gone")).is_none()
     });
     for gate in [&one, &two] {
-        gate.send(put("/gone/1", 6)).is(412, "stale-token");
-        gate.send(put("/busy/1", 3)).is_ok();
+        gate.send(put("/gone/1", 6)).assert_status(412, "stale-token");
+        gate.send(put("/busy/1", 3)).assert_ok();
     }
-    two.send(put("/gone/1", 7)).is_ok();
-    one.send(put("/new/1", 2)).is(412, "stale-token");
+    two.send(put("/gone/1", 7)).assert_ok();
+    one.send(put("/new/1", 2)).assert_status(412, "stale-token");
     let floor = admin(&two, "GET", "floors", "").json()["floors"][0]["pattern"].to_string();
     admin(
         &two,
@@ -295,7 +297,7 @@ fn an_idle_resource_is_left_and_then_forgotten_below_a_floor_for_all_gates() {
         "floors/reset",
         &format!(r#"{{"pattern":{floor},"token":"1","reason":"r"}}"#),
     )
-    .is_ok();
+    .assert_ok();
     wait_until("the lower floor", || one.send(put("/new/1", 2)).status == 200);
 }
 
@@ -304,21 +306,21 @@ fn a_running_pair_changes_its_mode_and_back_without_losing_a_mark() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let with = |active| setup(&etcd.endpoints(), active, CALM);
     let mut owner = start(with("one"), &stub);
-    owner.send(put("/orders/1", 5)).is_ok();
+    owner.send(put("/orders/1", 5)).assert_ok();
     let mut first = with("all").start(stub.port);
     first.wait_for_log("is active alone");
     assert_eq!(role(&first), (503, "standby".into()));
     assert_eq!(owner.stop(), Some(0));
     wait_active(&first);
-    first.send(put("/orders/1", 4)).is(412, "stale-token");
+    first.send(put("/orders/1", 4)).assert_status(412, "stale-token");
     let mut second = start(with("all"), &stub);
-    second.send(put("/orders/1", 6)).is_ok();
+    second.send(put("/orders/1", 6)).assert_ok();
     owner.start();
     owner.wait_for_log("gates with store.active: all serve this prefix");
     assert_eq!((first.stop(), second.stop()), (Some(0), Some(0)));
     wait_active(&owner);
-    owner.send(put("/orders/1", 5)).is(412, "stale-token");
-    owner.send(put("/orders/1", 7)).is_ok();
+    owner.send(put("/orders/1", 5)).assert_status(412, "stale-token");
+    owner.send(put("/orders/1", 7)).assert_ok();
     assert!(!owner.log().contains("raises wait"), "{}", owner.log());
     assert_eq!(
         ["all:", "use:", "turn:", "about:"].map(|folder| count(&etcd, folder)),
@@ -337,13 +339,13 @@ fn each_mode_waits_for_a_crash_in_the_other() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let with = |active| setup(&etcd.endpoints(), active, BRIEF);
     let mut before = start(with("one"), &stub);
-    insist(&before, "/orders/1", 1).is_ok();
+    insist(&before, "/orders/1", 1).assert_ok();
     for (token, active) in [(2, "all"), (3, "one")] {
         let next = with(active).start(stub.port);
         before.kill();
         let killed_at = Instant::now();
         wait_active(&next);
-        insist(&next, "/orders/1", token).is_ok();
+        insist(&next, "/orders/1", token).assert_ok();
         assert!(killed_at.elapsed() >= Duration::from_secs(BRIEF + 1), "{active}");
         before = next;
     }

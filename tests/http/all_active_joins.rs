@@ -11,16 +11,16 @@ fn a_gate_that_has_only_refused_leaves_no_use_and_its_crash_costs_no_wait() {
         rules: rule_with(&rules, "missing: pass_until_fenced"),
         ..setup.settle_after("10m")
     });
-    other.send(put("/orders/1", 5)).is_ok();
+    other.send(put("/orders/1", 5)).assert_ok();
     let stale = [(); 8].map(|()| put("/orders/1", 4).spawn(refusing.port));
     for write in stale {
-        write.join().unwrap().unwrap().is(412, "stale-token");
+        write.join().unwrap().unwrap().assert_status(412, "stale-token");
     }
     assert_eq!(refusing.send(put("/orders/1", 16)).status, 422);
     assert_eq!(refusing.send(ask("PUT", "/orders/1").body("x")).status, 428);
     refusing.kill();
     assert!(count(&etcd, "use:") <= 1);
-    other.send(put("/orders/1", 6)).is_ok();
+    other.send(put("/orders/1", 6)).assert_ok();
 }
 
 #[test]
@@ -33,17 +33,17 @@ fn neither_a_floor_nor_a_mark_of_the_other_mode_gives_a_refusing_gate_a_use() {
         ..setup(&etcd.endpoints(), active, CALM)
     };
     let mut alone = start(in_mode("one"), &stub);
-    alone.send(put("/orders/1", 5)).is_ok();
-    alone.send(put("/brief/1", 5)).is_ok();
+    alone.send(put("/orders/1", 5)).assert_ok();
+    alone.send(put("/brief/1", 5)).assert_ok();
     wait_until("the end of the mark", || count(&etcd, "mark/brief/") == 0);
     assert_eq!(alone.stop(), Some(0));
     let gate = start(in_mode("all"), &stub);
     for target in ["/orders/1", "/brief/1"] {
-        gate.send(put(target, 4)).is(412, "stale-token");
+        gate.send(put(target, 4)).assert_status(412, "stale-token");
     }
     assert_eq!(count(&etcd, "use:"), 0);
     for target in ["/orders/1", "/brief/1"] {
-        insist(&gate, target, 5).is_ok();
+        insist(&gate, target, 5).assert_ok();
     }
 }
 
@@ -52,13 +52,13 @@ fn a_refusal_holds_up_no_holder_and_does_not_outlast_a_reset() {
     let (_etcd, _stub, [one, two]) = group(|setup| setup);
     for (folder, token) in [("raised", 51), ("same", 50), ("reset", 3)] {
         let target = format!("/{folder}/1");
-        one.send(put(&target, 50)).is_ok();
-        two.send(put(&target, 3)).is(412, "stale-token");
+        one.send(put(&target, 50)).assert_ok();
+        two.send(put(&target, 3)).assert_status(412, "stale-token");
         if folder == "reset" {
             let order = r#"{"resource":"bucket/reset","token":"3","reason":"a new lock"}"#;
-            admin(&one, "POST", "fences/reset", order).is_ok();
+            admin(&one, "POST", "fences/reset", order).assert_ok();
         }
-        two.send(put(&target, token)).is_ok();
+        two.send(put(&target, token)).assert_ok();
     }
 }
 
@@ -75,9 +75,9 @@ fn a_new_holder_at_another_gate_wants_the_resource_with_its_first_transaction() 
         (etcd.control()).must(async |mut client| client.get(format!("{PREFIX}all:want/"), all()).await);
     assert_eq!(wants.kvs()[0].mod_revision(), before + 1);
     stub.release("slow");
-    slow.join().unwrap().unwrap().is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
     if newer.join().unwrap().unwrap().status != 200 {
-        insist(&two, "/orders/1", 6).is_ok();
+        insist(&two, "/orders/1", 6).assert_ok();
     }
     two.wait_for_log("taken over resource=\"bucket/orders\" token=6 ");
     assert!(!one.log().contains("token=6 "));
@@ -92,9 +92,9 @@ fn each_raise_counts_as_one_at_whichever_gate_it_comes() {
         });
         for token in 1..=30 {
             let first = usize::from(token % 3 == 0);
-            gates[first].send(put("/orders/1", token)).is_ok();
+            gates[first].send(put("/orders/1", token)).assert_ok();
             if token % 2 == 0 {
-                gates[1 - first].send(put("/orders/1", token)).is_ok();
+                gates[1 - first].send(put("/orders/1", token)).assert_ok();
             }
         }
         let counted = |decision| {

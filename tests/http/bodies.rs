@@ -31,11 +31,11 @@ fn a_slow_chunked_upload_of_a_stale_holder_is_cut_at_once() {
     ));
     upload.send("5\r\nhello\r\n");
     stub.wait_for_head(33);
-    gate.send(put("/orders/1", 34)).is_ok();
-    upload.reply().is(412, "stale-token");
+    gate.send(put("/orders/1", 34)).assert_ok();
+    upload.reply().assert_status(412, "stale-token");
     let _closed_by_now = upload.try_send("0\r\n\r\n");
     stub.wait(|state| state.incomplete.len() == 1);
-    upload.is_closed();
+    upload.assert_closed();
     assert_eq!(stub.tokens(), [34]);
 }
 
@@ -58,7 +58,7 @@ fn an_upload_that_is_never_short_of_bytes_is_cut_too() {
         while upload.try_send(&piece).is_ok() {}
     });
     received.recv_timeout(gate::TIMEOUT).unwrap();
-    gate.send(ask("DELETE", "/orders/1").token(34)).is_ok();
+    gate.send(ask("DELETE", "/orders/1").token(34)).assert_ok();
     // The gate reads a part of the rest, and then closes.
     gate.wait_for_log("stale-token");
     drop(gate);
@@ -86,7 +86,7 @@ fn the_last_piece_alone_is_held_back() {
         .recv_timeout(gate::TIMEOUT)
         .expect("all bytes but the last must arrive");
     upload.send("x");
-    upload.reply().is_ok();
+    upload.reply().assert_ok();
 }
 
 #[test]
@@ -105,10 +105,10 @@ fn bodies_of_all_sizes_around_the_buffers_go_through_whole() {
             let mut request = ask("PUT", "/orders/1").token(33).body(body.clone());
             request.chunked = chunk;
             conn.send(request.bytes());
-            conn.reply().is_ok();
+            conn.reply().assert_ok();
             conn.send(ask("GET", "/orders/1").token(33).bytes());
             assert!(
-                conn.reply().is_ok().body == body,
+                conn.reply().assert_ok().body == body,
                 "{size} bytes, chunks of {chunk:?}"
             );
         }
@@ -137,8 +137,8 @@ fn a_large_write_is_in_flight_from_its_last_byte_on() {
     unanswered
         .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
         .unwrap();
-    old.join().unwrap().unwrap().is_ok();
-    new.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    new.join().unwrap().unwrap().assert_ok();
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn a_body_that_comes_byte_by_byte_goes_through_whole() {
         for byte in request.bytes() {
             conn.send([byte]);
         }
-        conn.reply().is_ok();
+        conn.reply().assert_ok();
         assert_eq!(gate.send(ask("GET", "/orders/1")).body, pattern(50));
     }
 }
@@ -186,13 +186,13 @@ fn large_bodies_pass_both_ways_within_bounded_memory() {
     const SIZE: usize = 64 << 20;
     let stub = Stub::start();
     let gate = long_settle_after().start(stub.port);
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     let before = gate.memory_kib("VmHWM");
     for chunk in [None, Some(100_000)] {
         let mut request = ask("PUT", "/orders/1").token(33).body(vec![b'x'; SIZE]);
         request.chunked = chunk;
-        gate.send(request).is_ok();
-        assert_eq!(gate.send(ask("GET", "/orders/1")).is_ok().body.len(), SIZE);
+        gate.send(request).assert_ok();
+        assert_eq!(gate.send(ask("GET", "/orders/1")).assert_ok().body.len(), SIZE);
     }
     // A client that reads its response late must not fill the gate's memory either.
     let mut late = Conn::open(gate.port);
@@ -260,7 +260,7 @@ fn an_upload_in_many_chunks_outlives_a_backend_that_pauses() {
         let _full = received.recv_timeout(Duration::from_millis(300));
         resume.send(()).unwrap();
         let reply = conn.reply();
-        assert_eq!(reply.is_ok().field("got"), Some(size.to_string().as_str()));
+        assert_eq!(reply.assert_ok().field("got"), Some(size.to_string().as_str()));
         upload.join().unwrap().unwrap();
     }
 }
@@ -269,7 +269,7 @@ fn an_upload_in_many_chunks_outlives_a_backend_that_pauses() {
 fn a_refused_upload_pushed_flat_out_sees_its_refusal() {
     let stub = Stub::start();
     let gate = long_settle_after().start(stub.port);
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     for chunked in [false, true] {
         let mut upload = Conn::open(gate.port);
         let size = 50 << 20;
@@ -288,8 +288,8 @@ fn a_refused_upload_pushed_flat_out_sees_its_refusal() {
         for _ in 0..50 {
             upload.send(vec![b'x'; 1 << 20]);
         }
-        upload.reply().is(412, "stale-token");
-        upload.is_closed();
+        upload.reply().assert_status(412, "stale-token");
+        upload.assert_closed();
     }
     assert_eq!(stub.look(|state| state.arrived.len()), 1);
 }
@@ -327,7 +327,7 @@ fn uploads_that_are_never_short_of_bytes_starve_nobody() {
     let mut longest = Duration::ZERO;
     for _ in 0..20 {
         let since = Instant::now();
-        gate.send(put("/orders/1", 1)).is_ok();
+        gate.send(put("/orders/1", 1)).assert_ok();
         longest = longest.max(since.elapsed());
     }
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
@@ -349,7 +349,7 @@ fn a_connection_reset_by_its_client_in_an_upload_is_noticed() {
         .unwrap();
     drop(upload);
     stub.wait(|state| state.incomplete.len() == 1);
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
 }
 
 #[test]

@@ -14,16 +14,16 @@ fn claim(target: &str, token: u64) -> gate::Ask {
 #[test]
 fn a_claim_shuts_older_holders_out_and_reaches_no_store() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     let reply = gate.send(claim("/orders/any", 34));
     assert_eq!(
         (reply.status, reply.field("fencegate-resource")),
         (204, Some("bucket/orders"))
     );
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
+    gate.send(put("/orders/1", 34)).assert_ok();
     let stale = gate.send(claim("/orders/1", 33));
-    stale.is(412, "stale-token");
+    stale.assert_status(412, "stale-token");
     assert!(
         stale
             .field("fencegate-detail")
@@ -42,7 +42,7 @@ fn a_claim_waits_for_older_writes() {
     gate.wait_until_stale("/orders/1", 33);
     assert!(!claiming.is_finished());
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     assert_eq!(claiming.join().unwrap().unwrap().status, 204);
 }
 
@@ -57,7 +57,7 @@ fn a_claim_that_no_rule_takes_names_the_one_that_nearly_does() {
             .token(34)
             .field("Fencegate-Claim", "DELETE"),
     );
-    reply.is(403, "unmatched-write");
+    reply.assert_status(403, "unmatched-write");
     let detail = reply.field("fencegate-detail").unwrap();
     assert!(
         detail.contains("rule puts") && detail.contains("DELETE"),
@@ -81,18 +81,18 @@ fn a_claim_tells_that_its_rule_only_observes() {
 #[test]
 fn what_is_no_claim_goes_on_or_is_refused() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let plain = gate.send(ask("GET", "/orders/1").field("Fencegate-Claim", "PUT"));
-    plain.is_ok();
+    plain.assert_ok();
     assert_eq!(plain.field("fencegate-resource"), None);
     for method in ["", "PUT, DELETE", "a b"] {
         let wrong = ask("HEAD", "/orders/1")
             .token(34)
             .field("Fencegate-Claim", method);
-        gate.send(wrong).is(400, "bad-request");
+        gate.send(wrong).assert_status(400, "bad-request");
     }
     gate.send(ask("HEAD", "/orders/1").field("Fencegate-Claim", "PUT"))
-        .is(428, "missing-token");
+        .assert_status(428, "missing-token");
     wait_until("both requests at the store", || {
         stub.look(|state| state.arrived.len()) == 2
     });
@@ -104,5 +104,5 @@ fn a_claim_survives_a_crash_of_the_gate() {
     assert_eq!(gate.send(claim("/orders/1", 34)).status, 204);
     gate.kill();
     gate.start();
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
 }

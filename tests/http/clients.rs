@@ -47,7 +47,7 @@ fn a_stranger_gets_a_challenge_and_moves_no_mark() {
     );
     for (front, upstream) in [(Front::Http1, ""), (Front::Http2, ""), (Front::Http1, &*lent)] {
         let (stub, gate) = start_with(with_passwords(&secrets).front(front).upstream(upstream));
-        gate.send(basic(put("/b/k", 5), "job", SECRET)).is_ok();
+        gate.send(basic(put("/b/k", 5), "job", SECRET)).assert_ok();
         for request in [
             put("/b/k", 99),
             put("/b/k", 1),
@@ -71,9 +71,9 @@ fn a_stranger_gets_a_challenge_and_moves_no_mark() {
             }
         }
         assert_eq!((fences(&gate).len(), stub.journal().len()), (1, 1));
-        gate.send(basic(put("/b/k", 5), "job", SECRET)).is_ok();
+        gate.send(basic(put("/b/k", 5), "job", SECRET)).assert_ok();
         gate.send(basic(put("/b/k", 4), "job", SECRET))
-            .is(412, "stale-token");
+            .assert_status(412, "stale-token");
         assert_eq!(gate.metric("fencegate_failed_logins_total", &["wrong"]), 20.0);
         gate.wait_for_log("raiser_login=\"nightly\"");
         assert!(gate.log().contains("a login has failed"));
@@ -89,8 +89,8 @@ fn a_reader_writes_nothing_and_its_token_is_ignored() {
         .listener("upgrades: pass")
         .start(backend.port);
     let send = |request: Ask| gate.send(request.field("Authorization", "Bearer hush-token"));
-    send(ask("GET", "/b/k").token(99)).is_ok();
-    send(ask("GET", "/b/k").token("x")).is(400, "malformed-token");
+    send(ask("GET", "/b/k").token(99)).assert_ok();
+    send(ask("GET", "/b/k").token("x")).assert_status(400, "malformed-token");
     let upgrade = ask("GET", "/b/k")
         .field("Connection", "upgrade")
         .field("Upgrade", "websocket");
@@ -104,7 +104,7 @@ fn a_reader_writes_nothing_and_its_token_is_ignored() {
 fn a_question_needs_no_login_and_then_tells_nothing_of_marks() {
     let secrets = Secrets::folder();
     let (_stub, gate) = start_with(with_passwords(&secrets));
-    gate.send(basic(put("/b/k", 500), "job", SECRET)).is_ok();
+    gate.send(basic(put("/b/k", 500), "job", SECRET)).assert_ok();
     let question = ask("HEAD", "/b/k").token(999).field("Fencegate-Question", "PUT");
     for (request, told) in [(question.clone(), "null"), (basic(question, "job", SECRET), "2")] {
         let reply = gate.send(request);
@@ -138,7 +138,7 @@ fn another_host_is_refused_when_it_connects() {
             .front(Front::Http1)
             .listener("allow: { cidr: [10.0.0.0/8] }"),
     );
-    gate.send(put("/b/k", 1)).is(403, "host-not-allowed");
+    gate.send(put("/b/k", 1)).assert_status(403, "host-not-allowed");
     gate.wait_for_log("allow does not include this address");
     assert!(
         gate.explain(&["PUT", "/b/k"])
@@ -146,7 +146,7 @@ fn another_host_is_refused_when_it_connects() {
     );
     gate.setup.listener = vec!["allow: { cidr: [127.0.0.1] }".into()];
     gate.reload();
-    gate.send(put("/b/k", 1)).is_ok();
+    gate.send(put("/b/k", 1)).assert_ok();
 }
 
 /// A gate that checks signatures, and signs with keys of its own.
@@ -323,7 +323,7 @@ fn the_gate_signs_only_what_the_client_has_signed_in_time() {
                 .try_iter()
                 .all(|(request, _)| !request.target.contains("/b"))
     );
-    gate.send(ask("PUT", &old).token(1)).is_ok();
+    gate.send(ask("PUT", &old).token(1)).assert_ok();
 }
 
 #[test]
@@ -338,7 +338,7 @@ fn a_signed_hash_reaches_the_store() {
         }
         .ask("PUT", &format!("/b/a%20b?X-Amz-Content-Sha256={HASH}"));
         for request in [JOB.put(), in_url.body("v")] {
-            gate.send(request.token(1)).is_ok();
+            gate.send(request.token(1)).assert_ok();
             let (request, _) = arrived
                 .iter()
                 .find(|(request, _)| request.method == "PUT")
@@ -358,12 +358,12 @@ fn a_signed_hash_reaches_the_store() {
 fn a_token_beside_a_presigned_read_raises_nothing() {
     let secrets = Secrets::folder();
     let (gate, _backend, _arrived) = for_s3(&secrets, Front::Http1);
-    gate.send(URL.ask("GET", "/b/k").token(99)).is_ok();
+    gate.send(URL.ask("GET", "/b/k").token(99)).assert_ok();
     gate.send(ask("GET", &url_of_version_2("GET", 600)).token(99))
-        .is_ok();
+        .assert_ok();
     let reply = gate.send(URL.ask("HEAD", "/b/k").token(99).field("Fencegate-Claim", "PUT"));
     assert_eq!(reply.reason(), "not-allowed");
     assert!(fences(&gate).is_empty());
-    gate.send(JOB.ask("GET", "/b/k").token(7)).is_ok();
+    gate.send(JOB.ask("GET", "/b/k").token(7)).assert_ok();
     assert_eq!(gate.send(URL.put().token(6)).reason(), "stale-token");
 }

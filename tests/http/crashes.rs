@@ -14,13 +14,13 @@ fn settling(settle_after: &str) -> (Stub, Gate) {
 /// Raises the mark. Returns the time since `since`.
 #[track_caller]
 fn raise(gate: &Gate, token: u64, since: Instant) -> Duration {
-    gate.send(put("/orders/1", token)).is_ok();
+    gate.send(put("/orders/1", token)).assert_ok();
     since.elapsed()
 }
 
 /// Starts the gate, and asserts that a raise waits for `wait` after the start.
 #[track_caller]
-fn start_waits(gate: &mut Gate, token: u64, wait: Duration) {
+fn assert_start_waits(gate: &mut Gate, token: u64, wait: Duration) {
     let since = Instant::now();
     gate.start();
     let waited = raise(gate, token, since);
@@ -33,7 +33,7 @@ fn start_waits(gate: &mut Gate, token: u64, wait: Duration) {
 
 /// Starts the gate, and asserts that a raise does not wait. The gate needs a `settle_after` of a minute.
 #[track_caller]
-fn start_waits_for_nothing(gate: &mut Gate, token: u64) {
+fn assert_start_waits_for_nothing(gate: &mut Gate, token: u64) {
     gate.start();
     let waited = raise(gate, token, Instant::now());
     assert!(waited < Duration::from_secs(8), "the raise waited {waited:?}");
@@ -44,7 +44,7 @@ fn start_waits_for_nothing(gate: &mut Gate, token: u64) {
 #[test]
 fn a_mark_is_durable_before_its_first_write_is_forwarded() {
     let (stub, mut gate) = settling("2s");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     let new = put("/orders/1", 34)
         .field("x-stub-answer-hold", "never")
         .spawn(gate.port);
@@ -53,7 +53,7 @@ fn a_mark_is_durable_before_its_first_write_is_forwarded() {
     assert!(new.join().unwrap().is_err());
     gate.start();
     let reply = gate.send(put("/orders/1", 33));
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
     assert_eq!(reply.json()["highest"], "34");
 }
 
@@ -61,16 +61,17 @@ fn a_mark_is_durable_before_its_first_write_is_forwarded() {
 fn marks_survive_kill_9_each_time() {
     let (_stub, mut gate) = settling("100ms");
     for token in 1..12 {
-        gate.send(put("/orders/1", token)).is_ok();
-        gate.send(put(&format!("/r{token}/1"), token)).is_ok();
+        gate.send(put("/orders/1", token)).assert_ok();
+        gate.send(put(&format!("/r{token}/1"), token)).assert_ok();
         gate.kill();
         gate.start();
-        gate.send(put("/orders/1", token - 1)).is(412, "stale-token");
-        gate.send(put("/orders/1", token)).is_ok();
+        gate.send(put("/orders/1", token - 1))
+            .assert_status(412, "stale-token");
+        gate.send(put("/orders/1", token)).assert_ok();
     }
     for token in 1..12 {
         gate.send(put(&format!("/r{token}/1"), token - 1))
-            .is(412, "stale-token");
+            .assert_status(412, "stale-token");
     }
 }
 
@@ -85,7 +86,7 @@ fn raises_that_wait_at_the_same_time_share_their_commits() {
                 let mut conn = Conn::open(port);
                 for resource in 0..100 {
                     conn.send(put(&format!("/r{client}-{resource}/1"), 1).bytes());
-                    conn.reply().is_ok();
+                    conn.reply().assert_ok();
                 }
             });
         }
@@ -111,7 +112,7 @@ fn killed_while_a_raise_waits_it_is_forgotten_and_the_old_token_goes_on() {
     assert!(old.join().unwrap().is_err() && new.join().unwrap().is_err());
     gate.start();
     stub.release("old");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     assert!(!stub.tokens().contains(&34));
 }
 
@@ -129,7 +130,7 @@ fn killed_in_a_body_the_write_is_reset_at_the_backend_and_never_applied() {
         stub.look(|state| state.incomplete[0].1),
         "the backend must see a reset"
     );
-    start_waits(&mut gate, 34, Duration::from_secs(1));
+    assert_start_waits(&mut gate, 34, Duration::from_secs(1));
     assert_eq!(stub.tokens(), [34]);
 }
 
@@ -140,14 +141,14 @@ fn killed_after_the_commit_point_the_write_comes_before_the_next_holders() {
     stub.wait_for_head(33);
     gate.kill();
     assert!(old.join().unwrap().is_err());
-    start_waits(&mut gate, 34, Duration::from_secs(6));
+    assert_start_waits(&mut gate, 34, Duration::from_secs(6));
     assert_eq!(stub.tokens(), [33, 34]);
 }
 
 #[test]
 fn killed_after_the_response_a_raise_waits_and_the_same_token_does_not() {
     let (_stub, mut gate) = settling("8s");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.kill();
     let since = Instant::now();
     gate.start();
@@ -156,9 +157,9 @@ fn killed_after_the_response_a_raise_waits_and_the_same_token_does_not() {
         200,
         "the gate must be ready although raises still wait"
     );
-    gate.send(put("/orders/1", 33)).is_ok();
-    gate.send(put("/orders/1", 32)).is(412, "stale-token");
-    gate.send(ask("GET", "/orders/1")).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
+    gate.send(put("/orders/1", 32)).assert_status(412, "stale-token");
+    gate.send(ask("GET", "/orders/1")).assert_ok();
     assert!(
         since.elapsed() < Duration::from_secs(8),
         "the machine is too slow for this test"
@@ -172,11 +173,11 @@ fn during_the_wait_a_raise_that_waits_too_long_gets_503_and_goes_on_by_itself() 
     let rule = rule_with(RULE, "drain_timeout: 1s");
     let (_stub, mut gate) = start_with(Setup::rules(&rule).settle_after("8s"));
     gate.raise("bucket/orders", 33);
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.kill();
     gate.start();
-    gate.send(put("/orders/1", 34)).is(503, "draining");
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 34)).assert_status(503, "draining");
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
     wait_until("the end of the wait", || {
         gate.send(put("/orders/1", 34)).status != 503
     });
@@ -187,38 +188,38 @@ fn during_the_wait_a_raise_that_waits_too_long_gets_503_and_goes_on_by_itself() 
 #[test]
 fn a_longer_settle_after_of_this_run_counts() {
     let (_stub, mut gate) = settling("200ms");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.kill();
     gate.setup.settle_after = "2s".into();
-    start_waits(&mut gate, 34, Duration::from_secs(2));
+    assert_start_waits(&mut gate, 34, Duration::from_secs(2));
 }
 
 #[test]
 fn a_longer_settle_after_of_the_earlier_run_counts() {
     let (_stub, mut gate) = settling("2s");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.kill();
     gate.setup.settle_after = "200ms".into();
-    start_waits(&mut gate, 34, Duration::from_secs(2));
+    assert_start_waits(&mut gate, 34, Duration::from_secs(2));
 }
 
 #[test]
 fn a_run_killed_within_its_wait_leaves_the_longer_one() {
     let (_stub, mut gate) = settling("5s");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.kill();
     gate.setup.settle_after = "200ms".into();
     for _ in 0..3 {
         gate.start();
         gate.kill();
     }
-    start_waits(&mut gate, 34, Duration::from_secs(5));
+    assert_start_waits(&mut gate, 34, Duration::from_secs(5));
 }
 
 #[test]
 fn a_run_that_outlives_its_wait_leaves_its_own() {
     let (_stub, mut gate) = settling("6s");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.kill();
     gate.setup.settle_after = "200ms".into();
     gate.start();
@@ -234,8 +235,8 @@ fn a_run_that_has_used_nothing_leaves_no_wait() {
     let (_stub, mut gate) = settling("60s");
     gate.kill();
     gate.setup.settle_after = "200ms".into();
-    start_waits_for_nothing(&mut gate, 33);
-    start_waits(&mut gate, 34, Duration::from_millis(200));
+    assert_start_waits_for_nothing(&mut gate, 33);
+    assert_start_waits(&mut gate, 34, Duration::from_millis(200));
 }
 
 // ---- S10: stops
@@ -243,11 +244,12 @@ fn a_run_that_has_used_nothing_leaves_no_wait() {
 #[test]
 fn after_a_clean_stop_nothing_waits() {
     let (_stub, mut gate) = settling("60s");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     for token in [34, 35] {
         assert_eq!(gate.stop(), Some(0));
-        start_waits_for_nothing(&mut gate, token);
-        gate.send(put("/orders/1", token - 1)).is(412, "stale-token");
+        assert_start_waits_for_nothing(&mut gate, token);
+        gate.send(put("/orders/1", token - 1))
+            .assert_status(412, "stale-token");
     }
 }
 
@@ -266,11 +268,11 @@ fn a_stop_waits_for_what_is_in_flight() {
     wait_until("a closed listener", || Conn::try_open(gate.port).is_err());
     upload.send("i");
     let reply = upload.reply();
-    assert_eq!(reply.is_ok().field("connection"), Some("close"));
+    assert_eq!(reply.assert_ok().field("connection"), Some("close"));
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     assert_eq!(gate.wait().code(), Some(0));
-    start_waits_for_nothing(&mut gate, 34);
+    assert_start_waits_for_nothing(&mut gate, 34);
     assert_eq!(stub.tokens(), [5, 33, 34]);
 }
 
@@ -281,7 +283,7 @@ fn a_stop_that_runs_out_of_time_is_unclean() {
     stub.wait_for_head(33);
     assert_eq!(gate.stop(), Some(1));
     assert!(old.join().unwrap().is_err());
-    start_waits(&mut gate, 34, Duration::from_secs(6));
+    assert_start_waits(&mut gate, 34, Duration::from_secs(6));
     assert_eq!(stub.tokens(), [33, 34]);
 }
 
@@ -295,7 +297,7 @@ fn a_second_signal_ends_an_orderly_stop() {
     assert_eq!(gate.stop(), Some(1));
     assert!(old.join().unwrap().is_err());
     stub.release("old");
-    start_waits(&mut gate, 34, Duration::from_millis(500));
+    assert_start_waits(&mut gate, 34, Duration::from_millis(500));
 }
 
 #[test]
@@ -303,26 +305,26 @@ fn a_stop_waits_for_doubts() {
     let (_stub, mut gate) = settling("1s");
     let since = Instant::now();
     gate.send(put("/orders/1", 33).field("x-stub-drop", "never"))
-        .is(502, "upstream-failed");
+        .assert_status(502, "upstream-failed");
     assert_eq!(gate.stop(), Some(0));
     assert!(since.elapsed() >= Duration::from_secs(1), "{:?}", since.elapsed());
     gate.setup.settle_after = "60s".into();
-    start_waits_for_nothing(&mut gate, 34);
+    assert_start_waits_for_nothing(&mut gate, 34);
 }
 
 #[test]
 fn a_stop_with_a_doubt_that_outlasts_it_is_unclean() {
     let (_stub, mut gate) = start_with(Setup::default().settle_after("5s").top("shutdown_timeout: 200ms"));
     gate.send(put("/orders/1", 33).field("x-stub-drop", "never"))
-        .is(502, "upstream-failed");
+        .assert_status(502, "upstream-failed");
     assert_eq!(gate.stop(), Some(1));
-    start_waits(&mut gate, 34, Duration::from_secs(5));
+    assert_start_waits(&mut gate, 34, Duration::from_secs(5));
 }
 
 #[test]
 fn a_stop_within_the_wait_waits_for_its_end_or_is_unclean() {
     let (_stub, mut gate) = settling("5s");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.kill();
     gate.setup.top.push("shutdown_timeout: 100ms".into());
     gate.start();
@@ -333,7 +335,7 @@ fn a_stop_within_the_wait_waits_for_its_end_or_is_unclean() {
     assert_eq!(gate.stop(), Some(0));
     assert!(since.elapsed() >= Duration::from_secs(5), "{:?}", since.elapsed());
     gate.setup.settle_after = "60s".into();
-    start_waits_for_nothing(&mut gate, 34);
+    assert_start_waits_for_nothing(&mut gate, 34);
 }
 
 #[test]
@@ -346,7 +348,7 @@ fn an_upload_that_a_stop_cuts_leaves_it_clean() {
     stub.wait_for_head(33);
     assert_eq!(gate.stop(), Some(0));
     stub.wait(|state| state.incomplete.len() == 1);
-    start_waits_for_nothing(&mut gate, 34);
+    assert_start_waits_for_nothing(&mut gate, 34);
     assert_eq!(stub.tokens(), [34]);
 }
 
@@ -356,12 +358,12 @@ fn idle_connections_hold_up_no_stop() {
     let _unused = Conn::open(gate.port);
     let mut used = Conn::open(gate.port);
     used.send(put("/orders/1", 33).bytes());
-    used.reply().is_ok();
+    used.reply().assert_ok();
     let _admin = Conn::open(gate.admin);
     let since = Instant::now();
     assert_eq!(gate.stop(), Some(0));
     assert!(since.elapsed() < Duration::from_secs(8), "{:?}", since.elapsed());
-    used.is_closed();
+    used.assert_closed();
 }
 
 // ---- S13: marks can't be saved
@@ -369,35 +371,37 @@ fn idle_connections_hold_up_no_stop() {
 #[test]
 fn with_the_store_full_equal_tokens_go_on_raises_get_503_and_it_recovers_by_itself() {
     let (stub, mut gate) = settling("500ms");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.limit_files(Some(0));
     let reply = gate.send(put("/orders/1", 34));
-    reply.is(503, "store-unavailable");
+    reply.assert_status(503, "store-unavailable");
     assert!(reply.field("retry-after").is_some());
     assert_eq!(reply.json()["applied"], "no");
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
-    gate.send(put("/new/1", 1)).is(503, "store-unavailable");
-    gate.send(ask("GET", "/orders/1")).is_ok();
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
+    gate.send(put("/new/1", 1))
+        .assert_status(503, "store-unavailable");
+    gate.send(ask("GET", "/orders/1")).assert_ok();
     assert_eq!(stub.tokens(), [33]);
     gate.limit_files(None);
     wait_until("the store's recovery", || {
         gate.send(put("/orders/1", 34)).status != 503
     });
-    gate.send(put("/users/1", 7)).is_ok();
+    gate.send(put("/users/1", 7)).assert_ok();
     gate.kill();
     gate.start();
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
-    gate.send(put("/users/1", 6)).is(412, "stale-token");
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
+    gate.send(put("/users/1", 6)).assert_status(412, "stale-token");
 }
 
 #[test]
 fn the_holder_goes_on_while_the_store_takes_nothing() {
     let (stub, gate) = settling("500ms");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.limit_files(Some(0));
-    gate.send(put("/users/1", 1)).is(503, "store-unavailable");
+    gate.send(put("/users/1", 1))
+        .assert_status(503, "store-unavailable");
     for _ in 0..20 {
-        gate.send(put("/orders/1", 33)).is_ok();
+        gate.send(put("/orders/1", 33)).assert_ok();
     }
     assert_eq!(stub.tokens().len(), 21);
 }
@@ -406,7 +410,7 @@ fn the_holder_goes_on_while_the_store_takes_nothing() {
 #[test]
 fn a_bound_on_the_size_of_files_refuses_raises_and_ends_nothing() {
     let (_stub, mut gate) = settling("500ms");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     let marks = gate.folder.path().join("data/marks");
     gate.limit_files(Some(std::fs::metadata(&marks).unwrap().len()));
     let mut accepted = Vec::new();
@@ -414,23 +418,23 @@ fn a_bound_on_the_size_of_files_refuses_raises_and_ends_nothing() {
         let target = format!("/{n}-{}/1", "x".repeat(2_000));
         let reply = gate.send(put(&target, 7));
         if reply.status == 503 {
-            reply.is(503, "store-unavailable");
+            reply.assert_status(503, "store-unavailable");
             return true;
         }
         accepted.push(target);
         false
     });
     assert!(refused.is_some(), "all raises fit into the file");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.limit_files(None);
     wait_until("the store's recovery", || {
         gate.send(put("/orders/1", 34)).status != 503
     });
     gate.kill();
     gate.start();
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
     for target in accepted {
-        gate.send(put(&target, 6)).is(412, "stale-token");
+        gate.send(put(&target, 6)).assert_status(412, "stale-token");
     }
 }
 
@@ -450,14 +454,14 @@ fn a_second_instance_on_one_folder_is_refused() {
         "the log must name the folder: {}",
         second.log()
     );
-    first.send(put("/orders/1", 33)).is_ok();
+    first.send(put("/orders/1", 33)).assert_ok();
 }
 
 #[test]
 fn a_damaged_store_stops_the_start() {
     let (_stub, mut gate) = settling("500ms");
     for token in 1..30 {
-        gate.send(put("/orders/1", token)).is_ok();
+        gate.send(put("/orders/1", token)).assert_ok();
     }
     assert_eq!(gate.stop(), Some(0));
     let data = gate.folder.path().join("data");
@@ -480,7 +484,7 @@ fn a_damaged_store_stops_the_start() {
 fn a_taken_port_stops_the_start_and_leaves_the_store_clean() {
     let (stub, other) = settling("500ms");
     let mut gate = Setup::default().settle_after("60s").start(stub.port);
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     assert_eq!(gate.stop(), Some(0));
     let config = gate.folder.path().join("fencegate.yaml");
     let text = std::fs::read_to_string(&config).unwrap();
@@ -498,15 +502,15 @@ fn a_taken_port_stops_the_start_and_leaves_the_store_clean() {
     assert_eq!(output.status.code(), Some(1));
     let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(printed.contains(&other.port.to_string()), "{printed}");
-    start_waits_for_nothing(&mut gate, 34);
+    assert_start_waits_for_nothing(&mut gate, 34);
 }
 
 #[test]
 fn a_hangup_has_the_configuration_read_again_and_ends_nothing() {
     let (_stub, mut gate) = start_with(Setup::default());
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.signal(libc::SIGHUP);
     gate.wait_for_log("the configuration was read again");
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     assert_eq!(gate.stop(), Some(0));
 }

@@ -40,7 +40,7 @@ fn nginx_with_a_password_takes_writes_only_through_the_gate() {
     let gate = Setup::default().upstream(&key).start(nginx.port);
     assert_eq!(put("/b/k", 2).send(nginx.port).status, 401);
     assert_eq!(gate.send(put("/b/k", 2).body("new")).status, 201);
-    gate.send(put("/b/k", 1)).is(412, "stale-token");
+    gate.send(put("/b/k", 1)).assert_status(412, "stale-token");
     assert_eq!(gate.send(ask("GET", "/b/k")).body, b"new");
     assert_hidden(&gate, SECRET);
 }
@@ -66,7 +66,7 @@ fn no_login_crosses_the_gate_in_either_direction() {
             ] {
                 request = request.field(name, "mine");
             }
-            assert_eq!(gate.send(request).is_ok().field("set-cookie"), None);
+            assert_eq!(gate.send(request).assert_ok().field("set-cookie"), None);
             let (request, body) = arrived
                 .iter()
                 .find(|(request, _)| request.method == "PUT")
@@ -84,7 +84,10 @@ fn a_login_in_a_trailer_is_refused() {
     let (stub, gate) = start_with(s3(&secrets));
     let request = "PUT /b/k HTTP/1.1\r\nHost: a\r\nFencing-Token: 1\r\nTransfer-Encoding: chunked\r\n\r\n\
         1\r\nv\r\n0\r\nX-Amz-Security-Token: mine\r\n\r\n";
-    Conn::open(gate.port).send(request).reply().is(400, "bad-request");
+    Conn::open(gate.port)
+        .send(request)
+        .reply()
+        .assert_status(400, "bad-request");
     assert!(stub.journal().is_empty());
 }
 
@@ -108,8 +111,8 @@ fn a_request_gets_the_secret_after_its_wait_and_a_wrong_file_changes_nothing() {
         gate.metric("fencegate_credentials_last_reload_successful", &[]),
         0.0
     );
-    older.send("v").reply().is_ok();
-    newer.join().unwrap().unwrap().is_ok();
+    older.send("v").reply().assert_ok();
+    newer.join().unwrap().unwrap().assert_ok();
     stub.look(|state| {
         assert_eq!(
             state.arrived.last().unwrap().field("authorization"),
@@ -134,7 +137,7 @@ fn allow_covers_requests_without_a_token_and_rules_that_observe() {
             ask("PUT", "/b/k").token("x"),
             ask("GET", "/b/k"),
         ] {
-            gate.send(request).is(403, "not-allowed");
+            gate.send(request).assert_status(403, "not-allowed");
         }
         assert_eq!(gate.send(ask("GET", "/")).status, unmatched);
         for (from, is_refused) in [("127.0.0.1", true), ("10.0.0.1", false)] {
@@ -195,7 +198,7 @@ fn a_request_that_the_gate_does_not_sign_raises_nothing() {
     let (_stub, gate) = start_with(s3(&secrets));
     for hash in ["STREAMING-AWS4-HMAC-SHA256-EVENTS", "no hash"] {
         gate.send(put("/b/k", 9).field("x-amz-content-sha256", hash))
-            .is(400, "bad-request");
+            .assert_status(400, "bad-request");
     }
     for (method, target) in [
         ("GET", "/?Action=AssumeRole"),
@@ -206,10 +209,11 @@ fn a_request_that_the_gate_does_not_sign_raises_nothing() {
         ("TRACK", "/b/k"),
         ("POST", "/b/k"),
     ] {
-        gate.send(ask(method, target).token(9)).is(403, "not-allowed");
+        gate.send(ask(method, target).token(9))
+            .assert_status(403, "not-allowed");
     }
     let form = ask("GET", "/?delete").field("Content-Type", "application/x-www-form-urlencoded");
-    gate.send(form).is(403, "not-allowed");
+    gate.send(form).assert_status(403, "not-allowed");
     assert!(fences(&gate).is_empty());
 }
 
@@ -233,7 +237,7 @@ fn the_session_token_is_in_no_s3_error_log_or_event() {
         .unwrap();
     let request = put("/b/k", 2).field("x-amz-server-side-encryption-customer-key", SECRET);
     assert!(gate.send(request).body == error(&"*".repeat(echo.len())).as_bytes());
-    gate.send(put("/b/k", 1)).is(412, "stale-token");
+    gate.send(put("/b/k", 1)).assert_status(412, "stale-token");
     let mut lines = BufReader::new(&events.stream).lines().map(Result::unwrap);
     assert!(lines.any(|line| {
         assert!(!line.contains(SECRET));

@@ -29,8 +29,8 @@ fn each_spelling_of_a_path_reaches_the_store_as_it_was_written_and_shares_one_fe
         "/orders/a?",
     ];
     for target in spellings {
-        gate.send(put(target, 34)).is_ok();
-        gate.send(put(target, 33)).is(412, "stale-token");
+        gate.send(put(target, 34)).assert_ok();
+        gate.send(put(target, 33)).assert_status(412, "stale-token");
     }
     assert_eq!(stub.look(|state| state.arrived.len()), spellings.len());
     stub.look(|state| {
@@ -66,7 +66,7 @@ fn fields_that_are_often_signed_arrive_byte_for_byte() {
         "PUT /orders/1 HTTP/1.1\r\n{}\r\n\r\nhello",
         lines.join("\r\n")
     ));
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
     let (request, body) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(request.lines[1..], lines);
     assert_eq!(body, b"hello");
@@ -84,7 +84,7 @@ fn an_aws_chunked_body_stays_as_it_is_also_within_chunks() {
             .field("Content-Encoding", "aws-chunked")
             .body(body);
         ask.chunked = chunked;
-        gate.send(ask).is_ok();
+        gate.send(ask).assert_ok();
         let (request, arrived) = received.recv_timeout(gate::TIMEOUT).unwrap();
         assert_eq!(arrived, body);
         assert_eq!(request.field("content-encoding"), Some("aws-chunked"));
@@ -131,12 +131,12 @@ fn large_cookies_and_many_fields_pass_and_what_is_too_much_is_said_so() {
     for number in 0..150 {
         ask = ask.field(&format!("x-amz-meta-{number}"), number);
     }
-    assert_eq!(gate.send(ask).is_ok().head.lines().count(), 132);
+    assert_eq!(gate.send(ask).assert_ok().head.lines().count(), 132);
     let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(request.field("cookie").map(str::len), Some(50_000));
     assert_eq!(request.field("x-amz-meta-149"), Some("149"));
     gate.send(put("/orders/1", 1).field("Cookie", "c".repeat(70_000)))
-        .is(431, "bad-request");
+        .assert_status(431, "bad-request");
 }
 
 #[test]
@@ -148,7 +148,8 @@ fn a_response_whose_head_is_too_large_is_a_502() {
         let response = format!("HTTP/1.1 200 OK\r\nX: {}\r\n\r\n", "x".repeat(size - frame));
         let (backend, _received) = RawBackend::answering(response);
         let gate = Setup::default().start(backend.port);
-        gate.send(put("/orders/1", 1)).is(502, "upstream-failed");
+        gate.send(put("/orders/1", 1))
+            .assert_status(502, "upstream-failed");
     }
 }
 
@@ -169,7 +170,7 @@ fn a_slow_but_steady_upload_outlives_every_timeout() {
         gate::sleep_until(start + piece * Duration::from_millis(250));
         conn.send("x");
     }
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
     assert_eq!(stub.content("/orders/1").map(|content| content.len()), Some(30));
 }
 
@@ -217,7 +218,7 @@ fn an_image_is_pushed_and_its_tag_alone_is_fenced() {
     ] {
         let ask = ask("PUT", target).body("{}");
         let ask = token.map_or(ask.clone(), |token| ask.token(token));
-        gate.send(ask).is(status, reason);
+        gate.send(ask).assert_status(status, reason);
     }
 }
 
@@ -237,8 +238,8 @@ fn tls_spoken_to_a_port_without_it_is_refused_at_once() {
     ] {
         let mut conn = Conn::open(gate.port);
         conn.send(greeting);
-        conn.reply().is(400, "bad-request");
-        conn.is_closed();
+        conn.reply().assert_status(400, "bad-request");
+        conn.assert_closed();
     }
     let curl = std::process::Command::new(installed("/usr/bin/curl"))
         .args(["-sk", "-m", "20", &format!("https://127.0.0.1:{}/", gate.port)])
@@ -294,8 +295,12 @@ fn a_client_that_closes_after_its_request_is_answered_and_closed() {
     for value in ["close", "Close", "keep-alive, close", "close, x-hop"] {
         let mut conn = Conn::open(gate.port);
         conn.send(put("/orders/1", 1).field("Connection", value).bytes());
-        assert_eq!(conn.reply().is_ok().field("connection"), Some("close"), "{value}");
-        conn.is_closed();
+        assert_eq!(
+            conn.reply().assert_ok().field("connection"),
+            Some("close"),
+            "{value}"
+        );
+        conn.assert_closed();
     }
 }
 
@@ -304,7 +309,7 @@ fn a_client_that_closes_after_its_request_is_answered_and_closed() {
 fn an_absolute_target_goes_round_no_fence() {
     let stub = Stub::start();
     let gate = Setup::default().start(stub.port);
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let ask = |token: u64| {
         let mut conn = Conn::open(gate.port);
         conn.send(head(
@@ -316,6 +321,6 @@ fn an_absolute_target_goes_round_no_fence() {
         ));
         conn.reply()
     };
-    ask(33).is(412, "stale-token");
-    ask(34).is_ok();
+    ask(33).assert_status(412, "stale-token");
+    ask(34).assert_ok();
 }

@@ -30,11 +30,11 @@ fn a_new_holder_waits_for_the_write_in_flight() {
     stub.wait_for_head(33);
     let new = put("/orders/1", 34).body("new").spawn(gate.port);
     gate.wait_until_stale("/orders/1", 33);
-    gate.send(put("/users/1", 1)).is_ok();
+    gate.send(put("/users/1", 1)).assert_ok();
     assert!(!new.is_finished());
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    new.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    new.join().unwrap().unwrap().assert_ok();
     assert_eq!(stub.content("/orders/1").as_deref(), Some("new"));
     assert_eq!(stub.journal()[1].token, Some(33));
 }
@@ -51,8 +51,8 @@ fn a_delete_in_flight_is_drained_like_a_put() {
     gate.wait_until_stale("/orders/1", 33);
     assert!(!new.is_finished() && stub.tokens().is_empty());
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    new.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    new.join().unwrap().unwrap().assert_ok();
     assert_eq!(stub.tokens(), [33, 34]);
     assert!(stub.content("/orders/1").is_some());
 }
@@ -67,7 +67,7 @@ fn raises_that_overtake_each_other_end_with_the_highest() {
         .collect();
     gate.wait_until_stale("/orders/1", 1);
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     for thread in waiting {
         let status = thread.join().unwrap().unwrap().status;
         assert!(matches!(status, 200 | 412), "{status}");
@@ -86,11 +86,11 @@ fn a_response_holds_the_raise_until_its_last_byte() {
     stub.wait_for_effect(33);
     let new = put("/orders/1", 34).spawn(gate.port);
     gate.wait_until_stale("/orders/1", 33);
-    gate.send(put("/users/1", 1)).is_ok();
+    gate.send(put("/users/1", 1)).assert_ok();
     assert!(!new.is_finished() && !stub.tokens().contains(&34));
     stub.release("rest");
-    assert_eq!(old.join().unwrap().unwrap().is_ok().body.len(), 100);
-    new.join().unwrap().unwrap().is_ok();
+    assert_eq!(old.join().unwrap().unwrap().assert_ok().body.len(), 100);
+    new.join().unwrap().unwrap().assert_ok();
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn a_client_that_does_not_read_its_response_holds_up_nobody() {
     old.send(put("/orders/1", 33).field("x-stub-answer-size", 64 << 20).bytes());
     stub.wait_for_effect(33);
     let since = Instant::now();
-    put("/orders/1", 34).send(gate.port).is_ok();
+    put("/orders/1", 34).send(gate.port).assert_ok();
     assert!(since.elapsed() < gate::TIMEOUT, "{:?}", since.elapsed());
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
     assert!(
@@ -123,7 +123,7 @@ fn a_client_that_reads_its_response_a_little_at_a_time_holds_up_nobody() {
         }
     });
     let since = Instant::now();
-    put("/orders/1", 34).send(gate.port).is_ok();
+    put("/orders/1", 34).send(gate.port).assert_ok();
     assert!(since.elapsed() < gate::TIMEOUT, "{:?}", since.elapsed());
     drop(gate);
     reader.join().unwrap();
@@ -140,8 +140,8 @@ fn a_client_that_pauses_longer_than_the_response_timeout_gets_its_response_whole
     old.send(put("/orders/1", 33).field("x-stub-answer-size", 16 << 20).bytes());
     stub.wait_for_effect(33);
     std::thread::sleep(Duration::from_secs(4)); // longer than `response_timeout`
-    assert_eq!(old.reply().is_ok().body.len(), 16 << 20);
-    put("/orders/1", 34).send(gate.port).is_ok();
+    assert_eq!(old.reply().assert_ok().body.len(), 16 << 20);
+    put("/orders/1", 34).send(gate.port).assert_ok();
 }
 
 /// A backend that calls `first` for a PUT with token 33, and answers all other requests with 200.
@@ -164,12 +164,12 @@ fn backend_with(first: impl Fn(&mut std::net::TcpStream) + Send + Sync + 'static
 #[track_caller]
 fn assert_in_doubt_since(gate: &Gate, since: Instant) {
     wait_for_metric(gate, "fencegate_in_doubt_writes", &[], 1.0);
-    gate.send(put("/orders/1", 33).field("x-fine", "1")).is_ok();
+    gate.send(put("/orders/1", 33).field("x-fine", "1")).assert_ok();
     assert!(
         since.elapsed() < SETTLE_AFTER,
         "the machine is too slow for this test"
     );
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let waited = since.elapsed();
     assert!(
         waited >= SETTLE_AFTER - Duration::from_millis(50),
@@ -179,7 +179,7 @@ fn assert_in_doubt_since(gate: &Gate, since: Instant) {
         waited < SETTLE_AFTER + Duration::from_secs(8),
         "the raise waited {waited:?}"
     );
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
 }
 
 /// Healthy requests have to beat these times, also on a busy machine.
@@ -229,7 +229,7 @@ fn a_response_that_is_not_http_is_in_doubt_and_not_relayed() {
     let gate = short_doubts().start(backend.port);
     let since = Instant::now();
     let reply = gate.send(put("/orders/1", 33));
-    reply.is(502, "upstream-failed");
+    reply.assert_status(502, "upstream-failed");
     let problem = reply.json();
     assert_eq!(
         (&problem["applied"], &problem["token"]),
@@ -270,8 +270,8 @@ fn an_early_answer_reaches_the_client_at_once_and_ends_the_write_as_cut() {
     let (rest, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert!(rest.len() <= 400, "the gate must not send more of the body");
     let _closed_by_now = upload.try_send([b'x'; 600]);
-    upload.is_closed();
-    gate.send(ask("DELETE", "/orders/1").token(34)).is_ok();
+    upload.assert_closed();
+    gate.send(ask("DELETE", "/orders/1").token(34)).assert_ok();
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
 }
 
@@ -302,8 +302,8 @@ fn a_cut_upload_is_reset_at_the_backend() {
         .send(head("PUT", "/orders/1", Some(33), Some(1000), &[]))
         .send([b'x'; 999]);
     stub.wait_for_head(33);
-    gate.send(put("/orders/1", 34)).is_ok();
-    upload.reply().is(412, "stale-token");
+    gate.send(put("/orders/1", 34)).assert_ok();
+    upload.reply().assert_status(412, "stale-token");
     stub.wait(|state| state.incomplete.len() == 1);
     assert!(
         stub.look(|state| state.incomplete[0].1),
@@ -330,7 +330,7 @@ fn a_client_that_leaves_in_its_upload_takes_its_write_with_it() {
         }
         stub.wait(|state| state.incomplete.len() == state.arrived.len());
     }
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     assert_eq!(stub.tokens(), [34]);
     assert!(stub.look(|state| state.incomplete.iter().all(|(_, reset)| *reset)));
 }
@@ -343,7 +343,7 @@ fn an_upload_that_stops_is_told_so_and_never_applied() {
         .send(head("PUT", "/orders/1", Some(33), Some(10), &[]))
         .send("123456789");
     let reply = upload.reply();
-    reply.is(408, "bad-request");
+    reply.assert_status(408, "bad-request");
     assert_eq!(reply.json()["applied"], "no");
     stub.wait(|state| state.incomplete.len() == 1);
     assert!(stub.tokens().is_empty());
@@ -361,7 +361,7 @@ fn a_write_whose_answer_is_lost_is_in_doubt() {
                 .field("x-stub-drop", drop)
                 .field("x-stub-delay", "0.7"),
         );
-        reply.is(502, "upstream-failed");
+        reply.assert_status(502, "upstream-failed");
         assert_eq!(reply.json()["applied"], "unknown");
         assert_eq!(reply.json()["rule"], "bucket");
         assert_eq!(reply.field("retry-after"), None);
@@ -377,7 +377,7 @@ fn a_write_whose_answer_does_not_come_in_time_is_in_doubt_and_its_connection_res
     gate.raise("bucket/orders", 33);
     let lost = Instant::now() + RESPONSE_TIMEOUT;
     let reply = gate.send(put("/orders/1", 33).field("x-stub-hold", "old"));
-    reply.is(504, "upstream-timeout");
+    reply.assert_status(504, "upstream-timeout");
     assert_eq!(reply.json()["applied"], "unknown");
     assert_in_doubt_since(&gate, lost);
     stub.release("old");
@@ -401,7 +401,7 @@ fn the_backends_own_word_is_final() {
         let reply = gate.send(put("/orders/1", token).field("x-stub-status", status));
         assert_eq!((reply.status, reply.reason()), (status, ""));
     }
-    gate.send(put("/orders/1", 100)).is_ok();
+    gate.send(put("/orders/1", 100)).assert_ok();
 }
 
 #[test]
@@ -416,11 +416,11 @@ fn which_statuses_are_in_doubt_can_be_set() {
 #[test]
 fn a_read_that_fails_leaves_no_doubt() {
     let (_stub, gate) = start();
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     let reply = gate.send(ask("GET", "/orders/1").token(33).field("x-stub-drop", "never"));
-    reply.is(502, "upstream-failed");
+    reply.assert_status(502, "upstream-failed");
     assert_eq!(reply.json()["applied"], "no");
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
 }
 
 // ---- S8: client gone
@@ -436,7 +436,7 @@ fn a_write_is_followed_to_its_response_even_if_its_client_has_left() {
     gate.wait_until_stale("/orders/1", 33);
     assert!(!new.is_finished());
     stub.release("old");
-    new.join().unwrap().unwrap().is_ok();
+    new.join().unwrap().unwrap().assert_ok();
     assert_eq!(stub.tokens(), [33, 34]);
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
     wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 0.0);
@@ -453,7 +453,7 @@ fn a_large_answer_is_read_to_its_end_though_its_client_has_left() {
     stub.wait_for_effect(33);
     drop(old);
     stub.release("old");
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
 }
 
@@ -465,7 +465,7 @@ fn one_connection_to_the_backend_serves_many_requests() {
     let mut conn = Conn::open(gate.port);
     for _ in 0..50 {
         conn.send(put("/orders/1", 33).bytes());
-        conn.reply().is_ok();
+        conn.reply().assert_ok();
     }
     assert_eq!(stub.look(|state| state.connections), 1);
 }
@@ -488,7 +488,7 @@ fn a_connection_that_the_backend_closed_while_idle_fails_nobody() {
     let mut conn = Conn::open(gate.port);
     for number in 0..200 {
         conn.send(put(&format!("/orders/{number}"), 33).bytes());
-        conn.reply().is_ok();
+        conn.reply().assert_ok();
         received.recv_timeout(gate::TIMEOUT).unwrap();
     }
     assert_eq!(seen.lock().unwrap().len(), 200);
@@ -536,7 +536,7 @@ fn a_write_is_sent_once_wherever_the_backend_breaks_off() {
             match reply.status {
                 200 => fine += 1,
                 502 => {
-                    reply.is(502, "upstream-failed");
+                    reply.assert_status(502, "upstream-failed");
                     assert_eq!(reply.json()["applied"], "unknown", "{mode}");
                     failed += 1;
                 }
@@ -575,7 +575,7 @@ fn a_read_on_a_connection_that_breaks_before_any_answer_is_sent_again() {
         let mut conn = Conn::open(gate.port);
         for _ in 0..20 {
             conn.send(ask("GET", "/orders/1").bytes());
-            conn.reply().is_ok();
+            conn.reply().assert_ok();
         }
     }
 }
@@ -599,7 +599,7 @@ fn stray_bytes_after_a_response_poison_nobody() {
     for number in 0..50 {
         let target = format!("/orders/{number}");
         conn.send(put(&target, 33).bytes());
-        assert_eq!(conn.reply().is_ok().field("for"), Some(target.as_str()));
+        assert_eq!(conn.reply().assert_ok().field("for"), Some(target.as_str()));
     }
     assert!(
         backend.connections() >= 50,
@@ -614,17 +614,17 @@ fn with_all_connections_in_use_a_request_waits_for_one_and_is_overloaded_only_if
         .upstream("max_connections: 1")
         .upstream("connect_timeout: 2s");
     let (stub, gate) = start_with(setup);
-    gate.send(put("/users/1", 5)).is_ok();
+    gate.send(put("/users/1", 5)).assert_ok();
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
     let reply = gate.send(put("/users/1", 5));
-    reply.is(503, "overloaded");
+    reply.assert_status(503, "overloaded");
     assert!(reply.field("retry-after").is_some());
-    gate.send(put("/users/1", 6)).is(503, "draining");
-    gate.send(put("/users/1", 5)).is(412, "stale-token");
+    gate.send(put("/users/1", 6)).assert_status(503, "draining");
+    gate.send(put("/users/1", 5)).assert_status(412, "stale-token");
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    gate.send(put("/users/1", 6)).is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    gate.send(put("/users/1", 6)).assert_ok();
     assert_eq!(stub.tokens(), [5, 33, 6]);
 }
 
@@ -640,9 +640,9 @@ fn stale_uploads_that_hold_every_connection_do_not_keep_the_new_holder_out() {
         })
         .collect();
     stub.wait(|state| state.arrived.len() == 4);
-    gate.send(put("/orders/new", 34)).is_ok();
+    gate.send(put("/orders/new", 34)).assert_ok();
     for upload in &mut uploads {
-        upload.reply().is(412, "stale-token");
+        upload.reply().assert_status(412, "stale-token");
     }
     assert_eq!(stub.tokens(), [34]);
 }
@@ -665,11 +665,11 @@ fn a_write_in_place_counts_as_committed_from_its_first_byte_and_is_never_cut() {
         stub.wait_for_head(33);
         let new = put("/orders/1", 34).spawn(gate.port);
         gate.wait_until_stale("/orders/1", 33);
-        gate.send(put("/users/1", 1)).is_ok();
+        gate.send(put("/users/1", 1)).assert_ok();
         assert!(!new.is_finished() && stub.tokens() == [1]);
         upload.send([b'x'; 40]);
-        upload.reply().is_ok();
-        new.join().unwrap().unwrap().is_ok();
+        upload.reply().assert_ok();
+        new.join().unwrap().unwrap().assert_ok();
         assert_eq!(stub.tokens(), [1, 33, 34]);
     }
 }
@@ -707,7 +707,7 @@ fn an_response_that_never_ends_holds_a_raise_no_longer_than_the_response_timeout
     assert!(old.read_head().unwrap().starts_with("HTTP/1.1 200"));
     let reader = std::thread::spawn(move || old.read_to_end());
     let since = Instant::now();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let waited = since.elapsed();
     assert!(
         waited >= Duration::from_millis(2400) && waited < Duration::from_secs(10),

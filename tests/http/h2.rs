@@ -25,7 +25,7 @@ fn start() -> (Stub, Gate) {
 fn tokens_are_compared_stream_by_stream() {
     let (stub, gate) = start();
     let client = Client::open(gate.port);
-    client.send(put("/orders/1", 34).body("new")).is_ok();
+    client.send(put("/orders/1", 34).body("new")).assert_ok();
     let asks = [
         (put("/orders/1", 33).body("late"), 412, "stale-token"),
         (put("/users/1", 1), 200, ""),
@@ -49,7 +49,7 @@ fn tokens_are_compared_stream_by_stream() {
         (put("/orders/1", 34), 412, "stale-token"),
     ];
     for (ask, status, reason) in asks {
-        client.send(ask).is(status, reason);
+        client.send(ask).assert_status(status, reason);
     }
     let reply = client.send(put("/orders/1", 34).body("late"));
     assert_eq!(reply.field("fencing-token-highest"), Some("35"));
@@ -73,7 +73,8 @@ fn streams_of_one_connection_share_the_order_of_tokens_with_other_connections() 
         let [first, second, third] = exchanges.map(|exchange| exchange.reply().status);
         assert_eq!((first, third), (200, 200));
         assert!(matches!(second, 200 | 412), "{second}");
-        gate.send(put("/orders/1", token - 1)).is(412, "stale-token");
+        gate.send(put("/orders/1", token - 1))
+            .assert_status(412, "stale-token");
     }
     gate::assert_never_backwards(&stub.journal());
 }
@@ -137,7 +138,7 @@ fn cookie_crumbs_become_one_field() {
     for crumb in &crumbs {
         request = request.field("cookie", crumb);
     }
-    Client::open(gate.port).send(request).is_ok();
+    Client::open(gate.port).send(request).assert_ok();
     let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     let cookies: Vec<&String> = request
         .lines
@@ -181,13 +182,13 @@ fn large_bodies_pass_both_ways_byte_by_byte_the_same() {
         let chunked = chunked.map(|chunk| if chunk == 1 { 999 } else { chunk });
         let mut request = put("/orders/1", 1).body(body.clone());
         request.chunked = chunked;
-        client.send(request).is_ok();
+        client.send(request).assert_ok();
         assert!(
             stub.look(|state| state.store["/orders/1"] == body),
             "{size} {chunked:?}"
         );
         let reply = client.send(ask("GET", "/orders/1"));
-        assert!(reply.is_ok().body == body, "{size} {chunked:?}");
+        assert!(reply.assert_ok().body == body, "{size} {chunked:?}");
     }
 }
 
@@ -215,7 +216,7 @@ fn trailers_pass_both_ways() {
         .data("hello")
         .trailers(&[("x-amz-checksum-crc32", "NhCmhg==")]);
     let reply = exchange.reply();
-    assert_eq!(reply.is_ok().body, b"ok");
+    assert_eq!(reply.assert_ok().body, b"ok");
     assert_eq!(reply.trailers, "x-sum: 9\r\n");
     let body = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(
@@ -273,7 +274,7 @@ fn a_client_that_expects_a_100_gets_the_backends() {
 #[test]
 fn a_refusal_needs_no_100_and_no_body() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let client = Client::open(gate.port);
     let reply = client
         .begin(
@@ -282,11 +283,11 @@ fn a_refusal_needs_no_100_and_no_body() {
                 .field("expect", "100-continue"),
         )
         .reply();
-    assert!(reply.is(412, "stale-token").interim.is_empty());
+    assert!(reply.assert_status(412, "stale-token").interim.is_empty());
     let reply = client
         .begin(&put("/orders/1", 34).field("expect", "200-ok"))
         .reply();
-    assert_eq!(reply.is(417, "bad-request").interim.len(), 0);
+    assert_eq!(reply.assert_status(417, "bad-request").interim.len(), 0);
     assert_eq!(stub.tokens(), [34]);
 }
 
@@ -340,7 +341,7 @@ fn a_response_that_the_connections_end_delimits_is_whole() {
     });
     let gate = Setup::default().start(backend.port);
     let reply = Client::open(gate.port).send(put("/orders/1", 1));
-    assert_eq!(reply.is_ok().body, b"hello");
+    assert_eq!(reply.assert_ok().body, b"hello");
     assert_eq!((reply.field("connection"), reply.field("x-y")), (None, Some("1")));
 }
 
@@ -379,7 +380,10 @@ fn a_lost_response_is_said_to_be_lost() {
     let backend = RawBackend::start(|_, mut reader, _writer| drop(read_request(&mut reader)));
     let gate = Setup::default().start(backend.port);
     let reply = Client::open(gate.port).send(put("/orders/1", 1));
-    assert_eq!(reply.is(502, "upstream-failed").json()["applied"], "unknown");
+    assert_eq!(
+        reply.assert_status(502, "upstream-failed").json()["applied"],
+        "unknown"
+    );
 }
 
 #[test]
@@ -398,13 +402,13 @@ fn an_early_answer_reaches_the_client_at_once() {
     let reply = upload.reply();
     assert_eq!((reply.status, reply.body.as_slice()), (413, b"big".as_slice()));
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
-    client.send(put("/top", 1)).is(403, "unmatched-write");
+    client.send(put("/top", 1)).assert_status(403, "unmatched-write");
 }
 
 #[test]
 fn refused_uploads_take_no_room_from_those_that_follow() {
     let (_stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let client = Client::open(gate.port);
     for _ in 0..5 {
         let began = Instant::now();
@@ -413,7 +417,7 @@ fn refused_uploads_take_no_room_from_those_that_follow() {
             .collect();
         for exchange in exchanges {
             let (reply, mut body, mut send) = exchange.head();
-            reply.is(412, "stale-token");
+            reply.assert_status(412, "stale-token");
             while let Some(Ok(_)) = wait(body.data()) {}
             // The client sends the rest of the body although its request was refused.
             if let Err(error) = send.send_data("late".into(), true) {
@@ -422,7 +426,7 @@ fn refused_uploads_take_no_room_from_those_that_follow() {
             }
         }
         // Its body follows those above. The next heads could overtake them, and exceed the gate's limit of streams.
-        client.send(put("/orders/1", 34).body("new")).is_ok();
+        client.send(put("/orders/1", 34).body("new")).assert_ok();
     }
 }
 
@@ -440,13 +444,13 @@ fn waiting_uploads_stall_no_other_stream_of_their_connection() {
     gate.wait_until_stale("/orders/1", 33);
     // More than the window of the whole connection.
     let body = pattern(2 << 20);
-    client.send(put("/users/1", 1).body(body.clone())).is_ok();
+    client.send(put("/users/1", 1).body(body.clone())).assert_ok();
     assert!(stub.look(|state| state.store["/users/1"] == body));
     assert_eq!(stub.tokens(), [1], "the uploads must wait");
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     for exchange in waiting {
-        exchange.reply().is_ok();
+        exchange.reply().assert_ok();
     }
     let whole = stub.look(|state| (0..20).all(|n| state.store[&format!("/orders/{n}")].len() == 1 << 18));
     assert!(whole);
@@ -462,9 +466,9 @@ fn a_stale_upload_in_flight_is_told_before_it_has_sent_the_rest() {
         let mut upload = client.begin(&ask);
         upload.data(vec![b'x'; 999]);
         stub.wait_for_head(token);
-        client.send(put("/orders/1", token + 1)).is_ok();
+        client.send(put("/orders/1", token + 1)).assert_ok();
         let reply = upload.reply();
-        reply.is(412, "stale-token");
+        reply.assert_status(412, "stale-token");
         assert_eq!(reply.json()["applied"], "no");
         stub.wait(|state| {
             state
@@ -501,7 +505,7 @@ fn an_upload_that_its_client_resets_never_takes_effect() {
     stub.wait_for_head(35);
     client.kill();
     stub.wait(|state| state.incomplete.len() == 3);
-    gate.send(put("/orders/1", 36)).is_ok();
+    gate.send(put("/orders/1", 36)).assert_ok();
     assert_eq!(stub.tokens(), [36]);
     wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 0.0);
 }
@@ -517,10 +521,10 @@ fn an_upload_that_is_reset_while_it_waits_is_never_sent() {
     gate.wait_until_stale("/orders/1", 33);
     upload.reset();
     // The gate answers on the same connection, so it has read the reset before.
-    client.send(put("/users/1", 1)).is_ok();
+    client.send(put("/users/1", 1)).assert_ok();
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    gate.send(put("/orders/1", 35)).is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    gate.send(put("/orders/1", 35)).assert_ok();
     assert_eq!(stub.tokens(), [1, 33, 35]);
 }
 
@@ -541,7 +545,7 @@ fn a_write_past_its_commit_point_is_followed_though_its_client_resets_it() {
         gate.wait_until_stale("/orders/1", token);
         assert!(!new.is_finished());
         stub.release(&hold);
-        new.join().unwrap().unwrap().is_ok();
+        new.join().unwrap().unwrap().assert_ok();
         assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
     }
     assert_eq!(stub.tokens(), [33, 34, 35, 36]);
@@ -555,7 +559,7 @@ fn a_client_that_does_not_read_its_response_holds_up_nobody() {
     stub.wait_for_effect(33);
     let (_, body, _send) = unread.head();
     let since = Instant::now();
-    client.send(put("/orders/1", 34)).is_ok();
+    client.send(put("/orders/1", 34)).assert_ok();
     assert!(since.elapsed() < Duration::from_secs(10), "{:?}", since.elapsed());
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
     drop(body);
@@ -593,7 +597,7 @@ fn a_body_of_another_length_than_it_says_never_reaches_the_backend_whole() {
         assert!(refused, "{length} {pieces:?}: {outcome:?}");
     }
     assert!(stub.tokens().is_empty(), "{:?}", stub.journal());
-    gate.send(put("/orders/1", 9)).is_ok();
+    gate.send(put("/orders/1", 9)).assert_ok();
 }
 
 #[test]
@@ -616,7 +620,7 @@ fn a_token_in_trailers_is_refused_and_nothing_takes_effect() {
         ask.chunked = chunked;
         let mut upload = client.begin(&ask);
         upload.data(body.to_owned()).trailers(&[("fencing-token", "99")]);
-        upload.reply().is(400, "bad-request");
+        upload.reply().assert_status(400, "bad-request");
     }
     // A request without a body can have trailers, too.
     let mut raw = Frames::open(gate.port);
@@ -627,7 +631,7 @@ fn a_token_in_trailers_is_refused_and_nothing_takes_effect() {
     let outcome = raw.outcome(1);
     assert!(matches!(outcome, Outcome::Answered(400, _)), "{outcome:?}");
     assert!(stub.tokens().is_empty(), "{:?}", stub.journal());
-    gate.send(put("/orders/1", 9)).is_ok();
+    gate.send(put("/orders/1", 9)).assert_ok();
 }
 
 #[test]
@@ -860,7 +864,7 @@ fn heads_with_two_readings_reach_nobody() {
         "{:#?}",
         stub.look(|state| state.arrived.clone())
     );
-    gate.send(put("/orders/1", 1)).is_ok();
+    gate.send(put("/orders/1", 1)).assert_ok();
 }
 
 #[test]
@@ -1031,9 +1035,9 @@ fn a_head_just_under_the_limit_passes_and_one_just_over_it_is_told_why() {
             }
             request
         };
-        client.send(of_size(max)).is_ok();
-        client.send(of_size(max + 1)).is(431, "bad-request");
-        assert_eq!(client.send(put("/orders/1", 1)).is_ok().status, 200);
+        client.send(of_size(max)).assert_ok();
+        client.send(of_size(max + 1)).assert_status(431, "bad-request");
+        assert_eq!(client.send(put("/orders/1", 1)).assert_ok().status, 200);
         assert_eq!(stub.tokens(), [1, 1]);
     }
 }
@@ -1047,19 +1051,19 @@ fn http_2_begins_with_the_first_byte_or_not_at_all() {
         let mut conn = Conn::open(gate.port);
         if first.is_empty() {
             conn.send(put("/orders/1", 1).bytes());
-            conn.reply().is_ok();
+            conn.reply().assert_ok();
         }
         conn.send(first)
             .send(frames::PREFACE)
             .send(frame(frames::SETTINGS, 0, 0, &[]));
         let reply = conn.reply();
         assert_eq!(reply.status, 505, "{reply:?}");
-        conn.is_closed();
+        conn.assert_closed();
     }
     // The preface comes after a request, in the same write.
     let mut conn = Conn::open(gate.port);
     conn.send([put("/orders/1", 1).bytes().as_slice(), frames::PREFACE].concat());
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
     assert_eq!(conn.reply().status, 505);
     // The first line of a preface, followed by another request.
     let mut conn = Conn::open(gate.port);
@@ -1093,8 +1097,8 @@ fn a_stop_lets_streams_under_way_finish() {
     upload.data("67890").end();
     stub.wait_for_effect(1);
     stub.release("held");
-    held.reply().is_ok();
-    upload.reply().is_ok();
+    held.reply().assert_ok();
+    upload.reply().assert_ok();
     client.ended().unwrap();
     assert_eq!(gate.wait().code(), Some(0), "{}", gate.log());
 }
@@ -1122,7 +1126,7 @@ fn an_idle_connection_is_told_to_go() {
         .listener("limits: { idle_timeout: 2s }")
         .start(stub.port);
     let client = Client::open(gate.port);
-    client.send(put("/orders/1", 1)).is_ok();
+    client.send(put("/orders/1", 1)).assert_ok();
     client.ended().unwrap();
     let mut silent = Frames::open(gate.port);
     assert_eq!(silent.farewell(), Some(0));

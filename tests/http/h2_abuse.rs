@@ -16,17 +16,17 @@ const GROWTH_MAX: u64 = 64 << 10;
 fn start() -> (Stub, Gate) {
     let stub = Stub::start();
     let gate = Setup::default().settle_after("60s").start(stub.port);
-    put("/orders/1", 1).send(gate.port).is_ok();
+    put("/orders/1", 1).send(gate.port).assert_ok();
     (stub, gate)
 }
 
 /// Runs an attack. Asserts that the gate uses little memory and still serves others.
 #[track_caller]
-fn survives<T>(gate: &Gate, attack: impl FnOnce() -> T) -> T {
+fn assert_survives<T>(gate: &Gate, attack: impl FnOnce() -> T) -> T {
     let before = gate.memory_kib("VmHWM");
     let result = attack();
-    Client::open(gate.port).send(put("/users/1", 1)).is_ok();
-    put("/users/1", 1).send(gate.port).is_ok();
+    Client::open(gate.port).send(put("/users/1", 1)).assert_ok();
+    put("/users/1", 1).send(gate.port).assert_ok();
     let grown = gate.growth_kib("VmHWM", before);
     assert!(grown < GROWTH_MAX, "the gate grew by {grown} KiB");
     result
@@ -57,7 +57,7 @@ fn a_rapid_reset_ends_its_connection() {
         out.extend(frame(RST_STREAM, 0, stream, &8u32.to_be_bytes()));
         out
     };
-    survives(&gate, || {
+    assert_survives(&gate, || {
         let mut client = Frames::open(gate.port);
         flood(&mut client, 20_000, pair);
         assert_eq!(client.farewell().unwrap_or(ENHANCE_YOUR_CALM), ENHANCE_YOUR_CALM);
@@ -71,7 +71,7 @@ fn a_reset_of_streams_that_wait_ends_its_connection_or_is_bounded() {
     let (stub, gate) = start();
     let old = put("/orders/1", 8).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(8);
-    survives(&gate, || {
+    assert_survives(&gate, || {
         let mut client = Frames::open(gate.port);
         let sent = flood(&mut client, 20_000, |at| {
             let stream = u32::try_from(2 * at + 1).unwrap();
@@ -84,8 +84,8 @@ fn a_reset_of_streams_that_wait_ends_its_connection_or_is_bounded() {
         assert!(matches!(away, None | Some(ENHANCE_YOUR_CALM)), "{away:?}");
     });
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    gate.send(put("/orders/1", 10)).is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    gate.send(put("/orders/1", 10)).assert_ok();
     assert!(!stub.tokens().contains(&9));
 }
 
@@ -94,7 +94,7 @@ fn more_streams_than_are_allowed_are_refused_one_by_one() {
     let (stub, gate) = start();
     let old = put("/orders/1", 8).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(8);
-    survives(&gate, || {
+    assert_survives(&gate, || {
         let mut client = Frames::open(gate.port);
         for at in 0..500 {
             client.headers(2 * at + 1, &head("PUT", "/orders/1"), true);
@@ -105,13 +105,13 @@ fn more_streams_than_are_allowed_are_refused_one_by_one() {
         }
     });
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
 }
 
 #[test]
 fn a_flood_of_continuations_ends_its_connection() {
     let (_stub, gate) = start();
-    survives(&gate, || {
+    assert_survives(&gate, || {
         for payload in [
             Vec::new(),
             block(&[("x-a", "1")]),
@@ -134,7 +134,7 @@ fn floods_of_frames_that_ask_for_a_response_are_bounded() {
         (SETTINGS, vec![0, 4, 0, 1, 0, 0]),
         (SETTINGS, Vec::new()),
     ] {
-        survives(&gate, || {
+        assert_survives(&gate, || {
             // The client never reads the responses.
             let mut client = Frames::open(gate.port);
             flood(&mut client, 1_000, |_| frame(kind, 0, 0, &payload).repeat(500));
@@ -145,7 +145,7 @@ fn floods_of_frames_that_ask_for_a_response_are_bounded() {
 #[test]
 fn a_flood_of_empty_data_ends_its_connection() {
     let (_stub, gate) = start();
-    survives(&gate, || {
+    assert_survives(&gate, || {
         let mut client = Frames::open(gate.port);
         client.headers(1, &head("PUT", "/orders/1"), false);
         let sent = flood(&mut client, 1_000, |_| frame(DATA, 0, 1, &[]).repeat(500));
@@ -161,7 +161,7 @@ fn uploads_that_wait_hold_little_however_small_their_pieces_are() {
     stub.wait_for_head(8);
     let fields = [head("PUT", "/orders/1"), vec![("content-length", "100000")]].concat();
     for fields in [head("PUT", "/orders/1"), fields] {
-        survives(&gate, || {
+        assert_survives(&gate, || {
             let mut client = Frames::open(gate.port);
             for at in 0..100 {
                 client.headers(2 * at + 1, &fields, false);
@@ -174,7 +174,7 @@ fn uploads_that_wait_hold_little_however_small_their_pieces_are() {
         });
     }
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
 }
 
 #[test]
@@ -183,8 +183,8 @@ fn a_flood_of_small_windows_is_bounded_and_its_response_comes() {
     put("/orders/1", 9)
         .body(vec![b'x'; 100_000])
         .send(gate.port)
-        .is_ok();
-    survives(&gate, || {
+        .assert_ok();
+    assert_survives(&gate, || {
         let mut client = Frames::connect(gate.port);
         client.send(gate::frames::PREFACE);
         // The window has one byte, and each later frame adds one.
@@ -212,8 +212,8 @@ fn a_client_that_never_reads_holds_little() {
     put("/orders/1", 9)
         .body(vec![b'x'; 10 << 20])
         .send(gate.port)
-        .is_ok();
-    survives(&gate, || {
+        .assert_ok();
+    assert_survives(&gate, || {
         let mut client = Frames::connect(gate.port);
         client.send(gate::frames::PREFACE);
         // The largest possible windows.
@@ -224,7 +224,7 @@ fn a_client_that_never_reads_holds_little() {
         }
         // Meanwhile, other clients are served.
         for _ in 0..100 {
-            put("/users/1", 1).send(gate.port).is_ok();
+            put("/users/1", 1).send(gate.port).assert_ok();
         }
         assert!(client.read().unwrap().is_some());
     });
@@ -239,7 +239,7 @@ fn a_client_that_never_opens_its_window_is_dropped_in_time() {
     put("/orders/1", 9)
         .body(vec![b'x'; 1 << 20])
         .send(gate.port)
-        .is_ok();
+        .assert_ok();
     let mut client = Frames::connect(gate.port);
     client.send(gate::frames::PREFACE);
     client.send(frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]));
@@ -254,7 +254,7 @@ fn a_client_that_never_opens_its_window_is_dropped_in_time() {
 #[test]
 fn heads_far_over_the_limit_are_refused_within_bounds() {
     let (stub, gate) = start();
-    survives(&gate, || {
+    assert_survives(&gate, || {
         for size in [200_000, 1_000_000, 10_000_000] {
             let mut client = Frames::open(gate.port);
             let mut rest =
@@ -278,7 +278,7 @@ fn heads_far_over_the_limit_are_refused_within_bounds() {
 #[test]
 fn a_table_that_is_told_to_shrink_and_grow_is_no_matter() {
     let (_stub, gate) = start();
-    survives(&gate, || {
+    assert_survives(&gate, || {
         let mut client = Frames::open(gate.port);
         for at in 0..200 {
             // Two updates of the table's size at the start of the block, then an entry that fills the table.
@@ -386,7 +386,7 @@ fn frames_out_of_place_end_the_connection_and_reach_nobody() {
     client.headers(3, &head("PUT", "/top"), true);
     client.farewell();
     assert!(stub.look(|state| state.arrived.iter().all(|request| request.token != Some(9))));
-    gate.send(put("/orders/1", 1)).is_ok();
+    gate.send(put("/orders/1", 1)).assert_ok();
 }
 
 #[test]
@@ -407,7 +407,7 @@ fn streams_that_were_reset_while_they_waited_keep_no_place_from_others() {
         waiting.into_iter().for_each(gate::h2::Exchange::reset);
     }
     // If the reset streams still counted, this request would be refused as overloaded.
-    put("/users/1", 1).send(gate.port).is_ok();
+    put("/users/1", 1).send(gate.port).assert_ok();
     stub.release("old");
     held.join().unwrap().unwrap();
 }

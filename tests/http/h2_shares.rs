@@ -51,7 +51,7 @@ fn only_a_few_large_heads_are_in_flight_at_once() {
     let large = || ask("GET", "/a/k").field("x-large", "a".repeat(58_000));
     let held = [(); 10].map(|()| client.start(&large().field("x-stub-hold", "all")));
     stub.wait(|state| state.arrived.len() == held.len());
-    client.send(large()).is(503, "overloaded");
+    client.send(large()).assert_status(503, "overloaded");
     assert_eq!(client.send(ask("GET", "/a/k")).reason(), "");
     stub.release("all");
     for exchange in held {

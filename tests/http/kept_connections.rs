@@ -11,7 +11,7 @@ fn a_holder_needs_no_new_connection_in_a_burst_of_readers() {
         let (stub, gate) = start(1024);
         gate.raise("bucket/orders", 34);
         let mut holder = Conn::open(gate.port);
-        holder.send(first.bytes()).reply().is_ok();
+        holder.send(first.bytes()).reply().assert_ok();
         let _readers = hold_reads(&stub, &gate, 40, || send_on_kept(&stub, &mut holder, &read()));
         send_on_kept(&stub, &mut holder, &write());
     }
@@ -21,7 +21,7 @@ fn a_holder_needs_no_new_connection_in_a_burst_of_readers() {
 fn readers_that_fill_max_connections_leave_a_holder_its_connection() {
     let (stub, gate) = start(16);
     let mut holder = Conn::open(gate.port);
-    holder.send(put("/orders/1", 34).bytes()).reply().is_ok();
+    holder.send(put("/orders/1", 34).bytes()).reply().assert_ok();
     let _readers = hold_reads(&stub, &gate, 14, || {
         send_on_kept(&stub, &mut holder, &put("/orders/1", 34))
     });
@@ -42,7 +42,7 @@ fn several_holders_keep_a_connection_each() {
         stub.wait(|state| state.arrived.len() == before + 4);
         stub.release(&before.to_string());
         for holder in &mut holders {
-            holder.reply().is_ok();
+            holder.reply().assert_ok();
         }
     };
     write_together();
@@ -53,7 +53,7 @@ fn several_holders_keep_a_connection_each() {
 fn a_kept_connection_takes_no_place_from_the_readers() {
     for (max_connections, readers) in [(1, 1), (2, 1), (8, 7)] {
         let (stub, gate) = start(max_connections);
-        gate.send(put("/orders/1", 34)).is_ok();
+        gate.send(put("/orders/1", 34)).assert_ok();
         hold_reads(&stub, &gate, readers, || ());
     }
 }
@@ -65,7 +65,7 @@ fn slow_reads_with_a_token_leave_reserved_connections_for_writes() {
     let mut holders = Vec::new();
     for _ in 0..6 {
         let mut holder = begin(&gate, &put("/orders/1", 34));
-        holder.reply().is_ok();
+        holder.reply().assert_ok();
         holder.send(held_read().token(34).bytes());
         holders.push(holder);
     }
@@ -77,7 +77,7 @@ fn start(max_connections: usize) -> (Stub, Gate) {
 
 fn send_on_kept(stub: &Stub, holder: &mut Conn, ask: &Ask) {
     assert_opens_none(stub, || {
-        holder.send(ask.bytes()).reply().is_ok();
+        holder.send(ask.bytes()).reply().assert_ok();
     });
 }
 

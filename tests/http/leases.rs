@@ -29,11 +29,11 @@ fn a_new_holder_waits_for_an_owner_that_does_not_know_that_its_lease_was_revoked
     wait_active(&first);
     // Its own lease is too short for the wait.
     let second = with_lease(&etcd.endpoints(), Duration::from_secs(2)).start(stub.port);
-    first.send(put("/orders/1", 5)).is_ok();
+    first.send(put("/orders/1", 5)).assert_ok();
     network.set(Mode::Hold);
     etcd.control().revoke_lease_of("/fencegate/test/owner");
     wait_active(&second);
-    second.send(put("/orders/1", 5)).is_ok();
+    second.send(put("/orders/1", 5)).assert_ok();
     let wait_left = ask("GET", "/readyz").send(second.admin).json()["crash_wait_ms"].clone();
     write_at_both(&first, &second);
     gate::assert_never_backwards(&stub.journal());
@@ -50,7 +50,7 @@ fn a_paused_leader_of_etcd_lets_no_stale_write_through() {
     let first = setup.clone().start(stub.port);
     wait_active(&first);
     let second = setup.start(stub.port);
-    first.send(put("/orders/1", 5)).is_ok();
+    first.send(put("/orders/1", 5)).assert_ok();
     // The old leader doesn't revoke the leases each time.
     for _ in 0..4 {
         let leader = etcd.leader();
@@ -73,7 +73,7 @@ fn a_paused_leader_of_etcd_lets_no_stale_write_through() {
         }
     }
     eprintln!("this etcd has revoked no lease early");
-    first.send(put("/orders/1", 6)).is_ok();
+    first.send(put("/orders/1", 6)).assert_ok();
 }
 
 #[test]

@@ -48,13 +48,13 @@ fn a_head_that_comes_a_byte_at_a_time_is_refused_however_steadily_it_comes() {
     let mut slow: Vec<Conn> = (0..200).map(|_| Conn::open(gate.port)).collect();
     let stop = Arc::new(AtomicBool::new(false));
     let dribbling = dribble(&slow, &stop);
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     for conn in &mut slow {
-        conn.reply().is(408, "bad-request");
+        conn.reply().assert_status(408, "bad-request");
     }
     stop.store(true, Ordering::SeqCst);
     dribbling.join().unwrap();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
 }
 
 #[test]
@@ -78,9 +78,9 @@ fn a_body_that_stalls_is_cut_and_one_that_is_slow_gets_through() {
         }
     });
     for conn in &mut stalled {
-        conn.reply().is(408, "bad-request");
+        conn.reply().assert_status(408, "bad-request");
     }
-    slow.join().unwrap().is_ok();
+    slow.join().unwrap().assert_ok();
     stub.wait(|state| state.incomplete.len() == 100);
     assert_eq!(stub.tokens(), [8], "no stalled write may take effect");
     wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 0.0);
@@ -94,7 +94,7 @@ const IDLE_KIB_MAX: u64 = 16;
 #[test]
 fn an_idle_connection_costs_little_and_thousands_keep_nobody_out() {
     let (_stub, gate) = start_with(limits("idle_timeout: 10m"));
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let count = idle_count();
     let before = rss_kib(&gate);
     let mut idle: Vec<Socket> = Vec::new();
@@ -107,9 +107,9 @@ fn an_idle_connection_costs_little_and_thousands_keep_nobody_out() {
         let stream: TcpStream = socket.try_clone().unwrap().into();
         let mut conn = Conn::of(stream);
         conn.send(&asking);
-        conn.reply().is_ok();
+        conn.reply().assert_ok();
     }
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let cost = gate.growth_kib("VmRSS:", before);
     println!(
         "{count} idle connections: {cost} KiB, {:.2} each",
@@ -117,7 +117,7 @@ fn an_idle_connection_costs_little_and_thousands_keep_nobody_out() {
     );
     assert!(cost < IDLE_KIB_MAX * count as u64, "{cost} KiB for {count}");
     drop(idle);
-    gate.send(put("/orders/1", 35)).is_ok();
+    gate.send(put("/orders/1", 35)).assert_ok();
 }
 
 fn idle_count() -> usize {
@@ -164,16 +164,16 @@ fn with_no_file_left_connections_that_are_open_go_on_and_others_come_later() {
     let (_stub, gate) = start_with(setup);
     let mut open = Conn::open(gate.port);
     open.send(put("/orders/1", 34).bytes());
-    open.reply().is_ok();
+    open.reply().assert_ok();
     let flood: Vec<Conn> = (0..2 * files).map(|_| Conn::open(gate.port)).collect();
     gate.wait_for_log("new clients wait");
     for _ in 0..10 {
         open.send(put("/orders/1", 34).bytes());
-        open.reply().is_ok();
+        open.reply().assert_ok();
     }
     drop(flood);
-    gate.send(put("/orders/1", 35)).is_ok();
-    gate.send(put("/orders/1", 34)).is(412, "stale-token");
+    gate.send(put("/orders/1", 35)).assert_ok();
+    gate.send(put("/orders/1", 34)).assert_status(412, "stale-token");
 }
 
 // ---- floods of resources and of waiting requests
@@ -191,7 +191,7 @@ fn a_resource_costs_a_bounded_amount_of_memory() {
     // In a debug build, each resource takes half a millisecond.
     let resources: u64 = if is_long_run() { 100_000 } else { 20_000 };
     let (_stub, gate) = start_with(Setup::default());
-    gate.send(put("/orders/1", 1)).is_ok();
+    gate.send(put("/orders/1", 1)).assert_ok();
     let before = rss_kib(&gate);
     let started = Instant::now();
     let next = AtomicU64::new(0);
@@ -212,7 +212,7 @@ fn a_resource_costs_a_bounded_amount_of_memory() {
                     });
                     conn.send(asks.collect::<Vec<u8>>());
                     for _ in batch {
-                        conn.reply().is_ok();
+                        conn.reply().assert_ok();
                     }
                 }
             });
@@ -230,7 +230,7 @@ fn a_resource_costs_a_bounded_amount_of_memory() {
         "{cost} KiB"
     );
     gate.send(put("/a-name-of-some-length-for-resource-500/key", 500))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn no_more_wait_than_max_waiting_and_the_others_are_told_at_once() {
     const MAX: usize = 50;
     const ALL: usize = 300;
     let (stub, gate) = start_with(limits(&format!("max_waiting: {MAX}")));
-    gate.send(put("/users/1", 1)).is_ok();
+    gate.send(put("/users/1", 1)).assert_ok();
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
     let mut waiting: Vec<Conn> = (0..ALL).map(|_| Conn::open(gate.port)).collect();
@@ -252,10 +252,10 @@ fn no_more_wait_than_max_waiting_and_the_others_are_told_at_once() {
     assert!(are_refused, "only {} requests were refused", refused());
     // Requests that don't wait are still accepted. A raise must wait at least for the store of the marks, so
     // it is refused.
-    gate.send(put("/users/1", 1)).is_ok();
-    gate.send(put("/users/1", 2)).is(503, "overloaded");
+    gate.send(put("/users/1", 1)).assert_ok();
+    gate.send(put("/users/1", 2)).assert_status(503, "overloaded");
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     let (mut through, mut refused) = (0, 0);
     for conn in &mut waiting {
         match conn.reply().status {
@@ -265,8 +265,8 @@ fn no_more_wait_than_max_waiting_and_the_others_are_told_at_once() {
         }
     }
     assert_eq!((through, refused), (MAX, ALL - MAX));
-    gate.send(put("/users/1", 1)).is_ok();
-    gate.send(put("/users/1", 2)).is_ok();
+    gate.send(put("/users/1", 1)).assert_ok();
+    gate.send(put("/users/1", 2)).assert_ok();
 }
 
 // ---- large heads
@@ -281,8 +281,8 @@ fn a_head_is_taken_up_to_its_bound_and_refused_from_there_on() {
             .field("X-Pad", "p".repeat(bytes - bare))
     };
     assert_eq!(of(4096).bytes().len(), 4096);
-    gate.send(of(4096)).is_ok();
-    gate.send(of(4097)).is(431, "bad-request");
+    gate.send(of(4096)).assert_ok();
+    gate.send(of(4097)).assert_status(431, "bad-request");
     // A head without an end is refused as soon as it is too large. It must not use more memory than that.
     let before = rss_kib(&gate);
     for _ in 0..100 {
@@ -292,13 +292,13 @@ fn a_head_is_taken_up_to_its_bound_and_refused_from_there_on() {
             sent = sent.and_then(|()| conn.try_send("p".repeat(1024)));
         }
         if sent.is_ok() {
-            conn.reply().is(431, "bad-request");
+            conn.reply().assert_status(431, "bad-request");
         }
     }
     let cost = gate.growth_kib("VmRSS:", before);
     println!("100 heads without an end: {cost} KiB");
     assert!(cost < 32 * 1024, "{cost} KiB");
-    gate.send(of(4096)).is_ok();
+    gate.send(of(4096)).assert_ok();
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn many_fields_are_taken_up_to_a_bound_and_refused_from_there_on() {
         }
         gate.send(ask)
     };
-    with(900).is_ok();
-    with(5_000).is(431, "bad-request");
-    with(900).is_ok();
+    with(900).assert_ok();
+    with(5_000).assert_status(431, "bad-request");
+    with(900).assert_ok();
 }

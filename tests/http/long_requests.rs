@@ -50,7 +50,7 @@ fn a_write_of_over_a_minute_gets_its_response_and_no_new_holder_passes_before() 
     old.send(put("/items/1", 33).field("x-stub-delay", 65).bytes());
     stub.wait_for_head(33);
     while gate.send(put("/items/1", 34)).reason() == "draining" {}
-    old.reply().is_ok();
+    old.reply().assert_ok();
     assert_eq!(stub.tokens(), [33, 34]);
 }
 
@@ -80,16 +80,16 @@ fn a_read_ends_when_its_client_leaves() {
 #[test]
 fn a_reader_that_stays_and_a_writer_that_has_ended_its_side_get_their_slow_answers() {
     let (_stub, gate) = start_with(setup());
-    gate.send(put("/items/1", 33)).is_ok();
+    gate.send(put("/items/1", 33)).assert_ok();
     let (mut reader, mut writer) = (Conn::open(gate.port), Conn::open(gate.port));
     reader.send(ask("GET", "/items/1").field("x-stub-answer-delay", 7).bytes());
     writer
         .send(put("/items/2", 33).field("x-stub-delay", 7).bytes())
         .end();
     reader.send(ask("GET", "/items/1").bytes());
-    reader.reply().is_ok();
-    reader.reply().is_ok();
-    writer.reply().is_ok();
+    reader.reply().assert_ok();
+    reader.reply().assert_ok();
+    writer.reply().assert_ok();
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_host_that_dies_after_it_has_acknowledged_a_write_is_noticed() {
         });
         network.drop_packets(&format!("tcp dport {}", stub.port));
         assert_eq!(
-            client.reply().is(502, "upstream-failed").json()["applied"],
+            client.reply().assert_status(502, "upstream-failed").json()["applied"],
             "unknown"
         );
     });

@@ -5,7 +5,7 @@ use crate::harness::gate::sessions::{self, BY_TLV, Backend, Manners};
 use crate::harness::gate::{
     Conn, Front, Gate, RULE, Setup, Stub, ask, put, rule_with, start_with, wait_until,
 };
-use crate::harness::redis::{self, Client, says};
+use crate::harness::redis::{self, Client, assert_contains};
 use crate::http::all_active;
 use crate::http::standby::wait_active;
 
@@ -40,7 +40,7 @@ pub fn send_sighup(gate: &Gate) {
 }
 
 #[track_caller]
-pub fn raise_waits(gate: &Gate, resource: &str, token: u64) {
+pub fn assert_raise_waits(gate: &Gate, resource: &str, token: u64) {
     assert_ne!(gate.try_raise(resource, token, "300ms").status, 200);
 }
 
@@ -48,21 +48,21 @@ pub fn raise_waits(gate: &Gate, resource: &str, token: u64) {
 fn only_a_higher_token_waits_for_a_write_under_the_old_name() {
     for options in [&[][..], &["--forget-old-names"]] {
         let (stub, mut gate) = start_with(setup());
-        gate.send(put("/a/k", 33)).is_ok();
+        gate.send(put("/a/k", 33)).assert_ok();
         let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(gate.port);
         sessions::wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 1.0);
         gate.setup.rules = merged();
         std::thread::scope(|scope| {
             let reload = scope.spawn(|| gate.try_reload(options));
             gate.wait_for_log(RELOADED);
-            gate.send(put("/b/k", 33)).is_ok();
-            raise_waits(&gate, "all", 34);
+            gate.send(put("/b/k", 33)).assert_ok();
+            assert_raise_waits(&gate, "all", 34);
             assert!(!reload.is_finished());
             stub.release("old");
             assert!(reload.join().unwrap().status.success());
         });
-        old.join().unwrap().unwrap().is_ok();
-        gate.send(put("/b/k", 34)).is_ok();
+        old.join().unwrap().unwrap().assert_ok();
+        gate.send(put("/b/k", 34)).assert_ok();
     }
 }
 
@@ -70,7 +70,7 @@ fn only_a_higher_token_waits_for_a_write_under_the_old_name() {
 fn a_higher_token_waits_also_if_it_is_the_mark_of_the_new_name_already() {
     let (stub, mut gate) = start_with(setup());
     let port = gate.port;
-    gate.send(put("/b/k", 34)).is_ok();
+    gate.send(put("/b/k", 34)).assert_ok();
     let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(port);
     stub.wait_for_head(33);
     gate.setup.rules = rule_with(&RULE.replace("bucket/{bucket}", "bucket/b"), "drain_timeout: 1s");
@@ -80,8 +80,8 @@ fn a_higher_token_waits_also_if_it_is_the_mark_of_the_new_name_already() {
     });
     redis::until(|| put("/b/k", 34).try_send(port).unwrap().status == 503);
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    reload.join().unwrap().send(put("/b/k", 34)).is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    reload.join().unwrap().send(put("/b/k", 34)).assert_ok();
 }
 
 /// The old name `legacy` doesn't tell which bucket its write belongs to.
@@ -103,19 +103,20 @@ fn the_present_holder_waits_under_each_name_that_an_old_write_may_have() {
         rules: before,
         ..setup()
     });
-    gate.send(put("/b/k", 34)).is_ok();
-    gate.send(put("/c/k", 33)).is_ok();
+    gate.send(put("/b/k", 34)).assert_ok();
+    gate.send(put("/c/k", 33)).assert_ok();
     let old = put("/legacy/b", 33).field("x-stub-hold", "old").spawn(gate.port);
     sessions::wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 1.0);
     gate.setup.rules = after;
     reload_by_signal(&gate);
-    gate.send(put("/b/k", 34)).is(503, "draining");
-    gate.send(ask("GET", "/b/k").token(34)).is(503, "draining");
-    gate.send(put("/c/k", 33)).is_ok();
+    gate.send(put("/b/k", 34)).assert_status(503, "draining");
+    gate.send(ask("GET", "/b/k").token(34))
+        .assert_status(503, "draining");
+    gate.send(put("/c/k", 33)).assert_ok();
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     gate.reload();
-    gate.send(put("/b/k", 34)).is_ok();
+    gate.send(put("/b/k", 34)).assert_ok();
 }
 
 #[test]
@@ -133,9 +134,9 @@ fn an_old_write_counts_through_two_renames_that_keep_no_old_names() {
         ));
         wait_until("the reload", || gate.log().matches(RELOADED).count() == reloads);
     }
-    raise_waits(&gate, "second/a", 34);
+    assert_raise_waits(&gate, "second/a", 34);
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     gate.raise("second/a", 34);
 }
 
@@ -143,15 +144,15 @@ fn an_old_write_counts_through_two_renames_that_keep_no_old_names() {
 fn a_reload_fails_while_an_old_write_has_not_settled_and_says_that_the_new_file_is_in_use() {
     let (_stub, mut gate) = start_with(setup());
     gate.send(put("/a/k", 33).field("x-stub-drop", "never"))
-        .is(502, "upstream-failed");
+        .assert_status(502, "upstream-failed");
     gate.setup.rules = merged();
     let output = gate.try_reload(&[]);
     let [report, error] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
     assert_eq!(output.status.code(), Some(1), "{report} {error}");
     assert!(report.contains("some resources have new names"), "{report}");
     assert!(error.contains("the new file is in use"), "{error}");
-    gate.send(put("/b/k", 33)).is_ok();
-    gate.send(put("/c/k", 32)).is(412, "stale-token");
+    gate.send(put("/b/k", 33)).assert_ok();
+    gate.send(put("/c/k", 32)).assert_status(412, "stale-token");
 }
 
 #[test]
@@ -173,7 +174,7 @@ fn a_rename_beside_a_busy_holder_and_idle_sessions_succeeds() {
         }
     });
     idle.ask("RPUSH orders:1 x");
-    says(&blocked.reply(), &["orders:1", "x"]);
+    assert_contains(&blocked.reply(), &["orders:1", "x"]);
 }
 
 #[test]
@@ -193,9 +194,9 @@ fn a_paused_upload_is_cut_only_by_a_new_holder_of_its_own_resource() {
     gate.setup.rules = RULE.into();
     reload_by_signal(&gate);
     gate.raise("bucket/a", 34);
-    other.send("x").reply().is_ok();
+    other.send("x").reply().assert_ok();
     let _is_cut = stale.try_send("x");
-    stale.reply().is(503, "draining");
+    stale.reply().assert_status(503, "draining");
     assert_eq!(stub.tokens(), [5]);
 }
 
@@ -204,13 +205,13 @@ fn a_write_in_doubt_counts_under_the_new_name_after_a_reload_and_after_a_crash()
     for crashes in [false, true] {
         let (_stub, mut gate) = start_with(setup());
         gate.send(put("/a/k", 33).field("x-stub-drop", "never"))
-            .is(502, "upstream-failed");
+            .assert_status(502, "upstream-failed");
         gate.setup.rules = merged();
         match crashes {
             true => gate.start(),
             false => reload_by_signal(&gate),
         }
-        raise_waits(&gate, "all", 34);
+        assert_raise_waits(&gate, "all", 34);
     }
 }
 
@@ -237,9 +238,9 @@ fn a_new_holder_at_another_gate_waits_too() {
     reload_by_signal(first);
     // Other gates wait only for a user of the resource.
     wait_until("a use of the new name", || uses() == 2);
-    raise_waits(&gates[1], "all", 34);
+    assert_raise_waits(&gates[1], "all", 34);
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     gates[1].raise("all", 34);
     assert!(!gates[0].log().contains(WARNING_OF_ANOTHER_GATE));
 }
@@ -257,7 +258,7 @@ fn a_new_holder_waits_for_a_gate_that_has_died_with_the_old_names() {
     gate.setup.rules = merged();
     reload_by_signal(&gate);
     gate.wait_for_log(WARNING_OF_A_CRASH);
-    raise_waits(&gate, "all", 34);
+    assert_raise_waits(&gate, "all", 34);
     gate.raise("not-renamed", 34);
 }
 
@@ -265,13 +266,13 @@ fn a_new_holder_waits_for_a_gate_that_has_died_with_the_old_names() {
 fn a_merge_after_a_crash_and_its_new_holders_wait_for_the_writes_of_that_run() {
     for options in [&[][..], &["--forget-old-names"]] {
         let (_stub, mut gate) = start_with(setup().settle_after("15s"));
-        gate.send(put("/a/k", 33)).is_ok();
+        gate.send(put("/a/k", 33)).assert_ok();
         gate.start();
         gate.setup.rules = merged();
         std::thread::scope(|scope| {
             let reload = scope.spawn(|| gate.try_reload(options));
             gate.wait_for_log(WARNING_OF_A_CRASH);
-            raise_waits(&gate, "all", 34);
+            assert_raise_waits(&gate, "all", 34);
             assert!(!reload.is_finished());
             assert!(reload.join().unwrap().status.success());
         });
@@ -289,7 +290,7 @@ fn a_blocking_command_takes_nothing_after_the_new_holder_has_come() {
     gate.reload();
     gate.raise("all", 34);
     server.client().ask("RPUSH orders:1 x");
-    says(&old.reply(), &["-FENCED"]);
+    assert_contains(&old.reply(), &["-FENCED"]);
     assert_eq!(server.client().ask("LLEN orders:1"), ":1");
 }
 
@@ -304,7 +305,7 @@ fn a_tcp_session_counts_until_its_store_has_closed_it() {
     backend.wait_for(0, b"x");
     gate.setup.rules = BY_TLV.replace("{ proxy_tlv: 0xE0 }", "all");
     reload_by_signal(&gate);
-    raise_waits(&gate, "all", 34);
+    assert_raise_waits(&gate, "all", 34);
     backend.release();
     gate.raise("all", 34);
 }

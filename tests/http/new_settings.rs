@@ -4,7 +4,7 @@ use std::io::Write;
 
 use crate::harness::gate::sessions::{self, BY_TLV, Backend, End, Manners};
 use crate::harness::gate::{Conn, Front, RawBackend, Setup, h2, put, read_request, start_with};
-use crate::http::merges::raise_waits;
+use crate::http::merges::assert_raise_waits;
 
 fn tcp() -> Setup {
     sessions::tcp(BY_TLV).settle_after("100ms")
@@ -29,7 +29,7 @@ fn a_tcp_session_follows_settle_after_and_after_close() {
         gate.reload();
         drop(old);
         backend.wait_for_end(0, End::Eof);
-        raise_waits(&gate, "db", 34);
+        assert_raise_waits(&gate, "db", 34);
     }
 }
 
@@ -56,7 +56,7 @@ fn a_tcp_session_ends_only_for_a_key_that_it_cannot_follow() {
         backend.wait_for(0, b"ab");
         gate.setup = changed;
         gate.reload();
-        sessions::is_reset(&mut old);
+        sessions::assert_reset(&mut old);
     }
 }
 
@@ -71,8 +71,8 @@ fn http_connections_end_when_allow_leaves_their_host_out() {
     let (mut first, second) = (Conn::open(gate.port), h2::Client::open(gate.port));
     let write = "PUT /b/k HTTP/1.1\r\nHost: a\r\nFencing-Token: 1\r\nContent-Length: 1\r\n\r\nx";
     for network in ["127.0.0.0/8", "10.0.0.0/8"] {
-        first.send(write).reply().is_ok();
-        second.send(put("/b/k", 1)).is_ok();
+        first.send(write).reply().assert_ok();
+        second.send(put("/b/k", 1)).assert_ok();
         gate.setup = setup(network);
         gate.reload();
     }

@@ -21,10 +21,10 @@ fn http_1_0_needs_no_host_and_the_store_gets_one() {
         ),
     ] {
         let gate = setup.start(backend.port);
-        put_without_host(gate.port, target, 2).is_ok();
+        put_without_host(gate.port, target, 2).assert_ok();
         let (request, body) = received.recv().unwrap();
         assert_eq!((request.field("host"), &body[..]), (Some(host), &b"x"[..]));
-        put_without_host(gate.port, target, 1).is(412, "stale-token");
+        put_without_host(gate.port, target, 1).assert_status(412, "stale-token");
     }
 }
 
@@ -59,7 +59,7 @@ fn an_offer_of_tls_is_ignored() {
         let gate = Setup::default().listener(upgrades).start(backend.port);
         for offer in ["TLS/1.2", "tls/1.0, TLS/1.3", "h2c, TLS", "TLS/1.0, HTTP/1.1"] {
             let write = put("/orders/1", 1).field("Connection", "Upgrade");
-            gate.send(write.field("Upgrade", offer)).is_ok();
+            gate.send(write.field("Upgrade", offer)).assert_ok();
             let (request, _) = received.recv().unwrap();
             assert_eq!(
                 (request.field("upgrade"), request.field("connection")),

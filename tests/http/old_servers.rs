@@ -142,7 +142,7 @@ fn a_repaired_answer_counts_as_a_success_under_hold() {
     hold.args(["hold", "--lock", "exec:echo 7", "--strict", "--via", &via])
         .args(["--", "sh", "-exc", with_clients(script), "sh"])
         .args(REPAIRED.iter().map(|response| expand(response)));
-    run(&mut hold).is_fine();
+    run(&mut hold).assert_success();
 }
 
 #[test]
@@ -155,7 +155,10 @@ fn a_repaired_answer_keeps_its_fields_and_trailers() {
             .field("X-Forwarded-Host", "shop")
             .body(expand(response)),
     );
-    assert_eq!(reply.is(201, "").field("location"), Some("http://shop/a"));
+    assert_eq!(
+        reply.assert_status(201, "").field("location"),
+        Some("http://shop/a")
+    );
     assert_eq!(reply.field("x-hop"), None);
     assert_eq!(reply.trailers.trim_end(), "X-Sum: a b");
 }
@@ -166,7 +169,7 @@ fn a_repaired_redirect_does_not_lead_a_write_past_the_gate() {
     let response = "HTTP/1.1 307 There\nLocation: http://other.test/a\n<L>";
     let reply = gate.send(put("/orders/1", 1).body(expand(response)));
     assert_eq!(reply.field("location"), None);
-    reply.is(403, "not-allowed");
+    reply.assert_status(403, "not-allowed");
 }
 
 #[test]
@@ -194,7 +197,7 @@ fn a_head_that_is_refused_names_its_defect() {
     let (_backend, gate) = start(Setup::default());
     for (response, defect) in REFUSED {
         let reply = gate.send(put("/orders/1", 1).body(expand(response)));
-        let problem = reply.is(502, "upstream-failed").json();
+        let problem = reply.assert_status(502, "upstream-failed").json();
         assert!(
             problem["detail"].as_str().unwrap().contains(defect),
             "{response:?}: {problem}"

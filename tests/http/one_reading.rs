@@ -665,27 +665,27 @@ fn whole_messages_reach_the_backend_once_and_with_their_own_body() {
 #[test]
 fn what_is_pipelined_behind_an_upgrade_is_judged_by_itself() {
     let (_backend, received, gate) = start();
-    gate.send(ask("PUT", "/orders/1").token(34)).is_ok();
+    gate.send(ask("PUT", "/orders/1").token(34)).assert_ok();
     let _first = received.recv_timeout(gate::TIMEOUT).unwrap();
     let behind = ask("DELETE", "/orders/1").token(33).bytes();
     let h2c = "GET /free HTTP/1.1\r\nHost: a\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\n\
          HTTP2-Settings: AAA\r\n\r\n";
     let mut conn = Conn::open(gate.port);
     conn.send([h2c.as_bytes(), &behind].concat());
-    conn.reply().is_ok();
-    conn.reply().is(412, "stale-token");
+    conn.reply().assert_ok();
+    conn.reply().assert_status(412, "stale-token");
     let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(request.lines, ["GET /free HTTP/1.1", "Host: a"]);
     // HTTP/2 frames after such a request are not a request.
     let mut conn = Conn::open(gate.port);
     conn.send([h2c.as_bytes(), frames::PREFACE].concat());
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
     assert_eq!(conn.reply().status, 505);
     // The same holds after an upgrade that is refused.
     let websocket = "GET /free HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
     let mut conn = Conn::open(gate.port);
     conn.send([websocket.as_bytes(), &behind].concat());
-    conn.reply().is(403, "upgrade-refused");
+    conn.reply().assert_status(403, "upgrade-refused");
     let _any = conn.timeout(std::time::Duration::from_millis(50)).read_to_end();
     let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(

@@ -8,8 +8,8 @@ use std::process::Command;
 use crate::harness::gate::sessions::{self, BY_TLV, Backend, End, Manners};
 use crate::harness::gate::{Conn, Front, Gate, Setup, Stub, program, put, rule_with};
 use crate::harness::ports::free_port;
-use crate::harness::redis::{self, Client, says};
-use crate::http::merges::{raise_waits, send_sighup};
+use crate::harness::redis::{self, Client, assert_contains};
+use crate::http::merges::{assert_raise_waits, send_sighup};
 use crate::http::reload::{change, reload_ok};
 
 fn echo_behind(line: &str) -> (Backend, Gate) {
@@ -27,7 +27,7 @@ fn echo_behind(line: &str) -> (Backend, Gate) {
 #[track_caller]
 fn echoes(mut session: TcpStream) -> TcpStream {
     session.write_all(b"x").unwrap();
-    sessions::reads(&mut session, b"x");
+    sessions::assert_reads(&mut session, b"x");
     session
 }
 
@@ -36,7 +36,7 @@ fn holder(gate: &Gate, token: u64) -> TcpStream {
 }
 
 #[track_caller]
-fn reload_ends(gate: &Gate, count: usize) {
+fn assert_reload_ends(gate: &Gate, count: usize) {
     let report = reload_ok(gate);
     let ended = report
         .lines()
@@ -48,7 +48,7 @@ fn reload_ends(gate: &Gate, count: usize) {
 fn a_tcp_session_that_was_only_observed_ends_when_its_rule_enforces() {
     let (backend, gate) = echo_behind("mode: observe");
     let old = holder(&gate, 33);
-    reload_ends(&gate, 0);
+    assert_reload_ends(&gate, 0);
     let mut old = echoes(old);
     let folder = gate.folder.path();
     std::fs::copy(folder.join("fencegate.yaml"), folder.join("old.yaml")).unwrap();
@@ -57,15 +57,15 @@ fn a_tcp_session_that_was_only_observed_ends_when_its_rule_enforces() {
     check
         .args(["check", "-c", "fencegate.yaml", "--against", "old.yaml"])
         .current_dir(folder);
-    says(
+    assert_contains(
         &String::from_utf8(check.output().unwrap().stdout).unwrap(),
         &["ends the open sessions"],
     );
-    reload_ends(&gate, 1);
-    sessions::is_reset(&mut old);
+    assert_reload_ends(&gate, 1);
+    sessions::assert_reset(&mut old);
     backend.wait_for_end(0, End::Reset);
     let new = holder(&gate, 34);
-    reload_ends(&gate, 0);
+    assert_reload_ends(&gate, 0);
     echoes(new);
 }
 
@@ -75,8 +75,8 @@ fn a_stricter_missing_ends_only_the_tcp_sessions_without_a_token() {
     let with_token = holder(&gate, 33);
     let mut without = echoes(sessions::open(&gate, &sessions::header(&[(0xe0, b"db")])));
     change(&gate, "missing: pass", "missing: deny");
-    reload_ends(&gate, 1);
-    sessions::is_reset(&mut without);
+    assert_reload_ends(&gate, 1);
+    sessions::assert_reset(&mut without);
     backend.wait_for_end(1, End::Eof);
     echoes(with_token);
     holder(&gate, 34);
@@ -91,11 +91,11 @@ fn a_tcp_session_ends_when_allow_or_its_resource_changes() {
         let (_backend, gate) = echo_behind("allow: { cidr: [127.0.0.0/8] }");
         let session = holder(&gate, 33);
         change(&gate, "127.0.0.0/8]", "127.0.0.0/8, 192.168.0.0/16]");
-        reload_ends(&gate, 0);
+        assert_reload_ends(&gate, 0);
         let mut session = echoes(session);
         change(&gate, from, to);
-        reload_ends(&gate, 1);
-        sessions::is_reset(&mut session);
+        assert_reload_ends(&gate, 1);
+        sessions::assert_reset(&mut session);
     }
 }
 
@@ -109,7 +109,7 @@ fn a_tcp_client_that_connected_before_the_reload_gets_no_session_under_the_old_r
     reload_ok(&gate);
     holder(&gate, 34);
     late.write_all(&[&header[4..], b"stale"].concat()).unwrap();
-    sessions::is_reset(&mut late);
+    sessions::assert_reset(&mut late);
     assert!(backend.came().iter().all(|came| came.bytes != b"stale"));
 }
 
@@ -124,10 +124,10 @@ fn a_redis_connection_to_an_earlier_backend_ends_only_when_the_rules_get_stricte
     blocked.send("BLPOP orders:list 0");
     redis::until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
     change(&gate, "tcp://127.0.0.1", "tcp://localhost");
-    reload_ends(&gate, 0);
+    assert_reload_ends(&gate, 0);
     assert_eq!(idle.ask("SET orders:1 33"), "+OK");
     change(&gate, "observe", "enforce");
-    reload_ends(&gate, 2);
+    assert_reload_ends(&gate, 2);
     assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 34"), "+OK");
     assert_eq!([idle.ask("SET orders:1 33"), blocked.reply()], ["END"; 2]);
     assert_eq!(server.client().ask("GET orders:1"), "34");
@@ -139,10 +139,10 @@ fn a_redis_transaction_that_was_only_observed_does_not_pass_a_rule_that_enforces
     let mut old = Client::holder(&gate, 33);
     assert_eq!([old.ask("MULTI"), old.ask("SET orders:1 33")], ["+OK", "+QUEUED"]);
     change(&gate, "observe", "enforce");
-    reload_ends(&gate, 0);
+    assert_reload_ends(&gate, 0);
     assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 34"), "+OK");
-    says(&old.ask("EXEC"), &["-FENCED draining", "send it again"]);
-    says(&old.ask("SET orders:1 33"), &["stale token 33 < 34"]);
+    assert_contains(&old.ask("EXEC"), &["-FENCED draining", "send it again"]);
+    assert_contains(&old.ask("SET orders:1 33"), &["stale token 33 < 34"]);
     assert_eq!(server.client().ask("GET orders:1"), "34");
 }
 
@@ -154,7 +154,7 @@ fn a_redis_transaction_does_not_pass_a_fence_that_a_reload_has_added() {
     change(&gate, "orders/", "new/");
     reload_ok(&gate);
     gate.raise("new/1", 34);
-    says(&old.ask("EXEC"), &["-FENCED draining"]);
+    assert_contains(&old.ask("EXEC"), &["-FENCED draining"]);
     assert_eq!(server.client().ask("DBSIZE"), ":0");
 }
 
@@ -174,7 +174,7 @@ fn a_redis_command_that_blocks_under_an_observing_rule_takes_nothing_from_a_new_
     change(&gate, "observe", "enforce");
     reload_ok(&gate);
     assert_eq!(Client::holder(&gate, 34).ask("RPUSH orders:1 34"), ":1");
-    says(&old.reply(), &["stale token 33 < 34"]);
+    assert_contains(&old.reply(), &["stale token 33 < 34"]);
     assert_eq!(server.client().ask("LLEN orders:1"), ":1");
 }
 
@@ -186,11 +186,11 @@ fn a_reload_warns_if_the_server_has_not_ended_an_observed_blocking_command() {
     redis::until(|| has_blocked_clients(&server, 1));
     server.pause();
     change(&gate, "observe", "enforce");
-    says(&reload_ok(&gate), &["still works for 1 session"]);
+    assert_contains(&reload_ok(&gate), &["still works for 1 session"]);
     server.go_on();
     assert!(!reload_ok(&gate).contains("still works"));
     assert_eq!(Client::holder(&gate, 34).ask("RPUSH orders:1 34"), ":1");
-    says(&old.reply(), &["stale token 33 < 34"]);
+    assert_contains(&old.reply(), &["stale token 33 < 34"]);
     assert_eq!(server.client().ask("LLEN orders:1"), ":1");
 }
 
@@ -229,7 +229,7 @@ fn a_large_redis_command_goes_on_through_a_reload_and_the_next_one_has_the_new_r
     gate.raise("new/2", 34);
     client.send_bytes(&[rest, redis::written(&[b"SET", b"orders:2", b"33"])].concat());
     assert_eq!(client.reply(), "+OK");
-    says(&client.reply(), &["stale token 33 < 34"]);
+    assert_contains(&client.reply(), &["stale token 33 < 34"]);
     assert_eq!(server.client().ask("STRLEN orders:1"), ":400000");
 }
 
@@ -242,14 +242,14 @@ fn a_large_redis_command_that_was_only_observed_does_not_pass_a_rule_that_enforc
     reload_ok(&gate);
     assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 34"), "+OK");
     old.send_bytes(&rest);
-    says(&old.reply(), &["-FENCED draining", "send it again"]);
+    assert_contains(&old.reply(), &["-FENCED draining", "send it again"]);
     assert_eq!(server.client().ask("GET orders:1"), "34");
 }
 
 /// Adds a listener before the gate's own one. Returns its port and its text.
 fn add_listener(gate: &Gate, protocol: &str, url: &str, rules: &str) -> (u16, String) {
     let added = write_listener(gate, protocol, url, rules);
-    reload_ends(gate, 0);
+    assert_reload_ends(gate, 0);
     added
 }
 
@@ -280,7 +280,7 @@ fn a_connection_to_a_removed_listener_ends_if_another_listener_enforces_more() {
         let mut old = Client::of(port);
         assert_eq!([old.ask("FENCE 33"), old.ask("SET orders:1 33")], ["+OK"; 2]);
         change(&gate, &text, "");
-        reload_ends(&gate, ended);
+        assert_reload_ends(&gate, ended);
         assert_eq!(old.ask("SET orders:1 33"), ["+OK", "END"][ended]);
     }
 }
@@ -298,7 +298,7 @@ fn a_tcp_session_ends_when_a_listener_of_another_protocol_takes_its_place() {
     old.send_bytes(b"FENCE all 33\n");
     assert_eq!(old.ask("SET orders:1 33"), "+OK");
     change(&gate, &text, "");
-    reload_ends(&gate, 1);
+    assert_reload_ends(&gate, 1);
     assert_eq!(old.ask("SET orders:1 33"), "END");
 }
 
@@ -316,11 +316,11 @@ fn a_kept_connection_to_a_removed_http_listener_writes_no_more_past_the_rules() 
     let (port, text) = add_listener(&gate, "http", &url, &http_rule("b", "seen", "mode: observe"));
     let write = "PUT /b/k HTTP/1.1\r\nHost: a\r\nFencing-Token: 33\r\nContent-Length: 1\r\n\r\nx";
     let mut kept = Conn::open(port);
-    kept.send(write).reply().is_ok();
+    kept.send(write).reply().assert_ok();
     change(&gate, &text, "");
     reload_ok(&gate);
-    gate.send(put("/b/k", 34)).is_ok();
-    kept.send(write).reply().is(503, "draining");
+    gate.send(put("/b/k", 34)).assert_ok();
+    kept.send(write).reply().assert_status(503, "draining");
     assert_eq!(stub.tokens(), [33, 34]);
 }
 
@@ -333,22 +333,22 @@ fn old_names_survive_when_listeners_are_merged_or_a_rule_moves() {
         let gate = Setup::rules(&first).start(stub.port);
         let url = format!("http://127.0.0.1:{}", stub.port);
         let (port, text) = add_listener(&gate, "http", &url, &(http_rule("c", "third", "") + &moved));
-        gate.send(put("/a/k", 34)).is_ok();
-        put("/b/k", 44).send(port).is_ok();
+        gate.send(put("/a/k", 34)).assert_ok();
+        put("/b/k", 44).send(port).assert_ok();
         change(&gate, if is_removed { &text } else { &moved }, "");
         change(
             &gate,
             &first,
             &(http_rule("a", "new-a", "") + &http_rule("b", "new-b", "")),
         );
-        says(
+        assert_contains(
             &reload_ok(&gate),
             &["listener store: some resources have new names"],
         );
-        gate.send(put("/a/k", 33)).is(412, "stale-token");
-        gate.send(put("/b/k", 43)).is(412, "stale-token");
-        gate.send(put("/a/k", 34)).is_ok();
-        gate.send(put("/b/k", 44)).is_ok();
+        gate.send(put("/a/k", 33)).assert_status(412, "stale-token");
+        gate.send(put("/b/k", 43)).assert_status(412, "stale-token");
+        gate.send(put("/a/k", 34)).assert_ok();
+        gate.send(put("/b/k", 44)).assert_ok();
     }
 }
 
@@ -361,15 +361,15 @@ fn a_listener_that_comes_back_has_its_old_names_and_their_doubts() {
     put("/b/k", 34)
         .field("x-stub-drop", "never")
         .send(port)
-        .is(502, "upstream-failed");
+        .assert_status(502, "upstream-failed");
     change(&gate, &text, "");
     reload_ok(&gate);
     let (port, _) = write_listener(&gate, "http", &url, &http_rule("b", "new", ""));
     send_sighup(&gate);
     gate.wait_for_log(&format!("bind=127.0.0.1:{port} "));
-    put("/b/k", 33).send(port).is(412, "stale-token");
-    put("/b/k", 34).send(port).is_ok();
-    raise_waits(&gate, "new", 35);
+    put("/b/k", 33).send(port).assert_status(412, "stale-token");
+    put("/b/k", 34).send(port).assert_ok();
+    assert_raise_waits(&gate, "new", 35);
 }
 
 #[test]
@@ -378,9 +378,9 @@ fn a_listener_gets_its_old_names_back_from_another_one_of_its_store() {
     let gate = Setup::default().start(stub.port);
     let url = format!("http://127.0.0.1:{}", stub.port);
     let (port, text) = add_listener(&gate, "http", &url, &http_rule("b", "old", ""));
-    put("/b/k", 34).send(port).is_ok();
+    put("/b/k", 34).send(port).assert_ok();
     change(&gate, &text, "");
     reload_ok(&gate);
     let (port, _) = add_listener(&gate, "http", &url, &http_rule("b", "new", ""));
-    put("/b/k", 33).send(port).is(412, "stale-token");
+    put("/b/k", 33).send(port).assert_status(412, "stale-token");
 }

@@ -24,7 +24,7 @@ fn resources(gate: &Gate) -> Vec<String> {
 #[test]
 fn a_listed_method_passes_with_any_token_and_raises_nothing() {
     let (_store, gate) = start_with(Setup::rules(RULES));
-    gate.send(put("/a/1", 34)).is_ok();
+    gate.send(put("/a/1", 34)).assert_ok();
     for (method, path) in [
         ("POST", "/_session"),
         ("POST", "/a/_changes"),
@@ -36,13 +36,14 @@ fn a_listed_method_passes_with_any_token_and_raises_nothing() {
         }
         assert_eq!(gate.send(ask(method, path)).field("Fencegate-Reason"), None);
     }
-    gate.send(put("/a/1", 34)).is_ok();
+    gate.send(put("/a/1", 34)).assert_ok();
     assert_eq!(resources(&gate), ["db/a"]);
     for method in ["PUT", "DELETE", "PROPFIND"] {
         gate.send(ask(method, "/a/_changes").token(33))
-            .is(412, "stale-token");
+            .assert_status(412, "stale-token");
     }
-    gate.send(ask("POST", "/_inside")).is(403, "not-allowed");
+    gate.send(ask("POST", "/_inside"))
+        .assert_status(403, "not-allowed");
 }
 
 #[test]
@@ -64,7 +65,7 @@ fn no_other_spelling_lets_a_fenced_write_pass() {
         (feed().field("X-Original-URL", "/a/1"), 400, "ambiguous-path"),
         (feed().field("Destination", "/a/1"), 403, "unmatched-write"),
     ] {
-        gate.send(request).is(status, reason);
+        gate.send(request).assert_status(status, reason);
     }
     assert_eq!(store.look(|state| state.arrived.len()), 0);
 }
@@ -72,22 +73,24 @@ fn no_other_spelling_lets_a_fenced_write_pass() {
 #[test]
 fn a_plus_in_the_query_is_fenced_as_a_space_and_as_a_plus() {
     let (_store, gate) = start_with(Setup::rules(RULES));
-    gate.send(put("/stock?sku=a%20b", 34)).is_ok();
-    gate.send(put("/stock?sku=c%2Bd", 34)).is_ok();
+    gate.send(put("/stock?sku=a%20b", 34)).assert_ok();
+    gate.send(put("/stock?sku=c%2Bd", 34)).assert_ok();
     assert_eq!(resources(&gate), ["sku/a b", "sku/c+d"]);
-    gate.send(put("/stock?sku=a+b", 33)).is(412, "stale-token");
-    gate.send(put("/stock?sku=c+d", 33)).is(412, "stale-token");
-    gate.send(put("/stock?sku=e+f&note+1=x+y", 34)).is_ok();
+    gate.send(put("/stock?sku=a+b", 33))
+        .assert_status(412, "stale-token");
+    gate.send(put("/stock?sku=c+d", 33))
+        .assert_status(412, "stale-token");
+    gate.send(put("/stock?sku=e+f&note+1=x+y", 34)).assert_ok();
     for query in ["e%20f", "e%2Bf"] {
         gate.send(put(&format!("/stock?sku={query}"), 33))
-            .is(412, "stale-token");
+            .assert_status(412, "stale-token");
     }
     let (_store, observer) = start_with(Setup::rules(
         &RULES
             .replace("name: stock,", "name: stock, mode: observe,")
             .replace("'sku/", "'seen/"),
     ));
-    observer.send(put("/stock?sku=a+b", 1)).is_ok();
+    observer.send(put("/stock?sku=a+b", 1)).assert_ok();
 }
 
 #[test]
@@ -96,7 +99,7 @@ fn a_feed_that_passes_delays_no_holder_and_ends_with_its_client() {
         let (port, ends) = store_with_feeds(beats);
         let gate = Setup::rules(RULES).version(2).start(port);
         let client = begin_feed(&gate, "/a/_changes");
-        gate.send(put("/a/1", 34)).is_ok();
+        gate.send(put("/a/1", 34)).assert_ok();
         drop(client);
         ends.recv_timeout(Duration::from_secs(30)).unwrap();
     }
@@ -111,7 +114,7 @@ fn a_fenced_write_without_its_client_is_awaited_and_named() {
         drop(begin_feed(&gate, "/a/_other?key=secret"));
         gate.wait_for_log("the client of a write has left");
         let refusal = gate.send(put("/a/1", 34));
-        let detail = refusal.is(503, "draining").json()["detail"].to_string();
+        let detail = refusal.assert_status(503, "draining").json()["detail"].to_string();
         assert!(detail.contains("whose client has left"), "{detail}");
         for said in [gate.log(), gate.command("fences show db/a").1] {
             let has_all = ["POST", "/a/_other", "action: pass"]

@@ -22,9 +22,9 @@ fn element(reply: &Reply, name: &str) -> String {
 #[test]
 fn a_refusal_is_the_xml_that_s3_clients_read() {
     let (_stub, gate) = start_with(s3());
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let stale = gate.send(put("/orders/a&b?X-Amz-Signature=secret", 33));
-    stale.is(412, "stale-token");
+    stale.assert_status(412, "stale-token");
     assert_eq!(stale.field("fencing-token-highest"), Some("34"));
     assert_eq!(element(&stale, "Code"), "AccessDenied");
     assert_eq!(element(&stale, "Resource"), "/orders/a&amp;b");
@@ -40,7 +40,7 @@ fn a_refusal_is_the_xml_that_s3_clients_read() {
 #[test]
 fn each_s3_refusal_has_a_code_that_its_status_goes_with() {
     let (_stub, gate) = start_with(s3());
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     for (ask, status, reason, code) in [
         (
             ask("PUT", "/orders/1").body("v"),
@@ -88,7 +88,7 @@ fn each_s3_refusal_has_a_code_that_its_status_goes_with() {
         ),
     ] {
         let reply = gate.send(ask);
-        reply.is(status, reason);
+        reply.assert_status(status, reason);
         assert_eq!(element(&reply, "Code"), code, "{reason}");
     }
 }
@@ -96,14 +96,14 @@ fn each_s3_refusal_has_a_code_that_its_status_goes_with() {
 #[test]
 fn a_refused_head_has_no_body_and_its_connection_goes_on() {
     let (_stub, gate) = start_with(s3());
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let mut conn = gate::Conn::open(gate.port);
     conn.send(ask("HEAD", "/orders/1").token(33).bytes());
     let reply = conn.reply_to_head();
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
     assert!(reply.field("x-amz-request-id").is_some());
     conn.send(ask("GET", "/orders/1").token(34).bytes());
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
 }
 
 #[test]
@@ -114,14 +114,14 @@ fn a_request_that_may_be_tried_again_says_so_in_s3_too() {
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
     let reply = gate.send(put("/orders/1", 34));
-    reply.is(503, "draining");
+    reply.assert_status(503, "draining");
     assert_eq!(element(&reply, "Code"), "ServiceUnavailable");
     assert!(reply.field("retry-after").is_some());
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     gate.raise("bucket/orders", 34);
     let lost = gate.send(put("/orders/1", 34).field("x-stub-drop", "never"));
-    lost.is(502, "upstream-failed");
+    lost.assert_status(502, "upstream-failed");
     assert_eq!(element(&lost, "Code"), "InternalError");
     assert_eq!(element(&lost, "Applied"), "unknown");
 }
@@ -138,17 +138,18 @@ const BOUNDED: &str = r#"
 #[test]
 fn a_leap_is_refused_and_the_present_holder_goes_on() {
     let (stub, gate) = start_with(Setup::rules(BOUNDED));
-    gate.send(put("/orders/1", 1_000_000)).is_ok();
+    gate.send(put("/orders/1", 1_000_000)).assert_ok();
     let leap = gate.send(put("/orders/1", u64::MAX));
-    leap.is(422, "step-too-large");
+    leap.assert_status(422, "step-too-large");
     assert_eq!(leap.json()["highest"], "1000000");
     assert_eq!(leap.json()["resource"], "bucket/orders");
     assert!(leap.json()["detail"].as_str().unwrap().contains("max_step (100)"));
     gate.send(ask("GET", "/orders/1").token(1_000_101))
-        .is(422, "step-too-large");
-    gate.send(put("/orders/1", 1_000_000)).is_ok();
-    gate.send(put("/orders/1", 1_000_100)).is_ok();
-    gate.send(put("/orders/1", 1_000_000)).is(412, "stale-token");
+        .assert_status(422, "step-too-large");
+    gate.send(put("/orders/1", 1_000_000)).assert_ok();
+    gate.send(put("/orders/1", 1_000_100)).assert_ok();
+    gate.send(put("/orders/1", 1_000_000))
+        .assert_status(412, "stale-token");
     assert_eq!(stub.tokens(), [1_000_000, 1_000_000, 1_000_100]);
 }
 
@@ -159,13 +160,14 @@ fn a_step_is_counted_from_a_token_that_still_drains() {
     stub.wait_for_head(1);
     let new = put("/orders/1", 101).spawn(gate.port);
     gate.wait_until_stale("/orders/1", 1);
-    gate.send(put("/orders/1", 202)).is(422, "step-too-large");
+    gate.send(put("/orders/1", 202))
+        .assert_status(422, "step-too-large");
     let newer = put("/orders/1", 201).spawn(gate.port);
     gate.wait_until_stale("/orders/1", 101);
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    newer.join().unwrap().unwrap().is_ok();
-    new.join().unwrap().unwrap().is(412, "stale-token");
+    old.join().unwrap().unwrap().assert_ok();
+    newer.join().unwrap().unwrap().assert_ok();
+    new.join().unwrap().unwrap().assert_status(412, "stale-token");
     assert_eq!(stub.tokens(), [1, 201]);
 }
 
@@ -180,17 +182,17 @@ fn one_leap_of_two_fences_raises_neither() {
 "#;
     let (_stub, gate) = start_with(Setup::rules(rules));
     let both = |one: u64, two: u64| gate.send(put("/t/x", one).field("Other-Token", two));
-    both(10, 10).is_ok();
-    both(11, 16).is(422, "step-too-large");
-    both(10, 10).is_ok();
-    both(9, 16).is(412, "stale-token");
-    both(11, 15).is_ok();
+    both(10, 10).assert_ok();
+    both(11, 16).assert_status(422, "step-too-large");
+    both(10, 10).assert_ok();
+    both(9, 16).assert_status(412, "stale-token");
+    both(11, 15).assert_ok();
 }
 
 #[test]
 fn an_operator_may_leap() {
     let (_stub, gate) = start_with(Setup::rules(BOUNDED));
-    gate.send(put("/orders/1", 1)).is_ok();
+    gate.send(put("/orders/1", 1)).assert_ok();
     let raise = ask("POST", "/api/v1/fences/raise")
         .field("Content-Type", "application/json")
         .body(r#"{"resource":"bucket/orders","token":"5000"}"#);
@@ -203,14 +205,14 @@ fn an_operator_may_leap() {
         conn.reply()
     };
     assert_eq!(local(raise).status, 200);
-    gate.send(put("/orders/1", 5100)).is_ok();
+    gate.send(put("/orders/1", 5100)).assert_ok();
 }
 
 #[test]
 fn observing_counts_a_leap_as_refused_and_lets_it_through() {
     let (stub, gate) = start_with(Setup::rules(&rule_with(BOUNDED, "mode: observe")));
     for token in [10, 111, 110] {
-        gate.send(put("/orders/1", token)).is_ok();
+        gate.send(put("/orders/1", token)).assert_ok();
     }
     assert_eq!(stub.tokens(), [10, 111, 110]);
     let counted = |decision: &str| gate.metric("fencegate_requests_total", &["observe", decision]);
@@ -230,14 +232,14 @@ fn who_may_not_present_tokens_is_refused_and_raises_nothing() {
     let rule = rule_with(RULE, "allow: { cidr: [10.0.0.0/8, \"::1\"] }");
     let (stub, gate) = start_with(Setup::rules(&rule));
     let refused = gate.send(put("/orders/1", 34));
-    refused.is(403, "not-allowed");
+    refused.assert_status(403, "not-allowed");
     assert_eq!(refused.json()["rule"], "bucket");
     assert_eq!(refused.json()["resource"], "bucket/orders");
     gate.send(ask("GET", "/orders/1").token(34))
-        .is(403, "not-allowed");
-    gate.send(ask("GET", "/orders/1")).is_ok();
+        .assert_status(403, "not-allowed");
+    gate.send(ask("GET", "/orders/1")).assert_ok();
     gate.send(ask("PUT", "/orders/1").body("v"))
-        .is(428, "missing-token");
+        .assert_status(428, "missing-token");
     assert_eq!(gate.metric("fencegate_fences", &[]), 0.0);
     assert_eq!(stub.tokens(), [] as [u64; 0]);
 }
@@ -246,11 +248,11 @@ fn who_may_not_present_tokens_is_refused_and_raises_nothing() {
 fn without_a_token_nobody_is_asked_who_they_are() {
     let rule = rule_with(&rule_with(RULE, "allow: { cidr: [10.0.0.0/8] }"), "missing: pass");
     let (_stub, gate) = start_with(Setup::rules(&rule));
-    gate.send(ask("PUT", "/orders/1").body("v")).is_ok();
-    gate.send(put("/orders/1", 34)).is(403, "not-allowed");
+    gate.send(ask("PUT", "/orders/1").body("v")).assert_ok();
+    gate.send(put("/orders/1", 34)).assert_status(403, "not-allowed");
     let observed = rule_with(&rule_with(RULE, "allow: { cidr: [10.0.0.0/8] }"), "mode: observe");
     let (_stub, gate) = start_with(Setup::rules(&observed));
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     assert_eq!(
         gate.metric("fencegate_requests_total", &["observe", "unmatched"]),
         1.0
@@ -260,8 +262,8 @@ fn without_a_token_nobody_is_asked_who_they_are() {
 #[test]
 fn who_may_present_tokens_is_fenced_as_ever() {
     let (_stub, gate) = start_with(Setup::rules(&rule_with(RULE, "allow: { cidr: [127.0.0.1] }")));
-    gate.send(put("/orders/1", 34)).is_ok();
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 34)).assert_ok();
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
 }
 
 // ---- admin.token_file
@@ -286,7 +288,7 @@ fn bearer(ask: gate::Ask, token: &str) -> gate::Ask {
 #[test]
 fn the_admin_address_wants_its_token_for_all_but_health() {
     let (_stub, gate, _folder) = guarded();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let raise = || {
         ask("POST", "/api/v1/fences/raise")
             .field("Content-Type", "application/json")
@@ -314,18 +316,18 @@ fn the_admin_address_wants_its_token_for_all_but_health() {
         assert_eq!(right.status, if path == "/nothing" { 404 } else { 200 }, "{path}");
     }
     assert_eq!(raise().send(gate.admin).status, 401);
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     // The harness sends `Host: store.test`, which is not a name of this machine. With the token, that is
     // allowed.
     assert_eq!(bearer(raise(), TOKEN).send(gate.admin).status, 200);
-    gate.send(put("/orders/1", 34)).is(412, "stale-token");
+    gate.send(put("/orders/1", 34)).assert_status(412, "stale-token");
 }
 
 #[test]
 fn the_admin_token_is_shown_nowhere() {
     let (_stub, gate, folder) = guarded();
     gate.send(put("/orders/1", 34).field("Authorization", "Bearer of-a-client"))
-        .is_ok();
+        .assert_ok();
     let mut printed = gate.log();
     for path in [
         "/api/v1/config",
@@ -363,7 +365,7 @@ fn the_admin_token_is_shown_nowhere() {
 #[test]
 fn the_command_line_shows_the_admin_token() {
     let (_stub, gate, folder) = guarded();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let fences = |arguments: &[&str]| {
         std::process::Command::new(env!("CARGO_BIN_EXE_fencegate"))
             .args(["fences", "show", "bucket/orders"])

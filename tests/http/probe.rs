@@ -6,7 +6,7 @@ use std::io::Write;
 use std::net::{Ipv4Addr, TcpListener};
 
 use crate::harness::backends::free_port;
-use crate::harness::gate::sessions::{BY_TLV, Backend, Manners, reads, session, tcp};
+use crate::harness::gate::sessions::{BY_TLV, Backend, Manners, assert_reads, session, tcp};
 use crate::harness::gate::{Gate, ListenOn, Pki, Setup, Stub, ask};
 use crate::harness::redis::{Client, RULES, Server, setup};
 
@@ -40,7 +40,7 @@ fn a_backend_that_is_not_there_is_told_and_stops_no_start() {
     let address = format!("http://127.0.0.1:{port}");
     assert_warned(&gate, &[&address, "nothing listens there", "upstream.url"]);
     gate.send(ask("PUT", "/orders/1").token(1).body("x"))
-        .is(502, "upstream-unreachable");
+        .assert_status(502, "upstream-unreachable");
     let gate = tcp(BY_TLV).start(port);
     assert_warned(&gate, &["nothing listens there"]);
     let gate = setup(RULES).start(port);
@@ -52,7 +52,7 @@ fn a_backend_that_is_there_is_not_troubled() {
     let stub = Stub::start();
     let gate = with_debug_log(Setup::default()).start(stub.port);
     assert_found(&gate);
-    gate.send(ask("PUT", "/orders/1").token(1).body("x")).is_ok();
+    gate.send(ask("PUT", "/orders/1").token(1).body("x")).assert_ok();
     assert_eq!(stub.look(|state| state.connections), 1);
 
     let backend = Backend::start(Manners {
@@ -61,7 +61,7 @@ fn a_backend_that_is_there_is_not_troubled() {
     });
     let gate = with_debug_log(tcp(BY_TLV)).start(backend.port);
     assert_found(&gate);
-    reads(&mut session(&gate, "a", 1, b"x"), b"x");
+    assert_reads(&mut session(&gate, "a", 1, b"x"), b"x");
     assert_eq!(backend.came().len(), 1);
 
     let server = Server::start();

@@ -35,13 +35,13 @@ fn after_a_kill_a_new_holder_gets_no_503_and_a_late_write_is_refused() {
     let [mut killed, other] = [(); 2].map(|()| start(setup_of_the_manual(&etcd), &stub));
     let (code, said) = other.command("check");
     assert!(code == Some(0) && !said.contains("warning"), "{said}");
-    other.send(put("/orders/1", 5)).is_ok();
+    other.send(put("/orders/1", 5)).assert_ok();
     let _lost = put("/orders/1", 5).field("x-stub-delay", 3).spawn(killed.port);
     stub.wait(|state| state.arrived.len() == 2);
     killed.kill();
     let mut newer = Conn::open(other.port);
     newer.timeout(Duration::from_secs(60));
-    newer.send(put("/orders/1", 6).bytes()).reply().is_ok();
-    other.send(put("/orders/1", 5)).is(412, "stale-token");
+    newer.send(put("/orders/1", 6).bytes()).reply().assert_ok();
+    other.send(put("/orders/1", 5)).assert_status(412, "stale-token");
     assert_eq!(stub.tokens(), [5, 5, 6]);
 }

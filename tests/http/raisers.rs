@@ -21,7 +21,7 @@ fn fence(gate: &Gate) -> Value {
 
 /// Sends a stale token, and gives the log's line about it. Each call needs a token of its own.
 fn refusal(gate: &Gate, token: u64) -> String {
-    gate.send(put(TARGET, token)).is(412, "stale-token");
+    gate.send(put(TARGET, token)).assert_status(412, "stale-token");
     let fields = format!(" token=\"{token}\" highest=");
     gate.wait_for_log(&fields);
     let log = gate.log();
@@ -58,14 +58,14 @@ fn assert_names_nobody(gate: &Gate, stale: u64) {
 
 fn reset(gate: &Gate, token: u64) {
     let order = json!({ "resource": RESOURCE, "token": token.to_string(), "reason": "a test" });
-    admin(gate, "POST", "fences/reset", &order.to_string()).is_ok();
+    admin(gate, "POST", "fences/reset", &order.to_string()).assert_ok();
 }
 
 #[test]
 fn a_gate_that_has_never_seen_the_resource_names_its_raiser() {
     let (_etcd, _stub, [one, two]) = group(|setup| setup);
     one.send(write_of("job-a", 10).field("Fencing-Lock", "orders"))
-        .is_ok();
+        .assert_ok();
     assert_names(&two, 1, "job-a", one.pid());
     assert_names(&one, 2, "job-a", one.pid());
     let refusal = &api(&two, "refusals")["refusals"][0];
@@ -96,8 +96,8 @@ fn a_raise_keeps_its_raiser_while_it_waits_and_when_another_gate_finishes_it() {
         assert_eq!(fence(gate)["raiser_says"], "old", "the mark is still 10");
     }
     stub.release("slow");
-    slow.join().unwrap().unwrap().is_ok();
-    newer.join().unwrap().unwrap().is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
+    newer.join().unwrap().unwrap().assert_ok();
     for gate in [&one, &two, &three] {
         assert_names(gate, 2, "new", two.pid());
     }
@@ -109,9 +109,9 @@ fn holders_that_take_turns_at_two_busy_gates_are_named_at_both() {
     for token in 10..14 {
         let origin = &gates[token as usize % 2];
         let holder = format!("job-{token}");
-        origin.send(write_of(&holder, token)).is_ok();
+        origin.send(write_of(&holder, token)).assert_ok();
         for gate in &gates {
-            gate.send(write_of("a later request", token)).is_ok();
+            gate.send(write_of("a later request", token)).assert_ok();
             assert_names(gate, token - 9, &holder, origin.pid());
         }
     }
@@ -120,7 +120,7 @@ fn holders_that_take_turns_at_two_busy_gates_are_named_at_both() {
 #[test]
 fn an_operator_is_named_for_a_raise_and_nobody_after_a_reset() {
     let (_etcd, _stub, [one, two]) = group(|setup| setup);
-    two.send(write_of("job-a", 10)).is_ok();
+    two.send(write_of("job-a", 10)).assert_ok();
     one.raise(RESOURCE, 20);
     assert_eq!(fence(&two)["raised_by"], "operator");
     assert!(refusal(&two, 1).contains("raised_by=operator"));
@@ -132,13 +132,13 @@ fn an_operator_is_named_for_a_raise_and_nobody_after_a_reset() {
 #[test]
 fn a_mark_that_comes_back_without_a_raiser_names_nobody() {
     let (etcd, _stub, [mut one, two]) = group(|setup| setup);
-    one.send(write_of("job-a", 10)).is_ok();
+    one.send(write_of("job-a", 10)).assert_ok();
     assert_names(&two, 1, "job-a", one.pid());
     assert_eq!(one.stop(), Some(0));
     // What a released gate leaves after a reset, and a raise to the same token.
     let released = r#"{"format":1,"token":"10","token_format":"integer","raised_at_ms":1}"#;
     etcd.control().put(&format!("{PREFIX}mark/{RESOURCE}"), released);
-    two.send(put(TARGET, 10)).is_ok();
+    two.send(put(TARGET, 10)).assert_ok();
     assert_names_nobody(&two, 2);
 }
 
@@ -148,8 +148,8 @@ fn a_refusal_by_a_floor_names_nobody() {
         rules: rule_with(RULE, "forget_after: 3s"),
         ..setup
     });
-    one.send(write_of("job-a", 10)).is_ok();
-    two.send(put(TARGET, 10)).is_ok();
+    one.send(write_of("job-a", 10)).assert_ok();
+    two.send(put(TARGET, 10)).assert_ok();
     wait_for("the forgetting", || (count(&etcd, "mark/") == 0).then_some(()));
     assert_names_nobody(&one, 1);
     assert_names_nobody(&two, 1);
@@ -162,7 +162,7 @@ fn the_next_owner_names_the_raiser_after_a_failover_and_after_a_restart() {
     let mut first = start(setup.clone(), &stub);
     let mut second = setup.start(stub.port);
     let origin = first.pid();
-    first.send(write_of("job-a", 10)).is_ok();
+    first.send(write_of("job-a", 10)).assert_ok();
     assert_eq!(first.stop(), Some(0));
     wait_active(&second);
     assert_names(&second, 1, "job-a", origin);
@@ -177,11 +177,11 @@ fn the_next_owner_names_the_raiser_after_a_failover_and_after_a_restart() {
 #[test]
 fn a_gate_with_a_folder_names_the_raiser_until_it_stops_or_resets() {
     let (_stub, mut gate) = start_with(Setup::default());
-    gate.send(write_of("job-a", 10)).is_ok();
+    gate.send(write_of("job-a", 10)).assert_ok();
     assert_eq!(fence(&gate)["raiser_says"], "job-a");
     reset(&gate, 10);
     assert_names_nobody(&gate, 1);
-    gate.send(write_of("job-b", 11)).is_ok();
+    gate.send(write_of("job-b", 11)).assert_ok();
     assert_eq!(gate.stop(), Some(0));
     gate.start();
     assert_names_nobody(&gate, 2);
@@ -198,14 +198,14 @@ fn this_and_an_older_release_raise_in_turns_and_no_earlier_raiser_is_named() {
         ..new.setup.clone()
     };
     let old = start(setup, &stub);
-    new.send(write_of("job-a", 10)).is_ok();
-    old.send(put(TARGET, 9)).is(412, "stale-token");
-    old.send(put(TARGET, 10)).is_ok();
-    insist(&old, TARGET, 11).is_ok();
+    new.send(write_of("job-a", 10)).assert_ok();
+    old.send(put(TARGET, 9)).assert_status(412, "stale-token");
+    old.send(put(TARGET, 10)).assert_ok();
+    insist(&old, TARGET, 11).assert_ok();
     assert_names_nobody(&new, 1);
-    old.send(put(TARGET, 11)).is_ok();
-    new.send(write_of("job-b", 12)).is_ok();
-    old.send(put(TARGET, 11)).is(412, "stale-token");
+    old.send(put(TARGET, 11)).assert_ok();
+    new.send(write_of("job-b", 12)).assert_ok();
+    old.send(put(TARGET, 11)).assert_status(412, "stale-token");
     reset(&old, 12);
     assert_names_nobody(&new, 2);
 }

@@ -46,8 +46,8 @@ fn redirected(ask: Ask, status: u16, to: &str) -> Ask {
 }
 
 #[track_caller]
-fn is_withheld(reply: &Reply, applied: &str) {
-    let problem = reply.is(403, "not-allowed").json();
+fn assert_withheld(reply: &Reply, applied: &str) {
+    let problem = reply.assert_status(403, "not-allowed").json();
     assert_eq!(
         (reply.field("location"), &problem["applied"]),
         (None, &applied.into())
@@ -83,8 +83,8 @@ fn redirect_past_the_gate_is_refused_in_both_versions_of_http() {
     // Each raise shows that the write before it has left no doubt.
     for (token, (status, to, applied)) in (1..).zip(cases) {
         let write = redirected(put("/a/x", token).body("text"), status, to);
-        is_withheld(&one.send(write.bytes()).reply(), applied);
-        is_withheld(&two.send(write), applied);
+        assert_withheld(&one.send(write.bytes()).reply(), applied);
+        assert_withheld(&two.send(write), applied);
     }
     assert_eq!(gate.decided("bucket", "unmatched"), 2.0 * cases.len() as f64);
     gate.wait_for_log("redirects this write (307)");
@@ -128,7 +128,7 @@ fn other_redirects_go_on() {
 fn only_an_enforcing_rule_refuses_and_the_listener_can_allow_it() {
     let write = || redirected(ask("PUT", "/a/x"), 307, NODE);
     let (_backend, gate) = start(Setup::rules(&rule_with(RULE, "missing: pass")));
-    is_withheld(&gate.send(write()), "no");
+    assert_withheld(&gate.send(write()), "no");
     for setup in [
         Setup::default().listener("redirects: pass"),
         Setup::rules(&rule_with(RULE, "mode: observe")),
@@ -146,12 +146,12 @@ fn redirect_before_the_body_is_refused_at_once() {
         .field("x-early", 1)
         .body(pattern(1000));
     let bytes = write.bytes();
-    is_withheld(
+    assert_withheld(
         &Conn::open(gate.port).send(&bytes[..bytes.len() - 500]).reply(),
         "no",
     );
     let client = h2::Client::open(gate.port);
-    is_withheld(&client.begin(&write).reply(), "no");
+    assert_withheld(&client.begin(&write).reply(), "no");
     assert_eq!(gate.send(put("/a/end", 2)).status, 201);
 }
 
@@ -181,11 +181,14 @@ fn new_holder_waits_for_the_end_of_a_refused_redirect() {
     let new = put("/a/x", 2).spawn(gate.port);
     wait_until("the new holder", || waiting(&gate) == 1);
     finish.send(true).unwrap();
-    is_withheld(&old.join().unwrap().unwrap(), "unknown");
+    assert_withheld(&old.join().unwrap().unwrap(), "unknown");
     // This response breaks off in its body.
     finish.send(false).unwrap();
     let lost = new.join().unwrap().unwrap();
-    assert_eq!(lost.is(502, "upstream-failed").json()["applied"], "unknown");
+    assert_eq!(
+        lost.assert_status(502, "upstream-failed").json()["applied"],
+        "unknown"
+    );
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
 }
 

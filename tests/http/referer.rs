@@ -29,7 +29,7 @@ fn only_a_write_that_a_rule_has_admitted_gets_the_secret() {
             (ask("GET", "/b/k").field("Fencing-Token", "2"), "mine"),
             (put("/", 2), "mine"),
         ] {
-            gate.send(request.field("Referer", "mine")).is_ok();
+            gate.send(request.field("Referer", "mine")).assert_ok();
             let (seen, _) = arrived
                 .iter()
                 .find(|(seen, _)| seen.field("referer").is_some())
@@ -73,9 +73,12 @@ fn a_write_that_has_signed_its_own_referer_is_refused_with_the_hint_and_raises_n
         put("/b/k?X-Amz-SignedHeaders=host%3Breferer", 1),
     ] {
         let reply = gate.send(request.field("Referer", "mine"));
-        assert!(String::from_utf8_lossy(&reply.is(403, "not-allowed").body).contains("referrer.enabled"));
+        assert!(
+            String::from_utf8_lossy(&reply.assert_status(403, "not-allowed").body)
+                .contains("referrer.enabled")
+        );
     }
     assert!(fences(&gate).is_empty());
     gate.send(ask("GET", "/b/k").field("Authorization", signature))
-        .is_ok();
+        .assert_ok();
 }

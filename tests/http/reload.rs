@@ -50,16 +50,16 @@ fn last_reload_successful(gate: &Gate) -> bool {
 fn new_rules_are_taken_and_a_wrong_file_changes_nothing() {
     let stub = Stub::start();
     let gate = Setup::default().start(stub.port);
-    gate.send(put("/b/k", 5)).is_ok();
-    gate.send(put("/b", 5)).is(403, "unmatched-write");
+    gate.send(put("/b/k", 5)).assert_ok();
+    gate.send(put("/b", 5)).assert_status(403, "unmatched-write");
     assert!(last_reload_successful(&gate));
 
     change(&gate, "/{bucket}/{*key}", "/{bucket}");
     let report = reload_ok(&gate);
     assert!(report.contains("listeners[0].rules[0].match.path"), "{report}");
-    gate.send(put("/b", 5)).is_ok();
-    gate.send(put("/b", 4)).is(412, "stale-token");
-    gate.send(put("/b/k", 5)).is(403, "unmatched-write");
+    gate.send(put("/b", 5)).assert_ok();
+    gate.send(put("/b", 4)).assert_status(412, "stale-token");
+    gate.send(put("/b/k", 5)).assert_status(403, "unmatched-write");
 
     change(&gate, "rules:", "rulse:");
     let refused = reload(&gate, &[]);
@@ -70,7 +70,7 @@ fn new_rules_are_taken_and_a_wrong_file_changes_nothing() {
         printed(&refused)
     );
     assert!(!last_reload_successful(&gate));
-    gate.send(put("/b", 5)).is_ok();
+    gate.send(put("/b", 5)).assert_ok();
 
     change(&gate, "rulse:", "rules:");
     assert!(reload_ok(&gate).contains("nothing has changed"));
@@ -84,7 +84,7 @@ fn a_hangup_reloads_and_so_does_a_changed_file_where_that_is_wanted() {
     change(&gate, "/{bucket}/{*key}", "/{bucket}");
     gate.signal(libc::SIGHUP);
     gate.wait_for_log("the configuration was read again");
-    gate.send(put("/b", 5)).is_ok();
+    gate.send(put("/b", 5)).assert_ok();
 
     change(&gate, "version: 1", "version: 1\nreload_on_change: true");
     reload_ok(&gate);
@@ -120,7 +120,7 @@ fn what_needs_a_restart_is_refused_by_name() {
 fn a_resource_with_another_name_keeps_the_old_fence_until_an_operator_ends_that() {
     let stub = Stub::start();
     let gate = Setup::default().start(stub.port);
-    gate.send(put("/b/k", 34)).is_ok();
+    gate.send(put("/b/k", 34)).assert_ok();
     change(
         &gate,
         "resource: \"bucket/{bucket}\"",
@@ -128,13 +128,13 @@ fn a_resource_with_another_name_keeps_the_old_fence_until_an_operator_ends_that(
     );
     let report = reload_ok(&gate);
     assert!(report.contains("fenced under the earlier names too"), "{report}");
-    gate.send(put("/b/k", 33)).is(412, "stale-token");
-    gate.send(put("/b/k", 34)).is_ok();
-    gate.send(put("/b/k", 35)).is_ok();
+    gate.send(put("/b/k", 33)).assert_status(412, "stale-token");
+    gate.send(put("/b/k", 34)).assert_ok();
+    gate.send(put("/b/k", 35)).assert_ok();
     // The earlier names stay after another reload, too.
     change(&gate, "settle_after: 2s", "settle_after: 1s");
     assert!(reload_ok(&gate).contains("fenced under the earlier names too"));
-    gate.send(put("/b/k", 34)).is(412, "stale-token");
+    gate.send(put("/b/k", 34)).assert_status(412, "stale-token");
 
     let forgotten = reload(&gate, &["--forget-old-names"]);
     assert_eq!(forgotten.status.code(), Some(0));
@@ -143,7 +143,7 @@ fn a_resource_with_another_name_keeps_the_old_fence_until_an_operator_ends_that(
         "{}",
         printed(&forgotten)
     );
-    gate.send(put("/other/k", 1)).is_ok();
+    gate.send(put("/other/k", 1)).assert_ok();
     let admin = format!("127.0.0.1:{}", gate.admin);
     let listed = Command::new(program())
         .args(["fences", "list", "--admin", &admin])
@@ -187,14 +187,14 @@ fn listeners_come_and_go() {
     );
     change(&gate, "listeners:\n", &second);
     reload_ok(&gate);
-    ask("PUT", "/x").body("x").send(port).is_ok();
-    gate.send(put("/b/k", 5)).is_ok();
+    ask("PUT", "/x").body("x").send(port).assert_ok();
+    gate.send(put("/b/k", 5)).assert_ok();
     change(&gate, &second, "listeners:\n");
     reload_ok(&gate);
     poll("the end of the removed listener", Duration::from_secs(10), || {
         std::net::TcpStream::connect(("127.0.0.1", port)).err()
     });
-    gate.send(put("/b/k", 5)).is_ok();
+    gate.send(put("/b/k", 5)).assert_ok();
 }
 
 #[test]
@@ -266,29 +266,29 @@ fn a_reload_warns_where_old_holders_can_still_write() {
 #[test]
 fn a_new_listener_gets_the_old_names_of_a_removed_one_with_the_same_backend() {
     let (_stub, gate) = start_with(Setup::default());
-    gate.send(put("/b/k", 34)).is_ok();
+    gate.send(put("/b/k", 34)).assert_ok();
     let port = free_port();
     change(&gate, "name: store", "name: files");
     change(&gate, &format!(":{}", gate.port), &format!(":{port}"));
     change(&gate, "bucket/{bucket}", "share/{bucket}");
     reload_ok(&gate);
-    put("/b/k", 33).send(port).is(412, "stale-token");
+    put("/b/k", 33).send(port).assert_status(412, "stale-token");
 }
 
 #[test]
 fn integers_become_hex_only_when_an_operator_says_that_their_holders_are_gone() {
     let (_stub, mut gate) = start_with(Setup::default());
     let hex = RULE.replace("Fencing-Token", "Fencing-Token, format: hex");
-    gate.send(put("/b/k", 34)).is_ok();
+    gate.send(put("/b/k", 34)).assert_ok();
     gate.setup.rules.clone_from(&hex);
-    redis::says(
+    redis::assert_contains(
         &printed(&gate.try_reload(&[])),
         &["has had integer tokens", "--forget-old-names"],
     );
-    gate.send(put("/b/k", 33)).is(412, "stale-token");
+    gate.send(put("/b/k", 33)).assert_status(412, "stale-token");
     gate.stop();
     assert!(!gate.try_start());
-    redis::says(&gate.log(), &["has had integer tokens"]);
+    redis::assert_contains(&gate.log(), &["has had integer tokens"]);
 
     gate.setup.rules = RULE.into();
     gate.start();
@@ -296,8 +296,8 @@ fn integers_become_hex_only_when_an_operator_says_that_their_holders_are_gone() 
     assert!(gate.try_reload(&["--forget-old-names"]).status.success());
     gate.stop();
     gate.start();
-    gate.send(put("/b/k", 21)).is(412, "stale-token");
-    gate.send(put("/b/k", 22)).is_ok();
+    gate.send(put("/b/k", 21)).assert_status(412, "stale-token");
+    gate.send(put("/b/k", 22)).assert_ok();
 }
 
 #[test]
@@ -311,5 +311,5 @@ fn an_old_name_keeps_its_format() {
     gate.raise("old", 34);
     gate.setup.rules = rule("new", "hex");
     gate.reload();
-    redis::says(&redis::Client::holder(&gate, 33).ask("SET a 1"), &["stale token"]);
+    redis::assert_contains(&redis::Client::holder(&gate, 33).ask("SET a 1"), &["stale token"]);
 }

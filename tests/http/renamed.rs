@@ -27,12 +27,12 @@ fn each_fence_of_a_request_keeps_its_own_token() {
                 .field("Controller", controller)
                 .field(field, token)
         };
-        gate.send(write("Leader", 34)).is_ok();
+        gate.send(write("Leader", 34)).assert_ok();
         change_rules(&mut gate, "old/", "new/");
-        gate.send(write("Leader", 33)).is(412, "stale-token");
+        gate.send(write("Leader", 33)).assert_status(412, "stale-token");
         change_rules(&mut gate, "Leader", "Epoch");
-        gate.send(write("Epoch", 33)).is(412, "stale-token");
-        gate.send(write("Epoch", 34)).is_ok();
+        gate.send(write("Epoch", 33)).assert_status(412, "stale-token");
+        gate.send(write("Epoch", 34)).assert_ok();
     }
 }
 
@@ -43,9 +43,10 @@ fn a_later_rule_with_the_same_path_can_rename_too() {
       - { name: rest, match: { path: "/{bucket}" }, resource: old, token: { header: Fencing-Token } }
 "#;
     let (_stub, mut gate) = start_with(Setup::rules(rules));
-    gate.send(put("/a", 34)).is_ok();
+    gate.send(put("/a", 34)).assert_ok();
     change_rules(&mut gate, "\" }, resource: old", "\" }, resource: new");
-    gate.send(ask("DELETE", "/a").token(33)).is(412, "stale-token");
+    gate.send(ask("DELETE", "/a").token(33))
+        .assert_status(412, "stale-token");
 }
 
 #[test]
@@ -56,10 +57,10 @@ fn old_names_outlast_a_configuration_that_does_not_fence_them() {
     ] {
         let rule = RULE.replace("/{bucket}/{*key}", "/a/{bucket}");
         let (_stub, mut gate) = start_with(Setup::rules(&rule));
-        gate.send(put("/a/k", 34)).is_ok();
+        gate.send(put("/a/k", 34)).assert_ok();
         change_rules(&mut gate, &rule, &pause);
         change_rules(&mut gate, &pause, &rule.replace("bucket/", "new/"));
-        gate.send(put("/a/k", 33)).is(412, "stale-token");
+        gate.send(put("/a/k", 33)).assert_status(412, "stale-token");
     }
 }
 
@@ -84,12 +85,12 @@ fn a_listener_with_a_new_name_gives_its_resources_to_no_other_one() {
             listener("two", &format!("127.0.0.2:{port}"), &stub, "job-b"),
         ];
         let mut gate = Setup::rules(&rules.concat()).start(stub.port);
-        put("/a/k", 100).send(port).is_ok();
+        put("/a/k", 100).send(port).assert_ok();
         for (from, to) in [("name: one", "name: first"), ("name: first", "name: one")] {
             gate.setup.rules = gate.setup.rules.replace(from, to);
             apply(&mut gate);
-            gate.send(put("/b/k", 5)).is_ok();
-            put("/a/k", 99).send(port).is(412, "stale-token");
+            gate.send(put("/b/k", 5)).assert_ok();
+            put("/a/k", 99).send(port).assert_status(412, "stale-token");
             assert!(!gate.log().contains("new names"), "{}", gate.log());
         }
     }
@@ -109,27 +110,27 @@ fn a_listener_that_moves_to_the_port_of_a_removed_one_is_not_its_only_successor(
     gate.stop();
     gate.setup.rules = RULE.to_owned() + &listener("two", &first, &stub, "job-b");
     gate.start_on_its_ports();
-    gate.send(put("/a/k", 99)).is(412, "stale-token");
+    gate.send(put("/a/k", 99)).assert_status(412, "stale-token");
 }
 
 #[test]
 fn a_path_that_the_earlier_rules_refused_has_its_old_name_too() {
     let (_stub, mut gate) = start_with(Setup::default());
-    gate.send(put("/a/k/x", 34)).is_ok();
+    gate.send(put("/a/k/x", 34)).assert_ok();
     gate.setup.listener.push("paths: lenient".into());
     change_rules(&mut gate, "bucket/", "new/");
-    gate.send(put("/a/k%2Fx", 33)).is(412, "stale-token");
-    gate.send(put("/a/k%2Fx", 34)).is_ok();
+    gate.send(put("/a/k%2Fx", 33)).assert_status(412, "stale-token");
+    gate.send(put("/a/k%2Fx", 34)).assert_ok();
 }
 
 #[test]
 fn a_destination_has_its_old_name_too() {
     let (_stub, mut gate) = start_with(Setup::default());
-    gate.send(put("/b/k", 34)).is_ok();
+    gate.send(put("/b/k", 34)).assert_ok();
     change_rules(&mut gate, "bucket/{bucket}", "all");
     let move_with = |token: u64| ask("MOVE", "/a/k").field("Destination", "/b/k").token(token);
-    gate.send(move_with(33)).is(412, "stale-token");
-    gate.send(move_with(34)).is_ok();
+    gate.send(move_with(33)).assert_status(412, "stale-token");
+    gate.send(move_with(34)).assert_ok();
 }
 
 #[test]
@@ -137,8 +138,8 @@ fn a_rule_that_only_observed_leaves_no_old_name() {
     let observing = rule_with(RULE, "mode: observe").replace("bucket/{bucket}", "all");
     let (_stub, mut gate) = start_with(Setup::rules(&observing));
     change_rules(&mut gate, &observing, RULE);
-    gate.send(put("/a/k", 34)).is_ok();
-    gate.send(put("/b/k", 5)).is_ok();
+    gate.send(put("/a/k", 34)).assert_ok();
+    gate.send(put("/b/k", 5)).assert_ok();
 }
 
 #[test]
@@ -181,7 +182,7 @@ fn each_fence_of_a_tcp_session_keeps_its_own_token() {
     gate.raise("old", 34);
     change_rules(&mut gate, "old", "new");
     let open = |leader: &[u8]| sessions::open(&gate, &sessions::header(&[(0xE0, b"100"), (0xE1, leader)]));
-    sessions::is_reset(&mut open(b"33"));
+    sessions::assert_reset(&mut open(b"33"));
     let _holder = open(b"34");
     wait_until("the holder", || gate.decided("both", "raised") > 0.0);
 }

@@ -33,17 +33,17 @@ fn a_reset_that_was_given_up_does_not_undo_a_later_one() {
         let (etcd, stub, [one, two]) = group(|setup| setup);
         let slow = put("/orders/1", 10).field("x-stub-hold", "slow").spawn(one.port);
         stub.wait_for_head(10);
-        reset(&one, 0, "200ms").is(503, "draining");
+        reset(&one, 0, "200ms").assert_status(503, "draining");
         std::thread::scope(|scope| {
             let second = scope.spawn(|| reset(&two, later, "20s"));
             wait_for_want(&etcd);
             stub.release("slow");
-            second.join().unwrap().is_ok();
+            second.join().unwrap().assert_ok();
         });
-        slow.join().unwrap().unwrap().is_ok();
+        slow.join().unwrap().unwrap().assert_ok();
         for gate in [&one, &two] {
-            insist(gate, "/orders/1", later - 1).is(412, "stale-token");
-            insist(gate, "/orders/1", later).is_ok();
+            insist(gate, "/orders/1", later - 1).assert_status(412, "stale-token");
+            insist(gate, "/orders/1", later).assert_ok();
         }
         one.wait_for_log(DROPPED);
         let trail = admin(&one, "GET", "audit", "").json();
@@ -64,16 +64,16 @@ fn an_operator_who_waits_is_told_that_the_mark_has_changed_and_can_reset_again()
         let second = scope.spawn(|| reset(&two, 20, "20s"));
         wait_for_want(&etcd);
         stub.release("slow");
-        second.join().unwrap().is_ok();
+        second.join().unwrap().assert_ok();
         let (code, said) = first.join().unwrap();
         assert!(
             code == Some(1) && said.contains("mark-changed"),
             "{code:?} {said}"
         );
     });
-    slow.join().unwrap().unwrap().is_ok();
-    reset(&one, 0, "20s").is_ok();
-    insist(&two, "/orders/1", 1).is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
+    reset(&one, 0, "20s").assert_ok();
+    insist(&two, "/orders/1", 1).assert_ok();
 }
 
 #[test]
@@ -81,9 +81,9 @@ fn a_reset_that_was_given_up_goes_on_if_the_mark_has_stayed() {
     let (_etcd, stub, [one, two]) = group(|setup| setup);
     let slow = put("/orders/1", 10).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait_for_head(10);
-    reset(&one, 0, "200ms").is(503, "draining");
+    reset(&one, 0, "200ms").assert_status(503, "draining");
     stub.release("slow");
-    slow.join().unwrap().unwrap().is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
     wait_until("the reset", || two.send(put("/orders/1", 1)).status == 200);
 }
 
@@ -136,5 +136,5 @@ fn a_yes_counts_only_for_the_mark_of_the_question() {
         asking.wait().unwrap().code() == Some(1) && said.contains("mark-changed"),
         "{said}"
     );
-    gate.send(put("/orders/1", 10)).is(412, "stale-token");
+    gate.send(put("/orders/1", 10)).assert_status(412, "stale-token");
 }

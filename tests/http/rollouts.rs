@@ -60,7 +60,7 @@ fn run(gate: &Gate, words: &str) -> Output {
 }
 
 #[track_caller]
-fn says(output: &Output, code: i32, words: &[&str]) {
+fn assert_says(output: &Output, code: i32, words: &[&str]) {
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     let is_right = output.status.code() == Some(code) && words.iter().all(|word| text.contains(word));
     assert!(is_right, "{}: {text}", output.status);
@@ -100,28 +100,28 @@ fn renamed() -> String {
 fn a_gate_with_other_names_stands_by_and_says_why_until_the_other_gate_has_them_too() {
     let stage = Stage::new();
     let mut old = stage.ready(RULE);
-    old.send(put("/orders/1", 5)).is_ok();
+    old.send(put("/orders/1", 5)).assert_ok();
     let new = stage.start("all", &renamed());
     wait_for_standby(&new, &[&name(&old), "listener \"store\"", "reload"]);
-    new.send(put("/orders/1", 1)).is(503, "not-owner");
+    new.send(put("/orders/1", 1)).assert_status(503, "not-owner");
     will_say(&new, "fences gates", &["standby", "names some resources"]);
     old.setup.rules = renamed();
     old.reload();
     wait_active(&new);
-    new.send(put("/orders/1", 4)).is(412, "stale-token");
+    new.send(put("/orders/1", 4)).assert_status(412, "stale-token");
 }
 
 #[test]
 fn a_gate_that_stands_by_takes_the_rules_of_the_others_by_a_reload() {
     let stage = Stage::new();
     let first = stage.ready(RULE);
-    first.send(put("/orders/1", 5)).is_ok();
+    first.send(put("/orders/1", 5)).assert_ok();
     let mut second = stage.start("all", &renamed());
     wait_for_standby(&second, &["listener"]);
     second.setup.rules = RULE.into();
     second.reload();
     wait_active(&second);
-    second.send(put("/orders/1", 4)).is(412, "stale-token");
+    second.send(put("/orders/1", 4)).assert_status(412, "stale-token");
 }
 
 #[test]
@@ -144,10 +144,10 @@ fn a_standby_of_one_active_gate_can_reload_and_names_the_active_one() {
 fn a_rename_goes_through_all_gates_and_never_lets_an_old_holder_in() {
     let stage = Stage::new();
     let (mut a, mut b) = (stage.ready(RULE), stage.ready(RULE));
-    a.send(put("/orders/1", 5)).is_ok();
+    a.send(put("/orders/1", 5)).assert_ok();
     a.setup.rules = renamed();
     let forget = ["--forget-old-names"];
-    says(
+    assert_says(
         &a.try_reload(&forget),
         2,
         &[&name(&b), "before you use --forget-old-names"],
@@ -157,17 +157,17 @@ fn a_rename_goes_through_all_gates_and_never_lets_an_old_holder_in() {
         "bucket/{bucket}"
     );
     a.reload();
-    a.send(put("/orders/1", 4)).is(412, "stale-token");
-    a.send(put("/orders/1", 6)).is_ok();
-    b.send(put("/orders/1", 5)).is(412, "stale-token");
-    says(&a.try_reload(&forget), 2, &[&name(&b)]);
+    a.send(put("/orders/1", 4)).assert_status(412, "stale-token");
+    a.send(put("/orders/1", 6)).assert_ok();
+    b.send(put("/orders/1", 5)).assert_status(412, "stale-token");
+    assert_says(&a.try_reload(&forget), 2, &[&name(&b)]);
     b.setup.rules = RULE.replace("bucket/{bucket}", "third/{bucket}");
-    says(&b.try_reload(&[]), 2, &[&name(&a), "listener \"store\""]);
+    assert_says(&b.try_reload(&[]), 2, &[&name(&a), "listener \"store\""]);
     b.setup.rules = renamed();
     b.reload();
     for gate in [&a, &b] {
-        says(&gate.try_reload(&forget), 0, &[]);
-        gate.send(put("/orders/1", 5)).is(412, "stale-token");
+        assert_says(&gate.try_reload(&forget), 0, &[]);
+        gate.send(put("/orders/1", 5)).assert_status(412, "stale-token");
     }
     wait_for_standby(&stage.start("all", RULE), &["listener \"store\""]);
 }
@@ -240,42 +240,42 @@ fn every_gate_lists_the_gates_and_says_which_one_a_raise_waits_for() {
         will_say(gate, "fences gates", &[&name(&slow), &name(&idle), &own]);
     }
     stage.stub.release("old");
-    held.join().unwrap().unwrap().is_ok();
-    says(&run(&idle, "fences raise bucket/orders 3"), 0, &[]);
-    slow.send(put("/orders/1", 2)).is(412, "stale-token");
+    held.join().unwrap().unwrap().assert_ok();
+    assert_says(&run(&idle, "fences raise bucket/orders 3"), 0, &[]);
+    slow.send(put("/orders/1", 2)).assert_status(412, "stale-token");
 }
 
 #[test]
 fn the_store_command_reads_a_prefix_of_active_gates_and_changes_it_only_after_their_stop() {
     let stage = Stage::new();
     let (mut a, mut b) = (stage.ready(RULE), stage.ready(RULE));
-    a.send(put("/orders/1", 5)).is_ok();
-    says(
+    a.send(put("/orders/1", 5)).assert_ok();
+    assert_says(
         &run(&a, "store inspect"),
         0,
         &["format   3", "bucket/orders", &name(&a), &name(&b)],
     );
-    says(
+    assert_says(
         &run(&a, "store export marks.jsonl"),
         0,
         &["exported 1 mark", "not clean", "can still change them"],
     );
-    says(
+    assert_says(
         &run(&a, "store import marks.jsonl"),
         1,
         &["nothing was changed", "stop every gate"],
     );
     assert_eq!([a.stop(), b.stop()], [Some(0); 2]);
-    says(
+    assert_says(
         &run(&a, "store export clean.jsonl"),
         0,
         &["exported 1 mark", "; clean"],
     );
-    says(&run(&a, "store import clean.jsonl"), 0, &["imported"]);
+    assert_says(&run(&a, "store import clean.jsonl"), 0, &["imported"]);
     a.start();
     wait_active(&a);
-    a.send(put("/orders/1", 4)).is(412, "stale-token");
-    a.send(put("/orders/1", 6)).is_ok();
+    a.send(put("/orders/1", 4)).assert_status(412, "stale-token");
+    a.send(put("/orders/1", 6)).assert_ok();
 }
 
 // ---- stops
@@ -300,8 +300,8 @@ fn a_stopping_gate_stays_unready_and_finishes_its_write_before_a_new_holder_goes
     let new = put("/orders/1", 2).spawn(other.port);
     other.wait_until_stale("/orders/1", 1);
     stage.stub.release("old");
-    held.join().unwrap().unwrap().is_ok();
-    new.join().unwrap().unwrap().is_ok();
+    held.join().unwrap().unwrap().assert_ok();
+    new.join().unwrap().unwrap().assert_ok();
     assert_eq!((old.wait().code(), stage.stub.tokens()), (Some(0), vec![1, 2]));
 }
 
@@ -387,7 +387,7 @@ fn a_rolling_restart_behind_haproxy_fails_no_request() {
                     // Each fifth request is a new holder's.
                     let token = sent.fetch_add(1, Ordering::SeqCst) / 5;
                     let request = put(&format!("/bucket-{client}/key"), token);
-                    conn.send(request.bytes()).reply().is_ok();
+                    conn.send(request.bytes()).reply().assert_ok();
                 }
             });
         }
@@ -419,10 +419,10 @@ fn a_rolling_restart_behind_haproxy_fails_no_request() {
 fn a_gate_that_reads_hex_does_not_serve_beside_one_that_reads_integers() {
     let stage = Stage::new();
     let (first, mut second) = (stage.ready(RULE), stage.ready(RULE));
-    first.send(put("/b/k", 34)).is_ok();
+    first.send(put("/b/k", 34)).assert_ok();
     second.stop();
     second.setup.rules = RULE.replace("Fencing-Token", "Fencing-Token, format: hex");
     second.try_start();
     second.wait_for_log("has had integer tokens");
-    first.send(put("/b/k", 33)).is(412, "stale-token");
+    first.send(put("/b/k", 33)).assert_status(412, "stale-token");
 }

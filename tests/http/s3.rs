@@ -38,7 +38,7 @@ fn delete_head(length: usize, more: &str) -> String {
 #[test]
 fn a_bucket_in_the_host_name_is_the_same_resource() {
     let (stub, gate) = start();
-    gate.send(put("/lake/t/a", 34)).is_ok();
+    gate.send(put("/lake/t/a", 34)).assert_ok();
     let at = |host: &str, token: u64| {
         let request = format!(
             "PUT /t/a HTTP/1.1\r\nHost: {host}\r\nFencing-Token: {token}\r\nContent-Length: 0\r\n\r\n"
@@ -47,11 +47,11 @@ fn a_bucket_in_the_host_name_is_the_same_resource() {
     };
     let stale = at("lake.s3.test:9000", 33);
     assert_eq!(
-        stale.is(412, "stale-token").field("content-type"),
+        stale.assert_status(412, "stale-token").field("content-type"),
         Some("application/xml")
     );
-    at("lake.elsewhere.test", 33).is(400, "bad-request");
-    at("lake.s3.test:9000", 34).is_ok();
+    at("lake.elsewhere.test", 33).assert_status(400, "bad-request");
+    at("lake.s3.test:9000", 34).assert_ok();
     assert_eq!(stub.tokens(), [34, 34]);
     let explained = gate.explain(&["PUT", "http://lake.s3.test/t/a", "-H", "Fencing-Token: 1"]);
     assert!(
@@ -63,17 +63,19 @@ fn a_bucket_in_the_host_name_is_the_same_resource() {
 #[test]
 fn a_delete_objects_passes_with_all_keys_or_with_none() {
     let (stub, gate) = start();
-    gate.send(put("/lake/u/a", 35)).is_ok();
-    gate.send(delete(&["t/a", "u/a"], 34)).is(412, "stale-token");
+    gate.send(put("/lake/u/a", 35)).assert_ok();
+    gate.send(delete(&["t/a", "u/a"], 34))
+        .assert_status(412, "stale-token");
     gate.send(delete(&["t/a", "loose", "t/b"], 34))
-        .is(403, "unmatched-write");
+        .assert_status(403, "unmatched-write");
     gate.wait_for_log("loose");
-    gate.send(delete(&["t/a<!-- -->"], 34)).is(400, "bad-request");
+    gate.send(delete(&["t/a<!-- -->"], 34))
+        .assert_status(400, "bad-request");
     gate.send(ask("POST", "/lake?delete").token(34))
-        .is(400, "bad-request");
+        .assert_status(400, "bad-request");
     assert_eq!((stub.tokens(), fences(&gate).len()), (vec![35], 1));
-    gate.send(delete(&["t/a", "u/a"], 36)).is_ok();
-    gate.send(put("/lake/t/b", 35)).is(412, "stale-token");
+    gate.send(delete(&["t/a", "u/a"], 36)).assert_ok();
+    gate.send(put("/lake/t/b", 35)).assert_status(412, "stale-token");
 }
 
 #[test]
@@ -90,17 +92,17 @@ fn the_store_gets_the_body_as_it_came_in_every_framing() {
         &|| client.send(large().chunked(777)),
     ];
     for send in sends {
-        send().is_ok();
+        send().assert_ok();
         assert!(requests.recv().unwrap().1 == body(&keys).as_bytes());
     }
     let (mut conn, small) = (Conn::open(gate.port), body(&["t/a"]));
     conn.send(delete_head(small.len(), "Expect: 100-continue\r\n"));
     assert!(conn.read_head().unwrap().starts_with("HTTP/1.1 100"));
-    conn.send(&small).reply().is_ok();
+    conn.send(&small).reply().assert_ok();
     conn.send(delete(&["t/a"], 33).bytes())
         .reply()
-        .is(412, "stale-token");
-    conn.send(delete(&["t/a"], 34).bytes()).reply().is_ok();
+        .assert_status(412, "stale-token");
+    conn.send(delete(&["t/a"], 34).bytes()).reply().assert_ok();
 }
 
 #[test]
@@ -109,17 +111,17 @@ fn a_body_that_is_too_large_or_too_slow_is_refused() {
     let mut conn = Conn::open(gate.port);
     conn.send(delete_head((2 << 20) + 1, ""))
         .reply()
-        .is(413, "bad-request");
+        .assert_status(413, "bad-request");
     let mut conn = Conn::open(gate.port);
     conn.send(delete_head(100, "") + "<Delete>")
         .reply()
-        .is(408, "bad-request");
+        .assert_status(408, "bad-request");
     assert!(stub.journal().is_empty() && fences(&gate).is_empty());
 
     let (_stub, gate) = start();
     let padded = " ".repeat(2 << 20) + &body(&["t/a"]);
     gate.send(delete(&[], 34).body(padded).chunked(50_000))
-        .is(413, "bad-request");
+        .assert_status(413, "bad-request");
 }
 
 #[test]
@@ -129,8 +131,8 @@ fn a_token_is_compared_when_the_body_has_come() {
     conn.send(delete_head(keys.len(), "Expect: 100-continue\r\n"))
         .read_head()
         .unwrap();
-    gate.send(put("/lake/t/a", 35)).is_ok();
-    conn.send(keys).reply().is(412, "stale-token");
+    gate.send(put("/lake/t/a", 35)).assert_ok();
+    conn.send(keys).reply().assert_status(412, "stale-token");
     assert_eq!(stub.tokens(), [35]);
 }
 
@@ -145,18 +147,19 @@ fn a_listing_waits_for_an_older_delete_and_shuts_its_holder_out() {
     gate.wait_until_stale("/lake/t/a", 33);
     assert!(!listing.is_finished());
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     assert_eq!(listing.join().unwrap().unwrap().field("fencegate-reason"), None);
-    gate.send(delete(&["t/b"], 33)).is(412, "stale-token");
+    gate.send(delete(&["t/b"], 33)).assert_status(412, "stale-token");
 }
 
 #[test]
 fn a_rule_that_observes_neither_refuses_nor_raises_beside_one_that_enforces() {
     let (_stub, gate) = start();
-    gate.send(put("/lake/trial/a", 40)).is_ok();
-    gate.send(put("/lake/t/a", 34)).is_ok();
-    gate.send(delete(&["trial/a", "t/a"], 34)).is_ok();
-    gate.send(delete(&["trial/a", "t/a"], 33)).is(412, "stale-token");
+    gate.send(put("/lake/trial/a", 40)).assert_ok();
+    gate.send(put("/lake/t/a", 34)).assert_ok();
+    gate.send(delete(&["trial/a", "t/a"], 34)).assert_ok();
+    gate.send(delete(&["trial/a", "t/a"], 33))
+        .assert_status(412, "stale-token");
     assert_eq!(fences(&gate).len(), 1);
     gate.wait_for_log("lower than 40");
 }

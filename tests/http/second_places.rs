@@ -52,33 +52,33 @@ fn a_key_with_a_backslash_is_also_the_key_with_a_slash() {
             .token(33)
             .body("<Delete><Object><Key>raw&#92;report</Key></Object></Delete>"),
     ] {
-        gate.send(stale).is(412, "stale-token");
+        gate.send(stale).assert_status(412, "stale-token");
     }
     assert_eq!(
         gate.send(ask("PUT", "/lake/raw%5Creport")).reason(),
         "missing-token"
     );
     assert!(stub.journal().is_empty());
-    gate.send(put("/lake/raw%5Creport", 34)).is_ok();
+    gate.send(put("/lake/raw%5Creport", 34)).assert_ok();
     assert_eq!(gate.metric("fencegate_uncompared_writes_total", &[]), 0.0);
     for harmless in [
         "/lake/own/raw%5Creport",
         "/lake/own/%5C%5Ca%5C;b%5C",
         "/other/raw%5Creport",
     ] {
-        gate.send(put(harmless, 33)).is_ok();
+        gate.send(put(harmless, 33)).assert_ok();
     }
 }
 
 #[test]
 fn a_backslash_gives_an_object_no_second_fence_and_needs_no_second_rule() {
     let (_stub, gate) = start_with(lake("/lake/{*key}", "object/{key}"));
-    gate.send(put("/lake/a%5Cb/c", 34)).is_ok();
+    gate.send(put("/lake/a%5Cb/c", 34)).assert_ok();
     for same in ["/lake/a/b/c", "/lake/a/b%5C%5Cc"] {
-        gate.send(put(same, 33)).is(412, "stale-token");
+        gate.send(put(same, 33)).assert_status(412, "stale-token");
     }
     let (_stub, gate) = start_with(lake("/lake/{table}/{file}", "table/{table}"));
-    gate.send(put("/lake/t/a%5Cb", 34)).is_ok();
+    gate.send(put("/lake/t/a%5Cb", 34)).assert_ok();
 }
 
 #[test]
@@ -106,10 +106,11 @@ fn a_rename_needs_the_lock_of_its_source_in_every_spelling() {
         assert_eq!(gate.send(rename).reason(), reason, "{sent}");
     }
     assert!(stub.journal().is_empty());
-    gate.send(copy("").field("x-amz-meta-rename", "true")).is_ok();
+    gate.send(copy("").field("x-amz-meta-rename", "true")).assert_ok();
     gate.send(own("?x-tigris-rename=true").field("x-amz-copy-source", "lake/own/b"))
-        .is_ok();
-    gate.send(own("?versionId=3%2FL4k..J%2Br.&uploadId=a..b")).is_ok();
+        .assert_ok();
+    gate.send(own("?versionId=3%2FL4k..J%2Br.&uploadId=a..b"))
+        .assert_ok();
 }
 
 fn moving(path_from: &str) -> String {
@@ -146,18 +147,19 @@ fn a_path_in_the_query_is_fenced_or_refused() {
         );
     }
     gate.send(put("/api/free?to=/files/reports/a", 33))
-        .is(403, "unmatched-write");
+        .assert_status(403, "unmatched-write");
     assert!(stub.journal().is_empty());
-    gate.send(put("/api/free?to=/free/too", 33)).is_ok();
-    gate.send(put("/api/files/own/f?to=/files/reports/a", 34)).is_ok();
+    gate.send(put("/api/free?to=/free/too", 33)).assert_ok();
+    gate.send(put("/api/files/own/f?to=/files/reports/a", 34))
+        .assert_ok();
 }
 
 #[test]
 fn a_write_without_a_rule_cannot_use_the_header_field_of_a_rule() {
     let (_stub, gate) = start_with(Setup::rules(&moving("header: Move-To")).listener(PASS));
     let to = |path| gate.send(put("/api/free", 33).field("Move-To", path));
-    to("/api/files/reports/a").is(403, "unmatched-write");
-    to("/api/free/too").is_ok();
+    to("/api/files/reports/a").assert_status(403, "unmatched-write");
+    to("/api/free/too").assert_ok();
 }
 
 #[test]

@@ -83,8 +83,8 @@ fn the_store_gets_the_payload_or_unsigned_chunks_in_every_framing() {
                 ),
             };
             for request in [request.clone(), request.chunked(50_001)] {
-                conn.send(request.bytes()).reply().is_ok();
-                http2.send(request).is_ok();
+                conn.send(request.bytes()).reply().assert_ok();
+                http2.send(request).assert_ok();
                 for (head, got) in arrived.iter().take(2) {
                     assert!(got == body, "{length} bytes with {trailers:?}");
                     assert_eq!(head.field("x-amz-content-sha256"), Some(hash));
@@ -109,7 +109,7 @@ fn the_object_keeps_its_own_content_encoding() {
         ("gzip, AWS-Chunked", TRAILERS[0], Some("aws-chunked,gzip")),
     ] {
         let request = upload(5, !trailers.is_empty()).field("Content-Encoding", sent);
-        gate.send(request.body(signed(b"hello", 5, trailers))).is_ok();
+        gate.send(request.body(signed(b"hello", 5, trailers))).assert_ok();
         assert_eq!(arrived.recv().unwrap().0.field("content-encoding"), expected);
     }
 }
@@ -124,7 +124,7 @@ fn a_client_that_waits_gets_one_100_also_for_an_empty_object() {
         let (head, body) = parts(&request, request.body.len());
         let mut conn = Conn::open(gate.port);
         assert!(conn.send(head).read_head().unwrap().starts_with("HTTP/1.1 100"));
-        assert!(conn.send(body).reply().is_ok().interim.is_empty());
+        assert!(conn.send(body).reply().assert_ok().interim.is_empty());
         assert_eq!(stub.content("/b/k").unwrap(), payload);
     }
 }
@@ -168,7 +168,7 @@ fn a_wrong_end_never_makes_a_whole_request() {
             // It is the gate's own 100 if the store is slow.
             stub.wait(|state| state.arrived.len() == heads + usize::from(length > 0));
             let reply = conn.send(rest).reply();
-            let problem = reply.is(400, "bad-request").json();
+            let problem = reply.assert_status(400, "bad-request").json();
             assert!(problem["detail"].as_str().unwrap().contains(said), "{problem}");
             stub.wait(|state| state.incomplete.len() == heads + usize::from(length > 0));
         }
@@ -201,7 +201,7 @@ fn a_wrong_head_or_start_raises_nothing() {
         upload(5, false).body("hello"),
         upload(0, false),
     ] {
-        gate.send(request).is(400, "bad-request");
+        gate.send(request).assert_status(400, "bad-request");
     }
     assert!(fences(&gate).is_empty() && stub.look(|state| state.arrived.is_empty()));
 }
@@ -215,8 +215,8 @@ fn a_newer_holder_cuts_an_upload_that_lacks_only_its_end() {
         let (first, _) = parts(&request.body(signed(payload.as_bytes(), 5, "")), 1);
         let mut older = Conn::open(gate.port);
         older.send(first).read_head().unwrap();
-        gate.send(put("/b/k", 2)).is_ok();
-        older.reply().is(412, "stale-token");
+        gate.send(put("/b/k", 2)).assert_ok();
+        older.reply().assert_status(412, "stale-token");
         assert_eq!(stub.tokens(), [2]);
     }
 }
@@ -255,7 +255,7 @@ fn a_store_that_closes_idle_connections_gets_every_upload_once() {
     let mut conn = Conn::open(gate.port);
     for length in [5, 0, 100_000, 5] {
         let request = upload(length, false).body(signed(&pattern(length), 8192, ""));
-        conn.send(request.bytes()).reply().is_ok();
+        conn.send(request.bytes()).reply().assert_ok();
         assert!(arrived.recv_timeout(TIMEOUT).unwrap() == pattern(length));
     }
 }

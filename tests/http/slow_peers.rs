@@ -125,8 +125,12 @@ fn a_store_that_reads_an_upload_steadily_may_take_longer_than_response_timeout()
         .start(backend.port);
     let upload = |target| put(target, 1).body(vec![b'x'; UPLOAD]);
     let stopped = upload("/b/stopped").field("x-stops", 1).spawn(gate.port);
-    gate.send(upload("/a/slow")).is_ok();
-    stopped.join().unwrap().unwrap().is(504, "upstream-timeout");
+    gate.send(upload("/a/slow")).assert_ok();
+    stopped
+        .join()
+        .unwrap()
+        .unwrap()
+        .assert_status(504, "upstream-timeout");
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl Pair {
 fn who_stands_by_says_so_and_lets_nothing_through_but_reads_without_a_token() {
     let pair = Pair::start();
     assert_eq!(role(&pair.second), (503, "standby".into()));
-    pair.first.send(put("/orders/1", 5)).is_ok();
+    pair.first.send(put("/orders/1", 5)).assert_ok();
     for refused in [
         put("/orders/1", 5),
         put("/orders/1", 6),
@@ -117,13 +117,15 @@ fn who_stands_by_says_so_and_lets_nothing_through_but_reads_without_a_token() {
         ask("PUT", "/orders/1").body("v"),
     ] {
         let reply = pair.second.send(refused);
-        reply.is(503, "not-owner");
+        reply.assert_status(503, "not-owner");
         assert!(reply.field("Retry-After").is_some());
         assert_eq!(reply.json()["applied"], "no");
     }
-    pair.second.send(ask("GET", "/orders/1")).is_ok();
-    pair.first.send(put("/orders/1", 4)).is(412, "stale-token");
-    pair.first.send(put("/orders/1", 5)).is_ok(); // the refused requests have raised nothing
+    pair.second.send(ask("GET", "/orders/1")).assert_ok();
+    pair.first
+        .send(put("/orders/1", 4))
+        .assert_status(412, "stale-token");
+    pair.first.send(put("/orders/1", 5)).assert_ok(); // the refused requests have raised nothing
     assert_eq!(pair.stub.tokens(), [5, 5]);
     for path in ["/api/v1/fences", "/api/v1/audit"] {
         let mut conn = Conn::open(pair.second.admin);
@@ -144,11 +146,11 @@ fn an_etcd_that_is_away_at_the_start_leaves_it_standing_by_until_it_comes() {
     let stub = Stub::start();
     let gate = setup(&etcd.endpoints()).start(stub.port);
     assert_eq!(role(&gate), (503, "standby".into()));
-    gate.send(put("/orders/1", 5)).is(503, "not-owner");
+    gate.send(put("/orders/1", 5)).assert_status(503, "not-owner");
     assert_eq!(ask("GET", "/healthz").send(gate.admin).status, 200);
     etcd.resume(0);
     wait_active(&gate);
-    gate.send(put("/orders/1", 5)).is_ok();
+    gate.send(put("/orders/1", 5)).assert_ok();
 }
 
 // ---- takeovers
@@ -156,7 +158,7 @@ fn an_etcd_that_is_away_at_the_start_leaves_it_standing_by_until_it_comes() {
 #[test]
 fn killed_the_owner_is_followed_and_a_raise_waits_until_what_it_had_sent_has_settled() {
     let mut pair = Pair::start();
-    pair.first.send(put("/orders/1", 5)).is_ok();
+    pair.first.send(put("/orders/1", 5)).assert_ok();
     let lost = put("/orders/1", 5)
         .field("x-stub-hold", "lost")
         .spawn(pair.first.port);
@@ -171,13 +173,15 @@ fn killed_the_owner_is_followed_and_a_raise_waits_until_what_it_had_sent_has_set
         "the first gate's lease was still valid: {owner_after:?}"
     );
     // A request with the present token does not wait.
-    pair.second.send(put("/orders/1", 5)).is_ok();
+    pair.second.send(put("/orders/1", 5)).assert_ok();
     assert!(
         since.elapsed() < owner_after + SETTLE,
         "an equal token must not wait"
     );
-    pair.second.send(put("/orders/1", 4)).is(412, "stale-token");
-    pair.second.send(put("/orders/1", 6)).is_ok();
+    pair.second
+        .send(put("/orders/1", 4))
+        .assert_status(412, "stale-token");
+    pair.second.send(put("/orders/1", 6)).assert_ok();
     let raised_after = since.elapsed();
     assert!(raised_after >= owner_after.max(TTL / 2), "{raised_after:?}");
     assert!(
@@ -191,11 +195,11 @@ fn killed_the_owner_is_followed_and_a_raise_waits_until_what_it_had_sent_has_set
 #[test]
 fn a_stop_in_order_hands_over_at_once_and_nothing_waits() {
     let mut pair = Pair::start();
-    pair.first.send(put("/orders/1", 5)).is_ok();
+    pair.first.send(put("/orders/1", 5)).assert_ok();
     let since = Instant::now();
     assert_eq!(pair.first.stop(), Some(0));
     pair.wait_for_takeover();
-    pair.second.send(put("/orders/1", 6)).is_ok();
+    pair.second.send(put("/orders/1", 6)).assert_ok();
     let took = since.elapsed();
     eprintln!("planned takeover: {took:?}");
     assert!(took < ROOM);
@@ -209,8 +213,10 @@ fn a_stop_in_order_hands_over_at_once_and_nothing_waits() {
     assert_eq!(role(&pair.first), (503, "standby".into()));
     assert_eq!(pair.second.stop(), Some(0));
     wait_active(&pair.first);
-    pair.first.send(put("/orders/1", 5)).is(412, "stale-token");
-    pair.first.send(put("/orders/1", 7)).is_ok();
+    pair.first
+        .send(put("/orders/1", 5))
+        .assert_status(412, "stale-token");
+    pair.first.send(put("/orders/1", 7)).assert_ok();
 }
 
 #[test]
@@ -223,16 +229,18 @@ fn stopped_in_the_middle_of_an_upload_and_woken_after_the_next_owners_write_it_s
     pair.stub.wait_for_head(5);
     pair.first.signal(libc::SIGSTOP);
     pair.wait_for_takeover();
-    pair.second.send(put("/orders/1", 6)).is_ok();
+    pair.second.send(put("/orders/1", 6)).assert_ok();
     upload.send(b"x");
     pair.first.signal(libc::SIGCONT);
     let reply = upload.reply();
-    reply.is(503, "not-owner");
+    reply.assert_status(503, "not-owner");
     assert_eq!(reply.json()["applied"], "no");
     wait_until("the role `standby`", || {
         role(&pair.first) == (503, "standby".into())
     });
-    pair.first.send(put("/orders/1", 7)).is(503, "not-owner");
+    pair.first
+        .send(put("/orders/1", 7))
+        .assert_status(503, "not-owner");
     assert_eq!(pair.stub.tokens(), [6]);
     pair.stub.wait(|state| state.incomplete.len() == 1);
     assert!(
@@ -258,14 +266,14 @@ fn woken_after_the_next_owners_write_it_does_not_finish_an_upload_that_has_commi
     pair.stub.wait(|state| state.arrived.len() == 2);
     pair.first.signal(libc::SIGSTOP);
     pair.wait_for_takeover();
-    pair.second.send(put("/orders/1", 6)).is_ok();
+    pair.second.send(put("/orders/1", 6)).assert_ok();
     for upload in &mut uploads {
         upload.send(b"x");
     }
     pair.first.signal(libc::SIGCONT);
     for upload in &mut uploads {
         assert_eq!(
-            upload.reply().is(502, "upstream-failed").json()["applied"],
+            upload.reply().assert_status(502, "upstream-failed").json()["applied"],
             "unknown"
         );
     }
@@ -282,10 +290,10 @@ fn stopped_with_a_write_on_its_way_it_tells_that_client_that_nobody_knows() {
     pair.stub.wait_for_effect(5);
     pair.first.signal(libc::SIGSTOP);
     pair.wait_for_takeover();
-    pair.second.send(put("/orders/1", 6)).is_ok();
+    pair.second.send(put("/orders/1", 6)).assert_ok();
     pair.first.signal(libc::SIGCONT);
     let reply = sent.join().unwrap().unwrap();
-    reply.is(502, "upstream-failed");
+    reply.assert_status(502, "upstream-failed");
     assert_eq!(reply.json()["applied"], "unknown");
     assert_eq!(pair.stub.tokens(), [5, 6]);
     pair.stub.release("answer");
@@ -296,10 +304,10 @@ fn cut_off_from_etcd_it_lets_nothing_through_before_another_one_may() {
     let etcd = Etcd::one();
     let network = Forwarder::before(port_of(&etcd.endpoint(0)));
     let pair = Pair::before(etcd, &[network.endpoint()]);
-    pair.first.send(put("/orders/1", 5)).is_ok();
+    pair.first.send(put("/orders/1", 5)).assert_ok();
     network.set(Mode::Hold);
     // While its lease is valid, the first gate accepts equal tokens and refuses raises.
-    pair.first.send(put("/orders/1", 5)).is_ok();
+    pair.first.send(put("/orders/1", 5)).assert_ok();
     wait_until("the end of the first gate's lease", || {
         let reply = pair.first.send(put("/orders/1", 5));
         assert_ne!(
@@ -310,14 +318,18 @@ fn cut_off_from_etcd_it_lets_nothing_through_before_another_one_may() {
         reply.status == 503 && reply.reason() == "not-owner"
     });
     pair.wait_for_takeover();
-    pair.second.send(put("/orders/1", 6)).is_ok();
-    pair.first.send(put("/orders/1", 6)).is(503, "not-owner");
+    pair.second.send(put("/orders/1", 6)).assert_ok();
+    pair.first
+        .send(put("/orders/1", 6))
+        .assert_status(503, "not-owner");
     network.set(Mode::Pass);
     wait_until("the role `standby`", || {
         role(&pair.first) == (503, "standby".into())
     });
-    pair.first.send(put("/orders/1", 7)).is(503, "not-owner");
-    pair.second.send(put("/orders/1", 7)).is_ok();
+    pair.first
+        .send(put("/orders/1", 7))
+        .assert_status(503, "not-owner");
+    pair.second.send(put("/orders/1", 7)).assert_ok();
 }
 
 #[test]
@@ -325,11 +337,13 @@ fn an_owner_whose_answers_from_etcd_are_lost_makes_room_although_its_questions_a
     let etcd = Etcd::one();
     let network = Forwarder::before(port_of(&etcd.endpoint(0)));
     let pair = Pair::before(etcd, &[network.endpoint()]);
-    pair.first.send(put("/orders/1", 5)).is_ok();
+    pair.first.send(put("/orders/1", 5)).assert_ok();
     network.set(Mode::HoldResponses);
     pair.wait_for_takeover();
-    pair.second.send(put("/orders/1", 6)).is_ok();
-    pair.first.send(put("/orders/1", 6)).is(503, "not-owner");
+    pair.second.send(put("/orders/1", 6)).assert_ok();
+    pair.first
+        .send(put("/orders/1", 6))
+        .assert_status(503, "not-owner");
     let ready = ask("GET", "/readyz").send(pair.first.admin);
     assert_eq!(
         (ready.status, ready.json()["store"].as_str()),
@@ -342,9 +356,9 @@ fn an_owner_whose_answers_from_etcd_are_lost_makes_room_although_its_questions_a
 #[test]
 fn without_etcd_equal_tokens_go_on_and_raises_are_refused_and_nothing_is_lost() {
     let pair = Pair::start();
-    pair.first.send(put("/orders/1", 5)).is_ok();
+    pair.first.send(put("/orders/1", 5)).assert_ok();
     pair.etcd.stop(0);
-    pair.first.send(put("/orders/1", 5)).is_ok();
+    pair.first.send(put("/orders/1", 5)).assert_ok();
     let reply = pair.first.send(put("/orders/1", 6));
     assert_eq!(reply.status, 503, "{reply:?}");
     assert!(

@@ -95,8 +95,9 @@ const DROPPED: &str = "fencegate_log_lines_dropped_total";
 /// Raises and refusals of many resources. Each writes a line into the log.
 fn make_it_log(gate: &Custom) {
     for n in 1..=600 {
-        gate.send(put(&format!("/r{n}/key"), n)).is_ok();
-        gate.send(put(&format!("/r{n}/key"), 0)).is(412, "stale-token");
+        gate.send(put(&format!("/r{n}/key"), n)).assert_ok();
+        gate.send(put(&format!("/r{n}/key"), 0))
+            .assert_status(412, "stale-token");
     }
 }
 
@@ -114,7 +115,7 @@ fn a_log_that_nobody_reads_any_more_stops_nothing() {
     drop(reader);
     make_it_log(&gate);
     wait_until("the count of dropped lines", || gate.metric(DROPPED) > 500.0);
-    gate.send(ask("GET", "/r1/key")).is_ok();
+    gate.send(ask("GET", "/r1/key")).assert_ok();
     assert_eq!(gate.stop(), Some(0));
 }
 
@@ -140,12 +141,12 @@ fn a_full_disk_under_the_log_stops_nothing_and_the_log_says_later_what_is_missin
     let mut gate = Custom::start(gate, Stdio::null(), None, |text| {
         text + "log: { file: ./gate.log }\n"
     });
-    gate.send(put("/orders/1", 34)).is_ok();
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 34)).assert_ok();
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
     wait_until("the count of dropped lines", || gate.metric(DROPPED) >= 2.0);
     // From now on, the log can be written again.
     fs::remove_file(&log).unwrap();
-    gate.send(put("/orders/1", 32)).is(412, "stale-token");
+    gate.send(put("/orders/1", 32)).assert_status(412, "stale-token");
     wait_until("the new lines in the log", || {
         fs::read_to_string(&log)
             .is_ok_and(|text| text.contains("token=\"32\"") && text.contains("lines are missing"))
@@ -162,7 +163,7 @@ fn a_pipe_without_a_reader_holds_no_start_up() {
     let mut gate = Custom::start(gate, Stdio::null(), None, |text| {
         text + "log: { file: ./gate.log }\n"
     });
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     wait_until("the count of dropped lines", || gate.metric(DROPPED) >= 1.0);
     assert_eq!(gate.stop(), Some(0));
 }
@@ -175,7 +176,7 @@ fn a_log_file_that_is_moved_away_is_made_anew() {
     let mut gate = Custom::start(gate, Stdio::null(), None, |text| {
         text + "log: { file: ./gate.log }\n"
     });
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     wait_until("the raise in the log", || {
         fs::read_to_string(&log).unwrap().contains("raised")
     });
@@ -183,7 +184,7 @@ fn a_log_file_that_is_moved_away_is_made_anew() {
     gate.signal(libc::SIGUSR1);
     wait_until("the new log file", || log.exists());
     fs::rename(&log, &old).unwrap();
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
     wait_until("the refusal in the log", || {
         fs::read_to_string(&log).is_ok_and(|text| text.contains("stale-token"))
     });
@@ -194,7 +195,7 @@ fn a_log_file_that_is_moved_away_is_made_anew() {
     // If the new file can't be created, the gate continues with the old one and reports that.
     fs::rename(&log, &old).unwrap();
     fs::create_dir(&log).unwrap();
-    gate.send(put("/orders/1", 32)).is(412, "stale-token");
+    gate.send(put("/orders/1", 32)).assert_status(412, "stale-token");
     wait_until("the report in the old log", || {
         fs::read_to_string(&old)
             .is_ok_and(|text| text.contains("can't be opened again") && text.contains("token=\"32\""))
@@ -209,7 +210,7 @@ fn nobody_can_flood_the_log() {
     let long = "p".repeat(50_000);
     for n in 0..400 {
         gate.send(ask("PUT", &format!("/orders/{n}/{long}")).body("v"))
-            .is(428, "missing-token");
+            .assert_status(428, "missing-token");
     }
     gate.signal(libc::SIGTERM);
     assert_eq!(gate.wait().code(), Some(0));
@@ -239,9 +240,9 @@ fn nobody_can_flood_the_log() {
 #[test]
 fn the_log_says_who_took_over_and_who_was_overtaken_by_whom() {
     let (_stub, gate) = start_with(Setup::default());
-    gate.send(put("/orders/1", 33)).is_ok();
-    gate.send(put("/orders/1", 34)).is_ok();
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 33)).assert_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
     gate.wait_for_log(" refused ");
     let log = gate.log();
     let line = |words: &str| log.lines().rfind(|line| line.contains(words)).unwrap();
@@ -267,7 +268,7 @@ fn slow_readers_can_not_keep_a_holder_from_the_store() {
             .upstream("max_connections: 16")
             .upstream("connect_timeout: 2s"),
     );
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let slow: Vec<Conn> = (0..40)
         .map(|n| {
             let mut conn = Conn::open(gate.port);
@@ -288,10 +289,10 @@ fn slow_readers_can_not_keep_a_holder_from_the_store() {
             >= 14
     });
     for n in 0..20 {
-        gate.send(put("/orders/1", 34 + n / 10)).is_ok();
+        gate.send(put("/orders/1", 34 + n / 10)).assert_ok();
     }
     // A new holder may begin with a read.
-    gate.send(ask("GET", "/orders/1").token(90)).is_ok();
+    gate.send(ask("GET", "/orders/1").token(90)).assert_ok();
     stub.release("slow");
     drop(slow);
 }
@@ -309,8 +310,8 @@ fn who_leaves_while_it_waits_gives_its_place_to_another() {
     let next = put("/orders/1", 35).spawn(gate.port);
     wait_until("the next request to wait", || waiting(&gate) == 1);
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    next.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    next.join().unwrap().unwrap().assert_ok();
 }
 
 // ---- open files
@@ -324,7 +325,7 @@ fn at_the_limit_of_open_files_open_connections_and_the_admin_address_go_on() {
     let (_stub, gate) = start_with(setup);
     let mut open: Vec<Conn> = (0..20).map(|_| Conn::open(gate.port)).collect();
     for conn in &mut open {
-        conn.send(put("/orders/1", 34).bytes()).reply().is_ok();
+        conn.send(put("/orders/1", 34).bytes()).reply().assert_ok();
     }
     let idle: Vec<Conn> = (0..400).map(|_| Conn::open(gate.port)).collect();
     gate.wait_for_log("new clients wait");
@@ -334,12 +335,12 @@ fn at_the_limit_of_open_files_open_connections_and_the_admin_address_go_on() {
             conn.send(put("/orders/1", 34).field("x-stub-delay", "0.05").bytes());
         }
         for conn in &mut open {
-            conn.reply().is_ok();
+            conn.reply().assert_ok();
         }
-        ask("GET", "/healthz").send(gate.admin).is_ok();
+        ask("GET", "/healthz").send(gate.admin).assert_ok();
     }
     drop(idle);
-    gate.send(put("/orders/1", 35)).is_ok();
+    gate.send(put("/orders/1", 35)).assert_ok();
 }
 
 #[test]
@@ -348,7 +349,7 @@ fn idle_connections_to_the_admin_address_keep_nobody_out() {
     let idle: Vec<Conn> = (0..300).map(|_| Conn::open(gate.admin)).collect();
     let mut health = Conn::open(gate.admin);
     health.timeout(Duration::from_secs(5));
-    health.send(ask("GET", "/healthz").bytes()).reply().is_ok();
+    health.send(ask("GET", "/healthz").bytes()).reply().assert_ok();
     drop(idle);
 }
 
@@ -357,7 +358,7 @@ fn idle_connections_to_the_admin_address_keep_nobody_out() {
 #[test]
 fn a_stop_loses_no_request_of_a_client_that_keeps_its_connection() {
     let (_stub, mut gate) = start_with(Setup::default().top("drain_delay: 500ms"));
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let (port, admin) = (gate.port, gate.admin);
     let (stopping, answered, closed) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
@@ -368,7 +369,7 @@ fn a_stop_loses_no_request_of_a_client_that_keeps_its_connection() {
                 loop {
                     let reply = conn.send(put("/orders/1", 34).bytes()).try_reply(false);
                     let reply = reply.expect("a request was lost");
-                    reply.is_ok();
+                    reply.assert_ok();
                     answered.fetch_add(1, Ordering::SeqCst);
                     if reply.field("connection") == Some("close") {
                         closed.fetch_add(1, Ordering::SeqCst);
@@ -386,7 +387,7 @@ fn a_stop_loses_no_request_of_a_client_that_keeps_its_connection() {
         });
         // New connections are still accepted, and closed after their response.
         let late = put("/orders/1", 34).send(port);
-        late.is_ok();
+        late.assert_ok();
         assert_eq!(late.field("connection"), Some("close"));
     });
     assert_eq!(closed.load(Ordering::SeqCst), 30);
@@ -410,12 +411,13 @@ const FULL: Option<u64> = Some(4096);
 #[test]
 fn a_start_on_a_full_disk_reads_the_marks_and_lets_their_holders_go_on() {
     let (stub, gate) = start_with(Setup::default().settle_after("60s"));
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let mut gate = Custom::start(gate, Stdio::null(), FULL, |text| text);
-    gate.send(ask("GET", "/orders/1")).is_ok();
-    gate.send(put("/orders/1", 34)).is_ok();
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
-    gate.send(put("/orders/1", 35)).is(503, "store-unavailable");
+    gate.send(ask("GET", "/orders/1")).assert_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
+    gate.send(put("/orders/1", 35))
+        .assert_status(503, "store-unavailable");
     // The next start must see that this run crashed, although the run could commit nothing.
     gate.child.kill().unwrap();
     gate.child.wait().unwrap();
@@ -431,22 +433,23 @@ fn a_start_on_a_full_disk_reads_the_marks_and_lets_their_holders_go_on() {
 #[test]
 fn a_stop_on_a_disk_that_was_full_all_the_time_is_a_clean_one() {
     let (_stub, gate) = start_with(Setup::default().settle_after("60s"));
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let mut gate = Custom::start(gate, Stdio::null(), FULL, |text| text);
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let ready = ask("GET", "/readyz").send(gate.gate.admin).json();
     assert_eq!(ready["store"], "failing", "{ready}");
     assert_eq!(gate.stop(), Some(0));
     assert!(gate.gate.try_start(), "{}", gate.gate.log());
-    gate.gate.send(put("/orders/1", 35)).is_ok();
+    gate.gate.send(put("/orders/1", 35)).assert_ok();
 }
 
 #[test]
 fn raises_go_on_as_soon_as_there_is_room() {
     let (_stub, gate) = start_with(Setup::default());
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let mut gate = Custom::start(gate, Stdio::null(), FULL, |text| text);
-    gate.send(put("/orders/1", 35)).is(503, "store-unavailable");
+    gate.send(put("/orders/1", 35))
+        .assert_status(503, "store-unavailable");
     let limit = libc::rlimit {
         rlim_cur: libc::RLIM_INFINITY,
         rlim_max: libc::RLIM_INFINITY,
@@ -465,16 +468,19 @@ fn raises_go_on_as_soon_as_there_is_room() {
         "{}",
         gate.gate.log()
     );
-    gate.gate.send(put("/orders/1", 34)).is(412, "stale-token");
+    gate.gate
+        .send(put("/orders/1", 34))
+        .assert_status(412, "stale-token");
 }
 
 #[test]
 fn where_not_even_the_marker_can_be_written_only_reads_go_on() {
     let (stub, gate) = start_with(Setup::default());
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let gate = Custom::start(gate, Stdio::null(), Some(0), |text| text);
-    gate.send(ask("GET", "/orders/1")).is_ok();
-    gate.send(put("/orders/1", 34)).is(503, "store-unavailable");
+    gate.send(ask("GET", "/orders/1")).assert_ok();
+    gate.send(put("/orders/1", 34))
+        .assert_status(503, "store-unavailable");
     assert_eq!(ask("GET", "/readyz").send(gate.gate.admin).status, 503);
     assert_eq!(stub.tokens(), [34]);
 }
@@ -482,10 +488,11 @@ fn where_not_even_the_marker_can_be_written_only_reads_go_on() {
 #[test]
 fn on_a_disk_that_fills_up_the_log_says_it_once() {
     let (_stub, gate) = start_with(Setup::default());
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     gate.limit_files(Some(4096));
     for _ in 0..10 {
-        gate.send(put("/orders/1", 35)).is(503, "store-unavailable");
+        gate.send(put("/orders/1", 35))
+            .assert_status(503, "store-unavailable");
         std::thread::sleep(Duration::from_millis(200));
     }
     assert_eq!(gate.log().matches("a commit failed").count(), 1, "{}", gate.log());
@@ -516,7 +523,7 @@ fn a_store_can_not_speak_in_the_gates_name() {
     });
     let gate = Setup::default().start(backend.port);
     let reply = gate.send(put("/orders/1", 34));
-    reply.is(412, "");
+    reply.assert_status(412, "");
     assert_eq!(
         (reply.field("fencing-token-highest"), reply.field("x-own")),
         (None, Some("1"))
@@ -531,7 +538,7 @@ fn whitespace_around_a_length_is_allowed() {
         let request = format!(
             "PUT /orders/{n} HTTP/1.1\r\nHost: h\r\nFencing-Token: 34\r\nContent-Length:{length}\r\n\r\nhello"
         );
-        conn.send(request).reply().is_ok();
+        conn.send(request).reply().assert_ok();
         assert_eq!(stub.content(&format!("/orders/{n}")).as_deref(), Some("hello"));
     }
 }

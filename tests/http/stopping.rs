@@ -15,7 +15,7 @@ fn pair(settle_after: &str, shutdown_timeout: &str) -> (Etcd, Stub, Gate, Gate) 
     let first = setup.clone().start(stub.port);
     wait_active(&first);
     let second = setup.start(stub.port);
-    first.send(put("/users/1", 1)).is_ok();
+    first.send(put("/users/1", 1)).assert_ok();
     (etcd, stub, first, second)
 }
 
@@ -25,7 +25,7 @@ fn lone() -> (Stub, Gate) {
             .top("drain_delay: 10ms")
             .top("shutdown_timeout: 10m"),
     );
-    gate.send(put("/users/1", 1)).is_ok();
+    gate.send(put("/users/1", 1)).assert_ok();
     (stub, gate)
 }
 
@@ -45,17 +45,17 @@ fn stop_and_assert_that_others_go_on(gate: &Gate) {
     gate.signal(libc::SIGTERM);
     gate.wait_for_log("goes on serving");
     assert_eq!(role(gate), (200, "active".into()), "a load balancer must find it");
-    gate.send(put("/users/1", 1)).is_ok();
-    gate.send(put("/users/1", 2)).is_ok();
-    gate.send(put("/users/1", 1)).is(412, "stale-token");
+    gate.send(put("/users/1", 1)).assert_ok();
+    gate.send(put("/users/1", 2)).assert_ok();
+    gate.send(put("/users/1", 1)).assert_status(412, "stale-token");
 }
 
 #[track_caller]
 fn assert_takes_over_without_a_wait(gate: &Gate) {
     wait_active(gate);
     assert!(!gate.log().contains("raises wait"), "{}", gate.log());
-    gate.send(put("/users/1", 1)).is(412, "stale-token");
-    gate.send(put("/users/1", 3)).is_ok();
+    gate.send(put("/users/1", 1)).assert_status(412, "stale-token");
+    gate.send(put("/users/1", 3)).assert_ok();
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn other_resources_go_on_while_a_stop_waits_for_a_doubt() {
     let lost = put("/orders/1", 5).field("x-stub-drop", "late");
     first
         .send(lost.field("x-stub-delay", "3"))
-        .is(502, "upstream-failed");
+        .assert_status(502, "upstream-failed");
     stop_and_assert_that_others_go_on(&first);
     wait_until("the new holder's write", || {
         let lands = |gate: &Gate| {
@@ -86,7 +86,7 @@ fn other_resources_go_on_while_a_stop_waits_for_an_upload() {
     let (_etcd, stub, mut first, second) = pair("60s", "10m");
     let mut upload = begin_upload(&first, &stub, "/orders/1", 5);
     stop_and_assert_that_others_go_on(&first);
-    upload.send("i").reply().is_ok();
+    upload.send("i").reply().assert_ok();
     assert_eq!(first.wait().code(), Some(0));
     assert_takes_over_without_a_wait(&second);
 }
@@ -96,8 +96,8 @@ fn a_new_holder_cuts_the_upload_that_a_stop_waits_for() {
     let (stub, mut gate) = lone();
     let mut upload = begin_upload(&gate, &stub, "/orders/1", 5);
     stop_and_assert_that_others_go_on(&gate);
-    gate.send(put("/orders/1", 6)).is_ok();
-    upload.reply().is(412, "stale-token");
+    gate.send(put("/orders/1", 6)).assert_ok();
+    upload.reply().assert_status(412, "stale-token");
     assert_eq!(gate.wait().code(), Some(0));
 }
 
@@ -129,7 +129,7 @@ fn an_upload_that_outlasts_the_stop_is_cut_and_the_stop_is_clean() {
     let mut upload = begin_upload(&first, &stub, "/orders/1", 5);
     stop_and_assert_that_others_go_on(&first);
     let reply = upload.reply();
-    assert_eq!(reply.is(503, "not-owner").json()["applied"], "no");
+    assert_eq!(reply.assert_status(503, "not-owner").json()["applied"], "no");
     assert_eq!(first.wait().code(), Some(0));
     assert_takes_over_without_a_wait(&second);
     assert!(!stub.tokens().contains(&5));
@@ -140,24 +140,24 @@ fn a_doubt_that_would_outlast_the_stop_makes_it_unclean_at_once() {
     let (_etcd, _stub, mut first, second) = pair("20m", "10m");
     first
         .send(put("/orders/1", 5).field("x-stub-drop", "never"))
-        .is(502, "upstream-failed");
+        .assert_status(502, "upstream-failed");
     assert_eq!(first.stop(), Some(1));
     wait_active(&second);
-    second.send(put("/orders/1", 5)).is_ok();
+    second.send(put("/orders/1", 5)).assert_ok();
     second.wait_for_log("raises wait");
 }
 
 #[test]
 fn a_download_does_not_delay_the_hand_over() {
     let (_etcd, stub, mut first, second) = pair("60s", "10m");
-    first.send(put("/users/1", 2)).is_ok();
+    first.send(put("/users/1", 2)).assert_ok();
     let download = ask("GET", "/users/1").token(2).field("x-stub-body-hold", "rest");
     let download = download.field("x-stub-answer-size", 1000).spawn(first.port);
     stub.wait(|state| state.arrived.len() == 3);
     first.signal(libc::SIGTERM);
     assert_takes_over_without_a_wait(&second);
     stub.release("rest");
-    assert_eq!(download.join().unwrap().unwrap().is_ok().body.len(), 1000);
+    assert_eq!(download.join().unwrap().unwrap().assert_ok().body.len(), 1000);
     assert_eq!(first.wait().code(), Some(0));
 }
 
@@ -170,7 +170,7 @@ fn a_lone_gate_serves_until_its_last_download_has_ended() {
     stub.wait(|state| state.arrived.len() == 2);
     stop_and_assert_that_others_go_on(&gate);
     stub.release("read");
-    download.join().unwrap().unwrap().is_ok();
+    download.join().unwrap().unwrap().assert_ok();
     assert_eq!(gate.wait().code(), Some(0));
 }
 
@@ -205,12 +205,12 @@ fn a_stop_waits_for_a_holder_whose_uploads_overlap_but_not_for_a_new_holder() {
             std::thread::sleep(Duration::from_millis(400));
         }
         let next = begin(&format!("/orders/{n}"), 5, "nightly");
-        std::mem::replace(&mut upload, next).send("a").reply().is_ok();
+        std::mem::replace(&mut upload, next).send("a").reply().assert_ok();
     }
     let mut other = begin("/users/1", 5, "another");
-    upload.send("a").reply().is_ok();
+    upload.send("a").reply().assert_ok();
     gate.wait_for_log("goes on serving");
-    other.send("a").reply().is_ok();
+    other.send("a").reply().assert_ok();
     assert!(gate.wait().success());
     assert_eq!(stub.tokens().len(), 1002);
 }

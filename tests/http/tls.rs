@@ -128,9 +128,9 @@ fn only_a_certificate_of_the_right_name_may_present_a_token() {
         let put = ask("PUT", "/b/k").token(token).body("x");
         send(&gate, &pki.client(Some(name)), &put)
     };
-    put("orders-1", 1).is_ok();
-    put("stock-1", 9).is(403, "not-allowed");
-    put("orders-1", 1).is_ok();
+    put("orders-1", 1).assert_ok();
+    put("stock-1", 9).assert_status(403, "not-allowed");
+    put("orders-1", 1).assert_ok();
     assert_eq!(stub.tokens(), [1, 1]);
 }
 
@@ -145,7 +145,7 @@ fn with_client_ca_file_only_clients_with_a_certificate_of_it_get_through() {
         &pki.client(Some("orders-1")),
         &ask("PUT", "/b/k").token(1).body("x"),
     );
-    good.is_ok();
+    good.assert_ok();
     let client_of = |pair: Option<&Pki>| {
         let pair = pair.map(|pki| pki.show("orders-1"));
         let mut arguments = vec!["-X".to_owned(), "PUT".to_owned(), "-d".to_owned(), "x".to_owned()];
@@ -196,7 +196,7 @@ fn plain_http_and_noise_on_a_tls_port_end_with_an_alert_and_nothing_else_suffers
     conn.send(&http);
     assert_eq!(conn.read_to_end().unwrap()[0], 0x15);
     assert!(stub.tokens().is_empty());
-    send(&gate, &pki.client(None), &ask("PUT", "/b/k").token(1).body("x")).is_ok();
+    send(&gate, &pki.client(None), &ask("PUT", "/b/k").token(1).body("x")).assert_ok();
     assert!(!gate.log().contains("panic"), "{}", gate.log());
 }
 
@@ -211,8 +211,8 @@ fn a_handshake_that_never_ends_is_closed_after_header_timeout() {
     let mut silent = Conn::open(gate.port);
     let mut half = Conn::open(gate.port);
     half.send([0x16, 3, 1, 2, 0, 1, 0]);
-    silent.is_closed();
-    half.is_closed();
+    silent.assert_closed();
+    half.assert_closed();
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn a_stop_ends_idle_tls_connections_in_order_and_half_open_ones_at_once() {
     let pki = Pki::new();
     let (_stub, mut gate) = in_front(&pki.listener("server"));
     let mut idle = Conn::open_tls(gate.port, &pki.client(None));
-    idle.send(ask("GET", "/b/k").bytes()).reply().is_ok();
+    idle.send(ask("GET", "/b/k").bytes()).reply().assert_ok();
     let half_open = Conn::open(gate.port);
     assert_eq!(gate.stop(), Some(0));
     // If the gate did not close the connection correctly, this read would fail.
@@ -248,20 +248,20 @@ fn a_backend_by_tls_is_verified_by_its_authority_its_name_and_its_date() {
         (reply, stub.tokens())
     };
     let (reply, tokens) = try_it("server", pki.upstream());
-    reply.is_ok();
+    reply.assert_ok();
     assert_eq!(tokens, [1]);
     let named = format!(
         "tls: {{ ca_file: {}, server_name: elsewhere.test }}",
         pki.show("ca.pem")
     );
-    try_it("elsewhere", named).0.is_ok();
+    try_it("elsewhere", named).0.assert_ok();
     for (shown, upstream, says) in [
         ("server", other.upstream(), "invalid peer certificate: "),
         ("elsewhere", pki.upstream(), "not valid for name"),
         ("expired", pki.upstream(), "expired"),
     ] {
         let (reply, tokens) = try_it(shown, upstream);
-        reply.is(502, "upstream-unreachable");
+        reply.assert_status(502, "upstream-unreachable");
         let body = text(&reply.body);
         assert!(
             body.contains(says) && body.contains(r#""applied":"no""#),
@@ -284,7 +284,7 @@ fn an_ipv6_literal_is_dialled_without_brackets_and_verified_as_an_address() {
         .start(stub.port);
     let mut conn = Conn::open(gate.port);
     conn.send("PUT /b/k HTTP/1.1\r\nHost: [::1]:8080\r\nFencing-Token: 1\r\nContent-Length: 1\r\n\r\nx");
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
     let arrived = stub.look(|state| state.arrived[0].clone());
     assert_eq!(arrived.field("host"), Some("[::1]:8080"));
     let mut admin = Conn::open(gate.admin);
@@ -336,11 +336,11 @@ fn a_store_behind_a_unix_socket_is_fenced_like_any_other() {
         gate.wait_until_stale("/b/k", 1);
         assert!(stub.tokens().is_empty());
         stub.release("go");
-        first.join().unwrap().unwrap().is_ok();
-        second.join().unwrap().unwrap().is_ok();
+        first.join().unwrap().unwrap().assert_ok();
+        second.join().unwrap().unwrap().assert_ok();
         assert_eq!(stub.tokens(), [1, 2]);
         gate.send(ask("PUT", "/b/k").token(1).body("z"))
-            .is(412, "stale-token");
+            .assert_status(412, "stale-token");
         assert_eq!(stub.content("/b/k").unwrap(), "y");
         let before = stub.look(|state| state.connections);
         let mut client = Conn::open(gate.port);
@@ -348,7 +348,7 @@ fn a_store_behind_a_unix_socket_is_fenced_like_any_other() {
             client
                 .send(ask("PUT", "/b/k").token(2).body("y").bytes())
                 .reply()
-                .is_ok();
+                .assert_ok();
         }
         // One client uses one core, and each core opens at most one connection.
         assert!(stub.look(|state| state.connections) <= before + 1);
@@ -359,7 +359,7 @@ fn a_store_behind_a_unix_socket_is_fenced_like_any_other() {
 fn a_unix_socket_that_nobody_listens_on_is_unreachable() {
     let gate = Setup::default().url("unix:/nonexistent/store.sock").start(0);
     gate.send(ask("PUT", "/b/k").token(1).body("x"))
-        .is(502, "upstream-unreachable");
+        .assert_status(502, "upstream-unreachable");
 }
 
 // ---- the fence with TLS on both sides
@@ -373,8 +373,8 @@ fn an_upload_by_tls_is_cut_before_its_end_and_its_client_told_at_once() {
     slow.send(head("PUT", "/b/k", Some(33), Some(300_000), &[]));
     slow.send(vec![b'a'; 200_000]);
     stub.wait_for_head(33);
-    send(&gate, &client, &ask("PUT", "/b/k").token(34).body("new")).is_ok();
-    slow.reply().is(412, "stale-token");
+    send(&gate, &client, &ask("PUT", "/b/k").token(34).body("new")).assert_ok();
+    slow.reply().assert_status(412, "stale-token");
     stub.wait(|state| !state.incomplete.is_empty());
     assert_eq!(stub.tokens(), [34]);
     assert_eq!(stub.content("/b/k").unwrap(), "new");
@@ -400,11 +400,11 @@ fn a_raise_by_tls_waits_for_the_write_that_the_store_is_at() {
         wait_until_stale(&gate, &client, "/b/k", 33);
         assert!(stub.tokens().is_empty());
         stub.release("go");
-        first.join().unwrap().is_ok();
-        second.join().unwrap().is_ok();
+        first.join().unwrap().assert_ok();
+        second.join().unwrap().assert_ok();
     });
     assert_eq!(stub.tokens(), [33, 34]);
-    send(&gate, &client, &ask("PUT", "/b/k").token(33).body("late")).is(412, "stale-token");
+    send(&gate, &client, &ask("PUT", "/b/k").token(33).body("late")).assert_status(412, "stale-token");
 }
 
 #[test]
@@ -423,7 +423,7 @@ fn bodies_of_many_sizes_come_through_two_layers_of_tls_unchanged() {
             .collect();
         let put = ask("PUT", "/b/k").token(1).body(body.clone());
         let put = if round % 2 == 1 { put.chunked(10_000) } else { put };
-        conn.send(put.bytes()).reply().is_ok();
+        conn.send(put.bytes()).reply().assert_ok();
         let back = conn.send(ask("GET", "/b/k").bytes()).reply();
         assert!(back.body == body, "{size} bytes came back as {}", back.body.len());
     }
@@ -509,7 +509,7 @@ fn a_write_that_is_told_to_be_cut_never_arrives_whole_whatever_part_of_its_last_
             go.wait();
             let whole = received.recv_timeout(TIMEOUT).unwrap();
             let old = old.join().unwrap();
-            new.join().unwrap().is_ok();
+            new.join().unwrap().assert_ok();
             match old.status {
                 412 => {
                     cut += 1;
@@ -545,7 +545,7 @@ fn a_new_certificate_is_shown_to_new_connections_and_old_ones_go_on() {
     let mut old = Conn::open_tls(gate.port, &client);
     old.send(ask("PUT", "/b/k").token(1).body("x").bytes())
         .reply()
-        .is_ok();
+        .assert_ok();
     let before = shown(&gate, &client);
     let expiry = gate.metric(
         "fencegate_tls_certificate_expiry_timestamp_seconds",
@@ -561,7 +561,7 @@ fn a_new_certificate_is_shown_to_new_connections_and_old_ones_go_on() {
     gate::wait_until("the new certificate", || shown(&gate, &client) != before);
     old.send(ask("PUT", "/b/k").token(1).body("x").bytes())
         .reply()
-        .is_ok();
+        .assert_ok();
     assert_ne!(
         gate.metric("fencegate_tls_certificate_expiry_timestamp_seconds", &["store"]),
         expiry
@@ -619,7 +619,7 @@ fn authorities_that_change_hold_for_new_connections_on_both_sides() {
     };
     put(&pki.client(Some("one")))
         .unwrap()
-        .is(502, "upstream-unreachable");
+        .assert_status(502, "upstream-unreachable");
     // Now both sides trust the other authority. The gate still shows a certificate of the first one.
     std::fs::copy(next.path("ca.pem"), pki.path("authorities.pem")).unwrap();
     let pair = gate::client_config_of(&pki.path("ca.pem"), &next, "two");
@@ -794,7 +794,7 @@ fn an_idle_tls_connection_is_small() {
     let open = |count: usize| -> Vec<Conn> {
         let connected = |_| {
             let mut conn = Conn::open_tls(gate.port, &client);
-            conn.send(ask("GET", "/b/k").bytes()).reply().is_ok();
+            conn.send(ask("GET", "/b/k").bytes()).reply().assert_ok();
             conn
         };
         (0..count).map(connected).collect()
@@ -838,9 +838,9 @@ fn an_upload_in_chunks_does_not_pile_up_in_front_of_a_store_with_tls() {
     // The download leaves large spare buffers. With them, each read is larger than a write.
     let download = ask("PUT", "/b/k").token(1).field("x-stub-answer-size", 4 << 20);
     let mut conn = Conn::open(gate.port);
-    conn.send(download.bytes()).reply().is_ok();
+    conn.send(download.bytes()).reply().assert_ok();
     let before = gate.memory_kib("VmHWM");
-    conn.send(upload).reply().is_ok();
+    conn.send(upload).reply().assert_ok();
     let grown = gate.growth_kib("VmHWM", before);
     assert!(grown < 12 << 10, "the gate grew by {grown} KiB");
 }

@@ -19,12 +19,12 @@ fn start() -> (Stub, Gate) {
 #[test]
 fn a_lower_token_is_refused_an_equal_one_goes_on_and_a_higher_one_raises() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 33).body("a")).is_ok();
-    gate.send(put("/orders/2", 34).body("b")).is_ok();
+    gate.send(put("/orders/1", 33).body("a")).assert_ok();
+    gate.send(put("/orders/2", 34).body("b")).assert_ok();
     gate.send(put("/orders/1", 33).body("late"))
-        .is(412, "stale-token");
-    gate.send(put("/orders/3", 34).body("c")).is_ok();
-    gate.send(put("/users/1", 1).body("d")).is_ok();
+        .assert_status(412, "stale-token");
+    gate.send(put("/orders/3", 34).body("c")).assert_ok();
+    gate.send(put("/users/1", 1).body("d")).assert_ok();
     assert_eq!(stub.tokens(), [33, 34, 34, 1]);
     assert_eq!(stub.content("/orders/1").as_deref(), Some("a"));
 }
@@ -32,7 +32,7 @@ fn a_lower_token_is_refused_an_equal_one_goes_on_and_a_higher_one_raises() {
 #[test]
 fn every_mutating_method_is_fenced() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     for method in [
         "PUT",
         "POST",
@@ -47,9 +47,10 @@ fn every_mutating_method_is_fenced() {
         "BREW",
     ] {
         gate.send(ask(method, "/orders/1").token(33))
-            .is(412, "stale-token");
-        gate.send(ask(method, "/orders/1")).is(428, "missing-token");
-        gate.send(ask(method, "/orders/1").token(34)).is_ok();
+            .assert_status(412, "stale-token");
+        gate.send(ask(method, "/orders/1"))
+            .assert_status(428, "missing-token");
+        gate.send(ask(method, "/orders/1").token(34)).assert_ok();
     }
     assert!(stub.tokens().iter().all(|token| *token == 34));
     assert_eq!(stub.look(|state| state.arrived.len()), 12);
@@ -58,12 +59,13 @@ fn every_mutating_method_is_fenced() {
 #[test]
 fn zero_and_the_largest_number_are_tokens() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 0)).is_ok();
-    gate.send(put("/orders/1", 0)).is_ok();
-    gate.send(put("/orders/1", u64::MAX)).is_ok();
-    gate.send(put("/orders/1", u64::MAX - 1)).is(412, "stale-token");
+    gate.send(put("/orders/1", 0)).assert_ok();
+    gate.send(put("/orders/1", 0)).assert_ok();
+    gate.send(put("/orders/1", u64::MAX)).assert_ok();
+    gate.send(put("/orders/1", u64::MAX - 1))
+        .assert_status(412, "stale-token");
     gate.send(put("/orders/1", 9_007_199_254_740_993))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
     assert_eq!(stub.tokens(), [0, 0, u64::MAX]);
 }
 
@@ -88,14 +90,16 @@ fn what_is_no_token_is_refused_and_raises_nothing() {
         "99999999999999999999999999999999",
     ] {
         gate.send(ask("PUT", "/orders/1").token(bad))
-            .is(400, "malformed-token");
+            .assert_status(400, "malformed-token");
     }
-    gate.send(put("/orders/1", 5).token(5)).is(400, "malformed-token");
+    gate.send(put("/orders/1", 5).token(5))
+        .assert_status(400, "malformed-token");
     gate.send(put("/orders/1", 5).field("fencing-TOKEN", 6))
-        .is(400, "malformed-token");
-    gate.send(ask("PUT", "/orders/1").token("  7\t")).is_ok();
-    gate.send(put("/orders/1", 6)).is(412, "stale-token");
-    gate.send(ask("PUT", "/orders/1")).is(428, "missing-token");
+        .assert_status(400, "malformed-token");
+    gate.send(ask("PUT", "/orders/1").token("  7\t")).assert_ok();
+    gate.send(put("/orders/1", 6)).assert_status(412, "stale-token");
+    gate.send(ask("PUT", "/orders/1"))
+        .assert_status(428, "missing-token");
     assert_eq!(stub.look(|state| state.arrived.len()), 1);
 }
 
@@ -106,11 +110,11 @@ fn lower_tokens_are_refused_at_once_also_while_the_raise_still_waits() {
     stub.wait_for_head(33);
     let new = put("/orders/1", 35).spawn(gate.port);
     gate.wait_until_stale("/orders/1", 33);
-    gate.send(put("/orders/1", 34)).is(412, "stale-token");
+    gate.send(put("/orders/1", 34)).assert_status(412, "stale-token");
     assert_eq!(stub.tokens(), [] as [u64; 0], "no write may take effect yet");
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    new.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    new.join().unwrap().unwrap().assert_ok();
     assert_eq!(stub.tokens(), [33, 35]);
 }
 
@@ -122,7 +126,7 @@ fn who_waits_too_long_gets_503_and_the_raise_goes_on_by_itself() {
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
     let reply = gate.send(put("/orders/1", 34));
-    reply.is(503, "draining");
+    reply.assert_status(503, "draining");
     assert!(
         reply
             .field("retry-after")
@@ -130,17 +134,17 @@ fn who_waits_too_long_gets_503_and_the_raise_goes_on_by_itself() {
     );
     assert_eq!(reply.json()["resource"], "bucket/orders");
     assert_eq!(reply.json()["applied"], "no");
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     let stale = gate.send(put("/orders/1", 33));
-    stale.is(412, "stale-token");
+    stale.assert_status(412, "stale-token");
     assert_eq!(
         stale.json()["highest"],
         "34",
         "the raise must continue although no request waits for it"
     );
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     assert_eq!(stub.tokens(), [33, 34]);
 }
 
@@ -154,44 +158,45 @@ fn who_may_not_wait_raises_nothing() {
     let waits = put("/orders/1", 34).spawn(gate.port);
     gate.wait_until_stale("/orders/1", 33);
     let reply = gate.send(put("/orders/1", 35));
-    reply.is(503, "overloaded");
+    reply.assert_status(503, "overloaded");
     assert!(reply.field("retry-after").is_some());
-    gate.send(put("/users/1", 2)).is(503, "overloaded");
-    gate.send(ask("GET", "/users/1").token(1)).is_ok();
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/users/1", 2)).assert_status(503, "overloaded");
+    gate.send(ask("GET", "/users/1").token(1)).assert_ok();
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
     stub.release("old");
     for thread in [old, users, waits] {
-        thread.join().unwrap().unwrap().is_ok();
+        thread.join().unwrap().unwrap().assert_ok();
     }
-    gate.send(put("/orders/1", 34)).is_ok();
-    gate.send(put("/users/1", 1)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
+    gate.send(put("/users/1", 1)).assert_ok();
 }
 
 #[test]
 fn a_refused_request_of_another_reason_raises_nothing() {
     let (_stub, gate) = start();
-    gate.send(put("/orders/1", 1000)).is_ok();
-    gate.send(put("/orders/a//b", 1050)).is(400, "ambiguous-path");
+    gate.send(put("/orders/1", 1000)).assert_ok();
+    gate.send(put("/orders/a//b", 1050))
+        .assert_status(400, "ambiguous-path");
     gate.send(put("/orders/1", 1050).field("X-HTTP-Method-Override", "DELETE"))
-        .is(400, "method-override");
+        .assert_status(400, "method-override");
     gate.send(
         put("/orders/1", 1050)
             .field("Upgrade", "websocket")
             .field("Connection", "upgrade"),
     )
-    .is(403, "upgrade-refused");
+    .assert_status(403, "upgrade-refused");
     gate.send(put("/orders/1", 1050).field("Connection", "fencing-token"))
-        .is(400, "bad-request");
-    gate.send(put("/orders/1", 1000)).is_ok();
+        .assert_status(400, "bad-request");
+    gate.send(put("/orders/1", 1000)).assert_ok();
 }
 
 #[test]
 fn a_raise_of_an_unreachable_backend_stands() {
     let gate = Setup::default().start(free_port());
     let reply = gate.send(put("/orders/1", 34));
-    reply.is(502, "upstream-unreachable");
+    reply.assert_status(502, "upstream-unreachable");
     assert_eq!(reply.json()["applied"], "no");
-    gate.send(put("/orders/1", 33)).is(412, "stale-token");
+    gate.send(put("/orders/1", 33)).assert_status(412, "stale-token");
 }
 
 // ---- S11: reads
@@ -199,18 +204,20 @@ fn a_raise_of_an_unreachable_backend_stands() {
 #[test]
 fn a_read_with_a_token_raises_and_is_refused_like_a_write() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 33).body("hello")).is_ok();
+    gate.send(put("/orders/1", 33).body("hello")).assert_ok();
     let read = gate.send(ask("GET", "/orders/1").token(35));
-    assert_eq!(read.is_ok().body, b"hello");
-    gate.send(put("/orders/1", 34)).is(412, "stale-token");
+    assert_eq!(read.assert_ok().body, b"hello");
+    gate.send(put("/orders/1", 34)).assert_status(412, "stale-token");
     for method in ["GET", "HEAD", "OPTIONS", "PROPFIND"] {
         let mut conn = Conn::open(gate.port);
         conn.send(ask(method, "/orders/1").token(34).bytes());
-        conn.try_reply(method == "HEAD").unwrap().is(412, "stale-token");
+        conn.try_reply(method == "HEAD")
+            .unwrap()
+            .assert_status(412, "stale-token");
         let reply = gate.send(ask(method, "/orders/1").token("x"));
-        reply.is(400, "malformed-token");
+        reply.assert_status(400, "malformed-token");
     }
-    assert_eq!(gate.send(ask("GET", "/orders/1")).is_ok().body, b"hello");
+    assert_eq!(gate.send(ask("GET", "/orders/1")).assert_ok().body, b"hello");
     assert_eq!(stub.tokens(), [33]);
 }
 
@@ -224,35 +231,35 @@ fn what_a_new_holder_reads_is_final() {
     stub.wait_for_head(33);
     let read = ask("GET", "/orders/1").token(34).spawn(gate.port);
     gate.wait_until_stale("/orders/1", 33);
-    gate.send(ask("GET", "/orders/1")).is_ok();
+    gate.send(ask("GET", "/orders/1")).assert_ok();
     assert!(!read.is_finished(), "the read must wait for the older write");
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    assert_eq!(read.join().unwrap().unwrap().is_ok().body, b"last");
+    old.join().unwrap().unwrap().assert_ok();
+    assert_eq!(read.join().unwrap().unwrap().assert_ok().body, b"last");
 }
 
 #[test]
 fn a_read_holds_up_no_raise() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     let read = ask("GET", "/orders/1")
         .token(33)
         .field("x-stub-hold", "read")
         .spawn(gate.port);
     stub.wait(|state| state.arrived.len() == 2);
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     stub.release("read");
-    read.join().unwrap().unwrap().is_ok();
+    read.join().unwrap().unwrap().assert_ok();
 }
 
 #[test]
 fn reads_can_be_left_alone() {
     let (_stub, gate) = start_with(Setup::rules(&rule_with(RULE, "reads: ignore")));
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     for token in ["33", "x", "99"] {
-        gate.send(ask("GET", "/orders/1").token(token)).is_ok();
+        gate.send(ask("GET", "/orders/1").token(token)).assert_ok();
     }
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
 }
 
 // ---- S12: several fences
@@ -275,20 +282,22 @@ fn epochs(target: &str, controller: u64, leader: u64) -> gate::Ask {
 #[test]
 fn one_stale_token_of_two_refuses_the_request_and_raises_neither() {
     let (stub, gate) = start_with(Setup::rules(TWO));
-    gate.send(epochs("/t/0/x", 5, 7)).is_ok();
+    gate.send(epochs("/t/0/x", 5, 7)).assert_ok();
     let reply = gate.send(epochs("/t/0/x", 9, 6));
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
     assert_eq!(reply.json()["resource"], "partition/t/0");
     assert_eq!(reply.json()["token"], "6");
     assert_eq!(reply.json()["highest"], "7");
-    gate.send(epochs("/t/1/x", 5, 1)).is_ok();
+    gate.send(epochs("/t/1/x", 5, 1)).assert_ok();
     let reply = gate.send(epochs("/t/0/x", 4, 9));
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
     assert_eq!(reply.json()["resource"], "controller");
-    gate.send(epochs("/t/0/x", 5, 7)).is_ok();
-    gate.send(epochs("/t/0/x", 6, 8)).is_ok();
-    gate.send(epochs("/t/0/x", 6, 7)).is(412, "stale-token");
-    gate.send(epochs("/t/1/x", 5, 1)).is(412, "stale-token");
+    gate.send(epochs("/t/0/x", 5, 7)).assert_ok();
+    gate.send(epochs("/t/0/x", 6, 8)).assert_ok();
+    gate.send(epochs("/t/0/x", 6, 7))
+        .assert_status(412, "stale-token");
+    gate.send(epochs("/t/1/x", 5, 1))
+        .assert_status(412, "stale-token");
     assert_eq!(stub.look(|state| state.journal.len()), 4);
 }
 
@@ -306,31 +315,31 @@ fn what_turns_stale_while_it_waits_leaves_its_other_raise_standing() {
     });
     let higher = epochs("/t/1/x", 7, 1).spawn(gate.port);
     let reply = waits.join().unwrap().unwrap();
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
     assert_eq!(reply.json()["resource"], "controller");
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    higher.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    higher.join().unwrap().unwrap().assert_ok();
     let reply = gate.send(epochs("/t/0/x", 7, 7));
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
     assert_eq!(
         reply.json()["highest"],
         "8",
         "the leader's epoch must stay raised"
     );
-    gate.send(epochs("/t/0/x", 7, 8)).is_ok();
+    gate.send(epochs("/t/0/x", 7, 8)).assert_ok();
 }
 
 #[test]
 fn whether_a_token_is_missing_is_decided_per_fence() {
     let (stub, gate) = start_with(Setup::rules(TWO));
     let reply = gate.send(ask("PUT", "/t/0/x").field("Controller-Epoch", 5));
-    reply.is(428, "missing-token");
+    reply.assert_status(428, "missing-token");
     assert_eq!(reply.json()["resource"], "partition/t/0");
     let reply = gate.send(ask("PUT", "/t/0/x").field("Leader-Epoch", 5));
-    reply.is(428, "missing-token");
+    reply.assert_status(428, "missing-token");
     assert_eq!(reply.json()["resource"], "controller");
-    gate.send(epochs("/t/0/x", 1, 1)).is_ok();
+    gate.send(epochs("/t/0/x", 1, 1)).assert_ok();
     assert_eq!(stub.look(|state| state.arrived.len()), 1);
 }
 
@@ -351,8 +360,8 @@ fn a_resource_named_twice_counts_once() {
     let new = put("/a/a", 34).spawn(gate.port);
     gate.wait_until_stale("/a/a", 33);
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    new.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    new.join().unwrap().unwrap().assert_ok();
     assert_eq!(stub.tokens(), [33, 34]);
 }
 
@@ -386,9 +395,9 @@ fn two_different_tokens_for_one_resource_are_refused() {
     ));
     let both = |target: &str, one: u64, two: u64| ask("PUT", target).field("One", one).field("Two", two);
     assert_eq!(gate.send(both("/x/x", 1, 2)).status, 400);
-    gate.send(both("/x/x", 1, 1)).is_ok();
-    gate.send(both("/x/y", 1, 2)).is_ok();
-    gate.send(both("/y/x", 2, 1)).is_ok();
+    gate.send(both("/x/x", 1, 1)).assert_ok();
+    gate.send(both("/x/y", 1, 2)).assert_ok();
+    gate.send(both("/y/x", 2, 1)).assert_ok();
     assert_eq!(stub.look(|state| state.arrived.len()), 3);
 }
 
@@ -409,9 +418,9 @@ fn a_write_without_a_token_is_drained_by_a_raise() {
     let later = ask("PUT", "/orders/1").body("later").spawn(gate.port);
     assert!(!new.is_finished() && stub.tokens().is_empty());
     stub.release("bare");
-    bare.join().unwrap().unwrap().is_ok();
-    new.join().unwrap().unwrap().is_ok();
-    later.join().unwrap().unwrap().is_ok();
+    bare.join().unwrap().unwrap().assert_ok();
+    new.join().unwrap().unwrap().assert_ok();
+    later.join().unwrap().unwrap().assert_ok();
     assert_eq!(stub.journal()[0].start, "old");
 }
 
@@ -421,12 +430,12 @@ fn a_write_without_a_token_waits_while_a_raise_drains() {
     let (stub, gate) = start_with(Setup::rules(&rules));
     let old = put("/orders/1", 33).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait_for_head(33);
-    gate.send(put("/orders/1", 34)).is(503, "draining");
-    gate.send(ask("PUT", "/orders/1")).is(503, "draining");
+    gate.send(put("/orders/1", 34)).assert_status(503, "draining");
+    gate.send(ask("PUT", "/orders/1")).assert_status(503, "draining");
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    gate.send(put("/orders/1", 34)).is_ok();
-    gate.send(ask("PUT", "/orders/1")).is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
+    gate.send(ask("PUT", "/orders/1")).assert_ok();
 }
 
 #[test]
@@ -438,8 +447,8 @@ fn an_upload_without_a_token_is_cut_with_428_by_a_raise() {
             .send(head("PUT", "/orders/1", None, Some(100), &[]))
             .send([b'x'; 60]);
         stub.wait(|state| state.arrived.len() == 1);
-        gate.send(put("/orders/1", 34)).is_ok();
-        upload.reply().is(428, "missing-token");
+        gate.send(put("/orders/1", 34)).assert_ok();
+        upload.reply().assert_status(428, "missing-token");
         assert_eq!(stub.tokens(), [34]);
         stub.wait(|state| state.incomplete.len() == 1);
         assert_eq!(stub.look(|state| state.journal.len()), 1, "{missing}");
@@ -451,14 +460,16 @@ fn writes_without_a_token_pass_until_the_resource_is_fenced() {
     let rules = rule_with(RULE, "missing: pass_until_fenced");
     let stub = Stub::start();
     let mut gate = Setup::rules(&rules).start(stub.port);
-    gate.send(ask("PUT", "/orders/1")).is_ok();
-    gate.send(put("/orders/1", 1)).is_ok();
-    gate.send(ask("PUT", "/orders/1")).is(428, "missing-token");
-    gate.send(ask("PUT", "/users/1")).is_ok();
+    gate.send(ask("PUT", "/orders/1")).assert_ok();
+    gate.send(put("/orders/1", 1)).assert_ok();
+    gate.send(ask("PUT", "/orders/1"))
+        .assert_status(428, "missing-token");
+    gate.send(ask("PUT", "/users/1")).assert_ok();
     assert_eq!(gate.stop(), Some(0));
     gate.start();
-    gate.send(ask("DELETE", "/orders/1")).is(428, "missing-token");
-    gate.send(ask("PUT", "/users/1")).is_ok();
+    gate.send(ask("DELETE", "/orders/1"))
+        .assert_status(428, "missing-token");
+    gate.send(ask("PUT", "/users/1")).assert_ok();
 }
 
 #[test]
@@ -467,13 +478,13 @@ fn resources_that_never_saw_a_token_leave_nothing_behind() {
     let mut conn = Conn::open(gate.port);
     for number in 0..300 {
         conn.send(ask("PUT", &format!("/r{number}/1")).bytes());
-        conn.reply().is_ok();
+        conn.reply().assert_ok();
         conn.send(ask("GET", &format!("/r{number}/1")).bytes());
-        conn.reply().is_ok();
+        conn.reply().assert_ok();
         conn.send(ask("PUT", &format!("/r{number}/1")).token("x").bytes());
-        conn.reply().is(400, "malformed-token");
+        conn.reply().assert_status(400, "malformed-token");
     }
-    gate.send(put("/orders/1", 1)).is_ok();
+    gate.send(put("/orders/1", 1)).assert_ok();
     assert_eq!(gate.metric("fencegate_fences", &[]), 1.0);
     wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 0.0);
 }
@@ -483,25 +494,26 @@ fn resources_that_never_saw_a_token_leave_nothing_behind() {
 #[test]
 fn a_write_that_no_rule_matches_is_refused_and_a_read_passes() {
     let (stub, gate) = start();
-    gate.send(put("/top", 7)).is(403, "unmatched-write");
-    gate.send(ask("DELETE", "/")).is(403, "unmatched-write");
-    gate.send(ask("GET", "/top")).is_ok();
+    gate.send(put("/top", 7)).assert_status(403, "unmatched-write");
+    gate.send(ask("DELETE", "/"))
+        .assert_status(403, "unmatched-write");
+    gate.send(ask("GET", "/top")).assert_ok();
     assert_eq!(stub.look(|state| state.journal.len()), 0);
 }
 
 #[test]
 fn observe_mode_lets_through_counts_and_never_waits() {
     let (stub, gate) = start_with(Setup::rules(&rule_with(RULE, "mode: observe")));
-    gate.send(put("/orders/1", 34)).is_ok();
-    gate.send(put("/orders/1", 33)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
+    gate.send(put("/orders/1", 33)).assert_ok();
     gate.wait_for_log("observed: would be refused");
-    gate.send(ask("PUT", "/orders/1")).is_ok();
-    gate.send(ask("PUT", "/orders/1").token("x")).is_ok();
+    gate.send(ask("PUT", "/orders/1")).assert_ok();
+    gate.send(ask("PUT", "/orders/1").token("x")).assert_ok();
     let old = put("/orders/1", 34).field("x-stub-hold", "old").spawn(gate.port);
     stub.wait(|state| state.arrived.len() == 5);
-    gate.send(put("/orders/1", 35)).is_ok();
+    gate.send(put("/orders/1", 35)).assert_ok();
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
     for (decision, count) in [
         ("stale", 1.0),
         ("missing", 1.0),
@@ -523,9 +535,9 @@ fn observe_mode_lets_through_counts_and_never_waits() {
 #[test]
 fn a_stale_client_is_told_everything() {
     let (_stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let reply = gate.send(put("/orders/1", 33));
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
     assert_eq!(reply.field("content-type"), Some("application/problem+json"));
     assert_eq!(reply.field("fencing-token-highest"), Some("34"));
     assert_eq!(reply.field("retry-after"), None);
@@ -566,7 +578,7 @@ fn every_refusal_is_a_problem_with_its_reason() {
     ];
     for (request, status, reason) in refusals {
         let reply = gate.send(request);
-        reply.is(status, reason);
+        reply.assert_status(status, reason);
         assert_eq!(reply.field("content-type"), Some("application/problem+json"));
         assert_eq!(reply.field("retry-after"), None);
         assert_eq!(reply.json()["reason"], reason);
@@ -578,7 +590,7 @@ fn every_refusal_is_a_problem_with_its_reason() {
 #[test]
 fn a_conditional_stale_request_gets_403() {
     let (_stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     for name in [
         "If-Match",
         "If-None-Match",
@@ -587,13 +599,13 @@ fn a_conditional_stale_request_gets_403() {
         "if-MATCH",
     ] {
         let reply = gate.send(put("/orders/1", 33).field(name, "*"));
-        reply.is(403, "stale-token");
+        reply.assert_status(403, "stale-token");
         assert_eq!(reply.field("fencing-token-highest"), Some("34"));
         assert_eq!(reply.json()["status"], 403);
-        gate.send(put("/orders/1", 34).field(name, "*")).is_ok();
+        gate.send(put("/orders/1", 34).field(name, "*")).assert_ok();
     }
     gate.send(put("/orders/1", 33).field("If-Modified-Since", "x"))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
 }
 
 #[test]
@@ -610,31 +622,31 @@ fn a_conditional_upload_that_is_cut_gets_403() {
         ))
         .send([b'x'; 60]);
     stub.wait_for_head(33);
-    gate.send(put("/orders/1", 34)).is_ok();
-    upload.reply().is(403, "stale-token");
+    gate.send(put("/orders/1", 34)).assert_ok();
+    upload.reply().assert_status(403, "stale-token");
 }
 
 #[test]
 fn a_refused_head_has_no_body_and_its_connection_goes_on() {
     let (_stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let mut conn = Conn::open(gate.port);
     conn.send(ask("HEAD", "/orders/1").token(33).bytes());
     let reply = conn.reply_to_head();
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
     assert!(reply.field("content-length").is_some());
     conn.send(ask("GET", "/orders/1").bytes());
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
 }
 
 #[test]
 fn tokens_are_written_in_the_rules_format() {
     let rule = RULE.replace("header: Fencing-Token", "header: Fencing-Token, format: hex");
     let (_stub, gate) = start_with(Setup::rules(&rule));
-    gate.send(ask("PUT", "/orders/1").token("0x1f")).is_ok();
-    gate.send(ask("PUT", "/orders/1").token("1F")).is_ok();
+    gate.send(ask("PUT", "/orders/1").token("0x1f")).assert_ok();
+    gate.send(ask("PUT", "/orders/1").token("1F")).assert_ok();
     let reply = gate.send(ask("PUT", "/orders/1").token("1e"));
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
     assert!(
         reply.json()["highest"].as_str().unwrap().ends_with("1f"),
         "{}",
@@ -642,12 +654,12 @@ fn tokens_are_written_in_the_rules_format() {
     );
     let rule = RULE.replace("header: Fencing-Token", "header: Fencing-Token, format: pair");
     let (_stub, gate) = start_with(Setup::rules(&rule));
-    gate.send(ask("PUT", "/orders/1").token("2.1")).is_ok();
+    gate.send(ask("PUT", "/orders/1").token("2.1")).assert_ok();
     gate.send(ask("PUT", "/orders/1").token("1.9"))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
     let reply = gate.send(ask("PUT", "/orders/1").token("2:0"));
-    assert_eq!(reply.is(412, "stale-token").json()["highest"], "2.1");
-    gate.send(ask("PUT", "/orders/1").token("3-0")).is_ok();
+    assert_eq!(reply.assert_status(412, "stale-token").json()["highest"], "2.1");
+    gate.send(ask("PUT", "/orders/1").token("3-0")).assert_ok();
 }
 
 // ---- Expect
@@ -655,7 +667,7 @@ fn tokens_are_written_in_the_rules_format() {
 #[test]
 fn a_refusal_comes_instead_of_the_100() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     for (token, status, reason) in [(Some(33), 412, "stale-token"), (None, 428, "missing-token")] {
         let mut conn = Conn::open(gate.port);
         conn.send(head(
@@ -666,7 +678,7 @@ fn a_refusal_comes_instead_of_the_100() {
             &[("Expect", "100-continue")],
         ));
         let reply = conn.reply();
-        reply.is(status, reason);
+        reply.assert_status(status, reason);
         assert!(reply.interim.is_empty(), "{reply:?}");
         assert!(reply.field("connection").is_some_and(|value| value == "close"));
     }
@@ -681,11 +693,11 @@ fn another_resource_never_waits() {
     let new = put("/orders/1", 34).spawn(gate.port);
     gate.wait_until_stale("/orders/1", 33);
     let since = Instant::now();
-    gate.send(put("/users/1", 50)).is_ok();
-    gate.send(put("/users/1", 51)).is_ok();
+    gate.send(put("/users/1", 50)).assert_ok();
+    gate.send(put("/users/1", 51)).assert_ok();
     assert!(since.elapsed() < gate::TIMEOUT);
     assert!(!new.is_finished());
     stub.release("old");
-    old.join().unwrap().unwrap().is_ok();
-    new.join().unwrap().unwrap().is_ok();
+    old.join().unwrap().unwrap().assert_ok();
+    new.join().unwrap().unwrap().assert_ok();
 }

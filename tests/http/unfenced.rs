@@ -1,7 +1,7 @@
 //! The metric `fencegate_unfenced_writes_total` shows how many writes still come without a token, before such
 //! writes are refused. It exists for all protocols.
 
-use crate::harness::gate::sessions::{Backend, Manners, open, reads, tcp};
+use crate::harness::gate::sessions::{Backend, Manners, assert_reads, open, tcp};
 use crate::harness::gate::{self, Gate, Setup, ask, start_with};
 use crate::harness::redis::{self, Client, setup};
 
@@ -41,18 +41,19 @@ fn http_setup(line: &str) -> Setup {
 fn writes_of_http_without_a_token_are_counted_by_their_rule_and_nothing_else_is() {
     let (_stub, gate) = start_with(http_setup("missing: pass"));
     let put = |path| ask("PUT", path).body("x");
-    gate.send(put("/orders/1")).is_ok();
-    gate.send(put("/orders/1")).is_ok();
-    gate.send(put("/orders/1").token(1)).is_ok();
-    gate.send(put("/orders/1").token(1)).is_ok();
-    gate.send(put("/orders/1")).is_ok();
-    gate.send(ask("GET", "/orders/1")).is_ok();
+    gate.send(put("/orders/1")).assert_ok();
+    gate.send(put("/orders/1")).assert_ok();
+    gate.send(put("/orders/1").token(1)).assert_ok();
+    gate.send(put("/orders/1").token(1)).assert_ok();
+    gate.send(put("/orders/1")).assert_ok();
+    gate.send(ask("GET", "/orders/1")).assert_ok();
     assert_unfenced(&gate, &[("bucket", 3), ("both", 0), ("", 0)]);
     // This request has two fences, but only one token.
-    gate.send(put("/two/1").token(1)).is_ok();
-    gate.send(put("/two/1").token(1).field("Other-Token", 1)).is_ok();
+    gate.send(put("/two/1").token(1)).assert_ok();
+    gate.send(put("/two/1").token(1).field("Other-Token", 1))
+        .assert_ok();
     assert_unfenced(&gate, &[("both", 1)]);
-    gate.send(put("/unmatched")).is_ok();
+    gate.send(put("/unmatched")).assert_ok();
     gate.send(ask("GET", "/unmatched"));
     assert_unfenced(&gate, &[("bucket", 3), ("both", 1), ("", 1)]);
 }
@@ -61,18 +62,18 @@ fn writes_of_http_without_a_token_are_counted_by_their_rule_and_nothing_else_is(
 fn what_is_refused_is_not_counted_and_what_would_be_is() {
     let (_stub, gate) = start_with(http_setup("missing: deny"));
     gate.send(ask("PUT", "/orders/1").body("x"))
-        .is(428, "missing-token");
+        .assert_status(428, "missing-token");
     assert_unfenced(&gate, &[("bucket", 0)]);
     for missing in ["deny", "pass", "pass_until_fenced"] {
         let (_stub, gate) = start_with(http_setup(&format!("mode: observe\n        missing: {missing}")));
         let put = |path| ask("PUT", path).body("x");
-        gate.send(put("/orders/1")).is_ok();
-        gate.send(put("/orders/1").token(2)).is_ok();
-        gate.send(put("/orders/1").token(1)).is_ok();
-        gate.send(put("/orders/1")).is_ok();
-        gate.send(ask("GET", "/orders/1")).is_ok();
+        gate.send(put("/orders/1")).assert_ok();
+        gate.send(put("/orders/1").token(2)).assert_ok();
+        gate.send(put("/orders/1").token(1)).assert_ok();
+        gate.send(put("/orders/1")).assert_ok();
+        gate.send(ask("GET", "/orders/1")).assert_ok();
         assert_unfenced(&gate, &[("bucket", 2), ("both", 0)]);
-        gate.send(put("/two/1").token(1)).is_ok();
+        gate.send(put("/two/1").token(1)).assert_ok();
         assert_unfenced(&gate, &[("bucket", 2), ("both", 1)]);
     }
 }
@@ -134,13 +135,13 @@ fn sessions_without_a_token_are_counted_where_they_are_let_through() {
         ("missing: pass, mode: observe", 2),
     ] {
         let gate = whole(more);
-        reads(&mut open(&gate, b"no line"), b"no line");
-        reads(&mut open(&gate, b"FENCE - 1\nx"), b"x");
+        assert_reads(&mut open(&gate, b"no line"), b"no line");
+        assert_reads(&mut open(&gate, b"FENCE - 1\nx"), b"x");
         // This session is let through again, or refused.
         let _ended = std::io::Read::read(&mut open(&gate, b"no line"), &mut [0]);
         assert_unfenced(&gate, &[("whole", wanted)]);
     }
     let gate = whole("missing: deny");
-    gate::sessions::is_reset(&mut open(&gate, b"no line"));
+    gate::sessions::assert_reset(&mut open(&gate, b"no line"));
     assert_unfenced(&gate, &[("whole", 0)]);
 }

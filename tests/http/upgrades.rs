@@ -48,7 +48,7 @@ fn log_in(port: u16, user: &str) -> (Conn, String) {
     assert_eq!(client.send(get(None)).reply().status, 401);
     assert_eq!(client.send(get(Some("NTLM one"))).reply().status, 401);
     let reply = client.send(get(Some(&format!("NTLM two-{user}")))).reply();
-    reply.is_ok();
+    reply.assert_ok();
     (client, String::from_utf8(reply.body).unwrap())
 }
 
@@ -79,7 +79,7 @@ fn a_write_on_an_authenticated_connection_is_fenced_like_any_other() {
     let (mut alice, as_alice) = log_in(gate.port, "alice");
     let put = |token: u64| ask("PUT", "/share/1").token(token).body("v").bytes();
     assert_eq!(alice.send(put(34)).reply().body, as_alice.as_bytes());
-    alice.send(put(33)).reply().is(412, "stale-token");
+    alice.send(put(33)).reply().assert_status(412, "stale-token");
     assert_eq!(alice.send(get(None)).reply().body, as_alice.as_bytes());
 }
 
@@ -114,8 +114,12 @@ fn a_client_that_only_claims_to_authenticate_holds_no_connection() {
         client.send(get(Some("NTLM x"))).reply();
     }
     // The four clients are still connected, and idle.
-    ask("PUT", "/share/1").token(34).body("v").send(gate.port).is_ok();
-    ask("GET", "/share/1").send(gate.port).is_ok();
+    ask("PUT", "/share/1")
+        .token(34)
+        .body("v")
+        .send(gate.port)
+        .assert_ok();
+    ask("GET", "/share/1").send(gate.port).assert_ok();
 }
 
 #[test]
@@ -125,7 +129,7 @@ fn an_upgrade_without_its_connection_option_is_no_upgrade() {
     client
         .send(ask("GET", "/share/1").field("Upgrade", "echo").bytes())
         .reply()
-        .is_ok();
+        .assert_ok();
 }
 
 /// A backend that can upgrade to the protocol `echo`. It then sends back what it reads.
@@ -195,9 +199,9 @@ fn an_upgraded_connection_carries_bytes_both_ways_to_their_end() {
 fn an_upgrade_that_the_backend_does_not_take_is_a_request_like_others() {
     let gate = Setup::default().listener("upgrades: pass").start(echo().port);
     let mut client = Conn::open(gate.port);
-    client.send(upgrade("other")).reply().is_ok();
-    client.send(upgrade("h2c")).reply().is_ok();
-    client.send(ask("GET", "/share/1").bytes()).reply().is_ok();
+    client.send(upgrade("other")).reply().assert_ok();
+    client.send(upgrade("h2c")).reply().assert_ok();
+    client.send(ask("GET", "/share/1").bytes()).reply().assert_ok();
 }
 
 #[test]
@@ -214,7 +218,7 @@ fn a_switch_that_nobody_asked_for_is_a_lost_response() {
     client
         .send(ask("GET", "/share/1").bytes())
         .reply()
-        .is(502, "upstream-failed");
+        .assert_status(502, "upstream-failed");
 }
 
 #[test]
@@ -222,6 +226,9 @@ fn upgrades_are_refused_unless_the_listener_passes_them() {
     let backend = echo();
     let gate = Setup::default().start(backend.port);
     let mut client = Conn::open(gate.port);
-    client.send(upgrade("echo")).reply().is(403, "upgrade-refused");
+    client
+        .send(upgrade("echo"))
+        .reply()
+        .assert_status(403, "upgrade-refused");
     assert_eq!(backend.connections(), 0);
 }

@@ -42,10 +42,10 @@ fn each_path_reaches_the_store_unchanged_and_has_the_fence() {
         let post = |token: u64| ask("POST", target).token(token);
         for reply in [one.send(post(2).bytes()).reply(), two.send(post(2))] {
             let url = format!("http://store.test{target}");
-            assert_eq!(reply.is(200, "").field("location"), Some(&*url));
+            assert_eq!(reply.assert_status(200, "").field("location"), Some(&*url));
         }
-        gate.send(post(1)).is(412, "stale-token");
-        two.send(post(1)).is(412, "stale-token");
+        gate.send(post(1)).assert_status(412, "stale-token");
+        two.send(post(1)).assert_status(412, "stale-token");
     }
 }
 
@@ -79,7 +79,7 @@ fn a_client_that_keeps_the_stores_name_is_redirected_by_a_path() {
                 "DELETE /a HTTP/1.1\r\nHost: {host}\r\nFencing-Token: 1\r\nx-status: {status}\r\n\r\n"
             );
             let reply = Conn::open(gate.port).send(request).reply();
-            assert_eq!(reply.is(status, "").field("location"), Some(&*wanted));
+            assert_eq!(reply.assert_status(status, "").field("location"), Some(&*wanted));
         }
     }
 }
@@ -104,7 +104,7 @@ fn under_hold_a_location_leads_back_to_the_local_port() {
             .args(ways.split(' '))
             .args(["--", "sh", "-exc", with_clients(script)])
             .env("SSL_CERT_FILE", pki.path("ca.pem"));
-        run(&mut hold).is_fine();
+        run(&mut hold).assert_success();
     }
 }
 

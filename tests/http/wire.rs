@@ -279,14 +279,14 @@ fn what_has_two_readings_is_refused_closed_and_reaches_nobody() {
         assert_eq!(reply.status, status, "{shown:?}: {reply:?}");
         assert_eq!(reply.reason(), "bad-request", "{shown:?}: {reply:?}");
         assert_eq!(reply.field("connection"), Some("close"), "{shown:?}");
-        conn.is_closed();
+        conn.assert_closed();
     }
     assert_eq!(
         stub.look(|state| state.connections),
         0,
         "no request may reach the backend"
     );
-    gate.send(put("/orders/1", 1)).is_ok();
+    gate.send(put("/orders/1", 1)).assert_ok();
 }
 
 #[test]
@@ -299,8 +299,8 @@ fn a_malformed_body_never_turns_into_a_request() {
         let body = format!("{}0\r\n\r\n{inner}", "G".repeat(padding + 1));
         let mut conn = Conn::open(gate.port);
         conn.send(raw_chunked(&body));
-        conn.reply().is(400, "bad-request");
-        conn.is_closed();
+        conn.reply().assert_status(400, "bad-request");
+        conn.assert_closed();
     }
     assert_eq!(stub.look(|state| state.arrived.len()), 0);
 }
@@ -308,7 +308,7 @@ fn a_malformed_body_never_turns_into_a_request() {
 #[test]
 fn a_refused_body_is_never_a_request() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let inner = put("/orders/2", 99).bytes();
     for token in [Some("33"), None, Some("x")] {
         for expect in [false, true] {
@@ -341,7 +341,7 @@ fn a_refused_body_is_never_a_request() {
         }
     }
     assert!(stub.look(|state| state.arrived.iter().all(|request| request.token != Some(99))));
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
 }
 
 #[test]
@@ -353,14 +353,14 @@ fn a_chunk_that_turns_out_malformed_on_its_way_resets_the_backend() {
         conn.send(raw_chunked("5\r\nhello\r\n"));
         stub.wait(|state| state.arrived.len() > before);
         conn.send(tail);
-        conn.reply().is(400, "bad-request");
-        conn.is_closed();
+        conn.reply().assert_status(400, "bad-request");
+        conn.assert_closed();
         stub.wait(|state| {
             state.incomplete.len() > before && state.incomplete.iter().all(|(_, reset)| *reset)
         });
     }
     assert!(stub.tokens().is_empty());
-    gate.send(put("/orders/1", 9)).is_ok();
+    gate.send(put("/orders/1", 9)).assert_ok();
 }
 
 #[test]
@@ -392,16 +392,16 @@ fn paths_that_can_be_read_in_two_ways_are_refused() {
         "/orders/%0d%0a",
     ] {
         let reply = gate.send(put(path, 9));
-        reply.is(400, "ambiguous-path");
+        reply.assert_status(400, "ambiguous-path");
         let read = gate.send(ask("GET", path).token(9));
         assert_eq!(read.status, 400, "{path}: {read:?}");
     }
     assert_eq!(stub.look(|state| state.arrived.len()), 0);
-    gate.send(put("/%6Frders/1", 5)).is_ok();
-    gate.send(put("/orders/1", 4)).is(412, "stale-token");
-    gate.send(put("/orders/1/", 4)).is(412, "stale-token");
-    gate.send(put("/orders/1/", 5)).is_ok();
-    gate.send(put("/orders/a;b?x=%2F..//", 5)).is_ok();
+    gate.send(put("/%6Frders/1", 5)).assert_ok();
+    gate.send(put("/orders/1", 4)).assert_status(412, "stale-token");
+    gate.send(put("/orders/1/", 4)).assert_status(412, "stale-token");
+    gate.send(put("/orders/1/", 5)).assert_ok();
+    gate.send(put("/orders/a;b?x=%2F..//", 5)).assert_ok();
     let targets = stub.look(|state| state.arrived.iter().map(|r| r.target.clone()).collect::<Vec<_>>());
     assert_eq!(targets, ["/%6Frders/1", "/orders/1/", "/orders/a;b?x=%2F..//"]);
 }
@@ -411,7 +411,7 @@ fn paths_that_can_be_read_in_two_ways_are_refused() {
 #[test]
 fn pipelined_requests_are_answered_in_their_order() {
     let (stub, gate) = start();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let requests = [
         (put("/orders/1", 34), 200),
         (put("/orders/1", 33), 412),
@@ -443,8 +443,8 @@ fn a_client_that_closes_is_told_so_and_its_backend_connection_lives_on() {
     for _ in 0..3 {
         let mut conn = Conn::open(gate.port);
         conn.send(put("/orders/1", 33).field("Connection", "close").bytes());
-        assert_eq!(conn.reply().is_ok().field("connection"), Some("close"));
-        conn.is_closed();
+        assert_eq!(conn.reply().assert_ok().field("connection"), Some("close"));
+        conn.assert_closed();
     }
     assert!(stub.look(|state| {
         state
@@ -466,7 +466,7 @@ fn a_backend_that_closes_costs_its_client_nothing() {
     for _ in 0..10 {
         conn.send(put("/orders/1", 33).bytes());
         let reply = conn.reply();
-        assert_eq!(reply.is_ok().field("connection"), None);
+        assert_eq!(reply.assert_ok().field("connection"), None);
     }
     assert_eq!(backend.connections(), 10);
 }
@@ -514,12 +514,12 @@ fn an_http_1_0_client_keeps_its_connection_if_it_asks() {
          Content-Length: 0\r\n\r\n",
     );
     assert_eq!(
-        conn.reply().is(412, "stale-token").field("connection"),
+        conn.reply().assert_status(412, "stale-token").field("connection"),
         Some("keep-alive")
     );
     conn.send("GET /orders/1 HTTP/1.0\r\nHost: a\r\n\r\n");
-    assert_eq!(conn.reply().is_ok().field("connection"), Some("close"));
-    conn.is_closed();
+    assert_eq!(conn.reply().assert_ok().field("connection"), Some("close"));
+    conn.assert_closed();
 }
 
 // ---- answers
@@ -556,7 +556,10 @@ fn answers_without_a_body_leave_the_connection_in_step() {
     let mut conn = Conn::open(gate.port);
     for _ in 0..3 {
         conn.send(ask("HEAD", "/orders/1").bytes());
-        assert_eq!(conn.reply_to_head().is_ok().field("content-length"), Some("5"));
+        assert_eq!(
+            conn.reply_to_head().assert_ok().field("content-length"),
+            Some("5")
+        );
     }
     assert_eq!(backend.connections(), 1);
 }
@@ -572,7 +575,7 @@ fn chunked_answers_go_through_with_their_trailers() {
     for _ in 0..3 {
         conn.send(put("/orders/1", 1).bytes());
         let reply = conn.reply();
-        assert_eq!(reply.is_ok().body, b"hello");
+        assert_eq!(reply.assert_ok().body, b"hello");
         assert_eq!(reply.trailers, "X-Sum: 7\r\nx-two:  8\r\n");
     }
     assert_eq!(backend.connections(), 1);
@@ -590,7 +593,7 @@ fn a_response_that_the_connections_end_delimits_is_chunked_for_its_client() {
         for token in 1..4 {
             conn.send(put("/orders/1", token).bytes());
             let reply = conn.reply();
-            assert_eq!(reply.is_ok().body, b"hello");
+            assert_eq!(reply.assert_ok().body, b"hello");
             assert_eq!(reply.field("transfer-encoding"), Some("chunked"));
         }
     }
@@ -626,7 +629,7 @@ fn a_request_reaches_the_backend_as_it_came() {
     raw.extend(b"\r\nhi");
     let mut conn = Conn::open(gate.port);
     conn.send(raw);
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
     let (request, body) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(body, b"hi");
     let mut expected = vec!["PUT /orders/%7Ea%20b?x=%2F&y&&z=a+b HTTP/1.1"];
@@ -681,7 +684,7 @@ fn hop_by_hop_fields_end_at_the_gate_both_ways() {
     ));
     let reply = conn.reply();
     assert_eq!(
-        reply.is_ok().head,
+        reply.assert_ok().head,
         "HTTP/1.1 200 OK\r\nX-Yours: 2\r\nContent-Length: 0"
     );
     let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
@@ -715,7 +718,7 @@ fn trailers_reach_the_backend() {
     conn.send(raw_chunked(
         "5;ext=\"1\"\r\nhello\r\n0\r\nX-Sum: 7\r\nx-two:  8\r\n\r\n",
     ));
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
     let body = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(
         String::from_utf8(body).unwrap(),
@@ -735,12 +738,12 @@ fn an_absolute_target_is_forwarded_in_origin_form() {
         conn.send(format!(
             "PUT {target} HTTP/1.1\r\n{HOST}\r\n{TOKEN}\r\nContent-Length: 0\r\n\r\n"
         ));
-        conn.reply().is_ok();
+        conn.reply().assert_ok();
         let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
         assert_eq!(request.target, expected);
         assert_eq!(request.field("host"), Some("a.test"));
     }
-    gate.send(put("/orders/1", 8)).is(412, "stale-token");
+    gate.send(put("/orders/1", 8)).assert_status(412, "stale-token");
 }
 
 // ---- Expect: 100-continue
@@ -779,7 +782,7 @@ fn the_backends_100_is_relayed() {
     conn.send(expectation());
     assert_eq!(conn.read_head().unwrap(), "HTTP/1.1 100 Continue");
     conn.send("hello");
-    assert!(conn.reply().is_ok().interim.is_empty());
+    assert!(conn.reply().assert_ok().interim.is_empty());
 }
 
 #[test]
@@ -799,7 +802,7 @@ fn a_final_answer_instead_of_the_100_ends_the_request() {
     assert_eq!((reply.status, reply.interim.len()), (401, 0));
     assert_eq!(reply.field("connection"), Some("close"));
     let _closed_by_now = conn.try_send("hello");
-    conn.is_closed();
+    conn.assert_closed();
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
 }
 
@@ -816,11 +819,11 @@ fn a_backend_that_knows_no_100_gets_the_body_all_the_same() {
     assert_eq!(conn.read_head().unwrap(), "HTTP/1.1 100 Continue");
     assert!(since.elapsed() < Duration::from_secs(10));
     conn.send("hello");
-    assert!(conn.reply().is_ok().interim.is_empty());
+    assert!(conn.reply().assert_ok().interim.is_empty());
     // A client that sends the body at once does not need a 100.
     let mut conn = Conn::open(gate.port);
     conn.send(expectation()).send("hello");
-    conn.reply().is_ok();
+    conn.reply().assert_ok();
 }
 
 #[test]
@@ -841,9 +844,9 @@ fn a_holder_that_turns_stale_while_it_expects_a_100_gets_412() {
     let mut conn = Conn::open(gate.port);
     conn.send(expectation());
     received.recv_timeout(gate::TIMEOUT).unwrap();
-    gate.send(put("/orders/1", 2)).is_ok();
+    gate.send(put("/orders/1", 2)).assert_ok();
     let reply = conn.reply();
-    reply.is(412, "stale-token");
+    reply.assert_status(412, "stale-token");
 }
 
 // ---- slow heads
@@ -858,7 +861,7 @@ fn a_head_that_does_not_come_gets_408() {
     conn.send("PUT /orders/1 HTTP/1.1\r\nHost: a");
     let reply = conn.reply();
     assert_eq!(reply.status, 408);
-    conn.is_closed();
+    conn.assert_closed();
     assert_eq!(stub.look(|state| state.arrived.len()), 0);
 }
 
@@ -869,11 +872,11 @@ fn an_idle_connection_is_closed_without_a_word() {
         .listener("limits: { idle_timeout: 2s }")
         .start(stub.port);
     let mut conn = Conn::open(gate.port);
-    conn.is_closed();
+    conn.assert_closed();
     let mut conn = Conn::open(gate.port);
     conn.send(put("/orders/1", 1).bytes());
-    conn.reply().is_ok();
-    conn.is_closed();
+    conn.reply().assert_ok();
+    conn.assert_closed();
 }
 
 #[test]
@@ -884,7 +887,7 @@ fn forwarding_fields_of_earlier_proxies_stay() {
         .field("X-Forwarded-For", "10.0.0.1")
         .field("X-Forwarded-Proto", "https")
         .field("Via", "1.1 a");
-    gate.send(request).is_ok();
+    gate.send(request).assert_ok();
     let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     let named = |name: &str| -> Vec<String> {
         let prefix = format!("{name}: ");
@@ -958,8 +961,8 @@ fn a_client_that_ends_its_side_after_its_request_gets_its_response() {
     new.end();
     stub.release("old");
     for conn in [&mut old, &mut new] {
-        conn.reply().is_ok();
-        conn.is_closed();
+        conn.reply().assert_ok();
+        conn.assert_closed();
     }
 }
 
@@ -989,7 +992,7 @@ fn heads_with_many_and_long_fields_pass_both_ways() {
         let reply = conn.reply();
         assert_eq!(
             reply
-                .is_ok()
+                .assert_ok()
                 .head
                 .lines()
                 .filter(|line| line.starts_with("X-Many"))
@@ -1007,6 +1010,6 @@ fn a_response_is_seen_though_its_client_goes_on_sending_after_connection_close()
         let mut conn = Conn::open(gate.port);
         conn.send(put("/orders/1", 33).field("Connection", "close").bytes());
         let _closed_by_now = conn.try_send(vec![b'\n'; 100_000]);
-        conn.reply().is_ok();
+        conn.reply().assert_ok();
     }
 }

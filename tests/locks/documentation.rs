@@ -34,7 +34,7 @@ fn shell(folder: &TempDir, script: &str, variables: &[(&str, String)]) -> Progra
 #[track_caller]
 fn token_of(folder: &TempDir, script: &str, variables: &[(&str, String)]) -> u64 {
     let printed = shell(folder, &format!("{script}\necho \"$FENCING_TOKEN\""), variables);
-    let last = printed.is_fine().out.lines().last().unwrap();
+    let last = printed.assert_success().out.lines().last().unwrap();
     // Of a pair, the first number is enough: it grows here.
     last.split('.')
         .next()
@@ -62,7 +62,7 @@ fn fake_program(folder: &TempDir, name: &str, text: &str) {
 #[track_caller]
 fn assert_no_number(folder: &TempDir, script: &str, variables: &[(&str, String)]) {
     let script = format!("set +e\n{script}\nfailed=$?\nprintf %s \"$FENCING_TOKEN\"\nexit $failed");
-    assert_eq!(shell(folder, &script, variables).failed().out, "");
+    assert_eq!(shell(folder, &script, variables).assert_failure().out, "");
 }
 
 /// A program that has taken a lock or waits for it. It ends when its input is closed.
@@ -157,14 +157,14 @@ fn a_job_under_etcdctl_lock_reads_its_own_number() {
     let folder = folder_with_report();
     let script = recipe("etcd-lock.sh").replace("127.0.0.1:8080", &format!("127.0.0.1:{}", gate.port));
     let run = || shell(&folder, &script, &etcd_variables(&etcd));
-    run().is_fine();
-    run().is_fine();
+    run().assert_success();
+    run().assert_success();
     assert_eq!(stub.content("/reports/today").as_deref(), Some("1;2"));
     let tokens = stub.tokens();
     assert!(tokens.len() == 2 && tokens[0] < tokens[1], "{tokens:?}");
     gate.send(gate::ask("PUT", "/reports/today").token(1_000_000).body("v"))
-        .is_ok();
-    run().failed();
+        .assert_ok();
+    run().assert_failure();
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn zookeeper_gives_no_number_to_a_client_that_gave_up() {
     let number = first.number();
     let mut second = Contender::start(&mut kazoo(&script), "");
     let impatient = script.replace("acquire()", "acquire(blocking=False)");
-    assert_eq!(run(&mut kazoo(&impatient)).is_fine().out, "");
+    assert_eq!(run(&mut kazoo(&impatient)).assert_success().out, "");
     drop(first);
     assert!(number < second.number());
 }
@@ -328,16 +328,16 @@ fn a_leader_reads_its_number_from_etcd_and_from_stubs_of_the_other_tools() {
          LeaderEpoch:            12\nHighWatermark:          10",
     );
     let script = recipe("kafka-controller.sh");
-    assert_eq!(shell(&folder, &script, &node("3")).is_fine().out, "12\n");
-    assert_eq!(shell(&folder, &script, &node("1")).failed().out, "");
+    assert_eq!(shell(&folder, &script, &node("3")).assert_success().out, "12\n");
+    assert_eq!(shell(&folder, &script, &node("1")).assert_failure().out, "");
     fake_program(&folder, "kafka-metadata-quorum.sh", "");
     assert_no_number(&folder, &script, &node("0"));
 
     let topic = r#"[{"partitions": [{"partition_index": 0, "leader_id": 3, "leader_epoch": 7}]}]"#;
     fake_program(&folder, "kafka-python", topic);
     let script = recipe("kafka-partition.sh");
-    assert_eq!(shell(&folder, &script, &node("3")).is_fine().out, "7\n");
-    assert_eq!(shell(&folder, &script, &node("1")).failed().out, "");
+    assert_eq!(shell(&folder, &script, &node("3")).assert_success().out, "7\n");
+    assert_eq!(shell(&folder, &script, &node("1")).assert_failure().out, "");
 
     let nodes = [("JOURNAL_NODES", "a b".to_owned())];
     let script = recipe("hdfs-namenode.sh");

@@ -125,7 +125,7 @@ fn assert_logins_are_renewed(etcd: &mut Etcd, end_logins: impl Fn(&mut Etcd)) {
     });
 
     end_logins(etcd);
-    gate.send(ask("PUT", "/docs/a").token(&token)).is_ok();
+    gate.send(ask("PUT", "/docs/a").token(&token)).assert_ok();
     // A job that isn't renewed ends within this time.
     sleep_until(Instant::now() + Duration::from_secs(9));
     let mut last_party = Job::start(&barrier);
@@ -134,7 +134,7 @@ fn assert_logins_are_renewed(etcd: &mut Etcd, end_logins: impl Fn(&mut Etcd)) {
     holder.finish();
     let next = waiter.token();
     gate.wait_for_log("the holder has lost its lock");
-    gate.send(ask("PUT", "/docs/a").token(next)).is_ok();
+    gate.send(ask("PUT", "/docs/a").token(next)).assert_ok();
     drop(party.0.stdin.take());
     for job in [last_party, party, waiter] {
         job.finish();
@@ -238,7 +238,7 @@ fn a_gate_watches_one_lock_with_the_right_to_its_keys_alone() {
     )));
     let mut holder = Job::start(&["--lock", &url, "--name", "locks"]);
     let token = holder.token();
-    gate.send(ask("PUT", "/docs/a").token(&token)).is_ok();
+    gate.send(ask("PUT", "/docs/a").token(&token)).assert_ok();
     holder.finish();
     wait_until("the refusal of the old holder", || {
         gate.send(ask("PUT", "/docs/a").token(&token)).status == 412

@@ -571,7 +571,7 @@ fn a_refused_client_reads_why_also_in_the_middle_of_an_upload() {
     let etcd = Etcd::one();
     let (_stub, gate) = start_with(Setup::default());
     gate.send(ask("PUT", "/orders/1").token(1_000_000).body("v"))
-        .is_ok();
+        .assert_ok();
     let via = gate_url(&gate);
     let script = "head -c 20000000 /dev/zero | curl -s -m 20 -T - $STORE/orders/1 -w ' %{http_code}'";
     let (_, printed) = run(hold(&nightly(&etcd), &["--via", &via], script));
@@ -668,7 +668,7 @@ fn what_may_surprise_is_said() {
         "{printed}"
     );
     gate.send(ask("PUT", "/orders/1").token(1_000_000).body("v"))
-        .is_ok();
+        .assert_ok();
     let script = "curl -s -o /dev/null -d x $STORE/orders/1";
     let (code, printed) = run(hold(&lock, &["--via", &gate_url(&gate)], script));
     assert!(
@@ -693,13 +693,13 @@ fn a_claim_shuts_older_holders_out_before_the_command_starts() {
     let claim = |path: &str| format!("http://127.0.0.1:{}{path}", gate.port);
     let lock = nightly(&etcd);
     let old = ask("PUT", "/orders/1").token(1).body("v");
-    gate.send(old.clone()).is_ok();
+    gate.send(old.clone()).assert_ok();
     assert_eq!(run(hold(&lock, &["--claim", &claim("/orders/1")], "true")).0, 0);
-    gate.send(old).is(412, "stale-token");
+    gate.send(old).assert_status(412, "stale-token");
     let (code, printed) = run(hold(&lock, &["--claim", &claim("/orders")], "echo ran"));
     assert!(code == 125 && !printed.contains("ran"), "{code}: {printed}");
     gate.send(ask("PUT", "/orders/1").token(1_000_000).body("v"))
-        .is_ok();
+        .assert_ok();
     let (code, printed) = run(hold(&lock, &["--claim", &claim("/orders/1")], "echo ran"));
     assert!(code == 76 && printed.contains("stale-token"), "{code}: {printed}");
     let direct = format!("http://127.0.0.1:{}/orders/1", stub.port);

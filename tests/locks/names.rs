@@ -225,7 +225,7 @@ fn a_write_or_a_claim_under_the_wrong_lock_is_told_with_its_hint() {
 #[test]
 fn a_stale_read_ends_a_job_only_if_it_is_of_its_own_lock() {
     let (_stub, gate) = start_with(guarded(RULE));
-    gate.send(put("/docs/a", 8)).is_ok();
+    gate.send(put("/docs/a", 8)).assert_ok();
     let via = format!("STORE=http://127.0.0.1:{}", gate.port);
     for (name, code) in [
         ("--lock-name=locks/docs", 76),

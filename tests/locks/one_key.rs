@@ -17,19 +17,19 @@ fn only_the_holder_of_one_key_is_confirmed() {
     let other = put_leased(&etcd, "/locks/docs-2");
     let holder = put_leased(&etcd, "/locks/docs");
     for token in [other, holder + 1] {
-        write(&gate, token).is(403, "unknown-token");
+        write(&gate, token).assert_status(403, "unknown-token");
     }
-    write(&gate, holder).is_ok();
+    write(&gate, holder).assert_ok();
 
     etcd.control().delete("/locks/docs");
     let data = etcd.control().create("/locks/docs", "");
-    write(&gate, data).is(403, "unknown-token");
+    write(&gate, data).assert_status(403, "unknown-token");
     gate.wait_for_log("no lease");
 
     etcd.control().delete("/locks/docs");
     let overwritten = put_leased(&etcd, "/locks/docs");
     put_leased(&etcd, "/locks/docs");
-    write(&gate, overwritten).is(503, "store-unavailable");
+    write(&gate, overwritten).assert_status(503, "store-unavailable");
     gate.wait_for_log("written again");
 }
 
@@ -40,13 +40,13 @@ fn the_watch_shuts_out_the_holder_of_one_key() {
         let network = Forwarder::before(etcd.members[0].client_port);
         let first = put_leased(&etcd, key);
         let (_stub, gate) = guarded(&network.endpoint(), lock, "confirm: false");
-        write(&gate, first).is_ok();
+        write(&gate, first).assert_ok();
         wait_for_service(&gate, true);
         etcd.control().revoke_lease_of(key);
         wait_for_mark(&gate, first + 1);
 
         let second = put_leased(&etcd, key);
-        write(&gate, second).is_ok();
+        write(&gate, second).assert_ok();
         // The gate has to list the keys anew, and must find the holder again.
         network.set(Mode::Cut);
         wait_for_service(&gate, false);
@@ -56,7 +56,7 @@ fn the_watch_shuts_out_the_holder_of_one_key() {
         network.set(Mode::Pass);
         wait_for_service(&gate, true);
         std::thread::sleep(std::time::Duration::from_secs(1));
-        write(&gate, second).is_ok();
+        write(&gate, second).assert_ok();
         etcd.control().delete(key);
         wait_for_mark(&gate, second + 1);
     }
@@ -68,8 +68,8 @@ fn a_key_with_the_name_of_a_queue_changes_nothing_for_its_holders() {
     let data = put_leased(&etcd, "locks/docs");
     let holder = put_leased(&etcd, "locks/docs/a");
     let (_stub, gate) = guarded(&etcd.endpoint(0), "locks/{bucket}", "confirm: true");
-    write(&gate, data).is(403, "unknown-token");
-    write(&gate, holder).is_ok();
+    write(&gate, data).assert_status(403, "unknown-token");
+    write(&gate, holder).assert_ok();
     etcd.control().delete("locks/docs/a");
     wait_for_mark(&gate, holder + 1);
 }
@@ -87,9 +87,9 @@ fn the_right_to_the_queue_is_still_enough() {
         .push(("ETCDCTL_USER", format!("job:{PASSWORD}")));
     let (_stub, gate) = start_with(setup);
     wait_for_service(&gate, true);
-    write(&gate, 1).is(403, "unknown-token");
+    write(&gate, 1).assert_status(403, "unknown-token");
     let holder = put_leased(&etcd, "nightly/a");
-    write(&gate, holder).is_ok();
+    write(&gate, holder).assert_ok();
     etcd.control().delete("nightly/a");
     wait_for_mark(&gate, holder + 1);
 }

@@ -256,7 +256,7 @@ fn assert_confirmed(gate: &Gate, bucket: &str, token: &str) {
         let reply = gate.send(ask("PUT", &format!("/{bucket}/a")).token(token).body("text"));
         (reply.status != 503).then_some(reply)
     });
-    response.is_ok();
+    response.assert_ok();
 }
 
 /// Overwrites a server's files, so that they keep their owner.

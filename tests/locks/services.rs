@@ -128,7 +128,7 @@ impl Holder {
 
     /// Asserts that `hold` reports a lost lock, and that no process of the job is left.
     #[track_caller]
-    fn loses_its_lock(mut self) {
+    fn assert_loses_its_lock(mut self) {
         let ended = poll("the end of hold", Duration::from_secs(30), || {
             self.hold.try_wait().unwrap()
         });
@@ -187,7 +187,7 @@ pub fn assert_excludes_and_counts(lock: &Lock) {
 fn assert_silence_ends_the_job(lock: &Lock, stop: impl FnOnce()) {
     let holder = Holder::start(lock);
     stop();
-    holder.loses_its_lock();
+    holder.assert_loses_its_lock();
 }
 
 /// The job and `hold` are stopped together, as if their machine was paused. They continue only after the next
@@ -373,7 +373,7 @@ fn a_closed_connection_ends_a_session_lock_at_once() {
             ))
         });
         service.restart();
-        holder.loses_its_lock();
+        holder.assert_loses_its_lock();
     }
 }
 
@@ -433,7 +433,7 @@ fn consul_gives_locks() {
     ask("PUT", "/v1/kv/jobs/nightly")
         .body("a note")
         .send(service.port)
-        .is_ok();
+        .assert_ok();
     assert!(before < lock.number(), "the number must grow after a plain write");
     assert_silence_ends_the_job(&lock, || service.stop(true));
 }

@@ -79,16 +79,16 @@ fn a_command_confirms_a_term_and_its_failure_ends_none() {
     let (_stub, gate) = start_with(setup("exec:cat term-$(basename $FENCEGATE_LOCK)", true));
     let term = gate.folder.path().join("term-docs");
     std::fs::write(&term, "7").unwrap();
-    let detail = write(&gate, 8).is(403, "unknown-token").json()["detail"].to_string();
+    let detail = write(&gate, 8).assert_status(403, "unknown-token").json()["detail"].to_string();
     let explained = gate.explain(&["PUT", "/docs/a", "-H", "Fencing-Token: 8"]);
     assert!(detail.contains("locks/docs") && explained.contains("locks/docs"));
-    write(&gate, 7).is_ok();
+    write(&gate, 7).assert_ok();
     std::fs::remove_file(&term).unwrap();
-    write(&gate, 9).is(503, "store-unavailable");
-    write(&gate, 7).is_ok();
+    write(&gate, 9).assert_status(503, "store-unavailable");
+    write(&gate, 7).assert_ok();
     std::fs::write(&term, "9").unwrap();
     wait_for_mark(&gate, 8);
-    write(&gate, 9).is_ok();
+    write(&gate, 9).assert_ok();
 }
 
 #[test]
@@ -96,15 +96,15 @@ fn a_waiter_raises_nothing_and_its_leaving_does_not_end_the_holder() {
     let etcd = Etcd::one();
     let (_stub, gate) = start_with(setup(&url_of(&etcd.endpoint(0)), true));
     let [holder, impatient, next] = ["c", "b", "a"].map(|place| enqueue(&etcd, place));
-    write(&gate, holder).is_ok();
-    write(&gate, impatient).is(403, "unknown-token");
-    write(&gate, next).is(403, "unknown-token");
+    write(&gate, holder).assert_ok();
+    write(&gate, impatient).assert_status(403, "unknown-token");
+    write(&gate, next).assert_status(403, "unknown-token");
     etcd.control().delete("locks/docs/b");
-    write(&gate, holder).is_ok();
+    write(&gate, holder).assert_ok();
     etcd.control().delete("locks/docs/c");
     wait_for_mark(&gate, holder + 1);
-    write(&gate, impatient).is(403, "unknown-token");
-    write(&gate, next).is_ok();
+    write(&gate, impatient).assert_status(403, "unknown-token");
+    write(&gate, next).assert_ok();
 }
 
 #[test]
@@ -112,13 +112,13 @@ fn a_successor_with_the_number_of_the_watch_is_logged_and_confirmed_once() {
     let mut etcd = Etcd::one();
     let (_stub, gate) = start_with(setup(&url_of(&etcd.endpoint(0)), true));
     let [holder, next] = ["a", "b"].map(|place| enqueue(&etcd, place));
-    write(&gate, holder).is_ok();
+    write(&gate, holder).assert_ok();
     etcd.control().delete("locks/docs/a");
     gate.wait_for_log("the holder has lost its lock");
-    write(&gate, next).is_ok();
+    write(&gate, next).assert_ok();
     gate.wait_for_log(&format!("taken over resource=\"bucket/docs\" token={next} "));
     etcd.kill(0);
-    write(&gate, next).is_ok();
+    write(&gate, next).assert_ok();
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_holder_that_left_during_a_partition_is_shut_out_after_it() {
     let (_stub, gate) = start_with(setup(&url_of(&network.endpoint()), false));
     wait_for_service(&gate, true);
     for mode in [Mode::HoldResponses, Mode::Cut] {
-        write(&gate, holder).is_ok();
+        write(&gate, holder).assert_ok();
         network.set(mode);
         wait_for_service(&gate, false);
         etcd.control().delete("locks/docs/a");
@@ -138,7 +138,7 @@ fn a_holder_that_left_during_a_partition_is_shut_out_after_it() {
             etcd.control()
                 .must(async |mut client| client.compact(next, None).await);
         }
-        write(&gate, holder).is_ok();
+        write(&gate, holder).assert_ok();
         network.set(Mode::Pass);
         wait_for_mark(&gate, holder + 1);
         holder = next;
@@ -150,14 +150,14 @@ fn a_mark_of_the_watch_needs_a_confirmation_also_after_a_restart() {
     let etcd = Etcd::one();
     let (_stub, mut gate) = start_with(setup(&url_of(&etcd.endpoint(0)), true));
     let holder = enqueue(&etcd, "a");
-    write(&gate, holder).is_ok();
+    write(&gate, holder).assert_ok();
     wait_for_watch(&etcd);
     etcd.control().delete("locks/docs/a");
     wait_for_mark(&gate, holder + 1);
     assert_eq!(gate.stop(), Some(0));
     gate.start();
     wait_until("the first news", || write(&gate, holder + 1).status == 403);
-    write(&gate, enqueue(&etcd, "b")).is_ok();
+    write(&gate, enqueue(&etcd, "b")).assert_ok();
 }
 
 #[test]
@@ -178,34 +178,34 @@ fn with_all_gates_active_a_holder_is_shut_out_and_confirmed_at_each() {
     };
     let (mut first, second) = (start(), start());
     let [holder, _, next, last] = ["a", "x", "b", "c"].map(|place| enqueue(&etcd, place));
-    write(&second, next).is(403, "unknown-token");
-    write(&first, holder).is_ok();
+    write(&second, next).assert_status(403, "unknown-token");
+    write(&first, holder).assert_ok();
     etcd.control().delete("locks/docs/x");
     etcd.control().delete("locks/docs/a");
     wait_for_mark(&second, holder + 1);
     wait_until("the refusal", || write(&second, holder).status == 412);
     let raiser = |gate: &Gate| api(gate, "fences?resource=bucket/docs")["fences"][0]["raised_by"].clone();
     wait_until("the raiser of the mark", || raiser(&first) == "watch");
-    write(&second, holder + 1).is(403, "unknown-token");
-    write(&first, next).is_ok();
+    write(&second, holder + 1).assert_status(403, "unknown-token");
+    write(&first, next).assert_ok();
     // No gate uses the resource when this holder goes.
     assert_eq!(first.stop(), Some(0));
     let third = start();
     etcd.control().delete("locks/docs/b");
     wait_for_mark(&third, next + 1);
-    write(&third, next).is(412, "stale-token");
+    write(&third, next).assert_status(412, "stale-token");
     wait_until("the raiser of the mark", || raiser(&third) == "watch");
-    write(&third, last).is_ok();
+    write(&third, last).assert_ok();
     // The only gate that has used this resource goes before its holder.
     let (holder, mut third) = (etcd.control().create("locks/other/a", ""), third);
     let write_other = |gate: &Gate| gate.send(ask("PUT", "/other/report").token(holder).body("text"));
-    write_other(&third).is_ok();
+    write_other(&third).assert_ok();
     assert_eq!(third.stop(), Some(0));
     etcd.control().delete("locks/other/a");
     wait_until("the watch", || {
         fences(&second)[1]["highest"].as_str() == Some(&(holder + 1).to_string())
     });
-    write_other(&second).is(412, "stale-token");
+    write_other(&second).assert_status(412, "stale-token");
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn many_locks_need_one_watch_and_get_no_marks() {
     let holder = enqueue(&etcd, "a");
     let (_stub, gate) = start_with(setup(&url_of(&etcd.endpoint(0)), false));
     wait_for_watch(&etcd);
-    write(&gate, holder).is_ok();
+    write(&gate, holder).assert_ok();
     control.delete("locks/0-0/a");
     control.delete("locks/docs/a");
     wait_for_mark(&gate, holder + 1);
@@ -238,7 +238,7 @@ fn a_reload_turns_confirm_on_for_an_open_redis_connection() {
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + locks).unwrap();
     gate.signal(libc::SIGHUP);
     gate.wait_for_log("the configuration was read again");
-    redis::says(&client.ask("SET orders:1 x"), &["FENCED", "unknown token"]);
+    redis::assert_contains(&client.ask("SET orders:1 x"), &["FENCED", "unknown token"]);
     assert_eq!(Client::holder(&gate, 5).ask("SET orders:1 x"), "+OK");
 }
 
@@ -333,20 +333,21 @@ impl Guarded {
         let past = Holder::start(&self.lock);
         let token = past.words[0].clone();
         assert_eq!(past.finish(), 0);
-        self.answered(&token).is(403, "unknown-token");
+        self.answered(&token).assert_status(403, "unknown-token");
         assert!(fences(gate).is_empty());
         self.assert_hand_over();
 
         let holder = Holder::start(&self.lock);
         let token = holder.words[0].clone();
-        self.answered(&token).is_ok();
+        self.answered(&token).assert_ok();
         signal(libc::SIGSTOP);
-        write(gate, plus(&token, 5)).is(503, "store-unavailable");
+        write(gate, plus(&token, 5)).assert_status(503, "store-unavailable");
         wait_for_service(gate, false);
-        write(gate, &token).is_ok();
+        write(gate, &token).assert_ok();
         signal(libc::SIGCONT);
-        self.answered(&plus(&token, 5)).is(403, "unknown-token");
-        write(gate, &token).is_ok();
+        self.answered(&plus(&token, 5))
+            .assert_status(403, "unknown-token");
+        write(gate, &token).assert_ok();
         holder.finish();
         wait_for_mark(gate, plus(&token, 1));
 
@@ -367,12 +368,14 @@ impl Guarded {
     fn assert_hand_over(&self) {
         let holder = Holder::start(&self.lock);
         let token = holder.words[0].clone();
-        self.answered(&plus(&token, 1000)).is(403, "unknown-token");
-        self.answered(&token).is_ok();
+        self.answered(&plus(&token, 1000))
+            .assert_status(403, "unknown-token");
+        self.answered(&token).assert_ok();
         assert_eq!(holder.finish(), 0);
         wait_for_mark(&self.gate, plus(&token, 1));
-        write(&self.gate, &token).is(412, "stale-token");
-        self.answered(&plus(&token, 1)).is(403, "unknown-token");
+        write(&self.gate, &token).assert_status(412, "stale-token");
+        self.answered(&plus(&token, 1))
+            .assert_status(403, "unknown-token");
     }
 
     /// Writes again while the service can't be asked.

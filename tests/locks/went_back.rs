@@ -61,13 +61,13 @@ fn assert_restore_is_cured(keys: &str, active: Option<&str>, starts_later: bool)
     for n in 0..20 {
         etcd.control().create(&format!("filler/{n}"), "");
     }
-    write(&gates[0], "other", 900).is_ok();
-    write(&gates[0], "brief/1", take(&etcd, "brief/1/a")).is_ok();
+    write(&gates[0], "other", 900).assert_ok();
+    write(&gates[0], "brief/1", take(&etcd, "brief/1/a")).assert_ok();
     wait_until("the floor", || get(&gates[0], "floors")["floors"][0].is_object());
-    write(&gates[0], "idle", take(&etcd, "idle/a")).is_ok();
+    write(&gates[0], "idle", take(&etcd, "idle/a")).assert_ok();
     let old = take(&etcd, "docs/a");
     for gate in &gates {
-        write(gate, "docs", old).is_ok();
+        write(gate, "docs", old).assert_ok();
         assert!(!is_explained(gate, "docs", old - 1) && !gate.log().contains(SAID));
     }
 
@@ -125,17 +125,17 @@ fn assert_restore_is_cured(keys: &str, active: Option<&str>, starts_later: bool)
     for gate in &mut gates {
         wait_for_alarm(gate, false);
         assert_eq!(gate.log().matches("a lock service's tokens went back").count(), 1);
-        write(gate, "docs", present).is_ok();
-        write(gate, "brief/2", brief).is_ok();
+        write(gate, "docs", present).assert_ok();
+        write(gate, "brief/2", brief).assert_ok();
     }
     etcd.control().delete("locks/docs/b");
     let (next, idle) = (take(&etcd, "docs/c"), take(&etcd, "idle/c"));
     for gate in &mut gates {
-        write(gate, "docs", next).is_ok();
+        write(gate, "docs", next).assert_ok();
         assert_eq!(gate.stop(), Some(0));
         gate.start();
-        write(gate, "idle", idle).is_ok();
-        write(gate, "docs", next).is_ok();
+        write(gate, "idle", idle).assert_ok();
+        write(gate, "docs", next).assert_ok();
         assert!(!is_explained(gate, "docs", present) && !is_explained(gate, "other", 899));
     }
 }
@@ -153,7 +153,7 @@ fn many_resets_share_their_round_trips_to_etcd() {
             for first in 0..30 {
                 let (gate, folders) = (&gate, (first..MARKS).step_by(30));
                 scope.spawn(move || {
-                    folders.for_each(|n| _ = write(gate, &format!("docs{n}"), 90_000).is_ok())
+                    folders.for_each(|n| _ = write(gate, &format!("docs{n}"), 90_000).assert_ok())
                 });
             }
         });
@@ -164,7 +164,7 @@ fn many_resets_share_their_round_trips_to_etcd() {
         assert!(transactions < MARKS / 3, "{active}: {transactions}");
         let trail = get(&gate, "audit?limit=1000").to_string();
         assert_eq!(trail.matches("lock service jobs: restored").count() as i64, MARKS);
-        write(&gate, "docs299", 50_000).is_ok();
+        write(&gate, "docs299", 50_000).assert_ok();
     }
 }
 
@@ -178,7 +178,7 @@ fn restores_of_zookeeper_are_found_without_a_job() {
         } else {
             "cp -a data backup"
         };
-        run(backends::program("/bin/sh", server.folder.path()).args(["-c", script])).is_fine();
+        run(backends::program("/bin/sh", server.folder.path()).args(["-c", script])).assert_success();
         if restores {
             server.restart();
         }
@@ -197,7 +197,7 @@ fn restores_of_consul_are_found_without_a_job() {
                 _ = ask("PUT", "/v1/snapshot")
                     .body(backup.clone())
                     .send(consul.port)
-                    .is_ok()
+                    .assert_ok()
             }
             false => backup = ask("GET", "/v1/snapshot").send(consul.port).body,
         },
@@ -251,7 +251,7 @@ fn assert_restores_are_found(url: &str, rule: &str, backup: &mut dyn FnMut(bool)
 #[test]
 fn hold_names_a_cause_that_comes_after_its_first_refusal() {
     let (_stub, gate) = start_with(setup("exec:cat token || echo 9", "watch: false, confirm: true"));
-    write(&gate, "docs", 9).is_ok();
+    write(&gate, "docs", 9).assert_ok();
     std::fs::write(gate.folder.path().join("token"), "3").unwrap();
     let via = format!("URL=http://127.0.0.1:{}/docs/a", gate.port);
     let script = "until curl -s -X PUT -d a $URL | grep -q 'went back'; do sleep 0.2; done";
@@ -263,9 +263,9 @@ fn hold_names_a_cause_that_comes_after_its_first_refusal() {
 #[test]
 fn alarm_stays_while_the_mark_rises_and_ends_when_the_tokens_catch_up() {
     let (_stub, gate) = start_with(setup("exec:cat token || echo 3", "watch: true"));
-    write(&gate, "docs", 9).is_ok();
+    write(&gate, "docs", 9).assert_ok();
     wait_for_alarm(&gate, true);
-    write(&gate, "docs", 10).is_ok();
+    write(&gate, "docs", 10).assert_ok();
     // The gate looks once a second.
     for _ in 0..10 {
         assert!(is_explained(&gate, "docs", 3));
@@ -275,7 +275,7 @@ fn alarm_stays_while_the_mark_rises_and_ends_when_the_tokens_catch_up() {
 
     std::fs::write(gate.folder.path().join("token"), "20").unwrap();
     wait_for_alarm(&gate, false);
-    write(&gate, "docs", 20).is_ok();
+    write(&gate, "docs", 20).assert_ok();
     assert!(!is_explained(&gate, "docs", 10));
 }
 
@@ -327,7 +327,7 @@ fn assert_short_job_is_let_in_again(url: &str, lock: &Lock, restore: &dyn Fn()) 
     let token = holder.words[0].clone();
     let (code, said) = reset(&gate, &["jobs", "--yes"]);
     assert!(code == 0 && said.contains(&format!("-> {token}")), "{said}");
-    write(&gate, "docs", &token).is_ok();
+    write(&gate, "docs", &token).assert_ok();
     wait_for_alarm(&gate, false);
     holder.finish();
     assert_eq!(job().0, 0);
@@ -341,7 +341,7 @@ fn stale_holder_lagging_answer_and_operators_raise_give_no_alarm() {
         "watch: false, confirm: true",
     ));
     let file = |name| gate.folder.path().join(name);
-    write(&gate, "docs", 7).is_ok();
+    write(&gate, "docs", 7).assert_ok();
     gate.raise("bucket/idle", 8);
     std::fs::write(file("lag"), "6").unwrap();
     wait_until("four looks", || {
@@ -356,15 +356,15 @@ fn stale_holder_lagging_answer_and_operators_raise_give_no_alarm() {
 fn reset_leaves_what_is_not_the_services_alone_or_is_unknown() {
     let locks = "locks: [{ name: jobs, url: 'exec:false', lock: l, resource: bucket/docs }]";
     let (stub, gate) = start_with(Setup::rules(&rule_with(RULE, "forget_after: 1s")).top(locks));
-    write(&gate, "idle", 9).is_ok();
+    write(&gate, "idle", 9).assert_ok();
     wait_until("the floor", || get(&gate, "floors")["floors"][0].is_object());
     let (code, said) = reset(&gate, &["jobs", "--yes"]);
     assert!(code == 1 && said.contains("floor bucket/*: 9 stays"), "{said}");
-    write(&gate, "idle", 8).is(412, "stale-token");
+    write(&gate, "idle", 8).assert_status(412, "stale-token");
     assert!(reset(&gate, &["job", "--yes"]).1.contains("jobs"));
 
     let gate = Setup::rules(RULE).top(locks).start(stub.port);
-    write(&gate, "docs", 9).is_ok();
+    write(&gate, "docs", 9).assert_ok();
     assert_eq!(reset(&gate, &["jobs", "--yes"]).0, 1);
     assert_eq!(fences(&gate)[0]["mark"], "9");
 }
@@ -394,7 +394,9 @@ fn write(gate: &Gate, folder: &str, token: impl ToString) -> Reply {
 /// Whether the refusal of this stale token says that the tokens went back.
 #[track_caller]
 fn is_explained(gate: &Gate, folder: &str, token: impl ToString) -> bool {
-    write(gate, folder, token).is(412, "stale-token").json()["detail"]
+    write(gate, folder, token)
+        .assert_status(412, "stale-token")
+        .json()["detail"]
         .to_string()
         .contains(SAID)
 }

@@ -127,8 +127,10 @@ impl Scene {
             code == 75 && printed.contains(&format!("is {number}")),
             "{name}: {printed}"
         );
-        self.gate.answered(name, number + 1).is(403, "unknown-token");
-        self.gate.answered(name, number).is_ok();
+        self.gate
+            .answered(name, number + 1)
+            .assert_status(403, "unknown-token");
+        self.gate.answered(name, number).assert_ok();
         release(self);
         wait_until(name, || self.gate.mark(name) == Some(number + 1));
         assert_eq!(run(self.hold(name).arg("--try")).0, 0, "{name}");
@@ -171,12 +173,14 @@ impl Scene {
         for (name, is_ephemeral) in [("odd", "True"), ("stray", "False")] {
             let holder = Holder::start(&self.lock(name));
             let number: u64 = holder.words[0].parse().unwrap();
-            self.gate.answered(name, number).is_ok();
+            self.gate.answered(name, number).assert_ok();
             self.kazoo.ask(&format!(
                 "zk.create('/locks/{name}/owner', ephemeral={is_ephemeral})"
             ));
             assert_eq!(holder.finish(), 0);
-            self.gate.write(name, number + 1).is(503, "store-unavailable");
+            self.gate
+                .write(name, number + 1)
+                .assert_status(503, "store-unavailable");
             assert_eq!(self.gate.mark(name), Some(number));
             // This comes last. It deletes its two nodes one by one, and the second alone looks like a newer holder.
             let (code, printed) = run(self.hold(name).arg("--try"));
@@ -214,7 +218,7 @@ impl Scene {
         assert_eq!(as_user("bob:b", "fresh/locks/job").0, 75);
         assert_eq!(as_user("", "fresh/locks/other").0, 0);
         let gate = Guard::new(&format!("zookeeper://{hosts}/fresh"));
-        gate.answered("job", holder.words[0].parse().unwrap()).is_ok();
+        gate.answered("job", holder.words[0].parse().unwrap()).assert_ok();
         assert_eq!(holder.finish(), 0);
 
         let users = "[make_digest_acl(*user, all=True) for user in [('ann', 'déjà vu'), ('bob', 'b')]]";
@@ -241,7 +245,7 @@ impl Scene {
         let root = format!("zookeeper://{}/locks/app/", self.hosts);
         assert_eq!(run(hold(&root).args(["--name", "locks/job", "--try"])).0, 75);
         let (gate, number) = (Guard::new(&root), holder.words[0].parse().unwrap());
-        gate.answered("job", number).is_ok();
+        gate.answered("job", number).assert_ok();
         assert_eq!(holder.finish(), 0);
         wait_until("the watch", || gate.mark("job") == Some(number + 1));
     }

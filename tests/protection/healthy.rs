@@ -64,11 +64,14 @@ fn bullmq_repeats_its_script_after_a_restart_of_redis() {
 #[test]
 fn git_gets_a_warning_only_if_its_password_is_wrong() {
     let pushed = push_with("secret");
-    assert_eq!(pushed.is_fine().err, "");
+    assert_eq!(pushed.assert_success().err, "");
     assert!(pushed.out.contains("refs/heads/main"), "{pushed:?}");
     let refused = push_with("wrong");
     assert!(
-        refused.failed().err.contains("the gate has refused a login"),
+        refused
+            .assert_failure()
+            .err
+            .contains("the gate has refused a login"),
         "{refused:?}"
     );
 }

@@ -51,14 +51,14 @@ fn it_only_reads_and_overwrites_nothing() {
     for (url, hint) in wrong {
         let output = init(&format!("{good} {url}"));
         assert!(
-            output.failed().err.contains(hint) && !output.err.contains(PASSWORD),
+            output.assert_failure().err.contains(hint) && !output.err.contains(PASSWORD),
             "{output:?}"
         );
         assert!(!file.exists());
     }
-    init(&good).is_fine();
+    init(&good).assert_success();
     fs::write(&file, "mine").unwrap();
-    assert!(init(&good).failed().err.contains("-o"));
+    assert!(init(&good).assert_failure().err.contains("-o"));
     assert_eq!(fs::read_to_string(&file).unwrap(), "mine");
     assert!(store.look(|seen| {
         seen.arrived
@@ -84,7 +84,7 @@ fn an_applications_url_is_taken_and_its_password_stays_out() {
         let output = run(job
             .command(&format!("init {url} -o {at}.yaml"))
             .env_remove("PGPASSWORD"));
-        let printed = &output.is_fine().out;
+        let printed = &output.assert_success().out;
         assert!(printed.contains("Put them back"), "{printed}");
         assert!(
             printed.contains(&format!("DATABASE_URL={}", url.split("//").next().unwrap())),
@@ -94,7 +94,7 @@ fn an_applications_url_is_taken_and_its_password_stays_out() {
         assert!(!format!("{output:?}{file}").contains(PASSWORD), "{printed}{file}");
         assert_eq!(
             run(&mut job.command(&format!("check -c {at}.yaml")))
-                .is_fine()
+                .assert_success()
                 .err,
             ""
         );
@@ -119,12 +119,12 @@ fn the_gate_gets_tls_where_the_certificate_can_be_checked() {
         let file = || fs::read_to_string(job.locks.folder.path().join("fence.yaml")).unwrap();
         let output = init("?sslmode=prefer");
         assert!(
-            output.is_fine().out.contains("without TLS") && output.err.is_empty(),
+            output.assert_success().out.contains("without TLS") && output.err.is_empty(),
             "{output:?}"
         );
         assert_eq!(
             init(&format!("?sslrootcert={}", pki.show("ca.pem")))
-                .is_fine()
+                .assert_success()
                 .err,
             ""
         );
@@ -134,7 +134,7 @@ fn the_gate_gets_tls_where_the_certificate_can_be_checked() {
             store.scheme(),
             store.address()
         );
-        run(job.command(&words).env("SSL_CERT_FILE", pki.path("ca.pem"))).is_fine();
+        run(job.command(&words).env("SSL_CERT_FILE", pki.path("ca.pem"))).assert_success();
         let written = job.locks.folder.path().join(format!("{}.yaml", store.scheme()));
         assert!(fs::read_to_string(written).unwrap().contains("ca_file"));
         if store.scheme() == "mysql" {
@@ -145,14 +145,14 @@ fn the_gate_gets_tls_where_the_certificate_can_be_checked() {
             // Twice for the lock, and once for --store.
             assert_eq!(
                 output
-                    .is_fine()
+                    .assert_success()
                     .out
                     .matches("?ssl-mode=VERIFY_IDENTITY&ssl-ca=")
                     .count(),
                 3
             );
             store.sql("ALTER USER me REQUIRE SSL");
-            assert!(init("").failed().err.contains("sslrootcert=FILE"));
+            assert!(init("").assert_failure().err.contains("sslrootcert=FILE"));
         }
     }
 }
@@ -166,7 +166,7 @@ fn oracles_mysql_is_found_and_checked_with_its_own_certificate_and_a_first_login
     let (job, address) = (Job::new(), format!("127.0.0.1:{}/app", store.port));
     assert!(
         run(&mut job.command(&format!("init mysql://me@{address}")))
-            .is_fine()
+            .assert_success()
             .out
             .contains("Found MySQL")
     );
@@ -175,5 +175,7 @@ fn oracles_mysql_is_found_and_checked_with_its_own_certificate_and_a_first_login
         "--via A=mysql://me@127.0.0.1:{}/app --store mysql://far@{address}",
         gate.port
     );
-    job.verify(&words).passes("direct-write").passes("proof");
+    job.verify(&words)
+        .assert_passes("direct-write")
+        .assert_passes("proof");
 }

@@ -43,13 +43,13 @@ fn each_spelling_of_an_upstream_gets_the_secret_once_and_keeps_its_text() {
         let before = format!("{start}  upstream: {upstream}");
         assert!(
             lock_down(&job, &before, "")
-                .failed()
+                .assert_failure()
                 .err
                 .contains("--migrate lake")
         );
         assert!(
             lock_down(&job, &before, "--migrate")
-                .is_fine()
+                .assert_success()
                 .out
                 .contains("--run lake")
         );
@@ -59,10 +59,10 @@ fn each_spelling_of_an_upstream_gets_the_secret_once_and_keeps_its_text() {
             before.chars().all(|sign| rest.any(|kept| kept == sign)),
             "{after}"
         );
-        assert_eq!(lock_down(&job, &after, "--migrate").is_fine().err, "");
+        assert_eq!(lock_down(&job, &after, "--migrate").assert_success().err, "");
         let script = lock_down(&job, &after, "--script lake");
         assert!(
-            script.is_fine().out.contains("\"arn:aws:s3:::lake/*/*\""),
+            script.assert_success().out.contains("\"arn:aws:s3:::lake/*/*\""),
             "{script:?}"
         );
     }
@@ -85,13 +85,15 @@ fn what_has_no_step_gets_its_hint_and_hides_no_other_step() {
     for (more, hint) in [(&*down, "listener down"), (each_account, "`user: NAME`")] {
         let output = lock_down(&job, &file(more), "");
         assert!(
-            output.failed().err.contains(hint) && output.out.contains(r"\Q/lake/\E"),
+            output.assert_failure().err.contains(hint) && output.out.contains(r"\Q/lake/\E"),
             "{output:?}"
         );
     }
     let by_network = each_account.replace("protocol", "lock_down: network, protocol");
     let output = lock_down(&job, &file(&by_network), "sql --gate 10.0.0.5,10.1.0.0/16");
-    assert!(output.is_fine().out.contains("saddr 10.1.0.0/16 accept") && !output.out.contains("nginx"));
+    assert!(
+        output.assert_success().out.contains("saddr 10.1.0.0/16 accept") && !output.out.contains("nginx")
+    );
     let in_etcd = "store: { kind: etcd, endpoints: ['http://127.0.0.1:1'] }";
     let weak_secret = file("").replace("url:", "referer_file: short, url:");
     for (text, words, hint) in [
@@ -108,6 +110,6 @@ fn what_has_no_step_gets_its_hint_and_hides_no_other_step() {
     ] {
         fs::write(job.locks.folder.path().join("fence.long"), "0123456789abcdef").unwrap();
         let output = lock_down(&job, &text, words);
-        assert!(output.failed().err.contains(hint), "{output:?}");
+        assert!(output.assert_failure().err.contains(hint), "{output:?}");
     }
 }

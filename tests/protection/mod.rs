@@ -96,7 +96,7 @@ impl Job {
 
 impl Verified {
     #[track_caller]
-    fn has(&self, check: &str, result: &str, words: &str) -> &Self {
+    fn assert_check(&self, check: &str, result: &str, words: &str) -> &Self {
         let mut all = self.place["checks"].as_array().unwrap().iter();
         let found = all.find(|one| one["check"] == check).unwrap();
         assert!(
@@ -108,16 +108,16 @@ impl Verified {
     }
 
     #[track_caller]
-    fn fails(&self, check: &str, hint: &str) {
-        self.has(check, "fails", hint);
+    fn assert_fails(&self, check: &str, hint: &str) {
+        self.assert_check(check, "fails", hint);
         assert_eq!(self.output.code, Some(1));
     }
 
     #[track_caller]
-    fn passes(&self, check: &str) -> &Self {
-        self.output.is_fine();
+    fn assert_passes(&self, check: &str) -> &Self {
+        self.output.assert_success();
         assert_eq!(self.place["left"], serde_json::json!([]));
-        self.has(check, "ok", "")
+        self.assert_check(check, "ok", "")
     }
 }
 

@@ -104,7 +104,7 @@ fn a_job_that_ignores_the_refusal_of_its_write_still_fails() {
 fn only_a_few_connections_get_a_response_at_a_time() {
     let store = store();
     let gate = closed_gate("http", None, &store);
-    gate.send(put("/b/k", 9)).is(403, "host-not-allowed");
+    gate.send(put("/b/k", 9)).assert_status(403, "host-not-allowed");
     let silent: Vec<_> = (0..64).map(|_| connect(&gate)).collect();
     let answered = silent
         .into_iter()

@@ -15,9 +15,9 @@ fn claims_show_the_fence_and_are_enough_only_if_the_user_says_so() {
         let gate = Setup::default().start(store.port);
         let verified = job.verify(&orders(gate.port));
         verified
-            .passes("late-write")
-            .has("late-write", "ok", "nothing shows that the job may write")
-            .has("cut-upload", "not checked", "first_byte");
+            .assert_passes("late-write")
+            .assert_check("late-write", "ok", "nothing shows that the job may write")
+            .assert_check("cut-upload", "not checked", "first_byte");
         assert_eq!(verified.place["by_claims"], true);
     }
     let store = Nginx::with(API);
@@ -53,7 +53,7 @@ fn a_refused_login_and_a_fault_of_webdav_or_s3_are_not_hidden_by_claims() {
         let store = Nginx::with(lines);
         let gate = Setup::default().start(store.port);
         job.verify(&format!("--accept-claims {}", orders(gate.port)))
-            .fails("late-write", status);
+            .assert_fails("late-write", status);
     }
 }
 
@@ -78,11 +78,11 @@ fn claims_find_a_post_that_gets_past_the_fence_and_raise_no_other_mark() {
         ),
     ] {
         let gate = setup.start(store.port);
-        job.verify(&orders(gate.port)).fails("late-write", hint);
+        job.verify(&orders(gate.port)).assert_fails("late-write", hint);
         assert_eq!(fences(&gate).len(), 1);
     }
     job.verify(&orders(Setup::rules(&files).start(store.port).port))
-        .passes("late-write");
+        .assert_passes("late-write");
 }
 
 #[test]
@@ -91,8 +91,8 @@ fn claims_find_a_gate_with_its_own_marks_and_vouch_for_no_other_spelling() {
     let [one, two] = [(); 2].map(|()| Setup::default().start(store.port));
     let other = orders(two.port).replace("STORE", "OTHER");
     job.verify(&format!("{} {other}", orders(one.port)))
-        .has("spellings", "not checked", "/ORDERS")
-        .fails("other-gates", "kind: etcd");
+        .assert_check("spellings", "not checked", "/ORDERS")
+        .assert_fails("other-gates", "kind: etcd");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::Job;
 use crate::harness::gate::{self, Setup, start_with};
-use crate::harness::redis::{self, Client, says};
+use crate::harness::redis::{self, Client, assert_contains};
 
 const HTTP: &str = "
       - { name: login, match: { path: /login, methods: [POST, GET] }, action: pass }
@@ -40,7 +40,7 @@ fn a_request_that_passes_is_neither_unprotected_nor_evidence() {
             "{alone:?}"
         );
         let both = job.hold(&words, &format!("{exempt}; {fenced}; {exempt}"));
-        assert!(!both.is_fine().err.contains("fencegate hold"), "{both:?}");
+        assert!(!both.assert_success().err.contains("fencegate hold"), "{both:?}");
     }
 }
 
@@ -51,10 +51,10 @@ fn in_redis_only_the_listed_commands_and_keys_pass() {
     for mut client in [Client::of(gate.port), Client::holder(&gate, 33)] {
         assert_eq!(client.ask("SET cache:a 1"), "+OK");
         for command in ["DEL cache:a", "MSET cache:a 2 order late", "RENAME cache:a order"] {
-            says(&client.ask(command), &["-FENCED"]);
+            assert_contains(&client.ask(command), &["-FENCED"]);
         }
         client.send_all(&["MULTI", "SET cache:a 3", "SET order late", "EXEC"]);
-        says(&client.replies(4)[3], &["-"]);
+        assert_contains(&client.replies(4)[3], &["-"]);
     }
     assert_eq!(Client::holder(&gate, 99).ask("GET cache:a"), "1");
     assert_eq!(Client::holder(&gate, 34).ask("APPEND order er"), ":5");
@@ -70,7 +70,7 @@ fn a_queued_write_does_not_outlast_the_rule_that_has_let_it_pass() {
     gate.setup = redis::setup(&REDIS.replace("cache:*", "other:*"));
     gate.reload();
     assert_eq!(Client::holder(&gate, 34).ask("SET cache:a new"), "+OK");
-    says(&old.ask("EXEC"), &["FENCED draining"]);
+    assert_contains(&old.ask("EXEC"), &["FENCED draining"]);
     assert_eq!(server.client().ask("GET cache:a"), "new");
 }
 
@@ -150,18 +150,16 @@ fn verify_only_claims_an_exact_path() {
     let via = |path: &str| format!("--via STORE=http://127.0.0.1:{}{path}", gate.port);
     let claim = format!("{} --claim http://127.0.0.1:{}/stock?sku=9", via(""), gate.port);
     for words in [via("/orders/7"), via("/state"), via("/stock?sku=a+b"), claim] {
-        job.verify(&format!("--strict {words}")).passes("gate").has(
-            "late-write",
-            "ok",
-            "nothing was written",
-        );
+        job.verify(&format!("--strict {words}"))
+            .assert_passes("gate")
+            .assert_check("late-write", "ok", "nothing was written");
     }
     job.verify(&format!(
         "{} --store http://127.0.0.1:{}",
         via("/state"),
         store.port
     ))
-    .has("direct-write", "not checked", "writes nothing at an exact path");
+    .assert_check("direct-write", "not checked", "writes nothing at an exact path");
     let names = gate::fences(&gate)
         .into_iter()
         .map(|fence| fence["resource"].to_string());
@@ -176,10 +174,11 @@ fn verify_only_claims_an_exact_path() {
             .all(|method| !arrived.contains(method)),
         "{arrived}"
     );
-    job.verify(&via("/login")).fails("gate", "action: pass");
+    job.verify(&via("/login")).assert_fails("gate", "action: pass");
     job.verify(&via("/stock"))
-        .fails("gate", "a query field that names the resource is missing");
-    job.verify(&via("/orders/7/")).fails("gate", "refuses each write");
+        .assert_fails("gate", "a query field that names the resource is missing");
+    job.verify(&via("/orders/7/"))
+        .assert_fails("gate", "refuses each write");
 }
 
 #[test]
@@ -187,9 +186,10 @@ fn verify_asks_before_it_takes_a_path_for_exact_if_writes_below_it_pass() {
     let job = Job::new();
     let (_store, gate) = start_with(Setup::rules(HTTP).listener("unmatched: { writes: pass }"));
     let via = |path: &str| format!("--via STORE=http://127.0.0.1:{}{path}", gate.port);
-    job.verify(&via("/orders/7")).fails("gate", "add --accept-claims");
+    job.verify(&via("/orders/7"))
+        .assert_fails("gate", "add --accept-claims");
     job.verify(&format!("{} --accept-claims", via("/orders/7")))
-        .passes("late-write");
+        .assert_passes("late-write");
     job.verify(&format!("{} --accept-claims", via("/state")))
-        .fails("late-write", "a PUT passes without a fence");
+        .assert_fails("late-write", "a PUT passes without a fence");
 }

@@ -40,8 +40,8 @@ fn the_next_run_waits_for_a_paused_upload_and_succeeds() {
     let store = Nginx::start();
     let port = free_port();
     let admin = free_port();
-    ask("MKCOL", "/orders/").send(store.port).is(201, "");
-    run(&mut job.command(&format!("init http://127.0.0.1:{}/orders", store.port))).is_fine();
+    ask("MKCOL", "/orders/").send(store.port).assert_status(201, "");
+    run(&mut job.command(&format!("init http://127.0.0.1:{}/orders", store.port))).assert_success();
     // The upload has to outlast `settle_after` and the margin of 5 s together.
     let timeouts = "    limits: { idle_timeout: 10s }\n    upstream:\n      settle_after: 1s\n";
     let file = job.locks.folder.path().join("fence.yaml");
@@ -84,7 +84,7 @@ fn the_next_run_waits_for_a_paused_upload_and_succeeds() {
 
     let next = job.hold(&orders(port), "curl -fsS -X PUT -d new $STORE/report");
     assert!(
-        next.is_fine().err.contains("waiting until older writes"),
+        next.assert_success().err.contains("waiting until older writes"),
         "{next:?}"
     );
     assert_eq!(ask("GET", "/orders/report").send(store.port).body, b"new");

@@ -10,6 +10,6 @@ fn init_takes_the_keys_of_botocore_or_stops() {
     let python = python_with(&["botocore"]);
     Namespace::run(|_| {
         let script = pages::at("tests/protection/profiles.py");
-        run(Command::new(python).arg("-B").arg(script).arg(gate::program())).is_fine();
+        run(Command::new(python).arg("-B").arg(script).arg(gate::program())).assert_success();
     });
 }

@@ -66,7 +66,7 @@ fn the_rule_decides_whether_a_lost_response_is_a_lost_write() {
     }
     let words = format!("--strict --via STORE=http://127.0.0.1:{}", by_rule.port);
     job.hold(&words, &format!("{}; {}", page(LOST), page("")))
-        .is_fine();
+        .assert_success();
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_get_that_writes_is_missing_if_the_gate_dies_before_its_response() {
 fn verify_works_where_each_method_is_a_write() {
     let job = Job::new();
     let (_store, gate) = start_with(Setup::default().listener("safe_methods: []"));
-    job.verify(&super::orders(gate.port)).passes("late-write");
+    job.verify(&super::orders(gate.port)).assert_passes("late-write");
 }
 
 #[test]
@@ -101,13 +101,13 @@ fn verify_and_a_claim_take_the_id_of_a_body_from_the_url() {
     let (store, gate) = start_with(Setup::rules(RULES).top(locks));
     let url = format!("http://127.0.0.1:{}/batch", gate.port);
     job.verify(&format!("--via STORE={url}"))
-        .fails("gate", "as ?id=7");
+        .assert_fails("gate", "as ?id=7");
     job.verify(&format!("--strict --via STORE={url}?id=7"))
-        .passes("gate")
-        .has("late-write", "ok", "nothing was written");
-    job.hold(&format!("--claim {url}?id=8"), "true").is_fine();
+        .assert_passes("gate")
+        .assert_check("late-write", "ok", "nothing was written");
+    job.hold(&format!("--claim {url}?id=8"), "true").assert_success();
     assert_eq!(gate::fences(&gate).len(), 2);
     gate.send(put("/batch", 0).field("Fencing-Lock", "nightly").body("[8]"))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
     assert!(store.journal().is_empty());
 }

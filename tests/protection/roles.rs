@@ -22,13 +22,13 @@ fn a_role_is_lent_only_to_clients_with_a_login() {
             assert_ne!(output.code, Some(0));
             assert!(output.err.contains("give the listener `clients: ["), "{output:?}");
         }
-        with_file("check", CLIENTS, source).is_fine();
+        with_file("check", CLIENTS, source).assert_success();
     }
 }
 
 #[test]
 fn reading_the_configuration_runs_no_command() {
-    with_file("explain PUT /lake/a", CLIENTS, PROCESS).is_fine();
+    with_file("explain PUT /lake/a", CLIENTS, PROCESS).assert_success();
 }
 
 #[test]

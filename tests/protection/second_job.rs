@@ -56,7 +56,7 @@ fn each_spelling_of_a_file_keeps_all_its_text() {
         plain.clone(),
     ] {
         let (output, after) = add(&job, &before, store.port);
-        output.is_fine();
+        output.assert_success();
         let mut rest = after.chars();
         assert!(
             before.chars().all(|sign| rest.any(|kept| kept == sign)),
@@ -68,7 +68,7 @@ fn each_spelling_of_a_file_keeps_all_its_text() {
         );
         let checked = run(&mut job.command("check -c fence.yaml"));
         assert!(
-            checked.is_fine().out.contains("2 listeners, 4 rules"),
+            checked.assert_success().out.contains("2 listeners, 4 rules"),
             "{checked:?}"
         );
         assert!(
@@ -98,11 +98,14 @@ fn a_file_that_can_not_take_the_job_stays_as_it_is() {
         ("version: 1\nlisteners: 7".into(), "fence.yaml:2"),
     ] {
         let (output, after) = add(&job, &before, store.port);
-        assert!(output.failed().err.contains(hint), "{output:?}");
+        assert!(output.assert_failure().err.contains(hint), "{output:?}");
         assert_eq!(after, before);
     }
     let output = run(&mut job.command("init --add -o typo.yaml http://127.0.0.1:1/a"));
-    assert!(output.failed().err.contains("leave out --add"), "{output:?}");
+    assert!(
+        output.assert_failure().err.contains("leave out --add"),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -113,7 +116,7 @@ fn the_file_keeps_its_mode_and_its_link() {
     fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
     symlink(&file, &link).unwrap();
     let before = format!("version: 1\nlisteners: [{{ {} }}]", LISTENER);
-    add(&job, &before, store.port).0.is_fine();
+    add(&job, &before, store.port).0.assert_success();
     assert!(link.is_symlink() && fs::read_to_string(&file).unwrap().contains("lock: second"));
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o640);
 }

@@ -116,7 +116,7 @@ impl Case {
 const PROTOCOLS: [&str; 5] = ["http", "redis", "tcp", "postgres", "mysql"];
 
 #[track_caller]
-fn says(output: &ProgramOutput, code: i32, words: &str) {
+fn assert_says(output: &ProgramOutput, code: i32, words: &str) {
     assert!(
         output.code == Some(code) && output.err.contains(words),
         "{output:?}"
@@ -130,11 +130,16 @@ fn in_each_protocol_only_an_enforcing_gate_counts_as_protection() {
     for case in PROTOCOLS.map(Case::of) {
         let gate = case.setup.clone().start(case.port);
         for flag in ["", "--strict"] {
-            assert_eq!(case.hold(&job, gate.port, flag).is_fine().err, "", "{}", case.url);
+            assert_eq!(
+                case.hold(&job, gate.port, flag).assert_success().err,
+                "",
+                "{}",
+                case.url
+            );
         }
         let direct = case.hold(&job, case.port, "");
         assert!(direct.err.contains("no gate"), "{}: {direct:?}", case.url);
-        says(&case.hold(&job, case.port, "--strict"), 125, "no gate");
+        assert_says(&case.hold(&job, case.port, "--strict"), 125, "no gate");
 
         let rules = case.setup.rules.replace("resource:", "mode: observe, resource:");
         let observing = Setup {
@@ -142,8 +147,8 @@ fn in_each_protocol_only_an_enforcing_gate_counts_as_protection() {
             ..case.setup.clone()
         }
         .start(case.port);
-        says(&case.hold(&job, observing.port, ""), 0, "mode: observe");
-        says(&case.hold(&job, observing.port, "--strict"), 125, "mode: observe");
+        assert_says(&case.hold(&job, observing.port, ""), 0, "mode: observe");
+        assert_says(&case.hold(&job, observing.port, "--strict"), 125, "mode: observe");
     }
 }
 
@@ -162,8 +167,8 @@ session = socket.create_connection(('127.0.0.1', $PORT))
 session.shutdown(socket.SHUT_WR)
 session.recv(1)";
     let script = format!("{PORT}; python3 -c \"{client}\"");
-    says(&job.hold(&via, &script), 0, "the address is no gate");
-    says(
+    assert_says(&job.hold(&via, &script), 0, "the address is no gate");
+    assert_says(
         &job.hold(&format!("--strict {via}"), &script),
         125,
         "the address is no gate",
@@ -192,13 +197,13 @@ fn a_write_that_no_rule_matches_is_named() {
             .clone()
             .listener("unmatched: { writes: pass }")
             .start(case.port);
-        says(&case.hold(&job, gate.port, ""), 0, "no rule matches");
-        says(&case.hold(&job, gate.port, "--strict"), code, "no rule matches");
+        assert_says(&case.hold(&job, gate.port, ""), 0, "no rule matches");
+        assert_says(&case.hold(&job, gate.port, "--strict"), code, "no rule matches");
         let refusing = case.setup.clone().start(case.port);
         let refused = case.hold(&job, refusing.port, "--strict");
         match code {
-            125 => says(&refused, 125, "unmatched-write"),
-            _ => assert!(refused.failed().err.contains("orders"), "{refused:?}"),
+            125 => assert_says(&refused, 125, "unmatched-write"),
+            _ => assert!(refused.assert_failure().err.contains("orders"), "{refused:?}"),
         }
     }
 }
@@ -212,8 +217,8 @@ fn a_claim_at_the_gate_does_not_cover_writes_to_the_store() {
         gate.port,
         orders(store.port)
     );
-    says(&job.hold(&words, PUT), 0, "no gate");
-    says(&job.hold(&format!("--strict {words}"), PUT), 125, "no gate");
+    assert_says(&job.hold(&words, PUT), 0, "no gate");
+    assert_says(&job.hold(&format!("--strict {words}"), PUT), 125, "no gate");
 }
 
 #[test]
@@ -221,18 +226,18 @@ fn a_token_that_the_rule_does_not_read_fails_only_a_job_that_writes_and_succeeds
     let (job, store) = (Job::new(), Apache::start());
     let gate = Setup::rules(&rule_with(RULE, "missing: pass")).start(store.port);
     let words = format!("--strict --no-lock-name --header Epoch {}", orders(gate.port));
-    says(&job.hold(&words, PUT), 76, "PUT /orders/a");
-    says(&job.hold(&words, &format!("{PUT}; exit 3")), 3, "--header");
-    assert_eq!(job.hold(&words, "curl -sf $STORE/a").is_fine().err, "");
-    says(&job.hold(&words, "true"), 76, "has sent nothing");
+    assert_says(&job.hold(&words, PUT), 76, "PUT /orders/a");
+    assert_says(&job.hold(&words, &format!("{PUT}; exit 3")), 3, "--header");
+    assert_eq!(job.hold(&words, "curl -sf $STORE/a").assert_success().err, "");
+    assert_says(&job.hold(&words, "true"), 76, "has sent nothing");
 }
 
 #[test]
 fn a_job_without_a_way_to_a_gate_is_told() {
     let job = Job::new();
-    says(&job.hold("", "echo started"), 0, "no way to a gate");
-    says(&job.hold("--strict", "echo started"), 125, "no way to a gate");
-    assert_eq!(job.hold("--no-via", "true").is_fine().err, "");
+    assert_says(&job.hold("", "echo started"), 0, "no way to a gate");
+    assert_says(&job.hold("--strict", "echo started"), 125, "no way to a gate");
+    assert_eq!(job.hold("--no-via", "true").assert_success().err, "");
 }
 
 #[test]
@@ -249,14 +254,19 @@ fn a_gate_of_the_last_release_serves_the_job_and_is_enough_for_strict_unless_it_
         .start(case.port);
         if release == Release::V0_8 {
             for flag in ["", "--strict"] {
-                assert_eq!(case.hold(&job, gate.port, flag).is_fine().err, "", "{}", case.url);
+                assert_eq!(
+                    case.hold(&job, gate.port, flag).assert_success().err,
+                    "",
+                    "{}",
+                    case.url
+                );
             }
             assert!(!crate::harness::gate::fences(&gate).is_empty(), "{}", case.url);
             continue;
         }
-        says(&case.hold(&job, gate.port, "--strict"), 125, "upgrade the gate");
+        assert_says(&case.hold(&job, gate.port, "--strict"), 125, "upgrade the gate");
         assert!(crate::harness::gate::fences(&gate).is_empty(), "{}", case.url);
-        says(&case.hold(&job, gate.port, ""), 0, "upgrade the gate");
+        assert_says(&case.hold(&job, gate.port, ""), 0, "upgrade the gate");
     }
 }
 

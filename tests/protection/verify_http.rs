@@ -15,13 +15,13 @@ use crate::harness::poll::wait_for_start;
 #[test]
 fn the_stores_own_address_is_no_gate_and_nothing_stays_behind() {
     let (job, store) = (Job::new(), Apache::start());
-    job.verify(&orders(store.port)).fails("gate", "no gate");
+    job.verify(&orders(store.port)).assert_fails("gate", "no gate");
     let gate = Setup::default().start(store.port);
     job.verify(&orders(gate.port))
-        .passes("late-write")
-        .passes("spellings")
-        .passes("cut-upload")
-        .has("direct-write", "not checked", "--store");
+        .assert_passes("late-write")
+        .assert_passes("spellings")
+        .assert_passes("cut-upload")
+        .assert_check("direct-write", "not checked", "--store");
     assert_eq!(fs::read_dir(store.file("/orders")).unwrap().count(), 0);
     assert_eq!(fences(&gate).len(), 1);
 }
@@ -58,14 +58,14 @@ fn a_typo_in_a_rule_and_an_observing_rule_are_found() {
     ];
     for (setup, check, hint) in mistakes {
         job.verify(&orders(setup.start(store.port).port))
-            .fails(check, hint);
+            .assert_fails(check, hint);
     }
     let gate = Setup::rules(&rule_with(&in_header, "missing: pass")).start(store.port);
     job.verify(&format!("{} --no-lock-name --header Epoch", orders(gate.port)))
-        .fails("late-write", "passed after");
+        .assert_fails("late-write", "passed after");
     let gate = Setup::rules(&in_header).start(store.port);
     job.verify(&format!("{} --header Fencing-Tokn", orders(gate.port)))
-        .passes("late-write");
+        .assert_passes("late-write");
     assert_eq!(fs::read_dir(store.file("/orders")).unwrap().count(), 0);
 }
 
@@ -91,12 +91,12 @@ fn two_gates_must_share_their_marks() {
             orders(one.port).replace("STORE", "OTHER")
         ))
     };
-    with(Setup::default().store).fails("other-gates", "kind: etcd");
+    with(Setup::default().store).assert_fails("other-gates", "kind: etcd");
     let endpoint = etcd.endpoint(0);
     with(format!(
         "{{ kind: etcd, endpoints: [{endpoint:?}], active: all }}"
     ))
-    .passes("other-gates");
+    .assert_passes("other-gates");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn a_gate_with_its_own_folder_is_found_behind_a_load_balancer() {
     ));
     Job::new()
         .verify(&orders(balancer.port))
-        .fails("late-write", "a folder each");
+        .assert_fails("late-write", "a folder each");
 }
 
 #[test]
@@ -123,18 +123,16 @@ fn an_open_store_fails_and_an_unknown_address_is_not_checked() {
         job.verify(&format!("{} --store http://127.0.0.1:{named}", orders(gate.port)))
     };
     let open = Nginx::start();
-    with(&open, open.port).fails("direct-write", "Lock it down");
-    with(&Nginx::start(), free_port()).passes("late-write").has(
-        "direct-write",
-        "not checked",
-        "another address",
-    );
+    with(&open, open.port).assert_fails("direct-write", "Lock it down");
+    with(&Nginx::start(), free_port())
+        .assert_passes("late-write")
+        .assert_check("direct-write", "not checked", "another address");
     // On one host, only this field tells the gate's requests apart. `hosts.py` has real lock-downs.
     let closed = Nginx::with(
         "if ($http_fencing_holder = '') { set $direct $request_method; } if ($direct = PUT) { return 403; }",
     );
-    with(&closed, closed.port).passes("direct-write");
-    with(&Nginx::start(), closed.port).has("direct-write", "ok", "Make sure");
+    with(&closed, closed.port).assert_passes("direct-write");
+    with(&Nginx::start(), closed.port).assert_check("direct-write", "ok", "Make sure");
 }
 
 #[test]
@@ -144,10 +142,10 @@ fn a_closed_server_is_no_evidence_about_another_one() {
     let closed = Nginx::with("return 403;");
     let gate = Setup::default().start(open.port);
     let strict = format!("--strict {}", orders(gate.port));
-    job.verify(&strict).passes("late-write");
+    job.verify(&strict).assert_passes("late-write");
     for port in [closed.port, free_port()] {
         let verified = job.verify(&format!("{strict} --store http://127.0.0.1:{port}"));
-        verified.has("direct-write", "not checked", "upstream.url");
+        verified.assert_check("direct-write", "not checked", "upstream.url");
         assert_eq!(verified.output.code, Some(1));
     }
 }
@@ -159,19 +157,19 @@ fn a_failed_read_is_no_evidence_that_a_file_is_missing() {
     let gate = Setup::default().start(store.port);
     Job::new()
         .verify(&orders(gate.port))
-        .has("cut-upload", "not checked", "503")
-        .has("spellings", "not checked", "503");
+        .assert_check("cut-upload", "not checked", "503")
+        .assert_check("spellings", "not checked", "503");
 }
 
 #[test]
 fn s3_needs_the_key_s3() {
     let (job, store) = (Job::new(), S3::start());
     job.verify(&orders(Setup::default().start(store.port).port))
-        .fails("spellings", "s3: {}");
+        .assert_fails("spellings", "s3: {}");
     let gate = Setup::default().listener("s3: {}").start(store.port);
     job.verify(&orders(gate.port))
-        .passes("spellings")
-        .has("cut-upload", "ok", "signed chunks");
+        .assert_passes("spellings")
+        .assert_check("cut-upload", "ok", "signed chunks");
     assert_eq!(fs::read_dir(store.file("")).unwrap().count(), 0);
 }
 
@@ -179,11 +177,11 @@ fn s3_needs_the_key_s3() {
 fn a_store_that_keeps_half_an_upload_needs_another_commit_point() {
     let (job, store) = (Job::new(), Rclone::start(&[]));
     job.verify(&orders(Setup::default().start(store.port).port))
-        .fails("cut-upload", "commit_point: first_byte");
+        .assert_fails("cut-upload", "commit_point: first_byte");
     let gate = Setup::default()
         .upstream("commit_point: first_byte")
         .start(store.port);
-    job.verify(&orders(gate.port)).passes("cut-upload");
+    job.verify(&orders(gate.port)).assert_passes("cut-upload");
     assert_eq!(
         fs::read_dir(store.folder.path().join("orders")).unwrap().count(),
         0
@@ -201,8 +199,8 @@ fn a_store_that_ignores_case_needs_fold_case() {
         assert_eq!(fences(&gate).len(), 1);
         verified
     };
-    with(RULE).fails("spellings", "fold_case");
-    with(&rule_with(RULE, "fold_case: true")).passes("spellings");
+    with(RULE).assert_fails("spellings", "fold_case");
+    with(&rule_with(RULE, "fold_case: true")).assert_passes("spellings");
 }
 
 #[test]
@@ -211,7 +209,7 @@ fn a_file_that_cannot_be_removed_is_named() {
     let gate = Setup::default().start(store.port);
     assert_eq!(ask("MKCOL", "/orders/").send(store.port).status, 201);
     let verified = Job::new().verify(&orders(gate.port));
-    verified.has("cut-upload", "not checked", "no larger one");
+    verified.assert_check("cut-upload", "not checked", "no larger one");
     let left = verified.place["left"][0].as_str().unwrap();
     assert!(
         verified.output.err.contains(&format!("{left} may be left")),

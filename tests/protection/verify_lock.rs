@@ -72,8 +72,8 @@ fn an_election_a_barrier_and_a_busy_lock_send_no_token() {
     ] {
         let verified = job.verify_only(&format!("{lock} --yes {}", orders(gate.port)));
         verified
-            .has("gate", "ok", "")
-            .has("late-write", "not checked", "two tokens");
+            .assert_check("gate", "ok", "")
+            .assert_check("late-write", "not checked", "two tokens");
         assert_eq!(verified.output.code, Some(1));
     }
     assert_eq!(job.locks.client().ask("SET nightly other EX 600"), "+OK");

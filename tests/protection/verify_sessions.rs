@@ -16,11 +16,11 @@ fn assert_finds_common_mistakes(job: &Job, setup: &Setup, store: u16, url: &str,
             .replacen("resource:", &format!("{keys}, resource:"), 1),
         ..setup.clone()
     };
-    verify(store, "").fails("gate", "no gate");
-    verify(changed("mode: observe").start(store).port, "").fails("gate", "mode: observe");
+    verify(store, "").assert_fails("gate", "no gate");
+    verify(changed("mode: observe").start(store).port, "").assert_fails("gate", "mode: observe");
     let [gate, other] = [(); 2].map(|()| setup.clone().start(store));
-    verify(gate.port, &format!("--via B={}", at(other.port))).fails("other-gates", "share");
-    verify(gate.port, &format!("--store {}", at(store))).fails("direct-write", "is open");
+    verify(gate.port, &format!("--via B={}", at(other.port))).assert_fails("other-gates", "share");
+    verify(gate.port, &format!("--store {}", at(store))).assert_fails("direct-write", "is open");
     let pki = Pki::new();
     let demanding = setup
         .clone()
@@ -31,10 +31,10 @@ fn assert_finds_common_mistakes(job: &Job, setup: &Setup, store: u16, url: &str,
     job.verify(&format!(
         "--via A={url}?sslrootcert={ca}&sslcert={cert}&sslkey={key} {more}"
     ))
-    .has("stranger", "ok", "without a certificate");
+    .assert_check("stranger", "ok", "without a certificate");
     verify(gate.port, "")
-        .passes("proof")
-        .has("late-write", "ok", "the data is unchanged");
+        .assert_passes("proof")
+        .assert_check("late-write", "ok", "the data is unchanged");
 }
 
 #[test]
@@ -54,11 +54,11 @@ fn mistakes_before_redis_are_found() {
             gate.port
         ))
     };
-    verify("odrers:7:").fails("gate", "--prefix");
+    verify("odrers:7:").assert_fails("gate", "--prefix");
     store.client().ask("ACL SETUSER default -client|kill");
-    verify("orders:7:").fails("proof", "kill");
+    verify("orders:7:").assert_fails("proof", "kill");
     store.client().ask("ACL SETUSER default +client|kill");
-    verify("orders:7:").passes("proof");
+    verify("orders:7:").assert_passes("proof");
     assert!(!store.client().ask("INFO keyspace").contains("keys="));
 }
 
@@ -103,7 +103,7 @@ fn assert_finds_mistakes_in_sql(kind: Kind, user: &str, rights: &str) {
         rules,
         ..setup.clone()
     })
-    .fails("gate", "apq");
+    .assert_fails("gate", "apq");
 
     let password = job.locks.folder.path().join("password");
     std::fs::write(&password, PASSWORD).unwrap();
@@ -111,9 +111,9 @@ fn assert_finds_mistakes_in_sql(kind: Kind, user: &str, rights: &str) {
         .upstream("username: prover")
         .upstream(&format!("password_file: {}", password.display()));
     store.sql(user);
-    verify(setup.clone()).fails("proof", rights.split([' ', ',']).nth(1).unwrap());
+    verify(setup.clone()).assert_fails("proof", rights.split([' ', ',']).nth(1).unwrap());
     store.sql(rights);
-    verify(setup).passes("proof");
+    verify(setup).assert_passes("proof");
     assert_eq!(
         store.sql("SELECT count(*) FROM information_schema.tables WHERE table_name LIKE 'fencegate%'"),
         "0"
@@ -135,10 +135,10 @@ fn a_mariadb_that_ignores_case_has_one_fence_for_a_database() {
         let gate = setup.start(store.port);
         job.verify(&format!("--via A=mysql://{user}@127.0.0.1:{}/app", gate.port))
     };
-    verify("me", "").fails("spellings", "fold_case");
+    verify("me", "").assert_fails("spellings", "fold_case");
     verify("clerk", ", fold_case: true")
-        .passes("spellings")
-        .has("late-write", "ok", "may create no table");
+        .assert_passes("spellings")
+        .assert_check("late-write", "ok", "may create no table");
 }
 
 #[test]
@@ -147,14 +147,16 @@ fn plain_tcp_is_verified_without_a_payload() {
     let verify =
         |port: u16, words: &str| job.verify(&format!("--via A=tcp://127.0.0.1:{port}/cluster {words}"));
     let [gate, other] = [(); 2].map(|()| tcp(FIXED).start(store.port));
-    verify(gate.port, "").passes("late-write");
+    verify(gate.port, "").assert_passes("late-write");
     verify(
         gate.port,
         &format!("--via B=tcp://127.0.0.1:{}/cluster", other.port),
     )
-    .fails("other-gates", "share");
-    verify(gate.port, &format!("--store tcp://127.0.0.1:{}", store.port)).fails("direct-write", "is open");
-    verify(tcp(&rule_with(FIXED, "mode: observe")).start(store.port).port, "").fails("gate", "mode: observe");
+    .assert_fails("other-gates", "share");
+    verify(gate.port, &format!("--store tcp://127.0.0.1:{}", store.port))
+        .assert_fails("direct-write", "is open");
+    verify(tcp(&rule_with(FIXED, "mode: observe")).start(store.port).port, "")
+        .assert_fails("gate", "mode: observe");
     assert!(store.came().iter().all(|came| came.bytes.is_empty()));
-    verify(job.locks.port, "").fails("gate", "no gate");
+    verify(job.locks.port, "").assert_fails("gate", "no gate");
 }

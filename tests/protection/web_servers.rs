@@ -18,7 +18,7 @@ fn lock_down(job: &Job, server: &str, keys: &str, gate: &str) -> String {
     fs::write(job.locks.folder.path().join("fence.yaml"), file).unwrap();
     let output = run(&mut job.command(&format!("lock-down -c fence.yaml --gate {gate}")));
     let lines = output
-        .is_fine()
+        .assert_success()
         .out
         .lines()
         .filter(|line| line.starts_with("    "));
@@ -69,7 +69,7 @@ fn subversion_is_read_past_the_lock_down_and_verified_by_claims() {
     let module = installed("/usr/lib/apache2/modules/mod_dav_svn.so");
     installed("svn");
     let shell = |script: &str| run(program("/bin/sh", folder.path()).args(["-ec", script]));
-    shell("svnadmin create repository; chmod -R a+rwX .").is_fine();
+    shell("svnadmin create repository; chmod -R a+rwX .").assert_success();
     let rules = rule("all", "/orders/{*rest}", "") + ", " + &rule("top", "/orders", "");
     let [near, far] = ["127.0.0.1", FAR].map(|gate| {
         Apache::with(&format!(
@@ -84,21 +84,21 @@ fn subversion_is_read_past_the_lock_down_and_verified_by_claims() {
         folder.path().display()
     );
     job.hold(&format!("--strict {}", orders(gate.port)), &commit)
-        .is_fine();
+        .assert_success();
 
     let direct = format!("http://127.0.0.1:{}/orders", far.port);
     shell(&format!(
         "svn log {direct} | grep new; svn checkout {direct} copy; test -d copy/trunk"
     ))
-    .is_fine();
-    shell(&format!("svn mkdir -m past {direct}/other")).failed();
+    .assert_success();
+    shell(&format!("svn mkdir -m past {direct}/other")).assert_failure();
 
     let verify = |gate: u16, words: &str| job.verify(&format!("--accept-claims {} {words}", orders(gate)));
     verify(gate.port, &format!("--store {direct}"))
-        .passes("late-write")
-        .has("late-write", "ok", "409")
-        .has("direct-write", "ok", "403");
-    verify(gate.port, &format!("--store http://127.0.0.1:{}", near.port)).has(
+        .assert_passes("late-write")
+        .assert_check("late-write", "ok", "409")
+        .assert_check("direct-write", "ok", "403");
+    verify(gate.port, &format!("--store http://127.0.0.1:{}", near.port)).assert_check(
         "direct-write",
         "not checked",
         "409",
@@ -109,7 +109,7 @@ fn subversion_is_read_past_the_lock_down_and_verified_by_claims() {
         "', methods: [PUT, POST, PATCH, DELETE] }, resource",
     );
     let setup = Setup::rules(&format!("\n      [{without_merge}]\n")).listener("unmatched: { writes: pass }");
-    verify(setup.start(near.port).port, "").fails("late-write", "MERGE passes without a fence");
+    verify(setup.start(near.port).port, "").assert_fails("late-write", "MERGE passes without a fence");
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_missing_folder_of_webdav_is_not_hidden_by_claims() {
     let (job, store) = (Job::new(), Apache::start());
     let gate = Setup::default().start(store.port);
     job.verify(&format!("--accept-claims {}/missing", orders(gate.port)))
-        .fails("late-write", "409");
+        .assert_fails("late-write", "409");
 }
 
 /// A gate that is not this host.

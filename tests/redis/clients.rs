@@ -1,7 +1,7 @@
 //! `clients`: a connection does nothing before the gate has checked its login. Also the rule for a whole server.
 
 use crate::harness::gate::{Gate, fences};
-use crate::harness::redis::{Client, Server, lacks_before_7, says, setup, start_with, until};
+use crate::harness::redis::{Client, Server, assert_contains, lacks_before_7, setup, start_with, until};
 use crate::harness::secrets::{Secrets, assert_hidden};
 
 const ALL: &str = "\n      - { name: all, match: {}, resource: all, token: { connection: true } }\n";
@@ -57,7 +57,7 @@ fn a_stranger_gets_the_errors_of_redis_and_moves_no_mark() {
             ] {
                 client.send_all(&["FENCE 99", command, "SET a 2", "GET a"]);
                 let replies = client.replies(4);
-                says(&replies[1], &[error]);
+                assert_contains(&replies[1], &[error]);
                 assert_eq!(replies[2..], ["-NOAUTH Authentication required."; 2]);
             }
         }
@@ -103,7 +103,7 @@ fn a_reader_changes_nothing() {
             "SYNC",
             "ODD",
         ] {
-            says(&client.ask(command), &["-FENCED not allowed"]);
+            assert_contains(&client.ask(command), &["-FENCED not allowed"]);
         }
         assert!(fences(&gate).is_empty());
     }
@@ -116,7 +116,7 @@ fn a_reload_ends_only_the_connections_that_would_not_get_in_now() {
     gate.setup.listener.pop();
     gate.reload();
     let mut stranger = Client::of(gate.port);
-    says(&stranger.ask("SUBSCRIBE news"), &["news"]);
+    assert_contains(&stranger.ask("SUBSCRIBE news"), &["news"]);
     gate.setup.listener.push(clients(&secrets));
     gate.reload();
     assert_eq!(stranger.reply(), "END");
@@ -150,8 +150,8 @@ fn a_rule_for_the_whole_server_fences_writes_without_a_key_also_after_a_restart(
                 !Client::holder(&gate, 2).ask(command).starts_with('-'),
                 "{command}"
             );
-            says(&Client::holder(&gate, 1).ask(command), &["stale token"]);
-            says(&Client::of(gate.port).ask(command), &["missing token"]);
+            assert_contains(&Client::holder(&gate, 1).ask(command), &["stale token"]);
+            assert_contains(&Client::of(gate.port).ask(command), &["missing token"]);
         }
         gate.stop();
         gate.start();

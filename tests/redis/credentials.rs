@@ -1,7 +1,7 @@
 //! `upstream.credentials` with a Redis that has ACLs: clients work as the gate's user without its password.
 
 use crate::harness::gate::{Gate, Setup};
-use crate::harness::redis::{Client, RULES, Server, says, setup, until};
+use crate::harness::redis::{Client, RULES, Server, assert_contains, setup, until};
 use crate::harness::secrets::{Secrets, assert_hidden};
 
 const USER: &str = "user gate on >hush-1 ~* &* +@all";
@@ -23,7 +23,7 @@ fn clients_are_the_gates_user_whatever_login_they_send() {
         setup(RULES),
         &[USER, "user default off", "user other on >pw +@all"],
     );
-    says(&server.client().ask("SET orders:1 x"), &["NOAUTH"]);
+    assert_contains(&server.client().ask("SET orders:1 x"), &["NOAUTH"]);
     let mut client = Client::of(gate.port);
     for (login, reply) in [
         ("PING", "+PONG"),
@@ -36,10 +36,10 @@ fn clients_are_the_gates_user_whatever_login_they_send() {
     ] {
         client.send_all(&["FENCE 2", login, "ACL WHOAMI", "FENCE 2", "SET orders:1 x"]);
         let replies = client.replies(5);
-        says(&replies[1], &[reply]);
+        assert_contains(&replies[1], &[reply]);
         assert_eq!(replies[2..], ["gate", "+OK", "+OK"], "{login}");
     }
-    says(&Client::holder(&gate, 1).ask("SET orders:1 y"), &["stale token"]);
+    assert_contains(&Client::holder(&gate, 1).ask("SET orders:1 y"), &["stale token"]);
     assert_hidden(&gate, "hush");
 }
 
@@ -53,7 +53,7 @@ fn a_token_in_the_users_name_counts() {
     ] {
         let mut client = Client::of(gate.port);
         client.ask(login);
-        says(&client.ask("SET orders:1 x"), &[reply]);
+        assert_contains(&client.ask("SET orders:1 x"), &[reply]);
     }
 }
 
@@ -73,7 +73,7 @@ fn commands_about_passwords_are_refused() {
         "REPLICAOF 127.0.0.1 1",
         &streamed,
     ] {
-        says(&client.ask(command), &["-FENCED not allowed", "passwords"]);
+        assert_contains(&client.ask(command), &["-FENCED not allowed", "passwords"]);
     }
     assert_eq!(client.ask("CONFIG GET databases"), "[databases 16]");
 }
@@ -86,7 +86,7 @@ fn with_a_wrong_password_nothing_runs_until_the_file_changes() {
     assert_eq!(server.client().ask("ACL SETUSER gate resetpass >hush-2"), "+OK");
     early.send_all(&["RESET", "SET free:1 x"]);
     assert_eq!(early.replies(2), ["+RESET", "END"]);
-    says(
+    assert_contains(
         &Client::of(gate.port).ask("SET free:1 x"),
         &["upstream unreachable", "WRONGPASS"],
     );
@@ -117,7 +117,7 @@ fn a_rules_allow_covers_commands_without_a_token() {
     let (_secrets, _server, gate) = start(setup(&rules), &[USER]);
     let mut client = Client::of(gate.port);
     for command in ["SET free:1 x", "GET free:1"] {
-        says(&client.ask(command), &["-FENCED not allowed"]);
+        assert_contains(&client.ask(command), &["-FENCED not allowed"]);
     }
 }
 

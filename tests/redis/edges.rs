@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use crate::harness::gate::{Gate, Pki, TIMEOUT, sleep_until};
 use crate::harness::redis::{
-    Client, RULES, Server, aborts_at_misplaced_commands, fences, lacks_before_7, says, setup, start,
-    start_with, until, waiting, written,
+    Client, RULES, Server, aborts_at_misplaced_commands, assert_contains, fences, lacks_before_7, setup,
+    start, start_with, until, waiting, written,
 };
 
 #[test]
@@ -51,7 +51,7 @@ fn a_large_value_that_turned_stale_takes_no_other_command_of_its_pipeline_with_i
     assert_eq!(new.reply(), "+OK");
     let reply = old.reply();
     if reply != "+OK" {
-        says(&reply, &["-FENCED stale token 1 < 2", "resource=orders/2"]);
+        assert_contains(&reply, &["-FENCED stale token 1 < 2", "resource=orders/2"]);
     }
     assert_eq!(server.client().ask("GET orders:2"), "b");
 }
@@ -78,7 +78,7 @@ fn a_server_that_says_nothing_for_response_timeout_is_not_waited_for() {
     let (server, gate) = start_with(setup(RULES).upstream("response_timeout: 2s"));
     server.pause();
     let reply = Client::of(gate.port).ask("SET free:1 b");
-    says(&reply, &["-FENCED upstream unreachable", "within 2s"]);
+    assert_contains(&reply, &["-FENCED upstream unreachable", "within 2s"]);
     server.go_on();
     until(|| Client::of(gate.port).ask("SET free:1 b") == "+OK");
 }
@@ -101,7 +101,7 @@ fn who_is_not_authenticated_can_not_make_the_gate_keep_much() {
     for first in ["fence", "mset", "nosuch"] {
         let mut client = Client::of(gate.port);
         client.send_bytes(&unfinished_command(first));
-        says(
+        assert_contains(
             &client.reply(),
             &["-FENCED bad request: Protocol error: unauthenticated multibulk length"],
         );
@@ -127,7 +127,7 @@ fn who_is_not_authenticated_can_not_make_the_gate_keep_much() {
     assert_eq!(client.reply(), "+OK");
     assert_eq!(client.ask("RESET"), "+RESET");
     client.send_bytes(&unfinished_command("mset"));
-    says(&client.reply(), &["unauthenticated"]);
+    assert_contains(&client.reply(), &["unauthenticated"]);
 }
 
 /// The first 999,001 words of a command with a million words.
@@ -148,7 +148,7 @@ fn nobody_raises_who_has_not_given_the_servers_password() {
         "MULTI",
         "EVAL return(1) 1 orders:1",
     ] {
-        says(&stranger.ask(command), &["-NOAUTH Authentication required."]);
+        assert_contains(&stranger.ask(command), &["-NOAUTH Authentication required."]);
     }
     let mut holder = Client::of(gate.port);
     holder.send_all(&["AUTH sesame", "FENCE 3", "SET orders:1 x", "SET free:1 y"]);
@@ -159,7 +159,7 @@ fn nobody_raises_who_has_not_given_the_servers_password() {
         "+OK",
         "the client still has its token after the login"
     );
-    says(&holder.ask("SET orders:1 x"), &["-FENCED stale token 3 < 5000"]);
+    assert_contains(&holder.ask("SET orders:1 x"), &["-FENCED stale token 3 < 5000"]);
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn an_exec_by_another_name_does_not_pass_inside_a_transaction() {
     let mut client = Client::holder(&gate, 1);
     assert_eq!(client.ask("MULTI"), "+OK");
     assert_eq!(client.ask("SET orders:1 x"), "+QUEUED");
-    says(&client.ask("finish"), &["-ERR unknown command 'finish'"]);
+    assert_contains(&client.ask("finish"), &["-ERR unknown command 'finish'"]);
     assert_eq!(server.client().ask("GET orders:1"), "nil");
 }
 
@@ -252,11 +252,11 @@ fn a_server_with_tls_is_reached_by_clients_that_know_nothing_of_it() {
     assert_eq!(old.replies(4), [":3000000", "+OK", "+QUEUED", "[+OK]"]);
     let mut new = Client::holder(&gate, 2);
     assert_eq!(new.ask("GET orders:1"), "x");
-    says(&old.ask("SET orders:1 late"), &["-FENCED stale token 1 < 2"]);
+    assert_contains(&old.ask("SET orders:1 late"), &["-FENCED stale token 1 < 2"]);
     // The gate refuses a server whose certificate authority it doesn't know.
     let stranger = Pki::new();
     let gate = setup(RULES).upstream(&stranger.upstream()).start(port);
-    says(
+    assert_contains(
         &Client::of(gate.port).ask("PING"),
         &["-FENCED upstream unreachable"],
     );
@@ -280,7 +280,7 @@ fn what_a_transaction_holds_beside_writes_is_the_servers_to_answer() {
     ]);
     let replies = client.replies(7);
     assert_eq!(replies[..4], ["+OK", "+QUEUED", "+QUEUED", "+QUEUED"]);
-    says(&replies[4], &["-ERR MULTI calls can not be nested"]);
+    assert_contains(&replies[4], &["-ERR MULTI calls can not be nested"]);
     assert_eq!(replies[5..], ["+QUEUED", "[+OK +PONG nil x]"]);
     client.send_all(&[
         "WATCH orders:1",
@@ -290,15 +290,15 @@ fn what_a_transaction_holds_beside_writes_is_the_servers_to_answer() {
         "DISCARD",
     ]);
     let replies = client.replies(5);
-    says(&replies[2], &["-ERR WATCH inside MULTI is not allowed"]);
+    assert_contains(&replies[2], &["-ERR WATCH inside MULTI is not allowed"]);
     assert_eq!(replies[4], "+OK");
     // If the token becomes stale inside a transaction, nothing of the transaction takes effect.
     client.send_all(&["MULTI", "SET orders:1 c", "PING"]);
     assert_eq!(client.replies(3), ["+OK", "+QUEUED", "+QUEUED"]);
     let mut new = Client::holder(&gate, 4);
     assert_eq!(new.ask("SET orders:1 new"), "+OK");
-    says(&client.ask("SET orders:1 d"), &["-FENCED stale token 3 < 4"]);
-    says(&client.ask("EXEC"), &["-EXECABORT"]);
+    assert_contains(&client.ask("SET orders:1 d"), &["-FENCED stale token 3 < 4"]);
+    assert_contains(&client.ask("EXEC"), &["-EXECABORT"]);
     assert_eq!(client.ask("PING"), "+PONG");
     assert_eq!(server.client().ask("GET orders:1"), "new");
 }
@@ -325,24 +325,24 @@ fn a_hello_is_the_servers_to_answer_and_its_user_and_name_are_heard() {
     ] {
         assert_eq!(client.ask(command), direct(command), "{command}");
     }
-    says(
+    assert_contains(
         &client.ask("HELLO 3 AUTH worker secret SETNAME holder-8"),
         &["proto :3"],
     );
     assert_eq!(client.ask("SET orders:1 a"), "+OK");
     assert_eq!(client.ask("GET orders:9"), "nil");
-    says(&client.ask("HELLO 2"), &["[server ", "proto :2"]);
+    assert_contains(&client.ask("HELLO 2"), &["[server ", "proto :2"]);
     assert_eq!(
         client.ask("SET orders:1 b"),
         "+OK",
         "a HELLO without SETNAME keeps the name"
     );
     let mut old = Client::of(gate.port);
-    says(
+    assert_contains(
         &old.ask("HELLO 3 AUTH worker secret SETNAME holder-7"),
         &["proto :3"],
     );
-    says(&old.ask("SET orders:1 late"), &["-FENCED stale token 7 < 8"]);
+    assert_contains(&old.ask("SET orders:1 late"), &["-FENCED stale token 7 < 8"]);
 }
 
 #[test]
@@ -392,14 +392,14 @@ fn scripts_by_their_hash_and_functions_are_fenced_by_the_keys_that_they_declare(
                    redis.register_function{function_name='look', callback=function() return 1 end, flags={'no-writes'}}";
     let load = written(&[b"FUNCTION", b"LOAD", library.as_bytes()]);
     client.send_bytes(&load);
-    says(&client.reply(), &["-FENCED unmatched write"]);
+    assert_contains(&client.reply(), &["-FENCED unmatched write"]);
     let mut past = server.client();
     past.send_bytes(&load);
     assert_eq!(past.reply(), "tests");
     assert_eq!(client.ask("FCALL put 1 orders:1"), "+OK");
     assert_eq!(client.ask("FCALL_RO look 0"), ":1");
     for command in [&format!("EVALSHA {sha} 0")[..], "FCALL look 0"] {
-        says(&client.ask(command), &["-FENCED not allowed", "rule=scripts"]);
+        assert_contains(&client.ask(command), &["-FENCED not allowed", "rule=scripts"]);
     }
     let mut old = Client::holder(&gate, 2);
     for command in [
@@ -407,7 +407,7 @@ fn scripts_by_their_hash_and_functions_are_fenced_by_the_keys_that_they_declare(
         "FCALL put 1 orders:1",
         "FCALL_RO look 1 orders:1",
     ] {
-        says(&old.ask(command), &["-FENCED stale token 2 < 3"]);
+        assert_contains(&old.ask(command), &["-FENCED stale token 2 < 3"]);
     }
     assert_eq!(past.ask("GET orders:1"), "f");
 }
@@ -427,7 +427,7 @@ fn a_server_at_a_socket_in_the_file_system_is_fenced_alike() {
     until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
     let mut new = Client::holder(&gate, 2);
     assert_eq!(new.ask("SET orders:1 b"), "+OK");
-    says(&old.reply(), &["-FENCED stale token 1 < 2"]);
+    assert_contains(&old.reply(), &["-FENCED stale token 1 < 2"]);
 }
 
 /// A TLS record is built before the socket accepts it. If a command in the record becomes stale before the
@@ -498,7 +498,7 @@ fn a_command_or_a_transaction_on_more_than_10000_resources_is_refused() {
     let (server, gate) = start();
     let mut client = Client::holder(&gate, 3);
     client.send_bytes(&mset(10_001));
-    says(
+    assert_contains(
         &client.reply(),
         &["-FENCED bad request", "more than 10000 resources"],
     );
@@ -515,11 +515,11 @@ fn a_command_or_a_transaction_on_more_than_10000_resources_is_refused() {
     client.send_bytes(&mset(10_000));
     client.send("SET orders:one-more v");
     assert_eq!(client.replies(2), ["+OK", "+QUEUED"]);
-    says(
+    assert_contains(
         &client.reply(),
         &["-FENCED bad request", "more than 10000 resources"],
     );
-    says(&client.ask("EXEC"), &["-EXECABORT"]);
+    assert_contains(&client.ask("EXEC"), &["-EXECABORT"]);
     client.send("MULTI");
     client.send_bytes(&mset(10_000));
     client.send_all(&["SET orders:1 w", "EXEC"]);
@@ -594,7 +594,7 @@ fn nothing_follows_a_command_that_was_cut_in_the_middle_also_if_it_waited_alread
             reply => break reply,
         }
     };
-    says(&last, &["-FENCED stale token 2 < 3", "resource=orders/1"]);
+    assert_contains(&last, &["-FENCED stale token 2 < 3", "resource=orders/1"]);
     assert_eq!(old.reply(), "END");
     assert_eq!(new.reply(), format!(":{}", pushed + 1));
     let list = server.client().ask("LRANGE orders:1 0 -1");
@@ -632,5 +632,5 @@ fn a_blocking_pop_is_ended_also_after_the_server_has_closed_what_was_idle() {
     let begun = Instant::now();
     assert_eq!(new.ask("SET orders:1 a"), "+OK");
     assert!(begun.elapsed() < TIMEOUT / 2, "{}", gate.log());
-    says(&old.reply(), &["-FENCED stale token 1 < 2"]);
+    assert_contains(&old.reply(), &["-FENCED stale token 1 < 2"]);
 }

@@ -4,7 +4,7 @@ use crate::harness::backends::free_port;
 use crate::harness::failover::{Holders, assert_has_primary, assert_in_order, wait_for_upstream};
 use crate::harness::gate::{Conn, Gate, Pki, is_long_run, wait_until};
 use crate::harness::locks::{RedisMember, Sentinels};
-use crate::harness::redis::{Client, RULES, Server, lacks_before_7, says, setup};
+use crate::harness::redis::{Client, RULES, Server, assert_contains, lacks_before_7, setup};
 use crate::harness::secrets::{Secrets, assert_hidden};
 
 #[test]
@@ -14,10 +14,10 @@ fn forced_failover_closes_all_connections_and_lets_no_stale_write_in() {
     let mut events = Conn::open(gate.admin);
     events.send("GET /api/v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
     events.read_head().unwrap();
-    says(&gate.explain(&["SET", "orders:1", "x"]), &["orders/1"]);
+    assert_contains(&gate.explain(&["SET", "orders:1", "x"]), &["orders/1"]);
     let [mut idle, mut subscribed, mut blocked] = [(); 3].map(|()| Client::holder(&gate, 5));
     assert_eq!(idle.ask("SET orders:2 x"), "+OK");
-    says(&subscribed.ask("SUBSCRIBE news"), &["subscribe"]);
+    assert_contains(&subscribed.ask("SUBSCRIBE news"), &["subscribe"]);
     blocked.send("BLPOP orders:3 0");
     wait_until("BLPOP", || {
         all.servers[0].ask("INFO clients").contains("blocked_clients:1")
@@ -115,7 +115,7 @@ fn killed_primary_is_replaced_and_a_lone_sentinel_does_not_lead_back() {
     gate.start();
     wait_for_upstream(&gate, "no-primary", None, "too few Sentinels");
     assert_has_primary(&gate, false);
-    says(
+    assert_contains(
         &Client::of(gate.port).ask("GET orders:2"),
         &["-FENCED", "primary"],
     );
@@ -202,7 +202,7 @@ fn sentinels_have_their_own_login_and_tls_and_the_role_is_verified() {
 
     // A client that was refused meanwhile goes on under the next URL.
     let mut waiting = Client::of(gate.port);
-    says(&waiting.ask("GET free:1"), &["-FENCED", "primary"]);
+    assert_contains(&waiting.ask("GET free:1"), &["-FENCED", "primary"]);
     assert_eq!(server.client().ask("REPLICAOF NO ONE"), "+OK");
     gate.setup.url = url.into();
     gate.reload();
@@ -242,7 +242,7 @@ fn holders(gate: &Gate) -> Holders {
 /// Gives the number of lost writes.
 fn assert_no_stale_write(gate: &Gate, holders: Holders, primary: &RedisMember) -> usize {
     let acknowledged = holders.stop();
-    says(
+    assert_contains(
         &Client::holder(gate, 1).ask("RPUSH orders:1 1"),
         &["-FENCED stale"],
     );

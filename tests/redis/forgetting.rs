@@ -1,7 +1,7 @@
 //! `forget_after` in a rule for Redis.
 
 use crate::harness::gate::{fences, warnings};
-use crate::harness::redis::{Client, says, setup, start_with, until};
+use crate::harness::redis::{Client, assert_contains, setup, start_with, until};
 
 const RULES: &str = r#"
       - { name: orders, match: { keys: "orders:{id}" }, resource: "orders/{id}", token: { connection: true }, forget_after: 50ms }
@@ -15,9 +15,9 @@ fn a_connection_outlives_its_marks_and_a_refusal_names_the_floor() {
     assert_eq!(new.ask("SET orders:1 new"), "+OK");
     until(|| fences(&gate).is_empty());
     let by_floor = ["-FENCED stale token 33 < 34", "the floor of orders/**"];
-    says(&old.ask("SET orders:1 late"), &by_floor);
+    assert_contains(&old.ask("SET orders:1 late"), &by_floor);
     assert_eq!(old.ask("MULTI"), "+OK");
-    says(&old.ask("SET orders:1 late"), &by_floor);
+    assert_contains(&old.ask("SET orders:1 late"), &by_floor);
     assert_eq!(new.ask("SET orders:1 again"), "+OK");
 }
 

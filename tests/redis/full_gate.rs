@@ -1,7 +1,7 @@
 //! Idle connections of an older holder that take all of `upstream.max_connections` can't keep a new holder out.
 
 use crate::harness::gate::{Gate, Setup};
-use crate::harness::redis::{Client, Server, says, setup, start_with, until};
+use crate::harness::redis::{Client, Server, assert_contains, setup, start_with, until};
 
 const RULES: &str = r#"
       - { name: orders, match: { keys: "orders:{id}" }, resource: "orders/{id}", token: { connection: true } }
@@ -71,7 +71,7 @@ fn new_holders_take_the_places_of_idle_older_ones() {
             old = new;
         }
         let stale = once(&gate, &format!("{login}FENCE 33; SET orders:1 33"));
-        says(&stale, &["-FENCED stale token"]);
+        assert_contains(&stale, &["-FENCED stale token"]);
     }
 }
 
@@ -81,7 +81,7 @@ fn a_client_without_the_password_raises_and_closes_nothing() {
     let mut old = enter(&gate, "AUTH secret; FENCE 33; SET orders:1 a");
     let mut present = enter(&gate, "AUTH secret; FENCE 34; SET orders:1 b");
     for commands in ["FENCE 34; SET orders:1 c", "AUTH wrong; FENCE 99; SET orders:1 c"] {
-        says(&once(&gate, commands), &["-NOAUTH"]);
+        assert_contains(&once(&gate, commands), &["-NOAUTH"]);
     }
     assert_eq!(old.ask("PING"), "+PONG");
     assert_eq!(present.ask("SET orders:1 d"), "+OK");
@@ -109,9 +109,9 @@ fn connections_that_have_other_work_stay() {
     let mut old = kinds.map(|(work, ..)| enter(&gate, &format!("FENCE 33; SET orders:1 a; {work}")));
     // `overloaded` would say that the token has not counted.
     let both = "FENCE 34; MULTI; FENCE 34; MSET orders:1 b pooled:1 b; EXEC";
-    says(&once(&gate, both), &["-FENCED draining"]);
+    assert_contains(&once(&gate, both), &["-FENCED draining"]);
     for commands in ["FENCE 34; SET orders:1 b", "GET nobodys", "SUBSCRIBE news"] {
-        says(&once(&gate, commands), &["-FENCED overloaded"]);
+        assert_contains(&once(&gate, commands), &["-FENCED overloaded"]);
     }
     assert_eq!(server.client().ask("GET orders:1"), "a");
     for (client, (work, command, reply)) in old.iter_mut().zip(kinds) {
@@ -128,7 +128,7 @@ fn a_spare_connection_that_gets_no_place_is_closed() {
         assert_eq!(client.reply(), "END");
     }
     let mut refused = Client::holder(&gate, 32);
-    says(&refused.ask("SET orders:1 b"), &["-FENCED stale token"]);
+    assert_contains(&refused.ask("SET orders:1 b"), &["-FENCED stale token"]);
     assert_eq!(refused.reply(), "END");
     assert_eq!(old.ask("SET orders:1 c"), "+OK");
 }
@@ -137,6 +137,6 @@ fn a_spare_connection_that_gets_no_place_is_closed() {
 fn a_listener_for_pools_has_no_spare_connections() {
     let (_server, gate) = start_with(limited(crate::redis::transactions::ORDERS, 1));
     let mut pooled = enter(&gate, "MULTI; FENCE 33; SET orders:1 a; EXEC");
-    says(&once(&gate, "HELLO 3"), &["-FENCED overloaded"]);
+    assert_contains(&once(&gate, "HELLO 3"), &["-FENCED overloaded"]);
     assert_eq!(pooled.ask("PING"), "+PONG");
 }

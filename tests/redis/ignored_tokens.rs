@@ -1,7 +1,7 @@
 //! A token that a client sends takes effect, or is an error. After the error, the older token doesn't count.
 
 use crate::harness::backends;
-use crate::harness::redis::{Client, RULES, says, setup, start, start_with};
+use crate::harness::redis::{Client, RULES, assert_contains, setup, start, start_with};
 
 #[test]
 fn token_counts_in_each_spelling_of_its_command() {
@@ -16,7 +16,7 @@ fn token_counts_in_each_spelling_of_its_command() {
         let mut client = Client::holder(&gate, 34);
         client.send_bytes(commands.as_bytes());
         client.replies(commands.lines().count());
-        says(&client.ask("SET orders:1 late"), &["-FENCED stale token 33"]);
+        assert_contains(&client.ask("SET orders:1 late"), &["-FENCED stale token 33"]);
     }
 }
 
@@ -41,8 +41,8 @@ fn token_in_a_form_that_no_rule_reads_is_an_error() {
     ] {
         let mut client = Client::of(gate.port);
         assert_eq!(client.ask("FENCE 34"), "+OK");
-        says(&client.ask(command), &["-FENCED malformed token"]);
-        says(&client.ask("SET orders:1 late"), &["-FENCED m"]);
+        assert_contains(&client.ask(command), &["-FENCED malformed token"]);
+        assert_contains(&client.ask("SET orders:1 late"), &["-FENCED m"]);
     }
     let mut client = Client::holder(&gate, 34);
     assert!(!client.ask("CLIENT SETINFO LIB-VER 5.0.1").contains("FENCED"));
@@ -68,13 +68,13 @@ fn after_a_refused_token_nothing_passes_until_the_next_one() {
             "{commands}"
         );
         for write in ["SET orders:1 late", "SET free:1 late"] {
-            says(&client.ask(write), &["-FENCED malformed token"]);
+            assert_contains(&client.ask(write), &["-FENCED malformed token"]);
         }
         assert_eq!(client.ask("FENCE 34"), "+OK");
         assert_eq!(client.ask("DEL orders:1 free:1"), ":0");
     }
     let mut client = Client::holder(&gate, 34);
-    says(&client.ask("HELLO 4 SETNAME fencing-token=34"), &["NOPROTO"]);
+    assert_contains(&client.ask("HELLO 4 SETNAME fencing-token=34"), &["NOPROTO"]);
     assert_eq!(client.ask("SET orders:1 a"), "+OK");
     assert_eq!(server.client().ask("DBSIZE"), ":1");
 }
@@ -90,6 +90,6 @@ fn redis_py_reports_a_misspelt_name() {
     let said = backends::run(
         backends::program(&backends::python_with(&["redis"]), folder.path()).args(["-c", &script]),
     );
-    says(&said.out, &["FENCED malformed token"]);
+    assert_contains(&said.out, &["FENCED malformed token"]);
     assert_eq!(server.client().ask("DBSIZE"), ":0");
 }

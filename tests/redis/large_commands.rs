@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::harness::gate::Gate;
-use crate::harness::redis::{Client, RULES, Server, says, setup, start_with, written};
+use crate::harness::redis::{Client, RULES, Server, assert_contains, setup, start_with, written};
 
 const MIB: usize = 1024 * 1024;
 
@@ -100,7 +100,7 @@ fn a_stalled_client_loses_its_memory_only_when_others_need_it() {
     assert_eq!(slow.ask("SET orders:1 small"), "+OK");
     slow.send_bytes(&command);
     assert_eq!(slow.reply(), "+OK");
-    says(
+    assert_contains(
         &stalled.reply(),
         &["-FENCED overloaded", "max_pipeline_bytes (1MiB)"],
     );

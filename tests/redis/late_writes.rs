@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::gate::{self, TIMEOUT};
 use crate::harness::redis::{
-    Client, RULES, Server, lacks_before_7, says, setup, start, start_with, until, waiting, written,
+    Client, RULES, Server, assert_contains, lacks_before_7, setup, start, start_with, until, waiting, written,
 };
 
 // ---- refusals within a pipeline
@@ -55,14 +55,14 @@ fn each_refusal_says_what_it_is_and_leaves_the_connection_usable() {
         ("CLIENT SETNAME fencing-token=01", &["-FENCED malformed token"]),
         ("EXEC", &["-ERR EXEC without MULTI"]),
     ] {
-        says(&client.ask(command), words);
+        assert_contains(&client.ask(command), words);
         assert_eq!(client.ask("PING"), "+PONG", "after {command}");
     }
     assert_eq!(client.ask("SET free:1 x"), "+OK", "this rule needs no token");
     assert_eq!(client.ask("FENCE 5"), "+OK");
     assert_eq!(client.ask("SET orders:1 x"), "+OK");
     assert_eq!(client.ask("RESET"), "+RESET");
-    says(&client.ask("SET orders:1 x"), &["-FENCED missing token"]);
+    assert_contains(&client.ask("SET orders:1 x"), &["-FENCED missing token"]);
     assert_eq!(server.client().ask("DBSIZE"), ":2", "nothing else took effect");
     let stale = gate.metric(
         "fencegate_requests_total",
@@ -101,8 +101,8 @@ fn a_malformed_token_takes_the_one_before_away() {
     let (_server, gate) = start();
     let mut client = Client::holder(&gate, 5);
     assert_eq!(client.ask("SET orders:1 x"), "+OK");
-    says(&client.ask("FENCE no"), &["-FENCED malformed token"]);
-    says(&client.ask("SET orders:1 x"), &["-FENCED missing token"]);
+    assert_contains(&client.ask("FENCE no"), &["-FENCED malformed token"]);
+    assert_contains(&client.ask("SET orders:1 x"), &["-FENCED missing token"]);
 }
 
 #[test]
@@ -111,9 +111,9 @@ fn a_hello_and_a_later_name_carry_the_token() {
     let mut client = Client::of(gate.port);
     assert!(client.ask("HELLO 3 SETNAME fencing-token=7").starts_with('{'));
     assert_eq!(client.ask("SET orders:1 x"), "+OK");
-    says(&client.ask("HELLO 4"), &["NOPROTO"]);
+    assert_contains(&client.ask("HELLO 4"), &["NOPROTO"]);
     assert_eq!(client.ask("CLIENT SETNAME plain"), "+OK");
-    says(&client.ask("SET orders:1 x"), &["-FENCED missing token"]);
+    assert_contains(&client.ask("SET orders:1 x"), &["-FENCED missing token"]);
 }
 
 // ---- transactions
@@ -127,13 +127,13 @@ fn a_transaction_that_turned_stale_before_exec_is_given_up_whole() {
     assert_eq!(old.ask("SET orders:2 old"), "+QUEUED");
     let mut new = Client::holder(&gate, 41);
     assert_eq!(new.ask("SET orders:1 new"), "+OK");
-    says(&old.ask("EXEC"), &["-FENCED stale token 40 < 41", "orders/1"]);
+    assert_contains(&old.ask("EXEC"), &["-FENCED stale token 40 < 41", "orders/1"]);
     assert_eq!(
         new.ask("GET orders:2"),
         "nil",
         "no part of the transaction took effect"
     );
-    says(&old.ask("DISCARD"), &["DISCARD without MULTI"]);
+    assert_contains(&old.ask("DISCARD"), &["DISCARD without MULTI"]);
     assert_eq!(
         old.ask("SET orders:3 x"),
         "+OK",
@@ -154,8 +154,8 @@ fn a_refusal_inside_a_transaction_aborts_it() {
         "GET orders:1",
     ]);
     let replies = client.replies(6);
-    says(&replies[2], &["-FENCED unmatched write"]);
-    says(&replies[4], &["-EXECABORT"]);
+    assert_contains(&replies[2], &["-FENCED unmatched write"]);
+    assert_contains(&replies[4], &["-EXECABORT"]);
     assert_eq!((&*replies[3], &*replies[5]), ("+QUEUED", "nil"));
 }
 
@@ -169,7 +169,7 @@ fn queued_commands_raise_only_at_exec() {
     assert_eq!(new.replies(2), ["+OK", "+QUEUED"]);
     assert_eq!(old.ask("SET orders:1 c"), "+OK", "8 is still the mark");
     assert_eq!(new.ask("EXEC"), "[+OK]");
-    says(&old.ask("SET orders:1 d"), &["-FENCED stale token 8 < 9"]);
+    assert_contains(&old.ask("SET orders:1 d"), &["-FENCED stale token 8 < 9"]);
 }
 
 #[test]
@@ -190,8 +190,8 @@ fn a_transaction_by_another_name_is_no_way_round() {
     let server = Server::with(&["rename-command MULTI begin", "rename-command EXEC finish"]);
     let gate = setup(RULES).start(server.port);
     let mut client = Client::holder(&gate, 1);
-    says(&client.ask("begin"), &["-FENCED not allowed"]);
-    says(&client.ask("finish"), &["-FENCED not allowed"]);
+    assert_contains(&client.ask("begin"), &["-FENCED not allowed"]);
+    assert_contains(&client.ask("finish"), &["-FENCED not allowed"]);
     assert_eq!(client.ask("SET orders:1 x"), "+OK");
 }
 
@@ -203,7 +203,7 @@ fn a_script_writes_what_it_declares() {
     let mut client = Client::holder(&gate, 3);
     let set = "return redis.call('set',KEYS[1],'s')".replace(' ', "\t");
     assert_eq!(client.ask(&format!("EVAL {set} 1 orders:1")), "+OK");
-    says(
+    assert_contains(
         &client.ask(&format!("EVAL {set} 1 x")),
         &["-FENCED unmatched write"],
     );
@@ -211,7 +211,7 @@ fn a_script_writes_what_it_declares() {
         assert_eq!(client.ask("EVAL_RO return(1) 0"), ":1");
     }
     let mut old = Client::holder(&gate, 2);
-    says(
+    assert_contains(
         &old.ask(&format!("EVAL {set} 1 orders:1")),
         &["-FENCED stale token 2 < 3"],
     );
@@ -220,7 +220,7 @@ fn a_script_writes_what_it_declares() {
         ":0",
         "the gate asks the server for the keys of this command"
     );
-    says(
+    assert_contains(
         &client.ask("SORT orders:1:l STORE x"),
         &["-FENCED unmatched write"],
     );
@@ -269,7 +269,7 @@ fn a_new_token_on_the_same_connection_waits_for_its_own_older_writes() {
     server.go_on();
     let replies = client.replies(5);
     assert_eq!(replies[..4], ["+OK", "+OK", "+OK", "+OK"]);
-    says(&replies[4], &["-FENCED stale token 1 < 2"]);
+    assert_contains(&replies[4], &["-FENCED stale token 1 < 2"]);
 }
 
 #[test]
@@ -318,7 +318,7 @@ fn without_proof_a_new_holder_waits_out_what_was_on_its_way_at_a_kill_9() {
         "{:?}",
         killed.elapsed()
     );
-    says(&same.ask("SET orders:1 late"), &["-FENCED stale token 1 < 2"]);
+    assert_contains(&same.ask("SET orders:1 late"), &["-FENCED stale token 1 < 2"]);
     assert_eq!(server.client().ask("GET orders:1"), "new");
 }
 
@@ -334,7 +334,7 @@ fn a_half_sent_value_neither_blocks_the_new_holder_nor_takes_effect() {
     assert_eq!(old.reply(), "a");
     let mut new = Client::holder(&gate, 2);
     assert_eq!(new.ask("SET orders:1 b"), "+OK");
-    says(&old.reply(), &["-FENCED stale token 1 < 2"]);
+    assert_contains(&old.reply(), &["-FENCED stale token 1 < 2"]);
     assert_eq!(old.reply(), "END");
     assert_eq!(new.ask("GET orders:1"), "b");
 }
@@ -354,12 +354,12 @@ fn large_values_pass_through_and_leave_no_trace_in_memory() {
     // The gate must read past a large value to find the next key.
     let value = vec![b'v'; 200_000];
     client.send_bytes(&written(&[b"MSET", b"orders:1", &value, b"x", &value]));
-    says(&client.reply(), &["-FENCED unmatched write"]);
+    assert_contains(&client.reply(), &["-FENCED unmatched write"]);
     client.send_bytes(&written(&[b"MSET", b"orders:1", &value, b"orders:2", &value]));
     assert_eq!(client.reply(), "+OK");
     let mut old = Client::holder(&gate, 0);
     old.send_bytes(&written(&[b"SET", b"orders:1", &value]));
-    says(&old.reply(), &["-FENCED stale token 0 < 1"]);
+    assert_contains(&old.reply(), &["-FENCED stale token 0 < 1"]);
     assert_eq!(old.ask("PING"), "+PONG", "the refused value was read to its end");
 }
 
@@ -410,7 +410,7 @@ fn a_raise_ends_a_blocking_pop() {
     until(|| gate.metric("fencegate_in_flight_writes", &[]) >= 1.0);
     let mut new = Client::holder(&gate, 2);
     assert_eq!(new.ask("RPUSH orders:1 x"), ":1");
-    says(&old.reply(), &["-FENCED stale token 1 < 2"]);
+    assert_contains(&old.reply(), &["-FENCED stale token 1 < 2"]);
     assert_eq!(old.ask("PING"), "+PONG");
     assert_eq!(new.ask("BLPOP orders:1 1"), "[orders:1 x]");
     assert_eq!(new.ask("BLPOP orders:1 0.01"), "nil");
@@ -461,7 +461,7 @@ fn what_belongs_to_a_connection_stays_its_own() {
     drop(one);
     let mut two = Client::of(gate.port);
     assert_eq!(two.ask("GET orders:1"), "nil", "database 0");
-    says(&two.ask("SET orders:1 x"), &["-FENCED missing token"]);
+    assert_contains(&two.ask("SET orders:1 x"), &["-FENCED missing token"]);
 }
 
 #[test]
@@ -584,11 +584,11 @@ fn typed_commands_are_fenced_like_all_others() {
     let (_server, gate) = start();
     let mut client = Client::of(gate.port);
     client.send_bytes(b"SET orders:1 x\r\n\r\nFENCE 3\nSET \"orders:1\" \"a b\"\r\nGET orders:1\r\nQUIT\r\n");
-    says(&client.reply(), &["-FENCED missing token"]);
+    assert_contains(&client.reply(), &["-FENCED missing token"]);
     assert_eq!(client.replies(5), ["+OK", "+OK", "a b", "+OK", "END"]);
     let mut client = Client::of(gate.port);
     client.send_bytes(b"POST / HTTP/1.1\r\nHost: x\r\n\r\nSET free:1 x\r\n");
-    says(&client.reply(), &["-FENCED bad request: Protocol error"]);
+    assert_contains(&client.reply(), &["-FENCED bad request: Protocol error"]);
     assert_eq!(client.reply(), "END");
     for bad in [
         &b"*3\r\n$3\r\nSET\r\n$8\r\norders:1\r\n$536870913\r\n"[..],
@@ -597,7 +597,7 @@ fn typed_commands_are_fenced_like_all_others() {
     ] {
         let mut client = Client::of(gate.port);
         client.send_bytes(bad);
-        says(&client.reply(), &["-FENCED bad request: Protocol error"]);
+        assert_contains(&client.reply(), &["-FENCED bad request: Protocol error"]);
         assert_eq!(client.reply(), "END");
     }
 }
@@ -663,11 +663,11 @@ fn a_server_with_a_password_is_asked_with_the_gates_own() {
     let line = format!("password_file: {}", file.display());
     let gate = setup(RULES).upstream(&line).start(server.port);
     let mut client = Client::holder(&gate, 1);
-    says(&client.ask("SET orders:1 x"), &["NOAUTH"]);
+    assert_contains(&client.ask("SET orders:1 x"), &["NOAUTH"]);
     assert_eq!(client.ask("AUTH a-secret-of-the-server"), "+OK");
     assert_eq!(client.ask("SET orders:1 x"), "+OK");
     let closed = setup(RULES).start(server.port);
-    says(
+    assert_contains(
         &Client::holder(&closed, 1).ask("SET orders:1 x"),
         &["-FENCED upstream unreachable", "NOAUTH"],
     );
@@ -682,7 +682,7 @@ fn a_server_that_is_away_or_comes_back_is_no_ones_end_but_its_connections() {
     drop(server);
     assert_eq!(client.reply(), "END");
     let mut client = Client::holder(&gate, 1);
-    says(&client.ask("SET orders:1 x"), &["-FENCED upstream unreachable"]);
+    assert_contains(&client.ask("SET orders:1 x"), &["-FENCED upstream unreachable"]);
     let again = Server::at(port, &[]);
     until(|| client.ask("SET orders:1 x") == "+OK");
     drop(again);
@@ -695,7 +695,7 @@ fn what_follows_a_transaction_or_a_database_that_can_not_be_had_reaches_nobody()
     drop(server);
     for first in ["MULTI", "SELECT 1"] {
         let mut client = Client::holder(&gate, 1);
-        says(&client.ask(first), &["-FENCED upstream unreachable"]);
+        assert_contains(&client.ask(first), &["-FENCED upstream unreachable"]);
         let again = Server::at(port, &[]);
         client.send_all(&["SET orders:1 x", "EXEC"]);
         assert_eq!(client.reply(), "END", "after {first}");
@@ -747,7 +747,7 @@ fn explain_asks_the_server_which_keys_a_command_touches() {
         String::from_utf8(output.stdout).unwrap()
     };
     let text = explain(&["--token", "34", "COPY", "x", "orders:1"]);
-    says(
+    assert_contains(
         &text,
         &[
             "copy, a write",
@@ -757,15 +757,15 @@ fn explain_asks_the_server_which_keys_a_command_touches() {
             "compared",
         ],
     );
-    says(
+    assert_contains(
         &explain(&["SET", "orders:1", "x"]),
         &["refused by rule orders (missing-token)"],
     );
-    says(&explain(&["PING"]), &["passes"]);
-    says(&explain(&["GET", "x"]), &["no write", "passes"]);
-    says(&explain(&["FENCE", "3"]), &["handled by the gate"]);
-    says(&explain(&["MULTI"]), &["begins a transaction"]);
-    says(&explain(&["PSYNC", "?", "-1"]), &["reads all keys"]);
+    assert_contains(&explain(&["PING"]), &["passes"]);
+    assert_contains(&explain(&["GET", "x"]), &["no write", "passes"]);
+    assert_contains(&explain(&["FENCE", "3"]), &["handled by the gate"]);
+    assert_contains(&explain(&["MULTI"]), &["begins a transaction"]);
+    assert_contains(&explain(&["PSYNC", "?", "-1"]), &["reads all keys"]);
 }
 
 // ---- real clients
@@ -778,7 +778,7 @@ fn redis_py_tells_its_token_and_sees_the_refusal() {
     let mut command = backends::program(&backends::python_with(&["redis"]), folder.path());
     command.arg(script).arg(gate.port.to_string());
     let said = backends::run(&mut command);
-    said.is_fine();
+    said.assert_success();
     assert_eq!(said.out.trim(), "fine");
 }
 
@@ -789,7 +789,7 @@ fn redis_cli_and_redis_benchmark_work_through_the_gate() {
     let port = gate.port.to_string();
     let mut cli = backends::program("/usr/bin/redis-cli", folder.path());
     cli.args(["-p", &port, "SET", "free:1", "x"]);
-    assert_eq!(backends::run(&mut cli).is_fine().out.trim(), "OK");
+    assert_eq!(backends::run(&mut cli).assert_success().out.trim(), "OK");
     let mut benchmark = backends::program("/usr/bin/redis-benchmark", folder.path());
     benchmark.args([
         "-p",
@@ -805,7 +805,7 @@ fn redis_cli_and_redis_benchmark_work_through_the_gate() {
         "free:__rand_int__",
         "x",
     ]);
-    backends::run(&mut benchmark).is_fine();
+    backends::run(&mut benchmark).assert_success();
 }
 
 // ---- random holders

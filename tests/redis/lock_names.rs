@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::harness::backends::python_with;
 use crate::harness::gate::{Gate, fences};
-use crate::harness::redis::{Client, Server, lacks_before_7, says, setup, start_with, until};
+use crate::harness::redis::{Client, Server, assert_contains, lacks_before_7, setup, start_with, until};
 
 const LOCKS: &str = r#"locks: [{ name: tables, lock: "tables/{table}", resource: "table/{table}" }]"#;
 const RULES: &str = r#"
@@ -52,7 +52,7 @@ fn a_foreign_read_raises_nothing_and_a_foreign_write_is_refused_with_both_names(
             assert_eq!(report.ask("STRLEN raw:1"), ":1");
             assert_eq!(report.ask("COPY raw:1 report:1 REPLACE"), ":1");
             let refusal = report.ask("SET raw:1 late");
-            says(
+            assert_contains(
                 &refusal,
                 &[
                     "-FENCED wrong lock resource=table/raw",
@@ -60,13 +60,13 @@ fn a_foreign_read_raises_nothing_and_a_foreign_write_is_refused_with_both_names(
                     "\"tables/report\"",
                 ],
             );
-            says(&report.ask("MSET report:2 a raw:2 b"), WRONG);
+            assert_contains(&report.ask("MSET report:2 a raw:2 b"), WRONG);
             assert_eq!(raw.ask("EXISTS report:1 raw:1"), ":2");
         }
         report.send_all(&["WATCH raw:1", "MULTI", "STRLEN raw:1", "SET report:3 x", "EXEC"]);
         assert_eq!(report.replies(5)[4], "[:1 +OK]");
         // A script can write every key that it declares.
-        says(&report.ask("EVAL return(1) 2 raw:1 report:1"), WRONG);
+        assert_contains(&report.ask("EVAL return(1) 2 raw:1 report:1"), WRONG);
         assert_eq!(report.ask("EVAL_RO return(1) 1 raw:1"), ":1");
         assert_eq!(report.ask("SET log:1 x"), "+OK");
         assert_eq!(marks(&gate), "logs=20 table/raw=10 table/report=20");
@@ -87,11 +87,11 @@ fn each_key_takes_its_own_token_from_a_list() {
         assert_eq!(client.ask("MSET a:1 x b:1 y"), "+OK");
         client.send_all(&["SET a:1 x", "SET b:1 y", "EXISTS c:1 log:1"]);
         assert_eq!(client.replies(3), ["+OK", "+OK", ":0"]);
-        says(&client.ask("SET c:1 x"), WRONG);
-        says(&client.ask("SET log:1 x"), WRONG);
+        assert_contains(&client.ask("SET c:1 x"), WRONG);
+        assert_contains(&client.ask("SET log:1 x"), WRONG);
         assert_eq!(marks(&gate), "table/a=3 table/b=7");
         gate.raise("table/a", 4);
-        says(&client.ask("SET a:1 x"), &["-FENCED stale token 3 < 4"]);
+        assert_contains(&client.ask("SET a:1 x"), &["-FENCED stale token 3 < 4"]);
         assert_eq!(client.ask("SET b:1 y"), "+OK");
     }
 }
@@ -160,9 +160,9 @@ fn a_reload_of_the_locks_reaches_connections_transactions_and_blocking_commands(
     until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
     gate.setup.top.push(LOCKS.into());
     gate.reload();
-    says(&idle.ask("SET b:1 x"), WRONG);
-    says(&queued.ask("EXEC"), &["-FENCED draining"]);
-    says(&blocked.reply(), &["-FENCED draining"]);
+    assert_contains(&idle.ask("SET b:1 x"), WRONG);
+    assert_contains(&queued.ask("EXEC"), &["-FENCED draining"]);
+    assert_contains(&blocked.reply(), &["-FENCED draining"]);
     assert_eq!(unnamed.ask("EXEC"), "[+OK]");
 }
 
@@ -176,7 +176,7 @@ fn a_former_name_gets_the_token_of_the_list() {
     gate.setup = setup(RULES).top(LOCKS);
     gate.reload();
     let mut client = after(&gate, "FENCE TOKENS tables/a=3,tables/b=7");
-    says(
+    assert_contains(
         &client.ask("SET a:1 x"),
         &["-FENCED stale token 3 < 4 resource=old/a"],
     );
@@ -188,19 +188,19 @@ fn a_former_name_gets_the_token_of_the_list() {
 fn explain_knows_the_lock() {
     let (_server, gate) = start();
     let explain = |words: &str| gate.explain(&words.split(' ').collect::<Vec<_>>());
-    says(
+    assert_contains(
         &explain("--token 5 --lock tables/a SET a:1 x"),
         &["compared", "lock      the lock \"tables/a\""],
     );
-    says(
+    assert_contains(
         &explain("--token 5 --lock tables/a SET b:1 x"),
         &["wrong-lock", "the client holds \"tables/a\""],
     );
-    says(
+    assert_contains(
         &explain("--token 5 --lock tables/a GET b:1"),
         &["like a read without a token"],
     );
-    says(&explain("--tokens tables/a=5,tables/b=6 SET b:1 x"), &["token 6"]);
+    assert_contains(&explain("--tokens tables/a=5,tables/b=6 SET b:1 x"), &["token 6"]);
 }
 
 #[test]
@@ -223,7 +223,7 @@ except redis.ResponseError as error:
         program,
         &gate.port.to_string(),
     ]);
-    says(
+    assert_contains(
         &format!("{:?}", python.output().unwrap()),
         &["FENCED wrong lock resource=table/b"],
     );

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use crate::harness::backends::python_with;
 use crate::harness::gate::{Gate, Setup};
-use crate::harness::redis::{Client, RULES, Server, says, setup, start, start_with, until, waiting, written};
+use crate::harness::redis::{
+    Client, RULES, Server, assert_contains, setup, start, start_with, until, waiting, written,
+};
 use crate::harness::round_trips::RoundTrips;
 
 /// The rule that `init` writes.
@@ -79,7 +81,7 @@ fn redis_py_sends_its_whole_pipeline_before_it_reads() {
 #[test]
 fn past_the_budget_redis_py_gets_an_error_and_repeats_nothing() {
     let (server, gate) = start_with(with_budget("2MiB"));
-    says(
+    assert_contains(
         &redis_py(&gate),
         &["FENCED overloaded", "max_pipeline_bytes (2MiB)"],
     );
@@ -253,7 +255,7 @@ fn ten_thousand_commands_take_few_round_trips() {
             client.send_bytes(&commands(7, |n| format!("SET orders:{n} a")));
             client.replies(7);
         }
-        trips.are_at_most(expected, command, || {
+        trips.assert_at_most(expected, command, || {
             let mut client = clients.pop().unwrap();
             client.send_bytes(&bytes);
             assert!(client.replies(10_000).iter().all(|reply| !reply.starts_with('-')));
@@ -269,7 +271,7 @@ fn a_long_transaction_takes_two_round_trips() {
     let mut client = Client::holder(&gate, 5);
     assert_eq!(client.ask("SET a b"), "+OK");
     let sets = commands(3000, |n| format!("SET key:{n} a"));
-    trips.are_at_most(2, "a transaction", || {
+    trips.assert_at_most(2, "a transaction", || {
         client.send_bytes(&[&b"MULTI\r\n"[..], &sets, b"EXEC\r\n"].concat());
         assert!(
             client
@@ -296,8 +298,8 @@ fn a_command_with_keys_beyond_16_mib_passes_if_no_rule_needs_them() {
     let (server, gate) = start_with(setup(ALL_KEYS));
     assert_eq!(send(&gate, 5), "+OK");
     assert_eq!(server.client().ask("DBSIZE"), ":100000");
-    says(&send(&gate, 4), &["FENCED stale token 4 < 5"]);
+    assert_contains(&send(&gate, 4), &["FENCED stale token 4 < 5"]);
 
     let (_server, gate) = start();
-    says(&send(&gate, 5), &["16 MiB", "a rule needs them"]);
+    assert_contains(&send(&gate, 5), &["16 MiB", "a rule needs them"]);
 }

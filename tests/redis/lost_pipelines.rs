@@ -132,7 +132,7 @@ fn only_a_session_that_the_gate_cannot_end_needs_a_round_trip_for_each_16_kb() {
         let gate = setup(RULES).start(trips.port);
         let mut client = Client::holder(&gate, 33);
         assert_eq!(client.ask("SET orders:1 a"), "+OK");
-        trips.are_at_most(most, "47 kB of writes", || {
+        trips.assert_at_most(most, "47 kB of writes", || {
             client.send_bytes(&pipeline);
             assert_eq!(client.replies(48), ["+OK"; 48]);
         });

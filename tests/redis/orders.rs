@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, ask};
-use crate::harness::redis::{Client, Server, says, setup, until};
+use crate::harness::redis::{Client, Server, assert_contains, setup, until};
 
 const PREFIX: &str = "/orders/";
 /// Each test keeps three servers busy. Side by side on two cores, etcd would miss the gates' deadline.
@@ -49,7 +49,7 @@ fn pipeline(client: &mut Client, command: &str, numbers: impl Iterator<Item = us
 }
 
 /// The gate stays at a job for the usual time. So an order that it joins later and leaves sooner was left early.
-fn leaves_early(etcd: &Etcd, client: &mut Client, command: &str, staying: i64) {
+fn assert_leaves_early(etcd: &Etcd, client: &mut Client, command: &str, staying: i64) {
     assert_eq!(client.ask(command), "+OK");
     let mut uses = 0;
     until(|| {
@@ -65,12 +65,12 @@ fn a_gate_leaves_an_order_early_and_stays_if_its_holder_comes_again() {
     let (etcd, _server, [one, two]) = start("forget_after: 1h");
     let old = &mut Client::holder(&one, 5);
     assert_eq!(old.ask("SET j:1 x"), "+OK");
-    leaves_early(&etcd, old, "SET o:1 x", 1);
+    assert_leaves_early(&etcd, old, "SET o:1 x", 1);
     pipeline(old, "MSET j:1 x o:1 x", 0..1);
-    leaves_early(&etcd, old, "SET o:2 x", 2);
+    assert_leaves_early(&etcd, old, "SET o:2 x", 2);
     pipeline(&mut Client::holder(&two, 6), "SET o:# y", 1..3);
     for order in 1..3 {
-        says(&old.ask(&format!("SET o:{order} late")), &["stale token 5 < 6"]);
+        assert_contains(&old.ask(&format!("SET o:{order} late")), &["stale token 5 < 6"]);
     }
 }
 
@@ -80,7 +80,7 @@ fn a_gate_with_many_resources_leaves_early_also_without_forgetting() {
     let (etcd, _server, [one, _]) = start("");
     let client = &mut Client::holder(&one, 5);
     pipeline(client, "SET o:# x", 0..64);
-    leaves_early(&etcd, client, "SET o:64 x", 64);
+    assert_leaves_early(&etcd, client, "SET o:64 x", 64);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_pipeline_takes_resources_from_another_gate_in_shared_transactions() {
         pipeline(&mut Client::holder(&two, token + 1), command, 0..300);
         let revisions = etcd.control().revision() - before;
         assert!(revisions < 250, "{command}: {revisions}");
-        says(&old.ask("SET o:299 late"), &["stale token"]);
+        assert_contains(&old.ask("SET o:299 late"), &["stale token"]);
     }
 }
 
@@ -152,7 +152,7 @@ fn many_marks_go_with_few_writes_of_the_floors_and_each_by_its_own_rule() {
         .must(async |mut etcd| etcd.get(format!("{PREFIX}floors"), None).await);
     assert_eq!(floors.kvs()[0].version(), 1);
     for gate in [&one, &two] {
-        says(
+        assert_contains(
             &Client::holder(gate, 8).ask("SET o:a late"),
             &["stale token 8 < 9", "the floor"],
         );

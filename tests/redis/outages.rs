@@ -8,7 +8,7 @@ use super::queues::wait_for_blocked;
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup};
 use crate::harness::ports::free_port;
-use crate::harness::redis::{self, Client, RULES, Server, says, start_with, until, written};
+use crate::harness::redis::{self, Client, RULES, Server, assert_contains, start_with, until, written};
 
 fn setup() -> Setup {
     redis::setup(RULES).version(2).top("shutdown_timeout: 10m")
@@ -40,14 +40,14 @@ fn no_command_gets_an_error_while_redis_is_down_and_the_log_has_the_cause() {
     let _server = Server::at(port, &[]);
     assert_eq!(Client::holder(&gate, 5).ask("SET orders:1 a"), "+OK");
     let mut stale = Client::holder(&gate, 4);
-    says(&stale.ask("SET orders:1 b"), &["-FENCED stale token"]);
+    assert_contains(&stale.ask("SET orders:1 b"), &["-FENCED stale token"]);
     assert_eq!(stale.ask("PING"), "+PONG");
 }
 
 #[test]
 fn version_1_answers_with_an_error_while_redis_is_down() {
     let gate = setup().version(1).start(free_port());
-    says(
+    assert_contains(
         &Client::of(gate.port).ask("PING"),
         &["-FENCED upstream unreachable"],
     );
@@ -66,7 +66,7 @@ fn a_redis_that_hangs_is_an_outage_and_a_wrong_password_of_the_gate_is_none() {
         .upstream(&credentials)
         .upstream("response_timeout: 2s")
         .start(server.port);
-    says(&Client::of(gate.port).ask("AUTH any"), &["-FENCED", "WRONGPASS"]);
+    assert_contains(&Client::of(gate.port).ask("AUTH any"), &["-FENCED", "WRONGPASS"]);
     server.pause();
     assert_eq!(Client::of(gate.port).ask("AUTH any"), "END");
 }
@@ -120,7 +120,7 @@ fn the_wait_after_a_crash_is_an_outage_but_our_libraries_get_its_reason() {
         client.send_all(&["MULTI", fence, "SET orders:1 b", "EXEC"]);
         let replies = client.replies(4);
         assert_eq!(replies[..3], ["+OK", "+QUEUED", "+QUEUED"]);
-        says(&replies[3], &[last]);
+        assert_contains(&replies[3], &[last]);
     }
     assert_eq!(server.client().ask("GET orders:1"), "a");
 }
@@ -133,7 +133,7 @@ fn a_stop_waits_for_an_open_transaction() {
     assert_eq!(client.ask("SET orders:1 a"), "+QUEUED");
     gate.signal(libc::SIGTERM);
     gate.wait_for_log("the stop waits for a session");
-    says(&client.ask("EXEC"), &["OK"]);
+    assert_contains(&client.ask("EXEC"), &["OK"]);
     assert!(gate.wait().success());
     assert_eq!(server.client().ask("GET orders:1"), "a");
 }

@@ -8,7 +8,7 @@ use super::version_6::redis_6;
 use crate::harness::backends::free_port;
 use crate::harness::gate::Gate;
 use crate::harness::redis::{
-    Client, RULES, Server, fences, newer_server, says, setup, start_with, until, waiting,
+    Client, RULES, Server, assert_contains, fences, newer_server, setup, start_with, until, waiting,
 };
 
 fn servers() -> impl Iterator<Item = Server> {
@@ -62,7 +62,7 @@ fn a_new_holder_waits_for_the_pop_and_the_old_one_gets_its_element() {
         let popped = old.reply();
         assert_eq!(seen, server.client().ask("LLEN orders:1"), "a late write");
         // Redis 7.2 and 7.4 drop the command.
-        says(
+        assert_contains(
             &popped,
             &[if seen == ":1" {
                 "[orders:1 a]"
@@ -84,7 +84,7 @@ fn a_pop_that_begins_to_block_after_the_pause_is_ended_then() {
         assert_eq!(read_across_pause(&server, &gate, "LLEN orders:1"), ":0");
         assert_eq!(Client::holder(&gate, 34).ask("RPUSH orders:1 new"), ":1");
         assert_eq!(server.client().ask("LLEN orders:1"), ":1", "a late write");
-        says(&old.reply(), &["stale token"]);
+        assert_contains(&old.reply(), &["stale token"]);
         assert_eq!(old.ask("ECHO next"), "next");
     }
 }
@@ -114,7 +114,7 @@ fn another_clients_unblock_is_no_proof_either() {
         unblock(&server, &id);
         let seen = read_across_pause(&server, &gate, "LLEN orders:1");
         assert_eq!(seen, server.client().ask("LLEN orders:1"), "a late write");
-        says(&old.reply(), &[reply]);
+        assert_contains(&old.reply(), &[reply]);
     }
 }
 

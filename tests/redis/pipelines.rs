@@ -1,7 +1,9 @@
 //! The raises of a pipeline share commits of the store, and each command gets the reply that it would get alone.
 
 use crate::harness::gate::Gate;
-use crate::harness::redis::{Client, RULES, Server, fences, says, setup, start, start_with, until};
+use crate::harness::redis::{
+    Client, RULES, Server, assert_contains, fences, setup, start, start_with, until,
+};
 use crate::redis::transactions::ORDERS;
 
 const COUNT: usize = 200;
@@ -72,7 +74,7 @@ fn a_command_does_not_pass_because_the_one_before_it_has() {
         commands.extend(last.split("; "));
         client.send_all(&commands);
         let mut replies = client.replies(commands.len());
-        says(&replies.pop().unwrap(), &[error]);
+        assert_contains(&replies.pop().unwrap(), &[error]);
         assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{replies:?}");
     }
     assert_eq!(gate.decided("orders", "admitted"), 4.0 * cases.len() as f64);
@@ -88,7 +90,7 @@ fn a_later_raise_makes_no_earlier_command_stale() {
     let commands: Vec<&str> = commands.split("; ").collect();
     client.send_all(&commands);
     let mut replies = client.replies(commands.len());
-    says(&replies.pop().unwrap(), &["-FENCED stale token 3 < 4"]);
+    assert_contains(&replies.pop().unwrap(), &["-FENCED stale token 3 < 4"]);
     assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{replies:?}");
     assert!(!highest(&gate).contains(&"orders/7=3".into()));
 }

@@ -13,8 +13,8 @@ use std::thread;
 
 use crate::harness::backends::free_port;
 use crate::harness::gate::{Gate, Setup};
-use crate::harness::redis::{Client, RULES, Server, newer_server, says, setup, until, waiting};
-use crate::http::merges::raise_waits;
+use crate::harness::redis::{Client, RULES, Server, assert_contains, newer_server, setup, until, waiting};
+use crate::http::merges::assert_raise_waits;
 
 /// A proxy that keeps a write with the word `LATE`, and breaks only the gate's side of that connection.
 struct Trap {
@@ -129,7 +129,7 @@ fn a_write_that_was_lost_without_proof_settles_only_by_time() {
     lose_a_write(old);
     gate.setup = patient();
     gate.reload();
-    raise_waits(&gate, "orders/1", 2);
+    assert_raise_waits(&gate, "orders/1", 2);
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn the_gate_learns_who_a_connection_is_in_every_state_and_the_client_notices_not
         let mut client = Client::of(gate.port);
         client.send_all(&[&commands[..at], &[&fence], &commands[at..]].concat());
         for reply in replies {
-            says(&client.reply(), &[reply]);
+            assert_contains(&client.reply(), &[reply]);
         }
         assert_eq!(client.ask(&fence), "+OK");
         lose_a_write(client);
@@ -214,7 +214,7 @@ fn the_gates_question_does_not_use_up_client_caching() {
     let server = Server::start();
     let gate = patient().start(server.port);
     let mut client = Client::of(gate.port);
-    says(&client.ask("HELLO 3"), &["proto :3"]);
+    assert_contains(&client.ask("HELLO 3"), &["proto :3"]);
     assert_eq!(client.ask("CLIENT TRACKING on OPTIN"), "+OK");
     client.send_all(&["CLIENT CACHING yes", "MULTI", "GET other", "EXEC"]);
     assert_eq!(client.replies(4), ["+OK", "+OK", "+QUEUED", "[nil]"]);
@@ -445,7 +445,7 @@ fn a_report_on_proof_waits_for_the_reply_that_shows_the_clients_login() {
     client.send_all(&["PING", "FENCE REPORT PROOF"]);
     let replies = client.replies(2);
     assert_eq!(replies[0], "+PONG");
-    says(&replies[1], &["may%20send%20CLIENT%20KILL"]);
+    assert_contains(&replies[1], &["may%20send%20CLIENT%20KILL"]);
 }
 
 #[test]
@@ -458,8 +458,8 @@ fn a_connection_gets_proof_although_the_gates_own_login_has_failed_at_first() {
         .upstream(&format!("password_file: {}", password.display()))
         .start(server.port);
     let mut client = Client::holder(&gate, 1);
-    says(&client.ask("SET orders:1 x"), &["upstream unreachable"]);
+    assert_contains(&client.ask("SET orders:1 x"), &["upstream unreachable"]);
     assert_eq!(server.client().ask("ACL SETUSER gate on"), "+OK");
     assert_eq!(client.ask("SET orders:1 x"), "+OK");
-    says(&client.ask("FENCE REPORT PROOF"), &["may%20send%20CLIENT%20KILL"]);
+    assert_contains(&client.ask("FENCE REPORT PROOF"), &["may%20send%20CLIENT%20KILL"]);
 }

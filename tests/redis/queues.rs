@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::harness::gate::{Gate, wait_until};
 use crate::harness::ports::free_port;
 use crate::harness::redis::{
-    Client, RULES, Server, lacks_before_7, newer_server, says, setup, start, start_with, until, waiting,
-    written,
+    Client, RULES, Server, assert_contains, lacks_before_7, newer_server, setup, start, start_with, until,
+    waiting, written,
 };
 
 /// Each blocking write with `SECONDS` or `MS` as its timeout, and a command that gives it an element.
@@ -213,7 +213,7 @@ fn a_pop_is_refused_only_when_its_own_rule_no_longer_allows_it() {
     assert_eq!(worker.reply(), "[free:l a]");
     wait_for_blocked(&server, 1);
     Client::holder(&gate, 1).ask("RPUSH free:l b");
-    says(&worker.reply(), &["-FENCED missing token"]);
+    assert_contains(&worker.reply(), &["-FENCED missing token"]);
     assert_eq!(server.client().ask("LLEN free:l"), ":1");
 }
 

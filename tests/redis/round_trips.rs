@@ -32,20 +32,20 @@ fn orders_take_one_round_trip_to_redis_and_the_first_ones_two() {
     let gate = setup(ORDERS).start(trips.port);
     let client = &mut Client::of(gate.port);
     order(client, [1], token);
-    trips.are(1, "one order", || order(client, [1], token));
-    trips.are(1, "ten orders", || order(client, 0..10, token));
-    trips.are(1, "ten orders of one holder", || {
+    trips.assert_exactly(1, "one order", || order(client, [1], token));
+    trips.assert_exactly(1, "ten orders", || order(client, 0..10, token));
+    trips.assert_exactly(1, "ten orders of one holder", || {
         let same = token();
         order(client, [1; 10], || same);
     });
     // A new holder's mark says that all older writes have settled (S2).
-    trips.are(3, "three holders of one resource", || {
+    trips.assert_exactly(3, "three holders of one resource", || {
         order(client, [1; 3], token)
     });
-    trips.are(2, "the first order", || {
+    trips.assert_exactly(2, "the first order", || {
         order(&mut Client::of(gate.port), [1], token)
     });
-    trips.are(2, "the first ten", || {
+    trips.assert_exactly(2, "the first ten", || {
         order(&mut Client::of(gate.port), 0..10, token)
     });
 }
@@ -61,9 +61,9 @@ fn a_holder_of_a_connection_takes_two_round_trips_for_its_first_write() {
             "+OK; +OK"
         );
     };
-    trips.are(2, "the first write", || write(&mut Client::of(gate.port)));
+    trips.assert_exactly(2, "the first write", || write(&mut Client::of(gate.port)));
     let client = &mut Client::of(gate.port);
-    trips.are(1, "a later one", || write(client));
+    trips.assert_exactly(1, "a later one", || write(client));
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_user_who_may_not_ask_who_it_is_costs_one_more() {
     let trips = RoundTrips::to(server.port);
     let gate = setup(ORDERS).start(trips.port);
     // Two of them are for the login.
-    trips.are(5, "the first order", || {
+    trips.assert_exactly(5, "the first order", || {
         let client = &mut Client::of(gate.port);
         assert_eq!(client.ask("AUTH narrow x"), "+OK");
         order(client, [1], token);
@@ -88,7 +88,7 @@ fn the_first_order_takes_one_round_trip_to_etcd() {
     for active in ["one", "all"] {
         let (trips, gate) = RoundTrips::to_etcd(&etcd, active, setup(ORDERS), server.port);
         let mut clients = Vec::new();
-        trips.are(1, active, || {
+        trips.assert_exactly(1, active, || {
             order(clients.push_mut(Client::of(gate.port)), [1], token)
         });
         let sessions = etcd.control().count(&format!("/{active}/session:"));

@@ -1,7 +1,7 @@
 //! Commands and transactions whose keys fall under several rules that name one resource.
 
 use crate::harness::gate::Gate;
-use crate::harness::redis::{Client, Server, says, setup, start_with};
+use crate::harness::redis::{Client, Server, assert_contains, setup, start_with};
 
 /// Rules for `KEY:ID` with these further keys. All name the resource `thing/ID`.
 fn start(rules: &[(&str, &str)]) -> (Server, Gate) {
@@ -30,9 +30,9 @@ fn the_strictest_missing_wins_in_any_order_of_the_keys() {
     gate.raise("thing/1", 34);
     let mut client = Client::of(gate.port);
     for command in ["MSET strict:1 a lax:1 b", "MSET lax:1 b strict:1 a"] {
-        says(&client.ask(command), &["-FENCED missing token", "rule=strict"]);
+        assert_contains(&client.ask(command), &["-FENCED missing token", "rule=strict"]);
         let explained = gate.explain(&command.split(' ').collect::<Vec<_>>());
-        says(&explained, &["until its resource has seen one"]);
+        assert_contains(&explained, &["until its resource has seen one"]);
     }
     assert_eq!(server.client().ask("DBSIZE"), ":0");
     assert_eq!(client.ask("MSET lax:1 b strict:2 a"), "+OK");
@@ -44,7 +44,7 @@ fn a_transaction_may_name_one_resource_by_two_rules() {
     let both = ["SET strict:1 a", "SET lax:1 b"];
     assert_eq!(transaction(&mut Client::of(gate.port), &both), "[+OK +OK]");
     assert_eq!(transaction(&mut Client::holder(&gate, 34), &both), "[+OK +OK]");
-    says(
+    assert_contains(
         &transaction(&mut Client::holder(&gate, 33), &both),
         &["-EXECABORT"],
     );
@@ -56,13 +56,13 @@ fn the_older_of_two_tokens_in_one_transaction_is_stale() {
     for (first, second) in [(34, 35), (35, 34)] {
         let commands = ["SET strict:1 a", &format!("FENCE {second}"), "SET lax:1 b"];
         let reply = transaction(&mut Client::holder(&gate, first), &commands);
-        says(&reply, &["-FENCED stale token 34 < 35 resource=thing/1"]);
+        assert_contains(&reply, &["-FENCED stale token 34 < 35 resource=thing/1"]);
     }
     let reply = transaction(
         &mut Client::of(gate.port),
         &["SET strict:1 a", "FENCE 34", "SET lax:1 b"],
     );
-    says(&reply, &["-FENCED missing token"]);
+    assert_contains(&reply, &["-FENCED missing token"]);
     assert_eq!(server.client().ask("DBSIZE"), ":0");
 }
 
@@ -72,9 +72,9 @@ fn the_smallest_max_step_wins_in_a_command_and_in_a_transaction() {
     gate.raise("thing/1", 34);
     let mut client = Client::holder(&gate, 100);
     for command in ["MSET small:1 a lax:1 b", "MSET lax:1 b small:1 a"] {
-        says(&client.ask(command), &["-FENCED step too large"]);
+        assert_contains(&client.ask(command), &["-FENCED step too large"]);
     }
-    says(
+    assert_contains(
         &transaction(&mut client, &["SET lax:1 b", "SET small:1 a"]),
         &["-EXECABORT"],
     );
@@ -87,7 +87,7 @@ fn an_old_name_keeps_the_strictest_missing_of_its_keys() {
     gate.setup.rules = gate.setup.rules.replace("thing/", "new/");
     gate.reload();
     for command in ["MSET strict:1 a lax:1 b", "MSET lax:1 b strict:1 a"] {
-        says(
+        assert_contains(
             &Client::of(gate.port).ask(command),
             &["-FENCED missing token resource=thing/1"],
         );
@@ -116,9 +116,9 @@ fn a_rule_takes_a_command_that_changes_no_key_if_it_names_it() {
     gate.raise("news", 34);
     let mut old = Client::holder(&gate, 33);
     for command in ["CONFIG SET timeout 0", "ACL SETUSER other"] {
-        says(&old.ask(command), &["-FENCED not allowed rule=admin"]);
+        assert_contains(&old.ask(command), &["-FENCED not allowed rule=admin"]);
     }
-    says(&old.ask("PUBLISH channel late"), &["-FENCED stale token 33 < 34"]);
+    assert_contains(&old.ask("PUBLISH channel late"), &["-FENCED stale token 33 < 34"]);
     assert_eq!(
         [old.ask("ACL WHOAMI"), old.ask("CONFIG GET timeout")],
         ["default", "[timeout 0]"]

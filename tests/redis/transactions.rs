@@ -3,7 +3,7 @@
 use crate::harness::backends;
 use crate::harness::gate::Gate;
 use crate::harness::redis::{
-    Client, Server, aborts_at_misplaced_commands, fences, says, setup, start_with, until, waiting,
+    Client, Server, aborts_at_misplaced_commands, assert_contains, fences, setup, start_with, until, waiting,
 };
 
 pub const ORDERS: &str = r#"
@@ -49,13 +49,13 @@ fn fence_has_its_own_element_under_both_scopes() {
                 "MULTI; FENCE 1; WATCH orders:0; FENCE 1; MGET orders:1; EXEC",
             );
             if !aborts_at_misplaced_commands() {
-                says(&replies, &["-ERR WATCH inside", "; [+OK +OK [a]]"]);
+                assert_contains(&replies, &["-ERR WATCH inside", "; [+OK +OK [a]]"]);
             }
             assert_eq!(client.ask("WATCH orders:1"), "+OK");
             server.client().ask("SET orders:1 b");
             assert!(run(client, "MULTI; FENCE 1; SET orders:1 c; EXEC").ends_with("+QUEUED; nil"));
             assert!(run(client, "MULTI; MGET orders:1; EXEC").ends_with("; [[b]]"));
-            says(
+            assert_contains(
                 &run(client, "MULTI; FENCE; EXEC"),
                 &["wrong number", "-EXECABORT"],
             );
@@ -94,8 +94,8 @@ fn the_token_ends_with_its_transaction_however_that_ends() {
         let replies = run(client, &format!("MULTI; FENCE 34; SET orders:1 a; {end}"));
         let has_run = server.client().ask("GETDEL orders:1") != "nil";
         assert_eq!(has_run, end == "EXEC", "{end}: {replies}");
-        says(&client.ask("SET orders:1 b"), MISSING);
-        says(&run(client, "MULTI; SET orders:1 b; EXEC"), MISSING);
+        assert_contains(&client.ask("SET orders:1 b"), MISSING);
+        assert_contains(&run(client, "MULTI; SET orders:1 b; EXEC"), MISSING);
         assert_eq!(client.ask("SET lax:1 b"), "+OK", "{end}");
     }
 }
@@ -111,13 +111,13 @@ fn a_raise_fails_only_the_exec_of_an_older_transaction() {
     run(other, "MULTI; FENCE 7; SET orders:3 other");
     // The first read of the new holder is enough.
     assert!(run(new, "MULTI; FENCE 34; GET orders:1; EXEC").ends_with("[+OK nil]"));
-    says(
+    assert_contains(
         &old.ask("EXEC"),
         &["-FENCED stale token 33 < 34 resource=orders/1"],
     );
     assert_eq!(other.ask("EXEC"), "[+OK +OK]");
     let replies = run(old, "MULTI; FENCE 33; SET orders:1 old; SET orders:2 old; EXEC");
-    says(&replies, &["-FENCED stale token 33 < 34", "-EXECABORT"]);
+    assert_contains(&replies, &["-FENCED stale token 33 < 34", "-EXECABORT"]);
     assert_eq!(server.client().ask("MGET orders:1 orders:2"), "[nil nil]");
     // Nothing is watched any more, and the next user of the connection may have a lower number.
     server.client().ask("SET orders:9 changed");
@@ -166,9 +166,9 @@ fn a_misplaced_token_is_an_error_with_its_hint() {
         ),
     ] {
         let client = &mut Client::of(gate.port);
-        says(&run(client, commands), &["-FENCED ", error]);
-        says(&client.ask("SET orders:1 a"), MISSING);
-        says(
+        assert_contains(&run(client, commands), &["-FENCED ", error]);
+        assert_contains(&client.ask("SET orders:1 a"), MISSING);
+        assert_contains(
             &client.ask("SET lax:1 a"),
             if passes { &["+OK"] } else { MISSING },
         );
@@ -177,7 +177,7 @@ fn a_misplaced_token_is_an_error_with_its_hint() {
     // `hold` sends its token like this.
     let mut client = Client::of(gate.port);
     client.send_all(&["CLIENT REPLY SKIP", "FENCE 34", "SET lax:2 a"]);
-    says(&client.reply(), MISSING);
+    assert_contains(&client.reply(), MISSING);
     assert_eq!(server.client().ask("MGET orders:1 lax:2"), "[nil nil]");
     assert!(fences(&gate).iter().all(|fence| fence["resource"] != "orders/1"));
 }
@@ -192,13 +192,13 @@ fn a_transaction_names_its_locks() {
         "MULTI; FENCE TOKENS order/1=5,order/2=9; MSET orders:1 a orders:2 a; EXEC",
     );
     assert!(replies.ends_with("[+OK +OK]"), "{replies}");
-    says(&client.ask("SET orders:1 b"), MISSING);
+    assert_contains(&client.ask("SET orders:1 b"), MISSING);
     for (fence, reply) in [
         ("5 LOCK order/1", "-FENCED wrong lock"),
         ("8 LOCK order/2", "-FENCED stale token 8 < 9"),
         ("9 LOCK order/2 HOLDER pid=1", "[+OK +OK]"),
     ] {
-        says(
+        assert_contains(
             &run(client, &format!("MULTI; FENCE {fence}; SET orders:2 b; EXEC")),
             &[reply],
         );
@@ -211,11 +211,11 @@ fn a_listener_may_have_rules_of_both_scopes() {
     let client = &mut Client::holder(&gate, 5);
     assert_eq!(client.ask("SET jobs:1 a"), "+OK");
     for command in ["SET orders:1 a", "SET lax:1 a", "MULTI; SET orders:1 a; EXEC"] {
-        says(&run(client, command), MISSING);
+        assert_contains(&run(client, command), MISSING);
     }
     assert_eq!(client.ask("GET orders:1"), "nil");
     assert!(run(client, "MULTI; FENCE 3; MSET orders:1 a jobs:2 a; EXEC").ends_with("[+OK +OK]"));
-    says(
+    assert_contains(
         &run(client, "MULTI; FENCE x; EXEC"),
         &["-FENCED malformed token", "-EXECABORT"],
     );
@@ -226,7 +226,7 @@ fn a_listener_may_have_rules_of_both_scopes() {
     );
     let client = &mut Client::of(gate.port);
     run(client, "MULTI; FENCE 6; EXEC");
-    says(&client.ask("SET jobs:1 c"), &["-FENCED missing token"]);
+    assert_contains(&client.ask("SET jobs:1 c"), &["-FENCED missing token"]);
 }
 
 #[test]
@@ -246,10 +246,10 @@ fn a_reload_changes_the_scope_and_keeps_former_names() {
     assert_eq!(client.ask("SET orders:1 a"), "+OK");
     gate.setup.rules = ORDERS.into();
     gate.reload();
-    says(&client.ask("SET orders:1 b"), MISSING);
-    says(&client.ask("SET lax:1 b"), MISSING);
+    assert_contains(&client.ask("SET orders:1 b"), MISSING);
+    assert_contains(&client.ask("SET lax:1 b"), MISSING);
     assert_eq!(client.ask("GET orders:2"), "nil");
-    says(
+    assert_contains(
         &run(client, "MULTI; FENCE 33; SET orders:1 b; EXEC"),
         &["33 < 34 resource=old/1"],
     );
@@ -260,19 +260,19 @@ fn a_reload_changes_the_scope_and_keeps_former_names() {
     gate.setup.rules = ORDERS.replace("scope: transaction, ", "");
     gate.reload();
     assert_eq!(client.ask("EXEC"), "[+OK +OK]");
-    says(&client.ask("SET orders:1 d"), &["-FENCED missing token"]);
+    assert_contains(&client.ask("SET orders:1 d"), &["-FENCED missing token"]);
 }
 
 #[test]
 fn explain_knows_the_scope() {
     let (_server, gate) = start();
     let explained = gate.explain(&["--token", "34", "SET", "orders:1", "a"]);
-    says(&explained, &["token 34", "scope     transaction", "compared"]);
-    says(
+    assert_contains(&explained, &["token 34", "scope     transaction", "compared"]);
+    assert_contains(
         &gate.explain(&["SET", "orders:1", "a"]),
         &["scope     transaction", "refused"],
     );
-    says(&gate.explain(&["FENCE", "34"]), &["elsewhere it is refused"]);
+    assert_contains(&gate.explain(&["FENCE", "34"]), &["elsewhere it is refused"]);
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn threads_share_a_client_of_redis_py() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = backends::program(&backends::python_with(&["redis"]), folder.path());
     let said = backends::run(command.arg(script).arg(gate.port.to_string()));
-    said.is_fine();
+    said.assert_success();
     assert_eq!(said.out.trim(), "fine");
 }
 
@@ -301,7 +301,7 @@ fn exec_repeats_the_first_refusal_of_its_transaction() {
         ("FENCE x; SET orders:1 b", "malformed token"),
     ] {
         run(client, &format!("MULTI; {commands}"));
-        says(&client.ask("EXEC"), &[&format!("{aborted} FENCED {reason}")]);
+        assert_contains(&client.ask("EXEC"), &[&format!("{aborted} FENCED {reason}")]);
     }
     assert!(run(client, "MULTI; FENCE; EXEC").ends_with(aborted));
 }
@@ -312,16 +312,16 @@ fn enforced_fence_fails_where_the_gate_only_observes() {
     let (server, gate) = start_with(setup(&format!("{ORDERS}{observing}")));
     let client = &mut Client::of(gate.port);
     assert!(run(client, "MULTI; FENCE ENFORCED 34 LOCK a; SET orders:1 a; EXEC").ends_with("[+OK +OK]"));
-    says(
+    assert_contains(
         &run(client, "MULTI; fence enforced 33; GET orders:1; EXEC"),
         &["stale token"],
     );
     let refused = &["-FENCED not allowed", "mode: enforce", "-EXECABORT"];
-    says(
+    assert_contains(
         &run(client, "MULTI; FENCE ENFORCED 34; SET jobs:1 a; EXEC"),
         refused,
     );
-    says(
+    assert_contains(
         &client.ask("FENCE ENFORCED 34"),
         &["-FENCED not allowed", "after MULTI"],
     );
@@ -329,7 +329,7 @@ fn enforced_fence_fails_where_the_gate_only_observes() {
     assert!(run(client, "MULTI; FENCE 34; SET jobs:1 a; EXEC").ends_with("[+OK +OK]"));
 
     let (_server, gate) = start_with(setup(&observing));
-    says(
+    assert_contains(
         &run(
             &mut Client::of(gate.port),
             "MULTI; FENCE ENFORCED 34; GET other; EXEC",

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use crate::harness::gate::Gate;
 use crate::harness::ports::incoming;
-use crate::harness::redis::{Client, RULES, Server, says, setup, start_with, until, waiting, written};
+use crate::harness::redis::{
+    Client, RULES, Server, assert_contains, setup, start_with, until, waiting, written,
+};
 use crate::redis::transactions::{ORDERS, run};
 
 const ALL_RIGHTS: &str = "ACL SETUSER app on nopass ~* +@all -getdel";
@@ -55,7 +57,7 @@ fn a_refused_order_leaves_its_neighbours_their_replies() {
     let order = |id| format!("MULTI; FENCE 5; INCR orders:1; FENCE 5; INCR orders:{id}; EXEC");
     let replies = run(client, &[3, 2, 4].map(order).join("; "));
     let replies: Vec<&str> = replies.split("; ").collect();
-    says(replies[11], &["-EXECABORT", "stale token 5 < 9"]);
+    assert_contains(replies[11], &["-EXECABORT", "stale token 5 < 9"]);
     assert_eq!([replies[5], replies[17]], ["[+OK :1 +OK :1]", "[+OK :2 +OK :1]"]);
 }
 
@@ -65,7 +67,7 @@ fn no_write_is_unfenced_if_the_server_begins_to_refuse_multi() {
     gate.raise("orders/taken", 9);
     // The first write to a resource has two possible replies. The next test has that case.
     let first = run(&mut Client::of(gate.port), "MULTI; FENCE 5; DEL orders:1; EXEC");
-    says(&first, &["[+OK :0]"]);
+    assert_contains(&first, &["[+OK :0]"]);
     let not_sent = "-ERR the server has refused MULTI";
     for (commands, last, value) in [
         // Redis itself runs such a command too. Its token was compared.
@@ -76,13 +78,13 @@ fn no_write_is_unfenced_if_the_server_begins_to_refuse_multi() {
     ] {
         let client = &mut after_a_transaction(&server, gate.port);
         assert_eq!(server.client().ask("ACL SETUSER app -multi"), "+OK");
-        says(
+        assert_contains(
             &run(client, &format!("MULTI; FENCE 5; {commands}")),
             &["-NOPERM", last],
         );
         assert_eq!(server.client().ask("GETDEL orders:1"), value, "{commands}");
         let again = run(client, "MULTI; FENCE 5; INCR orders:1; EXEC");
-        says(&again, &["-NOPERM", "-FENCED missing token"]);
+        assert_contains(&again, &["-NOPERM", "-FENCED missing token"]);
     }
 }
 
@@ -97,9 +99,9 @@ fn the_reply_to_a_first_write_behind_a_refused_multi_says_whether_it_has_run() {
         "nil" => "+QUEUED; -ERR the server has refused MULTI",
         _ => "+QUEUED; :1; -ERR EXEC without MULTI",
     };
-    says(&replies, &["-NOPERM", reply]);
+    assert_contains(&replies, &["-NOPERM", reply]);
     let older = run(&mut Client::of(gate.port), "MULTI; FENCE 4; INCR orders:1; EXEC");
-    says(&older, &["stale token 4 < 5"]);
+    assert_contains(&older, &["stale token 4 < 5"]);
 }
 
 #[test]
@@ -159,7 +161,7 @@ fn a_raise_takes_whole_transactions_out_of_a_pipeline_that_waits_in_the_gate() {
         let replies = old.replies(9);
         match replies[4].starts_with('[') {
             true => done += 1,
-            false => says(&replies[4], &["stale token 5 < 6"]),
+            false => assert_contains(&replies[4], &["stale token 5 < 6"]),
         }
         assert_eq!(replies[8], "[+OK +OK]");
     }

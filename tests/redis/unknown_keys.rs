@@ -3,7 +3,7 @@
 use super::version_6::redis_6;
 use crate::harness::backends::free_port;
 use crate::harness::gate::Gate;
-use crate::harness::redis::{Client, Server, newer_server, says, setup};
+use crate::harness::redis::{Client, Server, assert_contains, newer_server, setup};
 
 pub(super) const ORDERS: &str = r#"
       - { name: orders, match: { keys: "orders:{id}" }, resource: "orders/{id}", token: { connection: true } }
@@ -33,13 +33,13 @@ fn such_a_write_does_not_pass_as_unmatched() {
     assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 new"), "+OK");
     let mut old = Client::holder(&gate, 33);
     let refusal = ["-FENCED unmatched write", "doesn't say which keys", "+command"];
-    says(&old.ask(WRITE), &refusal);
-    says(
+    assert_contains(&old.ask(WRITE), &refusal);
+    assert_contains(
         &gate.explain(&["--", "UNION", "orders:1", "1", "source"]),
         &refusal[1..],
     );
     old.send_all(&["MULTI", WRITE, "EXEC"]);
-    says(&old.replies(3)[2], &["-EXECABORT"]);
+    assert_contains(&old.replies(3)[2], &["-EXECABORT"]);
     assert_eq!(server.client().ask("GET orders:1"), "new");
 }
 
@@ -48,7 +48,7 @@ fn nor_does_it_pass_if_the_server_finds_no_keys_that_the_table_promises() {
     let Some(server) = redis_6(&[]) else { return };
     let gate = gate(ORDERS, &server);
     let reply = Client::holder(&gate, 33).ask("ZUNIONSTORE orders:1 2 source");
-    says(&reply, &["-FENCED unmatched write", "check its arguments"]);
+    assert_contains(&reply, &["-FENCED unmatched write", "check its arguments"]);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_later_rule_for_all_commands_does_not_take_it() {
     };
     let rest = "      - { name: rest, match: {}, resource: rest, token: { connection: true } }\n";
     let gate = gate(&format!("{ORDERS}{rest}"), &server);
-    says(&Client::holder(&gate, 33).ask(WRITE), &["doesn't say which keys"]);
+    assert_contains(&Client::holder(&gate, 33).ask(WRITE), &["doesn't say which keys"]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::unknown_keys::ORDERS;
 use crate::harness::backends::free_port;
 use crate::harness::programs::has_from_conda;
-use crate::harness::redis::{Client, RULES, Server, says, setup, until};
+use crate::harness::redis::{Client, RULES, Server, assert_contains, setup, until};
 
 /// `None` if it is not installed. Then this says that the test is skipped.
 pub(super) fn redis_6(lines: &[&str]) -> Option<Server> {
@@ -31,7 +31,7 @@ fn a_new_holder_ends_each_idle_pop() {
         old.send(pop);
         until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
         assert_eq!(Client::holder(&gate, token + 1).ask("DEL orders:1"), ":0");
-        says(&old.reply(), &["stale token"]);
+        assert_contains(&old.reply(), &["stale token"]);
     }
 }
 
@@ -56,7 +56,7 @@ fn a_stale_write_with_movable_keys_is_refused() {
         "XREADGROUP GROUP group me STREAMS orders:1 >",
         "EVAL return(redis.call('DEL',KEYS[1])) 1 orders:1",
     ] {
-        says(&old.ask(write), &["stale token"]);
+        assert_contains(&old.ask(write), &["stale token"]);
     }
     assert_eq!(server.client().ask("GET orders:1"), "new");
     assert_eq!(old.ask("ZUNIONSTORE other 1 source"), ":1");
@@ -68,7 +68,7 @@ fn the_keys_of_a_read_count_too() {
     let Some(server) = redis_6(&[]) else { return };
     let gate = setup(RULES).start(server.port);
     assert_eq!(Client::holder(&gate, 34).ask("ZUNION 1 orders:1"), "[]");
-    says(
+    assert_contains(
         &Client::holder(&gate, 33).ask("SET orders:1 old"),
         &["stale token"],
     );

@@ -109,7 +109,7 @@ fn child(scene: &str) -> Command {
 
 #[track_caller]
 fn assert_skipped(output: &ProgramOutput, reason: &str) {
-    let said = &output.is_fine().err;
+    let said = &output.assert_success().err;
     assert!(
         said.contains(&format!("\nskipped test {CHILD}: {reason}")),
         "{said}"
@@ -122,7 +122,7 @@ fn assert_skipped(output: &ProgramOutput, reason: &str) {
 
 #[track_caller]
 fn assert_failed(output: &ProgramOutput, reason: &str) {
-    let said = &output.failed().out;
+    let said = &output.assert_failure().out;
     assert!(said.contains(" 1 failed") && said.contains(reason), "{said}");
 }
 

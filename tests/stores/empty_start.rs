@@ -28,7 +28,7 @@ fn a_start_that_fails_does_not_use_the_warning_up_and_a_restart_keeps_it() {
     gate.wait_for_log(LOGGED);
     let at = empty_start(&gate);
     assert!(at > 0.0);
-    gate.send(put("/a/1", 34)).is_ok();
+    gate.send(put("/a/1", 34)).assert_ok();
     gate.stop();
     gate.start();
     assert_eq!(empty_start(&gate), at);
@@ -38,7 +38,7 @@ fn a_start_that_fails_does_not_use_the_warning_up_and_a_restart_keeps_it() {
 #[test]
 fn empty_marks_with_an_id_give_the_warning_and_imported_marks_do_not() {
     let (_stub, mut gate) = start_with(Setup::default());
-    gate.send(put("/a/1", 34)).is_ok();
+    gate.send(put("/a/1", 34)).assert_ok();
     gate.stop();
     gate.command("store export marks.jsonl");
     for (store, words, warns) in [

@@ -20,7 +20,7 @@ fn an_etcd_that_is_away_costs_next_to_nothing() {
     let mut etcd = Etcd::one();
     let (mut instance, owner) = Instance::owning(brief(etcd.endpoints()));
     etcd.kill(0);
-    instance.ended_or_expired();
+    instance.assert_ended_or_expired();
     let before = thread_cpu();
     std::thread::sleep(Duration::from_secs(8));
     let used = thread_cpu() - before;

@@ -77,7 +77,7 @@ fn assert_holders_go_on(gates: &[Gate], mut token: impl FnMut() -> u64) {
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(8) {
         for gate in gates {
-            gate.send(put("/orders/1", token())).is_ok();
+            gate.send(put("/orders/1", token())).assert_ok();
         }
         std::thread::sleep(Duration::from_millis(200));
     }
@@ -123,7 +123,9 @@ fn behind_the_grpc_proxy_both_modes_stay_active_and_a_frozen_gate_is_retired() {
     let gates = ["one", "all", "all"].map(|active| start(&stub, &endpoint, active, "owner_ttl: 6s"));
     let mut tokens = 1..;
     assert_holders_go_on(&gates, || tokens.next().unwrap());
-    gates[1].send(put("/orders/1", 1)).is(412, "stale-token");
+    gates[1]
+        .send(put("/orders/1", 1))
+        .assert_status(412, "stale-token");
     gates[2].freeze_while_idle();
     gates[1].wait_for_log("another gate has not stopped cleanly");
 }
@@ -142,11 +144,12 @@ fn behind_the_grpc_proxy_an_old_login_and_a_full_etcd_are_understood() {
     let gates = both_modes(&stub, &endpoint, "username: job, password: secret");
     for gate in &gates {
         etcd.add_role();
-        gate.send(put("/orders/1", 1)).is_ok();
+        gate.send(put("/orders/1", 1)).assert_ok();
     }
     fill(&etcd, i64::MAX);
     for gate in &gates {
-        gate.send(put("/other/1", 1)).is(503, "store-unavailable");
+        gate.send(put("/other/1", 1))
+            .assert_status(503, "store-unavailable");
         assert_ne!(
             ask("GET", "/readyz").send(gate.admin).json()["store"],
             "unreachable"
@@ -166,7 +169,7 @@ fn present_holders_go_on_while_an_old_etcd_is_full() {
     let gates = both_modes(&stub, &etcd.endpoint(0), "owner_ttl: 6s");
     fill(&etcd, QUOTA * 9 / 10);
     for gate in &gates {
-        gate.send(put("/orders/1", 5)).is_ok();
+        gate.send(put("/orders/1", 5)).assert_ok();
     }
     // etcd doesn't weigh a nested write in advance, so the file grows past the quota, as with the gates' own writes.
     let nested = Txn::new().and_then([TxnOp::put("filler", "x".repeat(1 << 20), None)]);
@@ -179,7 +182,8 @@ fn present_holders_go_on_while_an_old_etcd_is_full() {
     });
     assert_holders_go_on(&gates, || 5);
     for gate in &gates {
-        gate.send(put("/other/1", 1)).is(503, "store-unavailable");
+        gate.send(put("/other/1", 1))
+            .assert_status(503, "store-unavailable");
     }
 }
 
@@ -211,12 +215,12 @@ fn both_modes_warn_before_etcd_is_full_and_until_it_is_cured() {
         assert!(warning(gate).is_string());
         assert!(gate.metric("fencegate_etcd_size_bytes", &[]) > 0.8 * QUOTA as f64);
         wait_for_store(gate, 200);
-        gate.send(put("/orders/1", 1)).is_ok();
+        gate.send(put("/orders/1", 1)).assert_ok();
     }
     fill(&etcd, i64::MAX);
     for gate in &gates {
         assert_eq!(wait_for_store(gate, 503)["store"], "failing");
-        ask("GET", "/readyz").send(gate.admin).is_ok();
+        ask("GET", "/readyz").send(gate.admin).assert_ok();
     }
     let control = etcd.control();
     let (revision, physical) = (
@@ -265,7 +269,7 @@ fn the_documented_haproxy_avoids_a_gate_without_etcd_and_falls_back_if_all_are()
     let wait_for = |states: [&str; 2]| {
         wait_until("HAProxy's view", || {
             for gate in &gates {
-                gate.send(put("/orders/1", 5)).is_ok();
+                gate.send(put("/orders/1", 5)).assert_ok();
             }
             let table = String::from_utf8(ask("GET", "/;csv").send(stats).body).unwrap();
             let rows = table.lines().filter(|row| row.starts_with("saving,g"));
@@ -292,7 +296,7 @@ fn the_documented_haproxy_avoids_a_gate_without_etcd_and_falls_back_if_all_are()
     ways[1].set(Mode::Cut);
     wait_for(["DOWN", "DOWN"]);
     for _ in 0..4 {
-        put("/orders/1", 5).send(port).is_ok();
+        put("/orders/1", 5).send(port).assert_ok();
     }
     ways[0].set(Mode::Pass);
     wait_for(["UP", "DOWN"]);
@@ -319,7 +323,7 @@ fn a_new_holder_waits_while_etcd_has_no_leader() {
                 let reply = put("/orders/1", 7).send(port);
                 // On a busy machine, the election can outlast the gate's patience.
                 if reply.status != 503 || began.elapsed() < Duration::from_secs(4) {
-                    reply.is_ok();
+                    reply.assert_ok();
                 }
             });
         }

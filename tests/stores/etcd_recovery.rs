@@ -149,7 +149,7 @@ fn gates_that_lose_etcd_together_and_get_it_back_apart_retire_nobody() {
         (etcd.control().count("/job/all/all:alive/") == 2).then_some(())
     });
     stub.release("slow");
-    slow.join().unwrap().unwrap().is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
     insist(&early, "/orders/1", 6);
     assert!(back_at.elapsed() < Duration::from_secs(15));
     assert!(!early.log().contains(RETIRED), "{}", early.log());
@@ -177,7 +177,7 @@ fn a_gate_that_was_retired_while_it_was_without_etcd_takes_its_responses_while_i
     patient.wait_for_log("the other gates have retired it");
     insist(&patient, "/orders/1", 5);
     stub.release("slow");
-    slow.join().unwrap().unwrap().is_ok();
+    slow.join().unwrap().unwrap().assert_ok();
     insist(&other, "/orders/1", 6);
     assert_eq!(endless.join().unwrap().unwrap().json()["applied"], "unknown");
 }

@@ -249,7 +249,7 @@ impl Scene {
             assert!(!passes(gate, 33), "33 has passed after 34");
             is_doubtful(gate).then_some(())
         });
-        gate.send(put("/orders/1", 99)).is(503, "not-owner");
+        gate.send(put("/orders/1", 99)).assert_status(503, "not-owner");
         assert_never_backwards(&self.stub.journal());
     }
 }

@@ -53,7 +53,7 @@ fn assert_stops_sending(active: &str) {
             std::thread::sleep(std::time::Duration::from_millis(200));
         }
     });
-    old.send(put("/orders/1", 33)).is(503, "not-owner");
+    old.send(put("/orders/1", 33)).assert_status(503, "not-owner");
     assert_never_backwards(&stub.journal());
 }
 

@@ -78,7 +78,7 @@ fn inspect(gate: &Gate) -> Value {
 #[track_caller]
 fn assert_floor(gate: &Gate, target: &str, floor: u64) {
     let reply = gate.send(put(target, floor - 1));
-    let detail = reply.is(412, "stale-token").json()["detail"].to_string();
+    let detail = reply.assert_status(412, "stale-token").json()["detail"].to_string();
     assert!(
         detail.contains(&format!("{floor}, the floor of bucket/*")),
         "{detail}"
@@ -90,16 +90,17 @@ fn marks_go_from_each_store_and_an_operator_sees_and_resets_their_floor() {
     let etcd = Etcd::one();
     for store in [FILE, "{ kind: memory }", &etcd_store(&etcd)] {
         let (_stub, gate) = start(store, &forgetting(RULE));
-        gate.send(put("/a/x", 34)).is_ok();
-        gate.send(put("/b/x", 40)).is_ok();
+        gate.send(put("/a/x", 34)).assert_ok();
+        gate.send(put("/b/x", 40)).assert_ok();
         wait_until_only(&gate, &[]);
         assert_floor(&gate, "/a/x", 40);
         assert_floor(&gate, "/never/x", 40);
         ask("GET", "/a/x")
             .token(39)
             .send(gate.port)
-            .is(412, "stale-token");
-        gate.try_raise("bucket/a", 39, "5s").is(412, "stale-token");
+            .assert_status(412, "stale-token");
+        gate.try_raise("bucket/a", 39, "5s")
+            .assert_status(412, "stale-token");
         assert_eq!(
             gate.metric("fencegate_fences", &[]),
             0.0,
@@ -107,7 +108,7 @@ fn marks_go_from_each_store_and_an_operator_sees_and_resets_their_floor() {
         );
         assert_eq!(gate.metric("fencegate_forgotten_marks_total", &[]), 2.0);
         assert_eq!(gate.metric("fencegate_floors", &[]), 1.0);
-        gate.send(put("/b/x", 40)).is_ok();
+        gate.send(put("/b/x", 40)).assert_ok();
         assert_eq!(gate.decided("bucket", "raised"), 3.0);
         wait_until_only(&gate, &[]);
 
@@ -134,7 +135,7 @@ fn a_floor_outlives_a_crash_its_key_and_its_rule_and_changes_the_format() {
     let etcd = Etcd::one();
     for (store, format) in [(FILE, 3), (&etcd_store(&etcd), 2)] {
         let (_stub, mut gate) = start(store, RULE);
-        gate.send(put("/a/x", 34)).is_ok();
+        gate.send(put("/a/x", 34)).assert_ok();
         assert_eq!(gate.stop(), Some(0));
         assert_eq!(inspect(&gate)["format"], 1);
         assert!(run_ok(&gate, &["store", "export"]).contains("\"format\":1,"));
@@ -155,9 +156,9 @@ fn a_floor_outlives_a_crash_its_key_and_its_rule_and_changes_the_format() {
         wait_until_active(&gate);
         gate.setup.rules = gate.setup.rules.replace("integer", "hex");
         assert!(gate.try_reload(&["--forget-old-names"]).status.success());
-        gate.send(put("/x", 21)).is(412, "stale-token");
-        gate.send(put("/x", 22)).is_ok();
-        gate.send(ask("PUT", "/y").token("0.1")).is_ok();
+        gate.send(put("/x", 21)).assert_status(412, "stale-token");
+        gate.send(put("/x", 22)).assert_ok();
+        gate.send(ask("PUT", "/y").token("0.1")).assert_ok();
     }
     let control = etcd.control();
     assert!(control.get("/f/identity").unwrap().contains("\"format\":2"));
@@ -182,12 +183,12 @@ fn a_mark_stays_while_it_has_a_flight_an_upload_or_a_doubt() {
         502
     );
     for token in [8, 9] {
-        gate.send(put("/idle/x", token)).is_ok();
+        gate.send(put("/idle/x", token)).assert_ok();
         wait_until_only(&gate, &["bucket/doubt", "bucket/flight", "bucket/upload"]);
     }
     stub.release("it");
-    flight.join().unwrap().unwrap().is_ok();
-    upload.send("cd").reply().is_ok();
+    flight.join().unwrap().unwrap().assert_ok();
+    upload.send("cd").reply().assert_ok();
     wait_until_only(&gate, &["bucket/doubt"]);
 }
 
@@ -196,17 +197,17 @@ fn a_forgotten_resource_opens_neither_for_a_write_without_a_token_nor_for_a_leap
     let rule = RULE.replace("Fencing-Token", "Fencing-Token, max_step: 10");
     let (_stub, gate) = start(FILE, &rule_with(&forgetting(&rule), "missing: pass_until_fenced"));
     gate.wait_for_log("ends missing: pass_until_fenced");
-    gate.send(ask("PUT", "/a/x")).is_ok();
-    gate.send(put("/a/x", 34)).is_ok();
+    gate.send(ask("PUT", "/a/x")).assert_ok();
+    gate.send(put("/a/x", 34)).assert_ok();
     wait_until_only(&gate, &[]);
     let reply = gate.send(ask("PUT", "/a/x"));
     assert!(
-        reply.is(428, "missing-token").json()["detail"]
+        reply.assert_status(428, "missing-token").json()["detail"]
             .to_string()
             .contains("floor")
     );
     assert_eq!(gate.send(put("/a/x", 45)).reason(), "step-too-large");
-    gate.send(put("/a/x", 44)).is_ok();
+    gate.send(put("/a/x", 44)).assert_ok();
 }
 
 #[test]
@@ -217,18 +218,19 @@ fn a_first_token_far_beyond_max_step_keeps_its_mark_and_lifts_no_floor() {
     let all_active = etcd_store(&all).replace("owner_ttl", "active: all, owner_ttl");
     for store in [FILE, &etcd_store(&one), &all_active] {
         let (_stub, mut gate) = start(store, &rules);
-        gate.send(put("/wrong/x", HUGE)).is_ok();
+        gate.send(put("/wrong/x", HUGE)).assert_ok();
         gate.wait_for_log("a mark is kept past forget_after");
-        gate.send(put("/a/x", 5000)).is_ok();
+        gate.send(put("/a/x", 5000)).assert_ok();
         wait_until_only(&gate, &["bucket/wrong"]);
-        gate.send(put("/wrong/x", HUGE + 1)).is_ok();
+        gate.send(put("/wrong/x", HUGE + 1)).assert_ok();
         assert_eq!(gate.stop(), Some(0));
         gate.start();
         wait_until_active(&gate);
         gate.wait_for_log("a mark is kept past forget_after");
-        gate.send(put("/b/x", 4999)).is(412, "stale-token");
-        gate.send(put("/b/x", 5100)).is_ok();
-        gate.send(put("/wrong/x", HUGE - 1)).is(412, "stale-token");
+        gate.send(put("/b/x", 4999)).assert_status(412, "stale-token");
+        gate.send(put("/b/x", 5100)).assert_ok();
+        gate.send(put("/wrong/x", HUGE - 1))
+            .assert_status(412, "stale-token");
         let hint = [
             "fences",
             "reset",
@@ -241,10 +243,10 @@ fn a_first_token_far_beyond_max_step_keeps_its_mark_and_lifts_no_floor() {
         run_ok(&gate, &hint);
         wait_until_only(&gate, &[]);
         for token in [5200, 5300, 5400] {
-            gate.send(put("/long/x", token)).is_ok();
+            gate.send(put("/long/x", token)).assert_ok();
         }
         wait_until_only(&gate, &[]);
-        gate.send(put("/c/x", 5401)).is_ok();
+        gate.send(put("/c/x", 5401)).assert_ok();
     }
 }
 
@@ -253,21 +255,21 @@ fn a_rule_without_the_key_keeps_its_marks_and_gets_a_warning() {
     let leader = "\n      - { name: leader, match: { path: /leader }, resource: bucket/leader, token: { header: Fencing-Token } }";
     let (_stub, gate) = start(FILE, &format!("{leader}{}", forgetting(RULE)));
     gate.wait_for_log("also covers the resource");
-    gate.send(put("/leader", 2)).is_ok();
-    gate.send(put("/a/x", 34)).is_ok();
+    gate.send(put("/leader", 2)).assert_ok();
+    gate.send(put("/a/x", 34)).assert_ok();
     wait_until_only(&gate, &["bucket/leader"]);
-    gate.send(put("/leader", 3)).is_ok();
+    gate.send(put("/leader", 3)).assert_ok();
 }
 
 #[test]
 fn floors_move_with_an_export_and_lift_the_marks_of_an_older_one() {
     let (_stub, mut gate) = start(FILE, RULE);
-    gate.send(put("/a/x", 5)).is_ok();
+    gate.send(put("/a/x", 5)).assert_ok();
     gate.stop();
     let older = run_ok(&gate, &["store", "export"]);
     gate.setup.rules = forgetting(RULE);
     gate.start();
-    gate.send(put("/a/x", 34)).is_ok();
+    gate.send(put("/a/x", 34)).assert_ok();
     wait_until_only(&gate, &[]);
     gate.stop();
     let newer = run_ok(&gate, &["store", "export"]);
@@ -299,7 +301,7 @@ fn floors_move_with_an_export_and_lift_the_marks_of_an_older_one() {
 fn etcd_without_its_floors_is_refused() {
     let etcd = Etcd::one();
     let (_stub, mut gate) = start(&etcd_store(&etcd), &forgetting(RULE));
-    gate.send(put("/a/x", 34)).is_ok();
+    gate.send(put("/a/x", 34)).assert_ok();
     wait_until_only(&gate, &[]);
     gate.stop();
     etcd.control().delete("/f/floors");
@@ -341,7 +343,7 @@ fn the_file_shrinks_when_its_marks_have_gone() {
         connection
             .send(put(&format!("/{n}{long}/x"), 34).bytes())
             .reply()
-            .is_ok();
+            .assert_ok();
     }
     let file = gate.folder.path().join("data/marks");
     let size = || file.metadata().unwrap().len();
@@ -349,7 +351,7 @@ fn the_file_shrinks_when_its_marks_have_gone() {
     gate.setup.rules = forgetting(RULE);
     gate.reload();
     wait_until("a smaller file", || size() < 3 << 20);
-    gate.send(put("/a/x", 35)).is_ok();
+    gate.send(put("/a/x", 35)).assert_ok();
     wait_until_only(&gate, &[]);
     gate.kill();
     gate.start();
@@ -363,7 +365,7 @@ fn the_log_sums_up_raises_above_its_rate_and_the_history_says_so() {
     wait_until("a sum of raises", || {
         token += 1;
         let target = if token == 1 { "/a/x" } else { "/b/x" };
-        gate.send(put(target, token)).is_ok();
+        gate.send(put(target, token)).assert_ok();
         gate.log().contains("raised again and again")
     });
     std::fs::write(gate.folder.path().join("log"), gate.log()).unwrap();

@@ -215,7 +215,7 @@ fn start(stub: &Stub, home: &Path, path: &str) -> Gate {
 fn an_old_token_is_refused_after_a_start_from_another_folder() {
     let (stub, home) = (Stub::start(), fast_folder());
     let mut first = start(&stub, home.path(), "~/marks");
-    first.send(put("/a/b", 34)).is_ok();
+    first.send(put("/a/b", 34)).assert_ok();
     first.reload();
     assert_eq!(first.stop(), Some(0));
     assert!(!first.folder.path().join("~").exists());
@@ -227,7 +227,7 @@ fn an_old_token_is_refused_after_a_start_from_another_folder() {
 fn an_old_token_is_refused_with_the_marks_that_an_earlier_version_left() {
     let (stub, home) = (Stub::start(), fast_folder());
     let mut gate = start(&stub, home.path(), "./~/marks");
-    gate.send(put("/a/b", 34)).is_ok();
+    gate.send(put("/a/b", 34)).assert_ok();
     assert_eq!(gate.stop(), Some(0));
     gate.setup.store = "{ path: ~/marks }".into();
     gate.start();

@@ -29,7 +29,7 @@ fn prefix(etcd: &Etcd, active: &str) -> impl Fn(&str) -> String {
 }
 
 #[track_caller]
-fn says(gate: &Gate, words: &str, code: i32, text: &str) -> String {
+fn assert_says(gate: &Gate, words: &str, code: i32, text: &str) -> String {
     let (found, said) = gate.command(words);
     assert!(
         found == Some(code) && said.contains(text),
@@ -60,16 +60,16 @@ fn identified(place: Place) -> (Stub, Gate, String) {
     );
     wait_active(&gate);
     gate.raise("bucket/a", 34);
-    let id = id_in(&says(&gate, "store identify", 0, "id: "));
-    says(&gate, "store identify", 0, &id);
+    let id = id_in(&assert_says(&gate, "store identify", 0, "id: "));
+    assert_says(&gate, "store identify", 0, &id);
     assert_eq!(gate.stop(), Some(0));
     (stub, gate, id)
 }
 
-fn refuses_33(gate: &mut Gate) {
+fn assert_refuses_33(gate: &mut Gate) {
     gate.start();
     wait_active(gate);
-    gate.send(put("/a/1", 33)).is(412, "stale-token");
+    gate.send(put("/a/1", 33)).assert_status(412, "stale-token");
     assert_eq!(gate.stop(), Some(0));
 }
 
@@ -77,25 +77,25 @@ fn refuses_33(gate: &mut Gate) {
 fn only_the_marks_of_the_id_serve(place: Place) -> Gate {
     let (_stub, mut gate, id) = identified(place);
     gate.setup.store = format!("{{ {}, id: {id} }}", place("first"));
-    refuses_33(&mut gate);
-    says(&gate, "store inspect", 0, &id);
-    says(&gate, "store create", 1, "nothing was changed");
+    assert_refuses_33(&mut gate);
+    assert_says(&gate, "store inspect", 0, &id);
+    assert_says(&gate, "store create", 1, "nothing was changed");
 
     gate.setup.store = format!("{{ {}, id: another }}", place("first"));
-    says(&gate, "serve", 1, "belong to another gate");
-    says(&gate, "store identify", 1, "belong to another gate");
+    assert_says(&gate, "serve", 1, "belong to another gate");
+    assert_says(&gate, "store identify", 1, "belong to another gate");
 
     gate.setup.store = format!("{{ {}, id: {id} }}", place("lost"));
     for words in ["serve", "serve", "store identify"] {
-        says(&gate, words, 1, "fencegate store create");
+        assert_says(&gate, words, 1, "fencegate store create");
     }
     assert!(!gate.folder.path().join("lost").exists());
-    says(&gate, "store create", 0, &id);
-    says(&gate, "store create", 1, "nothing was changed");
+    assert_says(&gate, "store create", 0, &id);
+    assert_says(&gate, "store create", 1, "nothing was changed");
     gate.start();
     wait_active(&gate);
-    gate.send(put("/a/1", 35)).is(503, "draining");
-    let said = gate.log() + &says(&gate, "fences waiting", 0, "may still take effect");
+    gate.send(put("/a/1", 35)).assert_status(503, "draining");
+    let said = gate.log() + &assert_says(&gate, "fences waiting", 0, "may still take effect");
     assert!(
         !said.contains("cleanly") && !said.contains("active alone"),
         "{said}"
@@ -122,25 +122,25 @@ fn the_id_moves_with_the_marks_and_no_import_changes_it() {
     let etcd = Etcd::one();
     let (_stub, mut gate, id) = identified(&folder);
     for (file, place) in [("one", prefix(&etcd, "all")("second")), ("two", folder("third"))] {
-        says(&gate, &format!("store export {file}"), 0, "1 mark");
+        assert_says(&gate, &format!("store export {file}"), 0, "1 mark");
         gate.setup.store = format!("{{ {place}, id: another }}");
-        says(&gate, &format!("store import {file}"), 1, "nothing was changed");
+        assert_says(&gate, &format!("store import {file}"), 1, "nothing was changed");
         gate.setup.store = format!("{{ {place}, id: {id} }}");
-        says(&gate, &format!("store import {file}"), 0, "1 new");
-        says(&gate, &format!("store import {file}"), 0, "0 new");
-        refuses_33(&mut gate);
+        assert_says(&gate, &format!("store import {file}"), 0, "1 new");
+        assert_says(&gate, &format!("store import {file}"), 0, "0 new");
+        assert_refuses_33(&mut gate);
     }
-    says(&gate, "store export", 0, "\"format\":4");
-    says(&gate, "store export --without-memos", 0, "\"format\":1");
-    says(&gate, "store export --without-memos plain", 0, "1 mark");
+    assert_says(&gate, "store export", 0, "\"format\":4");
+    assert_says(&gate, "store export --without-memos", 0, "\"format\":1");
+    assert_says(&gate, "store export --without-memos plain", 0, "1 mark");
 
     gate.setup.store = "{ path: fourth, id: another }".into();
-    says(&gate, "store import plain", 0, "fencegate store identify");
-    says(&gate, "serve", 1, "these marks have no id");
-    says(&gate, "store identify", 0, "the id another");
-    refuses_33(&mut gate);
+    assert_says(&gate, "store import plain", 0, "fencegate store identify");
+    assert_says(&gate, "serve", 1, "these marks have no id");
+    assert_says(&gate, "store identify", 0, "the id another");
+    assert_refuses_33(&mut gate);
     gate.setup.store = "{ path: fourth }".into();
-    says(&gate, "store import one", 1, "nothing was changed");
+    assert_says(&gate, "store import one", 1, "nothing was changed");
 }
 
 #[test]
@@ -150,10 +150,10 @@ fn an_id_without_its_marks_does_not_count() {
         fs::remove_file(gate.folder.path().join(file)).unwrap();
     }
     gate.setup.store = format!("{{ path: first, id: {id} }}");
-    says(&gate, "check", 0, "there are no marks here");
-    says(&gate, "serve", 1, "there are no marks here");
+    assert_says(&gate, "check", 0, "there are no marks here");
+    assert_says(&gate, "serve", 1, "there are no marks here");
     gate.setup.store = format!("{{ kind: memory, id: {id} }}");
-    says(&gate, "check", 2, "store.id is for");
+    assert_says(&gate, "check", 2, "store.id is for");
 }
 
 #[test]
@@ -162,17 +162,22 @@ fn only_init_with_strict_makes_the_marks_and_their_first_start_does_not_wait() {
     let fencegate = |words: &str| run(Command::new(program()).args(words.split(' ')).current_dir(&home));
     let init = |options: &str| fencegate(&format!("init {options} redis://127.0.0.1:{}", server.port));
     let text = |name: &str| fs::read_to_string(home.path().join(name)).unwrap();
-    assert!(init("-o plain.yaml").is_fine().out.contains("init --strict"));
+    assert!(
+        init("-o plain.yaml")
+            .assert_success()
+            .out
+            .contains("init --strict")
+    );
     assert!(text("plain.yaml").starts_with("version: 2\n") && !text("plain.yaml").contains(" id:"));
     assert!(!home.path().join("plain.marks").exists());
     assert!(
         init("--add --strict -o plain.yaml")
-            .failed()
+            .assert_failure()
             .err
             .contains("store identify")
     );
 
-    init("--strict").is_fine();
+    init("--strict").assert_success();
     let (id, marks) = (id_in(&text("fence.yaml")), home.path().join("fence.marks"));
     let store = format!("{{ path: {marks:?}, id: {id} }}");
     let (_stub, mut gate) = start_with(
@@ -183,17 +188,17 @@ fn only_init_with_strict_makes_the_marks_and_their_first_start_does_not_wait() {
         .settle_after("60s"),
     );
     assert_eq!(ask("GET", "/readyz").send(gate.admin).json()["crash_wait_ms"], 0);
-    gate.send(put("/a/1", 34)).is_ok();
+    gate.send(put("/a/1", 34)).assert_ok();
     gate.stop();
 
     fs::remove_file(home.path().join("fence.yaml")).unwrap();
-    init("--strict").is_fine();
+    init("--strict").assert_success();
     assert_eq!(id_in(&text("fence.yaml")), id);
-    refuses_33(&mut gate);
+    assert_refuses_33(&mut gate);
     fs::remove_dir_all(marks).unwrap();
     assert!(
         fencegate("serve -c fence.yaml")
-            .failed()
+            .assert_failure()
             .err
             .contains("fencegate store create")
     );
@@ -208,7 +213,7 @@ fn root_leaves_new_marks_to_the_owner_of_their_folder() {
         return crate::harness::skip("only root can give a folder away");
     }
     gate.setup.store = "{ path: second }".into();
-    says(&gate, "store create", 0, "id: ");
+    assert_says(&gate, "store create", 0, "id: ");
     let files = fs::read_dir(marks).unwrap();
     let owners: Vec<u32> = files
         .map(|file| file.unwrap().metadata().unwrap().uid())
@@ -223,7 +228,7 @@ fn the_commands_name_the_hint_for_an_empty_prefix_and_for_a_restored_one() {
     let copy = etcd.path("copy");
     etcd.snapshot(&copy);
     etcd.restore(&copy, "another");
-    says(&gate, "store inspect", 0, "fencegate store adopt");
+    assert_says(&gate, "store inspect", 0, "fencegate store adopt");
     gate.setup.store = format!("{{ {} }}", prefix(&etcd, "all")("lost"));
-    says(&gate, "store adopt --reason lost", 1, "fencegate store create");
+    assert_says(&gate, "store adopt --reason lost", 1, "fencegate store create");
 }

@@ -9,7 +9,7 @@ use crate::harness::redis::{self, Client};
 fn idle_gate(setup: Setup) -> (Stub, Gate) {
     let (stub, mut gate) = start_with(setup.settle_after("10m"));
     for target in ["/a/1", "/b/1", "/c/1"] {
-        gate.send(put(target, 1)).is_ok();
+        gate.send(put(target, 1)).assert_ok();
     }
     assert_eq!(gate.stop(), Some(0));
     gate.start();
@@ -26,7 +26,7 @@ fn assert_after_crash(gate: &mut Gate, waiting: &[&str], free: &[&str]) {
     }
     for name in waiting {
         let reply = gate.try_raise(&format!("bucket/{name}"), 2, "200ms");
-        reply.is(503, "draining");
+        reply.assert_status(503, "draining");
     }
 }
 
@@ -46,9 +46,9 @@ fn wait_of_a_copy(gate: &Gate) -> Option<u64> {
 #[test]
 fn only_the_resources_in_use_wait_also_after_more_crashes() {
     let (_stub, mut gate) = idle_gate(Setup::default());
-    gate.send(put("/a/1", 1)).is_ok();
-    gate.send(put("/b/1", 0)).is(412, "stale-token");
-    gate.send(put("/raised/1", 1)).is_ok();
+    gate.send(put("/a/1", 1)).assert_ok();
+    gate.send(put("/b/1", 0)).assert_status(412, "stale-token");
+    gate.send(put("/raised/1", 1)).assert_ok();
     assert_after_crash(&mut gate, &["a", "raised"], &["b", "new"]);
     assert_after_crash(&mut gate, &["a", "raised"], &["c"]);
 }
@@ -56,8 +56,8 @@ fn only_the_resources_in_use_wait_also_after_more_crashes() {
 #[test]
 fn a_write_without_a_token_is_a_use() {
     let (_stub, mut gate) = idle_gate(Setup::rules(&rule_with(RULE, "missing: pass")));
-    gate.send(ask("PUT", "/a/1")).is_ok();
-    gate.send(ask("PUT", "/unmarked/1")).is_ok();
+    gate.send(ask("PUT", "/a/1")).assert_ok();
+    gate.send(ask("PUT", "/unmarked/1")).assert_ok();
     assert_after_crash(&mut gate, &["a", "unmarked"], &["b", "new"]);
 }
 
@@ -65,11 +65,11 @@ fn a_write_without_a_token_is_a_use() {
 fn an_idle_gate_leaves_its_resources_and_joins_them_again() {
     let (_stub, mut gate) = idle_gate(Setup::rules(&rule_with(RULE, "missing: pass")));
     for request in [put("/a/1", 1), put("/b/1", 1), ask("PUT", "/unmarked/1")] {
-        gate.send(request).is_ok();
+        gate.send(request).assert_ok();
     }
     wait_until("an empty record", || wait_of_a_copy(&gate) == Some(0));
     assert_eq!(gate.metric("fencegate_fences", &[]), 3.0);
-    gate.send(put("/a/1", 1)).is_ok();
+    gate.send(put("/a/1", 1)).assert_ok();
     assert_after_crash(&mut gate, &["a"], &["b", "unmarked"]);
 }
 
@@ -79,8 +79,8 @@ fn a_write_in_flight_or_in_doubt_keeps_its_resource_in_use() {
     let slow = put("/a/1", 1).field("x-stub-hold", "never").spawn(gate.port);
     stub.wait(|state| state.arrived.len() == 4);
     gate.send(put("/b/1", 1).field("x-stub-drop", "never"))
-        .is(502, "upstream-failed");
-    gate.send(ask("PUT", "/unmarked/1")).is_ok();
+        .assert_status(502, "upstream-failed");
+    gate.send(ask("PUT", "/unmarked/1")).assert_ok();
     // The fence without a mark goes when the gate leaves it. It was used last.
     wait_until("the gate to leave", || {
         gate.metric("fencegate_fences", &[]) == 3.0
@@ -88,7 +88,7 @@ fn a_write_in_flight_or_in_doubt_keeps_its_resource_in_use() {
     let marks = gate.folder.path().join("data/marks");
     let changed = || marks.metadata().unwrap().modified().unwrap();
     // The gate leaves this one too, so the journal is rewritten after now in any case.
-    gate.send(put("/c/1", 2)).is_ok();
+    gate.send(put("/c/1", 2)).assert_ok();
     let before = changed();
     wait_until("a rewritten journal", || changed() > before);
     assert_after_crash(&mut gate, &["a", "b"], &["new"]);
@@ -101,9 +101,10 @@ fn on_a_full_disk_idle_holders_go_on_and_then_all_resources_wait() {
     for limit in [4096, 0] {
         let (_stub, mut gate) = idle_gate(Setup::default());
         gate.limit_files(Some(limit));
-        gate.send(put("/a/1", 1)).is_ok();
-        gate.send(put("/b/1", 1)).is_ok();
-        gate.send(put("/new/1", 1)).is(503, "store-unavailable");
+        gate.send(put("/a/1", 1)).assert_ok();
+        gate.send(put("/b/1", 1)).assert_ok();
+        gate.send(put("/new/1", 1))
+            .assert_status(503, "store-unavailable");
         assert_after_crash(&mut gate, &["a", "b", "c"], &[]);
     }
 }
@@ -113,12 +114,12 @@ fn the_record_is_exact_again_when_there_is_room() {
     for limit in [4096, 0] {
         let (_stub, mut gate) = idle_gate(Setup::default());
         gate.limit_files(Some(limit));
-        gate.send(put("/a/1", 1)).is_ok();
-        gate.send(put("/b/1", 1)).is_ok();
+        gate.send(put("/a/1", 1)).assert_ok();
+        gate.send(put("/b/1", 1)).assert_ok();
         gate.limit_files(None);
         wait_until("a commit", || {
-            gate.send(put("/a/1", 1)).is_ok();
-            gate.send(put("/b/1", 1)).is_ok();
+            gate.send(put("/a/1", 1)).assert_ok();
+            gate.send(put("/b/1", 1)).assert_ok();
             gate.log().contains("the marks are back")
         });
         assert_after_crash(&mut gate, &["a", "b"], &["c"]);
@@ -143,11 +144,11 @@ fn while_no_fsync_succeeds_only_the_resources_in_use_go_on() {
     let slow = put("/a/1", 1).field("x-stub-hold", "never").spawn(gate.port);
     stub.wait(|state| state.arrived.len() == 4);
     fs::write(&control, "L").unwrap();
-    gate.send(put("/b/1", 1)).is(503, "store-unavailable");
-    gate.send(put("/a/1", 1)).is_ok();
+    gate.send(put("/b/1", 1)).assert_status(503, "store-unavailable");
+    gate.send(put("/a/1", 1)).assert_ok();
     // Only writes fail now.
     fs::write(&control, "W").unwrap();
-    gate.send(put("/b/1", 1)).is_ok();
+    gate.send(put("/b/1", 1)).assert_ok();
     fs::write(&control, "-").unwrap();
     assert_after_crash(&mut gate, &["a", "b"], &[]);
     assert!(slow.join().unwrap().is_err());

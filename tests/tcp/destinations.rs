@@ -3,12 +3,12 @@
 use std::io::{Read, Write};
 
 use crate::harness::gate::sessions::{
-    BY_PREFACE, Backend, End, FIXED, Manners, cluster, is_reset, open, reads, tcp, wait_for_metric,
+    BY_PREFACE, Backend, End, FIXED, Manners, assert_reads, assert_reset, cluster, open, tcp, wait_for_metric,
 };
 use crate::harness::gate::{Gate, RULE, fences};
 
 #[track_caller]
-fn is_refused(gate: &Gate, words: &str, why: &str) {
+fn assert_refused(gate: &Gate, words: &str, why: &str) {
     let mut response = String::new();
     open(gate, format!("FENCE - {words}\nwrite").as_bytes())
         .read_to_string(&mut response)
@@ -36,20 +36,20 @@ fn a_newer_holder_at_one_node_waits_for_the_older_session_at_another() {
         &gate,
         format!("FENCE - 1 TO [::ffff:0.0.0.0]:{}\nold", one.port).as_bytes(),
     );
-    reads(&mut old, b"FENCE OK\n");
+    assert_reads(&mut old, b"FENCE OK\n");
     one.wait_for(0, b"old");
     let mut new = open(
         &gate,
         format!("FENCE - 2 HOLDER me TO 127.0.0.1:{}\r\nnew", other.port).as_bytes(),
     );
-    is_reset(&mut old);
+    assert_reset(&mut old);
     one.wait_for_end(0, End::Eof);
     assert!(other.came().is_empty());
     one.release();
-    reads(&mut new, b"FENCE OK\nhello");
+    assert_reads(&mut new, b"FENCE OK\nhello");
     other.wait_for(0, b"new");
-    is_refused(&gate, &format!("1 TO 127.0.0.1:{}", one.port), "stale-token");
-    is_refused(&gate, &format!("TO 127.0.0.1:{}", one.port), "malformed-token");
+    assert_refused(&gate, &format!("1 TO 127.0.0.1:{}", one.port), "stale-token");
+    assert_refused(&gate, &format!("TO 127.0.0.1:{}", one.port), "malformed-token");
 }
 
 #[test]
@@ -60,13 +60,13 @@ fn an_address_that_is_not_listed_is_refused_and_raises_nothing() {
         format!("TO 127.0.0.1:{}", in_network.port),
         format!("ONLY 127.0.0.1:{}", unlisted.port),
     ] {
-        is_refused(&gate, &format!("9 {words}"), "not in upstream.destinations");
+        assert_refused(&gate, &format!("9 {words}"), "not in upstream.destinations");
     }
-    is_reset(&mut open(&gate, b"FENCE - 9\nwrite"));
+    assert_reset(&mut open(&gate, b"FENCE - 9\nwrite"));
     gate.wait_for_log("names no node");
     gate.setup = cluster(&format!("127.0.0.1:{}", gate.admin));
     gate.reload();
-    is_refused(&gate, &format!("9 TO 0.0.0.0:{}", gate.admin), "the gate itself");
+    assert_refused(&gate, &format!("9 TO 0.0.0.0:{}", gate.admin), "the gate itself");
     assert!(fences(&gate).is_empty() && in_network.came().is_empty() && unlisted.came().is_empty());
 }
 
@@ -74,7 +74,7 @@ fn an_address_that_is_not_listed_is_refused_and_raises_nothing() {
 fn a_listener_with_one_backend_does_not_ignore_the_address() {
     let [backend, other] = [(); 2].map(|()| Backend::start(Manners::default()));
     let gate = tcp(BY_PREFACE).start(backend.port);
-    is_refused(
+    assert_refused(
         &gate,
         &format!("9 TO 127.0.0.1:{}", other.port),
         "needs upstream.destinations",
@@ -84,7 +84,7 @@ fn a_listener_with_one_backend_does_not_ignore_the_address() {
         .enumerate()
     {
         let mut client = open(&gate, format!("FENCE - 1 {word} 127.0.0.1:{port}\n").as_bytes());
-        reads(&mut client, format!("FENCE {response}\n").as_bytes());
+        assert_reads(&mut client, format!("FENCE {response}\n").as_bytes());
         client.write_all(b"write").unwrap();
         backend.wait_for(at, b"write");
     }
@@ -183,6 +183,6 @@ fn a_reload_that_adds_a_node_keeps_the_sessions() {
         &gate,
         format!("FENCE - 2 TO 127.0.0.1:{}\n", added.port).as_bytes(),
     );
-    reads(&mut new, b"FENCE OK\n");
+    assert_reads(&mut new, b"FENCE OK\n");
     node.wait_for_end(0, End::Eof);
 }

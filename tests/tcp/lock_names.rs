@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use crate::harness::gate::sessions::{BY_PREFACE, Backend, Manners, is_reset, open, reads, tcp};
+use crate::harness::gate::sessions::{BY_PREFACE, Backend, Manners, assert_reads, assert_reset, open, tcp};
 
 const LOCKS: &str = r#"locks: [{ name: tables, lock: "tables/{table}", resource: "table/{table}" }]"#;
 
@@ -26,7 +26,7 @@ fn a_session_needs_the_token_of_its_resources_lock() {
         "table/a 20 LOCK tables/a,tables/b",
         "table/a 20 NAME tables/a",
     ] {
-        is_reset(&mut session(line));
+        assert_reset(&mut session(line));
     }
     for part in ["wrong-lock", "tables/b", "host=a,pid=1"] {
         gate.wait_for_log(part);
@@ -37,9 +37,9 @@ fn a_session_needs_the_token_of_its_resources_lock() {
         "table/a 10",
         "other 1 LOCK tables/a",
     ] {
-        reads(&mut session(line), b"hello");
+        assert_reads(&mut session(line), b"hello");
     }
-    is_reset(&mut session("table/a by-lock TOKENS tables/b=20,tables/a=9"));
+    assert_reset(&mut session("table/a by-lock TOKENS tables/b=20,tables/a=9"));
     let explained = gate.explain(&["--resource", "table/a", "--tokens", "tables/b=1"]);
     assert!(explained.contains("refused (wrong-lock)"), "{explained}");
 }
@@ -50,14 +50,14 @@ fn a_reload_of_the_locks_ends_only_the_sessions_that_it_would_refuse() {
     let mut gate = tcp(BY_PREFACE).start(backend.port);
     let [mut own, mut unnamed, mut foreign] = [" LOCK tables/a", "", " LOCK tables/b"].map(|labels| {
         let mut client = open(&gate, format!("FENCE table/a 5{labels}\nhello").as_bytes());
-        reads(&mut client, b"hello");
+        assert_reads(&mut client, b"hello");
         client
     });
     gate.setup.top.push(LOCKS.into());
     gate.reload();
-    is_reset(&mut foreign);
+    assert_reset(&mut foreign);
     for client in [&mut own, &mut unnamed] {
         client.write_all(b"more").unwrap();
-        reads(client, b"more");
+        assert_reads(client, b"more");
     }
 }

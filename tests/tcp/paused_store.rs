@@ -13,7 +13,7 @@ use socket2::SockRef;
 
 use crate::harness::backends::Namespace;
 use crate::harness::etcd::Etcd;
-use crate::harness::gate::sessions::{BY_TLV, Backend, Manners, is_reset, session, tcp, wait_for_metric};
+use crate::harness::gate::sessions::{BY_TLV, Backend, Manners, assert_reset, session, tcp, wait_for_metric};
 use crate::harness::gate::{
     Gate, OK, Pki, RawBackend, Setup, TIMEOUT, ask, pattern, put, read_head, read_rest, wait_until,
 };
@@ -87,7 +87,7 @@ fn http_upload_outlasts_two_pauses() {
         });
         start(backend.port)
             .send(put("/a/x", 1).body(bytes_of(LARGE)))
-            .is_ok();
+            .assert_ok();
     });
 }
 
@@ -111,7 +111,7 @@ fn upload_with_tls_outlasts_a_pause() {
         });
         start(backend.port)
             .send(put("/a/x", 1).body(bytes_of(2 * MEDIUM)))
-            .is_ok();
+            .assert_ok();
     });
 }
 
@@ -168,7 +168,7 @@ fn store_that_acknowledges_nothing_is_given_up_and_gets_nothing_later() {
             backend.wait_for(0, b"old");
             namespace.drop_packets(&format!("tcp dport {}", backend.port));
             old.write_all(b"late").unwrap();
-            is_reset(&mut old);
+            assert_reset(&mut old);
             let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
             let to_backend = format!("0100007F:{:04X}", backend.port);
             let mut peers = sockets.lines().filter_map(|line| line.split_whitespace().nth(2));
@@ -192,7 +192,7 @@ fn store_that_falls_silent_during_its_pause_is_given_up() {
             let mut client = session(&gate, "a", 1, b"");
             fill(&mut client);
             namespace.drop_packets(&format!("tcp dport {}", backend.port));
-            is_reset(&mut client);
+            assert_reset(&mut client);
         });
     });
 }
@@ -273,7 +273,7 @@ fn stopped_owner_leaves_no_committed_byte_in_its_kernel() {
     // The gate gives its kernel all that it wants to.
     sleep(Duration::from_millis(500));
     first.signal(libc::SIGSTOP);
-    active(second).send(put("/a/x", 2)).is_ok();
+    active(second).send(put("/a/x", 2)).assert_ok();
     go_on.send(()).unwrap();
     assert!(received.recv_timeout(TIMEOUT).unwrap() < body_len);
 }

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use crate::harness::gate::sessions::{BY_PREFACE, Backend, Manners, is_reset, open, reads, tcp};
+use crate::harness::gate::sessions::{BY_PREFACE, Backend, Manners, assert_reads, assert_reset, open, tcp};
 
 #[test]
 fn a_preface_with_crlf_is_fenced_at_every_split_and_the_backend_gets_exactly_the_rest() {
@@ -16,8 +16,8 @@ fn a_preface_with_crlf_is_fenced_at_every_split_and_the_backend_gets_exactly_the
     for cut in 0..=whole.len() {
         let mut client = open(&gate, &whole[..cut]);
         client.write_all(&whole[cut..]).unwrap();
-        reads(&mut client, rest);
+        assert_reads(&mut client, rest);
     }
-    is_reset(&mut open(&gate, b"FENCE a 33\r\nlate"));
-    reads(&mut open(&gate, b"FENCE a 34\nsame fence"), b"same fence");
+    assert_reset(&mut open(&gate, b"FENCE a 33\r\nlate"));
+    assert_reads(&mut open(&gate, b"FENCE a 34\nsame fence"), b"same fence");
 }

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use crate::harness::backends::{free_port, installed, program, python, run};
 use crate::harness::gate::sessions::{
-    BY_PREFACE, BY_TLV, Backend, End, Manners, holder, is_reset, open, tcp,
+    BY_PREFACE, BY_TLV, Backend, End, Manners, assert_reset, holder, open, tcp,
 };
 use crate::harness::gate::{Gate, Pki, TIMEOUT, wait_until};
 use crate::harness::pages::{blocks, page, section};
@@ -88,7 +88,7 @@ fn a_paused_holders_late_command_never_reaches_redis() {
     let mut new = open(&gate, b"FENCE orders 34\n");
     assert_eq!(redis(&mut new, "RPUSH log 34").unwrap(), ":2");
     assert!(redis(&mut old, "EXEC").is_err());
-    is_reset(&mut open(&gate, b"FENCE orders 33\nRPUSH log 33-late\r\n"));
+    assert_reset(&mut open(&gate, b"FENCE orders 33\nRPUSH log 33-late\r\n"));
     assert_eq!(redis(&mut new, "RPUSH log 34").unwrap(), ":3");
     let mut past = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
     assert_eq!(redis(&mut past, "LLEN log").unwrap(), ":3");
@@ -136,7 +136,7 @@ fn a_blocked_command_of_an_older_holder_is_ended_by_a_newer_one() {
     let mut new = open(&gate, b"FENCE orders 34\n");
     assert_eq!(redis(&mut new, "RPUSH from 1").unwrap(), ":1");
     assert_eq!(redis(&mut past, "LLEN to").unwrap(), ":0");
-    is_reset(&mut old);
+    assert_reset(&mut old);
 }
 
 fn info(stream: &mut TcpStream, section: &str) -> String {
@@ -234,11 +234,11 @@ fn tls_stands_behind_the_header_and_before_the_session() {
     new.read_to_end(&mut waste).unwrap();
     backend.wait_for_end(1, End::Eof);
     // A session without TLS is refused.
-    is_reset_or_ended(&mut open(&gate, &[&holder("a", 3)[..], b"plain"].concat()));
+    wait_for_reset_or_end(&mut open(&gate, &[&holder("a", 3)[..], b"plain"].concat()));
     assert_eq!(backend.came().len(), 2);
 }
 
-fn is_reset_or_ended(stream: &mut TcpStream) {
+fn wait_for_reset_or_end(stream: &mut TcpStream) {
     let mut waste = Vec::new();
     let _either = stream.read_to_end(&mut waste);
 }
@@ -263,8 +263,8 @@ fn the_lines_of_the_document_are_let_through_with_a_good_token_and_reset_with_a_
         let script = script.replace("7002", &gate.port.to_string());
         run(program(&python(), gate.folder.path()).args(["-c", &script]))
     };
-    assert!(with_token("34").is_fine().out.contains("own bytes"));
-    with_token("33").failed();
+    assert!(with_token("34").assert_success().out.contains("own bytes"));
+    with_token("33").assert_failure();
     assert_eq!(backend.came().len(), 1);
 }
 

@@ -9,8 +9,8 @@ use socket2::SockRef;
 
 use crate::harness::backends::free_port;
 use crate::harness::gate::sessions::{
-    BY_PREFACE, BY_TLV, Backend, End, Manners, header, holder, is_reset, open, reads, session, tcp,
-    wait_for_metric,
+    BY_PREFACE, BY_TLV, Backend, End, Manners, assert_reads, assert_reset, header, holder, open, session,
+    tcp, wait_for_metric,
 };
 use crate::harness::gate::{self, Gate, sleep_until, wait_until};
 use crate::harness::poll::retry;
@@ -33,7 +33,7 @@ fn bytes_pass_both_ways_and_a_session_ends_in_order() {
     let backend = echo_backend();
     let mut gate = tcp(BY_TLV).start(backend.port);
     let mut client = session(&gate, "a", 7, b"hello");
-    reads(&mut client, b"hello");
+    assert_reads(&mut client, b"hello");
     let large: Vec<u8> = (0..3_000_000u32).map(|n| n as u8).collect();
     let mut writer = client.try_clone().unwrap();
     let sent = large.clone();
@@ -65,7 +65,7 @@ fn a_long_stream_goes_through_the_kernels_pipes_and_a_quiet_session_keeps_none()
     let backend = echo_backend();
     let gate = tcp(BY_TLV).start(backend.port);
     let mut client = session(&gate, "a", 7, b"hello");
-    reads(&mut client, b"hello");
+    assert_reads(&mut client, b"hello");
     let before = open_pipes(&gate);
     // The data doesn't repeat at the size of a buffer or a pipe, so a lost or doubled block would be noticed.
     let long: Vec<u8> = (0..24_000_000u32).map(|n| (n % 251) as u8).collect();
@@ -84,7 +84,7 @@ fn a_long_stream_goes_through_the_kernels_pipes_and_a_quiet_session_keeps_none()
         open_pipes(&gate) <= before
     });
     client.write_all(b"again").unwrap();
-    reads(&mut client, b"again");
+    assert_reads(&mut client, b"again");
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_stale_session_is_reset_with_no_connection_to_the_backend() {
     let (backend, gate) = start(Manners::default(), "2s");
     let _new = session(&gate, "a", 2, b"x");
     backend.wait_for(0, b"x");
-    is_reset(&mut session(&gate, "a", 1, b"y"));
+    assert_reset(&mut session(&gate, "a", 1, b"y"));
     let mut other = session(&gate, "b", 1, b"z");
     backend.wait_for(1, b"z");
     assert_eq!(backend.came().len(), 2);
@@ -113,8 +113,8 @@ fn a_header_raises_by_itself_before_any_byte_of_the_session() {
         "2s",
     );
     let mut new = session(&gate, "a", 2, b"");
-    reads(&mut new, b"220 ready\r\n");
-    is_reset(&mut session(&gate, "a", 1, b""));
+    assert_reads(&mut new, b"220 ready\r\n");
+    assert_reset(&mut session(&gate, "a", 1, b""));
     assert_eq!(backend.came().len(), 1);
     assert!(backend.came()[0].bytes.is_empty());
 }
@@ -128,9 +128,9 @@ fn a_paused_holders_late_bytes_never_arrive() {
     backend.wait_for(1, b"new-1");
     // The new session began only after the backend had closed the old one.
     assert_eq!(backend.came()[0].end, Some(End::Eof));
-    is_reset(&mut old);
+    assert_reset(&mut old);
     old.write_all(b"old-2").unwrap_err();
-    is_reset(&mut session(&gate, "a", 1, b"old-3"));
+    assert_reset(&mut session(&gate, "a", 1, b"old-3"));
     assert_eq!(backend.came()[0].bytes, b"old-1");
     assert_eq!(backend.came().len(), 2);
 }
@@ -149,7 +149,7 @@ fn a_new_holder_waits_until_the_backend_has_closed_the_older_session() {
     let _new = session(&gate, "a", 2, b"new");
     // The gate ends the old session immediately on both sides.
     backend.wait_for_end(0, End::Eof);
-    is_reset(&mut old);
+    assert_reset(&mut old);
     // Other resources don't wait for this backend.
     let _other = session(&gate, "b", 1, b"other");
     backend.wait_for(1, b"other");
@@ -189,10 +189,10 @@ fn a_session_that_the_backend_resets_is_in_doubt_for_settle_after() {
     );
     let began = Instant::now();
     let mut old = session(&gate, "a", 1, b"old");
-    is_reset(&mut old);
+    assert_reset(&mut old);
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
     // Requests with the same token pass during this time.
-    is_reset(&mut session(&gate, "a", 1, b"old"));
+    assert_reset(&mut session(&gate, "a", 1, b"old"));
     backend.wait_for(1, b"old");
     let _new = session(&gate, "a", 2, b"new");
     backend.wait_for(2, b"new");
@@ -246,7 +246,7 @@ fn bytes_that_the_backend_had_not_taken_are_not_sent_after_a_cut() {
     let before = backend.came()[0].bytes.len();
     backend.wait_for(1, b"new");
     assert_eq!(backend.came()[0].bytes.len(), before);
-    is_reset(&mut old);
+    assert_reset(&mut old);
     drop(new);
 }
 
@@ -325,7 +325,7 @@ fn what_is_no_beginning_of_a_session_is_reset_and_goes_nowhere() {
     nobody.shutdown(Shutdown::Write).unwrap();
     assert_eq!(nobody.read(&mut [0]).unwrap(), 0);
     assert_eq!(backend.came().len(), 0);
-    reads(
+    assert_reads(
         &mut session(&gate, "a", 0, b"zero is a token, and nothing was raised"),
         b"zero",
     );
@@ -339,13 +339,13 @@ fn a_header_may_come_in_any_pieces() {
     for cut in 0..=whole.len() {
         let mut client = open(&gate, &whole[..cut]);
         client.write_all(&whole[cut..]).unwrap();
-        reads(&mut client, b"payload");
+        assert_reads(&mut client, b"payload");
     }
     let mut client = open(&gate, b"");
     for byte in &whole {
         client.write_all(&[*byte]).unwrap();
     }
-    reads(&mut client, b"payload");
+    assert_reads(&mut client, b"payload");
 }
 
 #[test]
@@ -360,7 +360,7 @@ fn a_header_that_does_not_come_in_time_is_reset() {
         let gate = tcp(rules)
             .listener("limits: { header_timeout: 2s }")
             .start(backend.port);
-        is_reset(&mut open(&gate, bytes));
+        assert_reset(&mut open(&gate, bytes));
         gate.wait_for_log("did not arrive within header_timeout");
         assert_eq!(backend.came().len(), 0);
     }
@@ -371,11 +371,11 @@ fn a_first_line_names_resource_and_token_and_is_not_passed_on() {
     let backend = echo_backend();
     let gate = tcp(BY_PREFACE).start(backend.port);
     let mut old = open(&gate, b"FENCE a 1\nold");
-    reads(&mut old, b"old");
+    assert_reads(&mut old, b"old");
     let mut new = open(&gate, b"FENCE a 2\n");
     new.write_all(b"FENCE b 3\n").unwrap();
-    reads(&mut new, b"FENCE b 3\n");
-    is_reset(&mut old);
+    assert_reads(&mut new, b"FENCE b 3\n");
+    assert_reset(&mut old);
     for bad in [
         &b"FENCE a 1\n"[..],
         b"FENCE a\n",
@@ -384,7 +384,7 @@ fn a_first_line_names_resource_and_token_and_is_not_passed_on() {
         b"hello\n",
         b"fence a 3\n",
     ] {
-        is_reset(&mut open(&gate, bad));
+        assert_reset(&mut open(&gate, bad));
     }
     assert_eq!(backend.came().len(), 2);
 }
@@ -400,24 +400,24 @@ fn sessions_without_a_token_fall_under_missing() {
         (backend, gate)
     };
     let (backend, gate) = with("deny");
-    is_reset(&mut open(&gate, b"SELECT 1\n"));
+    assert_reset(&mut open(&gate, b"SELECT 1\n"));
     assert_eq!(backend.came().len(), 0);
 
     let (_backend, gate) = with("pass");
     let mut without = open(&gate, b"SELECT 1\n");
-    reads(&mut without, b"SELECT 1\n");
+    assert_reads(&mut without, b"SELECT 1\n");
     // A session without a token counts as older than every token.
     let mut first = open(&gate, b"FENCE ignored 1\nx");
-    reads(&mut first, b"x");
-    is_reset(&mut without);
-    reads(&mut open(&gate, b"SELECT 2\n"), b"SELECT 2\n");
+    assert_reads(&mut first, b"x");
+    assert_reset(&mut without);
+    assert_reads(&mut open(&gate, b"SELECT 2\n"), b"SELECT 2\n");
 
     let (_backend, gate) = with("pass_until_fenced");
     let mut without = open(&gate, b"SELECT 1\n");
-    reads(&mut without, b"SELECT 1\n");
-    reads(&mut open(&gate, b"FENCE ignored 1\nx"), b"x");
-    is_reset(&mut without);
-    is_reset(&mut open(&gate, b"SELECT 2\n"));
+    assert_reads(&mut without, b"SELECT 1\n");
+    assert_reads(&mut open(&gate, b"FENCE ignored 1\nx"), b"x");
+    assert_reset(&mut without);
+    assert_reset(&mut open(&gate, b"SELECT 2\n"));
 }
 
 #[test]
@@ -431,13 +431,13 @@ fn a_silent_client_has_no_token_where_one_may_be_missing() {
         .listener("limits: { header_timeout: 2s }")
         .start(backend.port);
     let mut silent = open(&gate, b"");
-    reads(&mut silent, b"220 ready\r\n");
+    assert_reads(&mut silent, b"220 ready\r\n");
     silent.write_all(b"FENCE db 1\n").unwrap();
     backend.wait_for(0, b"FENCE db 1\n");
     // A client that has sent half a line isn't silent.
-    is_reset(&mut open(&gate, b"FEN"));
-    reads(&mut open(&gate, b"FENCE db 2\n"), b"220 ready\r\n");
-    is_reset(&mut silent);
+    assert_reset(&mut open(&gate, b"FEN"));
+    assert_reads(&mut open(&gate, b"FENCE db 2\n"), b"220 ready\r\n");
+    assert_reset(&mut silent);
 }
 
 #[test]
@@ -454,12 +454,12 @@ fn one_stale_fence_of_several_refuses_the_session_and_raises_none() {
         let header = header(&[(0xe2, epoch), (0xe0, b"p"), (0xe1, token)]);
         open(&gate, &[&header[..], b"x"].concat())
     };
-    reads(&mut with(b"5", b"5"), b"x");
-    is_reset(&mut with(b"6", b"4"));
+    assert_reads(&mut with(b"5", b"5"), b"x");
+    assert_reset(&mut with(b"6", b"4"));
     let mut old = with(b"5", b"5");
-    reads(&mut old, b"x");
-    reads(&mut with(b"6", b"5"), b"x");
-    is_reset(&mut old);
+    assert_reads(&mut old, b"x");
+    assert_reads(&mut with(b"6", b"5"), b"x");
+    assert_reset(&mut old);
 }
 
 #[test]
@@ -495,14 +495,14 @@ fn after_a_crash_a_raise_waits_for_what_may_still_take_effect() {
     gate.kill();
     // The kernel resets the connections of the killed process on both sides.
     backend.wait_for_end(0, End::Reset);
-    is_reset(&mut old);
+    assert_reset(&mut old);
     gate.start();
     let _same = session(&gate, "a", 1, b"same");
     backend.wait_for(1, b"same");
     let _new = session(&gate, "a", 2, b"new");
     backend.wait_for(2, b"new");
     assert!(gate.log().contains("did not stop cleanly"));
-    is_reset(&mut session(&gate, "a", 1, b"late"));
+    assert_reset(&mut session(&gate, "a", 1, b"late"));
 }
 
 /// Waits until the resource `a` has these numbers of sessions in flight, in doubt and waiting.
@@ -580,7 +580,7 @@ fn a_stop_that_leaves_a_session_behind_is_unclean() {
     backend.wait_for(0, b"hello");
     assert_eq!(gate.stop(), Some(1));
     backend.wait_for_end(0, End::Reset);
-    is_reset(&mut client);
+    assert_reset(&mut client);
 }
 
 #[test]
@@ -597,7 +597,7 @@ fn a_stop_with_time_enough_is_clean_whatever_the_backend_clings_to() {
     backend.wait_for(0, b"hello");
     assert_eq!(gate.stop(), Some(0));
     backend.wait_for_end(0, End::Reset);
-    is_reset(&mut client);
+    assert_reset(&mut client);
 }
 
 #[test]
@@ -610,8 +610,8 @@ fn whoever_waits_for_too_long_is_reset_and_the_raise_goes_on() {
     let gate = tcp(&rules).settle_after("60s").start(backend.port);
     let _old = open_until_admitted(&gate, 1, b"old");
     backend.wait_for(0, b"old");
-    is_reset(&mut session(&gate, "a", 2, b"new"));
-    is_reset(&mut session(&gate, "a", 1, b"old"));
+    assert_reset(&mut session(&gate, "a", 2, b"new"));
+    assert_reset(&mut session(&gate, "a", 1, b"old"));
     wait_until("the count", || {
         gate.metric("fencegate_requests_total", &["\"unavailable\""]) > 0.9
     });
@@ -654,7 +654,7 @@ fn no_more_than_max_waiting_sessions_wait() {
     backend.wait_for(0, b"old");
     let _waits = session(&gate, "a", 2, b"new");
     backend.wait_for_end(0, End::Eof);
-    is_reset(&mut session(&gate, "a", 2, b"another"));
+    assert_reset(&mut session(&gate, "a", 2, b"another"));
     gate.wait_for_log("overloaded");
     backend.release();
     backend.wait_for(1, b"new");
@@ -700,13 +700,13 @@ fn a_client_that_ends_its_side_while_it_waits_has_its_session() {
 fn the_log_names_the_client_of_the_header_and_who_connects_for_it() {
     let backend = echo_backend();
     let gate = tcp(BY_TLV).start(backend.port);
-    reads(&mut session(&gate, "a", 2, b"new"), b"new");
-    is_reset(&mut session(&gate, "a", 1, b"old"));
+    assert_reads(&mut session(&gate, "a", 2, b"new"), b"new");
+    assert_reset(&mut session(&gate, "a", 1, b"old"));
     gate.wait_for_log("client=192.0.2.7 peer=127.0.0.1 reason=\"stale-token\"");
     // Without a PROXY header, the log names only the client.
     let gate = tcp(BY_PREFACE).start(backend.port);
-    reads(&mut open(&gate, b"FENCE b 2\nnew"), b"new");
-    is_reset(&mut open(&gate, b"FENCE b 1\nold"));
+    assert_reads(&mut open(&gate, b"FENCE b 2\nnew"), b"new");
+    assert_reset(&mut open(&gate, b"FENCE b 1\nold"));
     gate.wait_for_log("client=127.0.0.1 reason=\"stale-token\"");
 }
 
@@ -715,12 +715,12 @@ fn a_rule_that_only_observes_lets_everything_through_and_counts() {
     let backend = echo_backend();
     let gate = tcp(&(BY_TLV.to_owned() + "        mode: observe\n")).start(backend.port);
     let mut new = session(&gate, "a", 2, b"new");
-    reads(&mut new, b"new");
+    assert_reads(&mut new, b"new");
     let mut old = session(&gate, "a", 1, b"old");
-    reads(&mut old, b"old");
-    reads(&mut open(&gate, &[&header(&[])[..], b"none"].concat()), b"none");
+    assert_reads(&mut old, b"old");
+    assert_reads(&mut open(&gate, &[&header(&[])[..], b"none"].concat()), b"none");
     new.write_all(b"more").unwrap();
-    reads(&mut new, b"more");
+    assert_reads(&mut new, b"more");
     for decision in ["raised", "stale", "missing"] {
         assert!(
             gate.metric(
@@ -737,12 +737,12 @@ fn tokens_are_taken_from_allowed_networks_alone_by_the_sockets_address() {
     let rules = BY_TLV.to_owned() + "        allow: { cidr: [192.0.2.0/24] }\n";
     let gate = tcp(&rules).start(backend.port);
     // The header says 192.0.2.7, but any client could write this.
-    is_reset(&mut session(&gate, "a", 1, b"x"));
+    assert_reset(&mut session(&gate, "a", 1, b"x"));
     gate.wait_for_log("not-allowed");
     assert_eq!(backend.came().len(), 0);
     let rules = BY_TLV.to_owned() + "        allow: { cidr: [127.0.0.0/8] }\n";
     let gate = tcp(&rules).start(backend.port);
-    reads(&mut session(&gate, "a", 1, b"x"), b"x");
+    assert_reads(&mut session(&gate, "a", 1, b"x"), b"x");
 }
 
 #[test]
@@ -752,22 +752,22 @@ fn an_idle_session_stays_unless_it_is_told_otherwise() {
         .listener("limits: { idle_timeout: 2s }")
         .start(backend.port);
     let mut client = session(&gate, "a", 1, b"x");
-    reads(&mut client, b"x");
-    is_reset(&mut client);
+    assert_reads(&mut client, b"x");
+    assert_reset(&mut client);
     backend.wait_for_end(0, End::Eof);
     let gate = tcp(BY_TLV).start(backend.port);
     let mut client = session(&gate, "a", 1, b"x");
-    reads(&mut client, b"x");
+    assert_reads(&mut client, b"x");
     // After this time, an idle session has given back its buffers.
     sleep_until(Instant::now() + Duration::from_millis(1500));
     client.write_all(b"y").unwrap();
-    reads(&mut client, b"y");
+    assert_reads(&mut client, b"y");
 }
 
 #[test]
 fn a_backend_that_can_not_be_reached_is_a_reset_and_leaves_nothing() {
     let mut gate = tcp(BY_TLV).start(free_port());
-    is_reset(&mut session(&gate, "a", 1, b"x"));
+    assert_reset(&mut session(&gate, "a", 1, b"x"));
     gate.wait_for_log("the gate can't connect to the store");
     assert_eq!(gate.stop(), Some(0));
 }
@@ -779,7 +779,7 @@ fn a_session_that_has_sent_nothing_is_cut_without_a_doubt() {
     backend.wait(|came| came.len() == 1);
     let _new = session(&gate, "a", 2, b"new");
     backend.wait_for(1, b"new");
-    is_reset(&mut old);
+    assert_reset(&mut old);
     backend.wait_for_end(0, End::Reset);
     assert!(gate.metric("fencegate_in_doubt_writes", &[]) < 0.1);
 }

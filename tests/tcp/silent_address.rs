@@ -24,7 +24,7 @@ fn gate_reaches_the_store() {
         let last = silence_all_but_the_last(namespace);
         let stub = Stub::start_on(ListenOn::Tcp(last.parse().unwrap()));
         let gate = Setup::default().url("http://store.test:{port}").start(stub.port);
-        gate.send(put("/a/x", 1)).is_ok();
+        gate.send(put("/a/x", 1)).assert_ok();
         assert_eq!(stub.tokens(), [1]);
         assert!(!gate.log().contains("connect_timeout"), "{}", gate.log());
     });
@@ -57,7 +57,7 @@ fn hold_reaches_the_gate() {
             "-c",
             with_clients("curl -sf --noproxy '*' -X PUT -d x $URL"),
         ]))
-        .is_fine();
+        .assert_success();
         assert_eq!(stub.tokens(), [7]);
     });
 }

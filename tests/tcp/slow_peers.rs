@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use crate::harness::backends::{program, run};
-use crate::harness::gate::sessions::{BY_PREFACE, BY_TLV, is_reset, reads, session, tcp};
+use crate::harness::gate::sessions::{BY_PREFACE, BY_TLV, assert_reads, assert_reset, session, tcp};
 use crate::harness::gate::slow::{LARGE, LIMITS, PAUSE, STEP, UPLOAD, cuts, read_steadily, small_buffer};
 use crate::harness::gate::{self, RawBackend, TIMEOUT};
 use crate::harness::redis;
@@ -23,7 +23,7 @@ fn a_client_that_reads_in_large_steps_gets_everything_and_its_idle_end_is_logged
     client.read_exact(&mut vec![0; STEP]).unwrap();
     sleep(PAUSE);
     client.read_exact(&mut vec![0; LARGE - STEP]).unwrap();
-    is_reset(&mut client);
+    assert_reset(&mut client);
     assert_eq!(cuts(&gate, "limits.idle_timeout").len(), 1);
 }
 
@@ -35,7 +35,7 @@ fn a_store_that_reads_steadily_keeps_its_session() {
         writer.write_all(b"done").unwrap();
     });
     let gate = tcp(BY_TLV).listener(LIMITS).start(backend.port);
-    reads(&mut session(&gate, "a", 1, &vec![0; UPLOAD]), b"done");
+    assert_reads(&mut session(&gate, "a", 1, &vec![0; UPLOAD]), b"done");
 }
 
 #[test]
@@ -67,6 +67,6 @@ fn hold_waits_while_a_slow_store_reads_what_the_job_has_left_behind() {
     let mut hold = program(gate::program().to_str().unwrap(), locks.folder.path());
     let job = format!("P=${{TO##*:}}; head -c {SENT} /dev/zero > /dev/tcp/127.0.0.1/${{P%/*}}; touch ended");
     let output = run(hold.args(words.split(' ')).arg(job));
-    assert!(!output.is_fine().err.contains("closed now"), "{output:?}");
+    assert!(!output.assert_success().err.contains("closed now"), "{output:?}");
     assert_eq!(received.recv_timeout(TIMEOUT), Ok(SENT));
 }

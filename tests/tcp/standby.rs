@@ -7,7 +7,9 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use crate::harness::etcd::{Etcd, Forwarder, Mode, wait_for};
-use crate::harness::gate::sessions::{BY_TLV, Backend, End, Manners, is_reset, reads, session, tcp};
+use crate::harness::gate::sessions::{
+    BY_TLV, Backend, End, Manners, assert_reads, assert_reset, session, tcp,
+};
 use crate::harness::gate::{self, Gate, Setup, ask, wait_until};
 use crate::harness::redis::{self, Client, Server, setup as redis_setup, written};
 
@@ -85,10 +87,10 @@ fn a_stopped_owner_that_is_woken_sends_nothing_more_of_its_sessions() {
     let _new = session(&pair.second, "a", 6, b"new");
     backend.wait_for(1, b"new");
     pair.first.signal(libc::SIGCONT);
-    is_reset(&mut old);
+    assert_reset(&mut old);
     backend.wait_for_end(0, End::Reset);
     assert_eq!(backend.came()[0].bytes, b"old");
-    is_reset(&mut session(&pair.first, "a", 7, b"no owner"));
+    assert_reset(&mut session(&pair.first, "a", 7, b"no owner"));
     assert_eq!(backend.came().len(), 2);
 }
 
@@ -99,7 +101,7 @@ fn a_killed_owners_sessions_are_reset_and_the_next_one_waits_until_they_have_set
     backend.wait_for(0, b"old");
     pair.first.kill();
     backend.wait_for_end(0, End::Reset);
-    is_reset(&mut old);
+    assert_reset(&mut old);
     pair.wait_for_take_over();
     let owner = Instant::now();
     // A request that needs no raise passes at once.
@@ -119,13 +121,13 @@ fn an_owner_cut_off_from_etcd_resets_its_sessions_before_another_may_let_one_in(
         ..Manners::default()
     });
     let mut busy = session(&pair.first, "a", 5, b"x");
-    reads(&mut busy, b"x");
+    assert_reads(&mut busy, b"x");
     let mut silent = session(&pair.first, "b", 5, b"silent");
-    reads(&mut silent, b"silent");
+    assert_reads(&mut silent, b"silent");
     pair.etcd_connection.set(Mode::Hold);
     // While its lease is valid, the owner's sessions continue.
     wait_until("the end of its ownership", || busy.write_all(b"x").is_err());
-    is_reset(&mut silent);
+    assert_reset(&mut silent);
     for number in [0, 1] {
         backend.wait_for_end(number, End::Reset);
     }
@@ -138,7 +140,7 @@ fn an_owner_cut_off_from_etcd_resets_its_sessions_before_another_may_let_one_in(
     wait_until("its role as a standby", || {
         ask("GET", "/readyz").send(pair.first.admin).json()["role"] == "standby"
     });
-    is_reset(&mut session(&pair.first, "a", 7, b"no owner"));
+    assert_reset(&mut session(&pair.first, "a", 7, b"no owner"));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::process::Command;
 use super::real_programs::Server;
 use crate::harness::backends::{installed, run};
 use crate::harness::gate::sessions::{
-    BY_PREFACE, Backend, End, Manners, is_reset, open, tcp, wait_for_metric,
+    BY_PREFACE, Backend, End, Manners, assert_reset, open, tcp, wait_for_metric,
 };
 use crate::harness::gate::{Gate, RawBackend, Setup, program, rule_with};
 use crate::harness::programs::with_clients;
@@ -60,7 +60,7 @@ fn without_the_key_the_wait_names_it() {
         let gate = tcp(&rule).settle_after("10m").start(store.port);
         let old = stays_open.then_some(set_and_quit(&gate, 1));
         wait_for_doubts(&gate, if old.is_some() { 0.0 } else { 1.0 });
-        is_reset(&mut open(&gate, b"FENCE a 2\n"));
+        assert_reset(&mut open(&gate, b"FENCE a 2\n"));
         gate.wait_for_log("new holders wait for settle_after: the store has closed a session before");
         gate.wait_for_log("and waits for settle_after: the store has closed a session before");
         let (_, shown) = gate.command("fences show a");
@@ -84,7 +84,7 @@ fn a_job_that_ends_with_quit_succeeds_under_strict() {
         let mut hold = Command::new(program());
         hold.args(["hold", "--lock", "exec:echo 7", "--strict", "--via", &via])
             .args(["--", "sh", "-ec", with_clients(script)]);
-        run(&mut hold).is_fine();
+        run(&mut hold).assert_success();
     }
 }
 

@@ -150,9 +150,9 @@ fn the_same_holds_for_s3() {
 fn http2_and_trailers_go_through() {
     let (store, gate) = start_with(observing(ORDERS));
     let client = h2::Client::open(gate.port);
-    client.send(ask("POST", "/login").body("x")).is_ok();
+    client.send(ask("POST", "/login").body("x")).assert_ok();
     let with_trailer = "PUT /orders/7 HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\nFencing-Token: 5\r\n\r\n";
-    Conn::open(gate.port).send(with_trailer).reply().is_ok();
+    Conn::open(gate.port).send(with_trailer).reply().assert_ok();
     assert_eq!(store.journal().len(), 2);
     assert_eq!(reasons(&gate), ["missing-token", "unmatched-write"]);
 }
@@ -193,7 +193,7 @@ fn logins_and_read_only_and_the_allow_of_a_pass_rule_still_apply() {
         ("TRACE", "/a"),
         ("GET", "/inside"),
     ] {
-        as_reader(method, path).is(403, "not-allowed");
+        as_reader(method, path).assert_status(403, "not-allowed");
     }
     assert_ne!(as_reader("GET", "/a").status, 403);
     assert!(store.journal().is_empty());
@@ -233,14 +233,14 @@ fn a_kept_connection_is_fenced_once_the_listener_enforces() {
     let (_store, mut gate) = start_with(observing(ORDERS));
     let mut client = Conn::open(gate.port);
     for token in [5, 4] {
-        client.send(put("/orders/7", token).bytes()).reply().is_ok();
+        client.send(put("/orders/7", token).bytes()).reply().assert_ok();
     }
     enforce(&mut gate);
-    client.send(put("/orders/7", 5).bytes()).reply().is_ok();
+    client.send(put("/orders/7", 5).bytes()).reply().assert_ok();
     client
         .send(put("/orders/7", 4).bytes())
         .reply()
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
     gate.setup.listener.push(OBSERVE.into());
     let said = gate.try_reload(&[]);
     assert!(
@@ -267,7 +267,7 @@ fn explain_and_a_claim_say_that_the_listener_only_observes() {
 #[test]
 fn an_unmatched_write_counts_as_observed_and_unfenced() {
     let (_store, gate) = start_with(observing(ORDERS));
-    gate.send(ask("POST", "/login")).is_ok();
+    gate.send(ask("POST", "/login")).assert_ok();
     let labels = r#"rule="",mode="observe""#;
     wait_for_metric(&gate, "fencegate_requests_total", &[labels, "unmatched"], 1.0);
     wait_for_metric(&gate, "fencegate_unfenced_writes_total", &[labels], 1.0);

@@ -2,7 +2,7 @@
 
 use super::{OBSERVE, adopt_suggestions, assert_shows, enforce, kinds, reasons, slowest_write_ms};
 use crate::harness::gate::wait_until;
-use crate::harness::redis::{self, Client, RULES, says};
+use crate::harness::redis::{self, Client, RULES, assert_contains};
 
 #[test]
 fn each_command_is_forwarded_and_gets_the_reason_of_an_enforcing_listener() {
@@ -84,7 +84,7 @@ fn a_draft_leads_from_no_rules_to_a_refused_late_write() {
     for write in writes {
         assert!(!holder.ask(write).starts_with('-'), "{write}: {draft}");
     }
-    says(&client.ask("SET orders:18 late"), &["stale token"]);
+    assert_contains(&client.ask("SET orders:18 late"), &["stale token"]);
 }
 
 #[test]
@@ -131,5 +131,5 @@ fn a_blocked_pop_of_a_holder_goes_on_when_the_listener_enforces() {
     redis::until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
     enforce(&mut gate);
     Client::holder(&gate, 5).ask("RPUSH orders:1:todo job");
-    says(&worker.reply(), &["job"]);
+    assert_contains(&worker.reply(), &["job"]);
 }

@@ -25,7 +25,7 @@ fn it_exits_with_0_only_after_writes_with_tokens_and_without_other_refusals() {
     gate.send(ask("GET", "/orders/7").token(5));
     assert_shows(&gate, 1, &["1 GET /orders/{id} order admits its token 127.0.0.1"]);
     for token in [5, 5, 4] {
-        gate.send(put("/orders/7", token)).is_ok();
+        gate.send(put("/orders/7", token)).assert_ok();
     }
     assert_shows(
         &gate,
@@ -35,7 +35,7 @@ fn it_exits_with_0_only_after_writes_with_tokens_and_without_other_refusals() {
             "1 PUT /orders/{id} order would refuse: stale-token",
         ],
     );
-    gate.send(ask("POST", "/login")).is_ok();
+    gate.send(ask("POST", "/login")).assert_ok();
     assert_shows(
         &gate,
         1,
@@ -50,7 +50,7 @@ fn it_exits_with_0_only_after_writes_with_tokens_and_without_other_refusals() {
         api(&gate, "traffic")["listeners"][0]["kinds"]
     );
     assert_eq!(gate.command("traffic --reset").0, Some(0));
-    gate.send(put("/orders/7", 5)).is_ok();
+    gate.send(put("/orders/7", 5)).assert_ok();
     assert_shows(&gate, 0, &["ready to enforce"]);
 }
 
@@ -73,14 +73,14 @@ fn stale_writes_alone_are_not_enough_and_a_reset_forgets_a_wrong_token() {
 fn an_enforcing_listener_names_what_no_rule_matches_and_leaves_out_what_it_admits() {
     let setup = Setup::rules(ORDERS).listener("unmatched: { writes: pass }");
     let (_store, gate) = start_with(setup);
-    gate.send(put("/orders/7", 5)).is_ok();
+    gate.send(put("/orders/7", 5)).assert_ok();
     gate.send(ask("GET", "/orders/7"));
     assert!(kinds(&gate).is_empty());
     for id in 0..3 {
-        gate.send(ask("POST", &format!("/carts/{id}/items"))).is_ok();
+        gate.send(ask("POST", &format!("/carts/{id}/items"))).assert_ok();
     }
     gate.send(ask("GET", "/cancel?order=7"));
-    gate.send(put("/orders/7", 4)).is(412, "stale-token");
+    gate.send(put("/orders/7", 4)).assert_status(412, "stale-token");
     let rows = [
         "3 POST /carts/{id:int}/items - passes without a fence",
         "1 GET /cancel - passes as a read",

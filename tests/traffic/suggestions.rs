@@ -23,7 +23,7 @@ fn a_draft_leads_from_no_rules_to_a_refused_late_write() {
         "/",
     ];
     for path in paths {
-        gate.send(put(path, 1)).is_ok();
+        gate.send(put(path, 1)).assert_ok();
     }
     gate.send(ask("DELETE", "/orders/7"));
     gate.send(ask("GET", "/only-read"));
@@ -40,9 +40,10 @@ fn a_draft_leads_from_no_rules_to_a_refused_late_write() {
     assert!(!draft.contains("pass") && !draft.contains("only-read"), "{draft}");
     enforce(&mut gate);
     for path in paths {
-        gate.send(put(path, 5)).is_ok();
+        gate.send(put(path, 5)).assert_ok();
     }
-    gate.send(put("/orders/007/items/3", 4)).is(412, "stale-token");
+    gate.send(put("/orders/007/items/3", 4))
+        .assert_status(412, "stale-token");
 }
 
 #[test]
@@ -72,7 +73,7 @@ fn a_clients_text_stays_text() {
         Conn::open(gate.port).send(put(path, 5).bytes()).reply()
     };
     for path in matchable.iter().chain(&others) {
-        send(&gate, path).is_ok();
+        send(&gate, path).assert_ok();
     }
     for command in ["traffic", "traffic --json", "traffic --suggest"] {
         let said = gate.command(command).1;
@@ -85,14 +86,14 @@ fn a_clients_text_stays_text() {
         "the listener has a rule with the plain name: {draft}"
     );
     for path in matchable {
-        send(&gate, path).is_ok();
+        send(&gate, path).assert_ok();
     }
     assert!(
         kinds(&gate).iter().all(|kind| kind["enforcing"] == "admit"),
         "{draft}\n{:#?}",
         kinds(&gate)
     );
-    send(&gate, "/a/b").is_ok();
+    send(&gate, "/a/b").assert_ok();
     assert!(
         kinds(&gate)[0]["rule"].is_null(),
         "no text has become a capture: {draft}"
@@ -105,7 +106,7 @@ fn a_bucket_gets_one_rule_wherever_its_name_is() {
     let (_store, mut gate) = start_with(setup);
     for (host, path) in [("s3.test", "/data/a/b"), ("data.s3.test", "/c")] {
         let request = format!("PUT {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 0\r\n\r\n");
-        Conn::open(gate.port).send(request).reply().is_ok();
+        Conn::open(gate.port).send(request).reply().assert_ok();
     }
     let draft = adopt_suggestions(&mut gate);
     assert!(
@@ -129,7 +130,7 @@ fn a_draft_for_ids_of_several_types_takes_all_of_them() {
         "/users/guest-7",
     ];
     for path in paths {
-        gate.send(put(path, 1)).is_ok();
+        gate.send(put(path, 1)).assert_ok();
     }
     let draft = adopt_suggestions(&mut gate);
     assert!(
@@ -139,7 +140,7 @@ fn a_draft_for_ids_of_several_types_takes_all_of_them() {
     assert!(!gate.command("check").1.contains("never matches"), "{draft}");
     enforce(&mut gate);
     for path in paths {
-        gate.send(put(path, 5)).is_ok();
+        gate.send(put(path, 5)).assert_ok();
     }
-    gate.send(put("/docs/8", 1)).is_ok();
+    gate.send(put("/docs/8", 1)).assert_ok();
 }

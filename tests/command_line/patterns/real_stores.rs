@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::harness::backends::{Nginx, installed};
 use crate::harness::gate::Setup;
-use crate::harness::redis::{says, setup, start_with};
+use crate::harness::redis::{assert_contains, setup, start_with};
 
 fn output(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(installed(program)).args(arguments).output().unwrap();
@@ -54,8 +54,8 @@ fn nginx_keeps_the_newer_state_and_gets_no_denied_file() {
         assert_eq!(curl(gate.port, path, &put), status, "{path} {token}");
     }
     assert_eq!(curl(nginx.port, "/state/prod.eu.tfstate", &[]), "34");
-    says(&curl(nginx.port, "/archive/2026/a.csv", &[]), &["404"]);
-    says(
+    assert_contains(&curl(nginx.port, "/archive/2026/a.csv", &[]), &["404"]);
+    assert_contains(
         &gate.explain(&["PUT", "/state/a.b.tfstate"]),
         &[r#"{name} is "a.b""#],
     );
@@ -76,11 +76,11 @@ fn redis_keeps_the_newer_value_under_all_keys_of_an_order() {
     };
     assert_eq!(set("34", "order_42_state"), "OK\nOK\n");
     for key in ["order_42_state", "order/42/items/1", "cart:{42}:items"] {
-        says(&set("33", key), &["FENCED stale token 33 < 34 resource=order/42"]);
+        assert_contains(&set("33", key), &["FENCED stale token 33 < 34 resource=order/42"]);
     }
     assert_eq!(set("33", "cart:{43}:items"), "OK\nOK\n");
-    says(&server.client().ask("GET order_42_state"), &["34"]);
-    says(
+    assert_contains(&server.client().ask("GET order_42_state"), &["34"]);
+    assert_contains(
         &gate.explain(&["SET", "cart:{42}:items", "x"]),
         &[r#"{id} is "42""#],
     );

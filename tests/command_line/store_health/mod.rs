@@ -43,25 +43,25 @@ fn fill_and_stop(store: &dyn Store) {
     let way = Way::open(port, store.port());
     let setup = store.gate_setup().version(2).upstream("max_connections: 2");
     let gate = setup.start(port);
-    has_failures(&gate, &[]);
-    shows(&gate, "reachable", "", 1);
+    assert_failures(&gate, &[]);
+    assert_metric(&gate, "reachable", "", 1);
 
     let _client = store.begin_request(&gate);
-    shows(&gate, "connections", "common", 1);
-    shows(&gate, "connections_max", "common", 1);
-    shows(&gate, "connections", "reserved", 0);
+    assert_metric(&gate, "connections", "common", 1);
+    assert_metric(&gate, "connections_max", "common", 1);
+    assert_metric(&gate, "connections", "reserved", 0);
 
     drop(way);
-    has_failures(&gate, &["upstream-failed"]);
-    shows(&gate, "connections", "common", 0);
+    assert_failures(&gate, &["upstream-failed"]);
+    assert_metric(&gate, "connections", "common", 0);
     store.fail_to_write(&gate);
     gate.reload();
-    has_failures(&gate, &["upstream-failed", "upstream-unreachable"]);
-    shows(&gate, "reachable", "", 0);
+    assert_failures(&gate, &["upstream-failed", "upstream-unreachable"]);
+    assert_metric(&gate, "reachable", "", 0);
 
     // No client comes.
     let _way = Way::open(port, store.port());
-    shows(&gate, "reachable", "", 1);
+    assert_metric(&gate, "reachable", "", 1);
 }
 
 #[test]
@@ -69,10 +69,10 @@ fn only_a_status_that_reports_the_stores_own_failure_counts() {
     let (_stub, gate) = start_with(Setup::default());
     for status in [200, 404, 501, 507] {
         gate.send(put("/b/k", 2).field("x-stub-status", status))
-            .is(status, "");
+            .assert_status(status, "");
     }
-    gate.send(put("/b/k", 1)).is(412, "stale-token");
-    has_failures(&gate, &["server-error"]);
+    gate.send(put("/b/k", 1)).assert_status(412, "stale-token");
+    assert_failures(&gate, &["server-error"]);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn an_http_timeout_counts_once_before_the_response_and_inside_it() {
         let read = ask("GET", "/b/k").field("x-stub-answer-size", 10);
         let mut client = Conn::open(gate.port);
         client.send(read.field(pause, "never").bytes());
-        has_failures(&gate, &["upstream-timeout"]);
+        assert_failures(&gate, &["upstream-timeout"]);
     }
 }
 
@@ -93,7 +93,7 @@ fn a_frozen_redis_counts_as_a_timeout() {
     assert_eq!(client.ask("GET free:k"), "nil");
     server.pause();
     client.send("GET free:k");
-    has_failures(&gate, &["upstream-timeout"]);
+    assert_failures(&gate, &["upstream-timeout"]);
 }
 
 #[test]
@@ -105,9 +105,9 @@ fn a_database_that_is_silent_at_a_login_counts_and_a_silent_client_does_not() {
         let _silent_client = sessions::open(&healthy, b"");
         let gate = setup.start(frozen.local_addr().unwrap().port());
         db.fail_to_write(&gate);
-        has_failures(&gate, &["upstream-timeout"]);
+        assert_failures(&gate, &["upstream-timeout"]);
         healthy.wait_for_log("login_timeout");
-        has_failures(&healthy, &[]);
+        assert_failures(&healthy, &[]);
     }
 }
 
@@ -118,16 +118,16 @@ fn an_idle_session_that_the_database_ends_is_no_failure() {
         let mut client = db.holder(&gate, 1);
         client.run(db.pick("SET idle_session_timeout = 500", "SET wait_timeout = 1"));
         while client.read(1).is_ok() {}
-        shows(&gate, "connections", "common", 0);
-        has_failures(&gate, &[]);
+        assert_metric(&gate, "connections", "common", 0);
+        assert_failures(&gate, &[]);
     }
 }
 
 #[test]
 fn the_gates_idle_connections_are_not_in_use() {
     let (_stub, gate) = start_with(Setup::default().upstream("max_connections: 2"));
-    gate.send(put("/b/k", 1)).is_ok();
-    gate.send(ask("GET", "/b/k")).is_ok();
+    gate.send(put("/b/k", 1)).assert_ok();
+    gate.send(ask("GET", "/b/k")).assert_ok();
     let text = metrics(&gate);
     for share in ["common", "reserved"] {
         let line = format!("fencegate_upstream_connections{{listener=\"store\",share=\"{share}\"}} 0\n");
@@ -147,10 +147,10 @@ fn the_limit_of_open_files_shows() {
 
 /// Waits until each of these reasons was counted once. The others have to be at zero.
 #[track_caller]
-fn has_failures(gate: &Gate, reasons: &[&str]) {
+fn assert_failures(gate: &Gate, reasons: &[&str]) {
     let text = metrics(gate);
     for reason in reasons {
-        shows(gate, "failures_total", reason, 1);
+        assert_metric(gate, "failures_total", reason, 1);
     }
     for reason in [
         "upstream-unreachable",
@@ -159,12 +159,12 @@ fn has_failures(gate: &Gate, reasons: &[&str]) {
         "server-error",
     ] {
         assert!(text.contains(&format!("reason=\"{reason}\"")), "{text}");
-        shows(gate, "failures_total", reason, reasons.contains(&reason).into());
+        assert_metric(gate, "failures_total", reason, reasons.contains(&reason).into());
     }
 }
 
 #[track_caller]
-fn shows(gate: &Gate, name: &str, label: &str, value: u8) {
+fn assert_metric(gate: &Gate, name: &str, label: &str, value: u8) {
     let name = format!("fencegate_upstream_{name}{{listener=\"store\"");
     wait_for_metric(gate, &name, &[label], value.into());
 }

@@ -33,7 +33,8 @@ impl Store for Stub {
     }
 
     fn fail_to_write(&self, gate: &Gate) {
-        gate.send(put("/b/k", 1)).is(502, "upstream-unreachable");
+        gate.send(put("/b/k", 1))
+            .assert_status(502, "upstream-unreachable");
     }
 }
 
@@ -96,6 +97,6 @@ impl Store for Backend {
     }
 
     fn fail_to_write(&self, gate: &Gate) {
-        sessions::is_reset(&mut sessions::session(gate, "r", 1, b"write"));
+        sessions::assert_reset(&mut sessions::session(gate, "r", 1, b"write"));
     }
 }

@@ -21,7 +21,7 @@ fn wrong_password_and_missing_right_are_told_until_they_are_cured(db: &Database)
     let gate = setup
         .upstream(&format!("password_file: {:?}", file.path()))
         .start(db.port);
-    is_told(&gate, "check upstream.username, upstream.password_file");
+    assert_hint_is_reported(&gate, "check upstream.username, upstream.password_file");
     assert!(!gate.log().contains("not-the-right-password"));
     db.holder(&gate, 33).run("SELECT 1");
 
@@ -33,7 +33,7 @@ fn wrong_password_and_missing_right_are_told_until_they_are_cured(db: &Database)
             "CONNECTION ADMIN, PROCESS ON *.*",
         ),
     };
-    is_told(&gate, &format!("grant it {rights}"));
+    assert_hint_is_reported(&gate, &format!("grant it {rights}"));
     let rights = rights.replace(" and", ",");
     let mut boss = db.direct();
     boss.run(&format!(
@@ -55,7 +55,7 @@ fn reload_warns_of_an_unknown_user(db: &Database) {
         assert_eq!(code, Some(0));
         output.contains("listener store: the gate's own user can't log in")
     });
-    is_told(&gate, "upstream.username");
+    assert_hint_is_reported(&gate, "upstream.username");
 }
 
 /// The gate keeps one connection to ask for the server's role, and proof needs another. The first trial may come
@@ -72,7 +72,7 @@ fn user_without_a_second_connection_is_told(db: &Database) {
 }
 
 #[track_caller]
-fn is_told(gate: &Gate, hint: &str) {
+fn assert_hint_is_reported(gate: &Gate, hint: &str) {
     gate.wait_for_log(hint);
     assert!(
         api(gate, "status")["listeners"][0]["trouble"]
@@ -88,5 +88,5 @@ fn checked(gate: &Gate) -> String {
     let request = "POST /api/v1/upstreams/check HTTP/1.1\r\nHost: 127.0.0.1\r\n\
                    Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{}";
     let reply = Conn::open(gate.admin).send(request).reply();
-    reply.is_ok().json()["upstreams"][0]["trouble"].to_string()
+    reply.assert_ok().json()["upstreams"][0]["trouble"].to_string()
 }

@@ -23,14 +23,14 @@ fn assert_probe_result_holds_and_ends(seen_at: usize, next_at: usize) {
     // So nobody can end the session.
     send_signal(process, libc::SIGSTOP);
     relay.cut(1);
-    db.refuses(old.answer(), "upstream-failed");
+    db.assert_refused(old.answer(), "upstream-failed");
 
-    db.refuses(log_in(&gates[seen_at], 34), "draining");
+    db.assert_refused(log_in(&gates[seen_at], 34), "draining");
     for (gate, token) in gates.iter().zip(35..) {
         assert_eq!(gate.try_raise("db", token, "1500ms").status, 503);
     }
-    db.refuses(log_in(&gates[next_at], 40), "draining");
-    db.refuses(log_in(&gates[seen_at], 41), "draining");
+    db.assert_refused(log_in(&gates[next_at], 40), "draining");
+    db.assert_refused(log_in(&gates[seen_at], 41), "draining");
 
     server.restart();
     wait_until("the server", || db.login(db.port).try_open().is_ok());

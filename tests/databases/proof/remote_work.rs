@@ -7,7 +7,7 @@ use std::process::Command;
 
 use super::with_user;
 use crate::databases::client::{Client, Protocol};
-use crate::databases::database::{BLOCKED, Database, fails, output, raise};
+use crate::databases::database::{BLOCKED, Database, assert_error, output, raise};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, ask, fences, wait_until};
 use crate::harness::locks::{PASSWORD, Service, oracle_program};
@@ -20,10 +20,10 @@ fn remote_commit_that_the_gate_cancels_stays_in_doubt() {
             let (gate, mut old) = in_transaction(&db, is_pooled, proof);
             let lock = commit_remotely(&db, &mut old);
             assert_waits(&gate);
-            db.refuses(old.answer(), "upstream-failed");
+            db.assert_refused(old.answer(), "upstream-failed");
             assert_outwaits_the_commit(&db, &gate, lock);
             if is_pooled {
-                db.is_usable(&mut old, 1);
+                db.assert_usable(&mut old, 1);
             }
         }
     }
@@ -48,7 +48,7 @@ fn remote_commit_that_somebody_else_interrupts_stays_in_doubt_also_after_a_crash
         let pid = old.run("SELECT pg_backend_pid()").concat();
         let lock = commit_remotely(&db, &mut old);
         db.direct().run(&format!("SELECT pg_{how}_backend({pid})"));
-        fails(old.answer(), "57");
+        assert_error(old.answer(), "57");
         drop(old);
         db.wait_for_sessions("usename = 'job'", "0");
         assert_waits(&gate);
@@ -105,7 +105,7 @@ fn new_holder_at_another_active_gate_waits_for_a_remote_commit() {
     let lock = commit_remotely(&db, &mut old);
     let login = db.login(other.port).token(34);
     std::thread::spawn(move || login.try_open().is_ok());
-    db.refuses(old.answer(), "upstream-failed");
+    db.assert_refused(old.answer(), "upstream-failed");
     assert_waits(&other);
     one.kill();
     other.wait_for_log("old sessions are gone");
@@ -146,7 +146,7 @@ fn answered_statements_and_an_idle_transaction_leave_no_doubt() {
     for is_pooled in [false, true] {
         let (gate, mut old) = in_transaction(&db, is_pooled, "proof: true");
         old.run("SAVEPOINT s");
-        fails(old.ask("SELECT 1 / 0"), "22012");
+        assert_error(old.ask("SELECT 1 / 0"), "22012");
         old.run("ROLLBACK TO s; INSERT INTO far VALUES (33)");
         raise(&gate, 34);
         db.wait_for_sessions("usename = 'other' AND state <> 'idle'", "0");
@@ -171,7 +171,7 @@ fn mysql_with_federated_waits_after_a_cancel_and_after_a_crash() {
     let mut old = db.holder(&gate, 33);
     let _lock = db.block(&mut old);
     assert_waits(&gate);
-    db.refuses(old.answer(), "upstream-failed");
+    db.assert_refused(old.answer(), "upstream-failed");
     gate.kill();
     gate.start();
     gate.wait_for_log("there is no proof");

@@ -26,7 +26,7 @@ pub fn check(data: &[u8]) {
             assert_eq!(model.conversation.activity(), ServerActivity::Idle);
         }
     }
-    greeting_reads_the_same(data, draw.one_in(2));
+    assert_greeting_reads_the_same(data, draw.one_in(2));
     let greeting = MysqlGreeting::parse(include_bytes!("../seeds/mysql/greeting")).unwrap();
     let first = LoginPacket::parse(include_bytes!("../seeds/mysql/login"), &greeting).unwrap();
     login_reads_the_same(data, |payload| LoginPacket::parse(payload, &greeting).ok());
@@ -69,7 +69,7 @@ fn finding(mut statements: MysqlStatements, command: &[u8], piece_max: usize) ->
     Some(MysqlScanResult::Nothing)
 }
 
-fn greeting_reads_the_same(data: &[u8], tls: bool) {
+fn assert_greeting_reads_the_same(data: &[u8], tls: bool) {
     if let Ok(greeting) = MysqlGreeting::parse(data) {
         let again = MysqlGreeting::parse(&greeting.to_payload(tls)).unwrap();
         assert_eq!(

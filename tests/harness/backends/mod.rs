@@ -43,14 +43,14 @@ pub struct ProgramOutput {
 impl ProgramOutput {
     /// Asserts that the program has succeeded.
     #[track_caller]
-    pub fn is_fine(&self) -> &Self {
+    pub fn assert_success(&self) -> &Self {
         assert_eq!(self.code, Some(0), "{}\n{}", self.out, self.err);
         self
     }
 
     /// Asserts that the program has failed by itself: `timeout` did not have to end it.
     #[track_caller]
-    pub fn failed(&self) -> &Self {
+    pub fn assert_failure(&self) -> &Self {
         let code = self.code.expect("a signal killed the program");
         assert!(
             code != 0 && code != 124,

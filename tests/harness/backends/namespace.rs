@@ -15,7 +15,7 @@ impl Namespace {
     /// namespaces are forbidden, as in many containers.
     pub fn run(test: impl FnOnce(&Namespace)) {
         if std::env::var_os(INSIDE).is_some() {
-            run(Command::new(installed("/usr/sbin/ip")).args(["link", "set", "lo", "up"])).is_fine();
+            run(Command::new(installed("/usr/sbin/ip")).args(["link", "set", "lo", "up"])).assert_success();
             return test(&Namespace(()));
         }
         let unshare = || {
@@ -50,7 +50,7 @@ impl Namespace {
     }
 
     fn nft(&self, commands: &str) {
-        run(Command::new("/usr/sbin/nft").arg(commands)).is_fine();
+        run(Command::new("/usr/sbin/nft").arg(commands)).assert_success();
     }
 
     /// Puts these lines in the place of `/etc/hosts`.
@@ -61,6 +61,6 @@ impl Namespace {
             .arg("--bind")
             .arg(file.path())
             .arg("/etc/hosts"))
-        .is_fine();
+        .assert_success();
     }
 }

@@ -130,7 +130,7 @@ impl Instance {
     }
 
     #[track_caller]
-    pub fn ended_or_expired(&mut self) {
+    pub fn assert_ended_or_expired(&mut self) {
         match self.next() {
             Some(OwnershipEvent::Ended(_) | OwnershipEvent::Lapsed) => {}
             other => panic!("{} instead of `Ended` or `Lapsed`", shown(other.as_ref())),

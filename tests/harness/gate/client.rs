@@ -40,7 +40,7 @@ impl Reply {
 
     /// Asserts the status and the refusal's reason. On a failure, it prints the whole response.
     #[track_caller]
-    pub fn is(&self, status: u16, reason: &str) -> &Self {
+    pub fn assert_status(&self, status: u16, reason: &str) -> &Self {
         assert!(
             self.status == status && self.reason() == reason,
             "expected {status} {reason:?}: {self:?}"
@@ -50,8 +50,8 @@ impl Reply {
 
     /// Asserts that the store has answered with 200.
     #[track_caller]
-    pub fn is_ok(&self) -> &Self {
-        self.is(200, "")
+    pub fn assert_ok(&self) -> &Self {
+        self.assert_status(200, "")
     }
 }
 
@@ -258,7 +258,7 @@ impl Conn {
 
     /// Asserts that the gate sends nothing more, and closes or resets the connection.
     #[track_caller]
-    pub fn is_closed(&mut self) {
+    pub fn assert_closed(&mut self) {
         match self.read_to_end() {
             Ok(rest) => assert!(rest.is_empty(), "more came: {:?}", String::from_utf8_lossy(&rest)),
             Err(error) => assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "{error}"),

@@ -58,7 +58,11 @@ pub fn sleep_until(moment: Instant) {
 /// What the admin address answers below `/api/v1/`.
 pub fn api(gate: &Gate, path: &str) -> serde_json::Value {
     let request = format!("GET /api/v1/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
-    Conn::open(gate.admin).send(request).reply().is(200, "").json()
+    Conn::open(gate.admin)
+        .send(request)
+        .reply()
+        .assert_status(200, "")
+        .json()
 }
 
 /// All fences as the admin address shows them.

@@ -404,7 +404,7 @@ impl Gate {
     /// Raises a mark as an operator. A client's raise can fail on a busy disk if `drain_timeout` is short.
     #[track_caller]
     pub fn raise(&self, resource: &str, token: u64) {
-        self.try_raise(resource, token, "20s").is_ok();
+        self.try_raise(resource, token, "20s").assert_ok();
     }
 
     pub fn try_raise(&self, resource: &str, token: u64, timeout: &str) -> Reply {

@@ -253,14 +253,14 @@ pub fn session(gate: &Gate, resource: &str, token: u64, bytes: &[u8]) -> TcpStre
 }
 
 #[track_caller]
-pub fn reads(stream: &mut TcpStream, wanted: &[u8]) {
+pub fn assert_reads(stream: &mut TcpStream, wanted: &[u8]) {
     let mut came = vec![0; wanted.len()];
     stream.read_exact(&mut came).unwrap();
     assert_eq!(came, wanted);
 }
 
 #[track_caller]
-pub fn is_reset(stream: &mut TcpStream) {
+pub fn assert_reset(stream: &mut TcpStream) {
     assert!(ends_by_reset(stream), "the connection was closed, not reset");
 }
 

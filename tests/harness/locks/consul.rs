@@ -88,6 +88,8 @@ impl Consul {
 
     /// Deletes a key, as an administrator could.
     pub fn delete(&self, key: &str) {
-        ask("DELETE", &format!("/v1/kv/{key}")).send(self.port).is_ok();
+        ask("DELETE", &format!("/v1/kv/{key}"))
+            .send(self.port)
+            .assert_ok();
     }
 }

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{PASSWORD, Service, as_nobody, create_postgres, folder, postgres_program, ran, usual_postgres};
+use super::{
+    PASSWORD, Service, as_nobody, assert_runs, create_postgres, folder, postgres_program, usual_postgres,
+};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::{Pki, wait_until};
 use crate::harness::poll::wait_for_start;
@@ -203,8 +205,8 @@ impl Database {
         let folder = folder();
         let source = format!("host=127.0.0.1 port={link} user=postgres password={PASSWORD}");
         let mut copy = as_nobody(&postgres_program("pg_basebackup"));
-        ran(copy
-            .args([
+        assert_runs(
+            copy.args([
                 "-R",
                 "--no-sync",
                 "--no-manifest",
@@ -214,7 +216,8 @@ impl Database {
                 &source,
                 "-D",
             ])
-            .arg(folder.path().join("data")));
+            .arg(folder.path().join("data")),
+        );
         Database::ready(
             Kind::Postgres,
             Service::run_postgres(usual_postgres(), folder, port, &[]),

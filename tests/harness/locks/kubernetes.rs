@@ -144,12 +144,12 @@ impl Kubernetes {
 
     /// Lets etcd forget all versions before the present one. The server's cache has them until a restart.
     pub fn compact(&self) {
-        let list = self.request("GET", LEASES, &Value::Null).is_ok().json();
+        let list = self.request("GET", LEASES, &Value::Null).assert_ok().json();
         let body = json!({ "revision": version(&list).to_string(), "physical": true });
         ask("POST", "/v3/kv/compaction")
             .body(body.to_string())
             .send(self.etcd_port)
-            .is_ok();
+            .assert_ok();
     }
 
     /// A request of the administrator. `PATCH` takes a merge patch.
@@ -190,7 +190,7 @@ impl Kubernetes {
         if reply.status == 404 {
             Value::Null
         } else {
-            reply.is_ok().json()
+            reply.assert_ok().json()
         }
     }
 

@@ -26,7 +26,7 @@ pub use self::oracle::oracle_program;
 pub use self::redis::{RedisCluster, RedisMember, Sentinels};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::poll::{START_MAX, wait_for_start, wait_until_listening};
-use crate::harness::postgres::{Postgres, newest_programs, ran};
+use crate::harness::postgres::{Postgres, assert_runs, newest_programs};
 use crate::harness::processes::try_signal;
 use crate::harness::programs::chosen_server;
 
@@ -226,19 +226,23 @@ fn copy_template(template: &OnceLock<TempDir>, init: impl FnOnce(&TempDir), data
         init(&folder);
         folder
     });
-    ran(as_nobody("/bin/cp")
-        .args(["-r", "--sparse=always"])
-        .arg(template.path().join("data"))
-        .arg(data));
+    assert_runs(
+        as_nobody("/bin/cp")
+            .args(["-r", "--sparse=always"])
+            .arg(template.path().join("data"))
+            .arg(data),
+    );
 }
 
 fn init_mariadb(folder: &TempDir) {
     // Most tests also use the client.
     installed("mariadb");
     let path = folder.path().display();
-    ran(as_nobody("/usr/bin/mariadb-install-db")
-        .args(["--no-defaults", "--skip-test-db", "--debug-no-sync", SMALL_LOG])
-        .args([format!("--tmpdir={path}"), format!("--datadir={path}/data")]));
+    assert_runs(
+        as_nobody("/usr/bin/mariadb-install-db")
+            .args(["--no-defaults", "--skip-test-db", "--debug-no-sync", SMALL_LOG])
+            .args([format!("--tmpdir={path}"), format!("--datadir={path}/data")]),
+    );
 }
 
 fn create_postgres(postgres: &Postgres, folder: &TempDir, method: &str) {

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use tempfile::TempDir;
 
-use super::{PASSWORD, Service, as_nobody, copy_for_server, copy_template, folder, ran};
+use super::{PASSWORD, Service, as_nobody, assert_runs, copy_for_server, copy_template, folder};
 use crate::harness::backends::free_port;
 use crate::harness::programs::{chosen_server, has_from_conda};
 
@@ -38,7 +38,7 @@ impl Service {
             server
         };
         let initialize = |template: &TempDir| {
-            ran(server(template.path().to_str().unwrap()).arg("--initialize-insecure"));
+            assert_runs(server(template.path().to_str().unwrap()).arg("--initialize-insecure"));
             // Each server makes its own UUID.
             fs::remove_file(template.path().join("data/auto.cnf")).unwrap();
         };

@@ -12,7 +12,10 @@ const THREE_BYTES: (&str, &str) = ("x-amz-decoded-content-length", "3");
 
 #[track_caller]
 fn assert_no_success(reply: &Reply) {
-    assert_eq!(reply.is(502, "upstream-failed").json()["applied"], "unknown");
+    assert_eq!(
+        reply.assert_status(502, "upstream-failed").json()["applied"],
+        "unknown"
+    );
 }
 
 /// The gate should see the store's response before the client's next bytes.
@@ -98,7 +101,7 @@ fn a_success_stands_if_only_framing_follows() {
         store.write_all(b"k").unwrap();
         assert_eq!(client.reply().body, b"ok", "{rest:?}");
     }
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
 }
 
 #[test]
@@ -132,8 +135,8 @@ fn a_store_need_not_ask_for_the_chunks_of_an_empty_object() {
     let mut client = Conn::open(gate.port);
     client.send(head("PUT", "/orders/1", Some(33), Some(86), &fields));
     at_work.recv_timeout(TIMEOUT).unwrap().write_all(OK).unwrap();
-    client.reply().is_ok();
-    gate.send(put("/orders/1", 34)).is_ok();
+    client.reply().assert_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
 }
 
 #[test]

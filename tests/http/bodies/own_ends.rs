@@ -64,12 +64,12 @@ fn assert_answer_settles(gate: &Gate, mut store: TcpStream) {
         "the store must be able to answer"
     );
     store.write_all(OK).unwrap();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
 }
 
 #[track_caller]
 fn assert_cut(reply: &Reply, applied: &str) {
-    assert_eq!(reply.is(412, "stale-token").json()["applied"], applied);
+    assert_eq!(reply.assert_status(412, "stale-token").json()["applied"], applied);
 }
 
 #[test]
@@ -143,12 +143,15 @@ fn a_write_that_its_client_breaks_off_is_followed_too() {
         match how {
             "leaves" => drop(old),
             "malformed" => assert_eq!(old.send("ZZ\r\n").reply().json()["applied"], "unknown"),
-            _ => assert_eq!(old.reply().is(408, "bad-request").json()["applied"], "unknown"),
+            _ => assert_eq!(
+                old.reply().assert_status(408, "bad-request").json()["applied"],
+                "unknown"
+            ),
         }
         assert!(!gate::ends_by_reset(&mut store), "{how}");
         assert_new_holder_waits(&gate, how);
         drop(store);
-        gate.send(put("/orders/1", 34)).is_ok();
+        gate.send(put("/orders/1", 34)).assert_ok();
     }
 }
 
@@ -190,7 +193,7 @@ fn an_early_answer_settles_such_a_write_only_when_it_is_whole() {
     old.read_head().unwrap();
     assert_new_holder_waits(&gate, "half an answer");
     store.write_all(b"k").unwrap();
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
 }
 
 #[test]
@@ -200,7 +203,7 @@ fn a_stop_cuts_such_a_write_and_is_clean() {
     stub.wait_for_head(33);
     assert_eq!(gate.stop(), Some(0), "{}", gate.log());
     assert_eq!(
-        old.reply().is(502, "upstream-failed").json()["applied"],
+        old.reply().assert_status(502, "upstream-failed").json()["applied"],
         "unknown"
     );
 }
@@ -279,7 +282,7 @@ fn bodies_with_a_length_of_their_own_arrive_whole() {
             } else {
                 gate.send(request)
             }
-            .is_ok();
+            .assert_ok();
             let stored = gate.send(ask("GET", "/orders/1")).body;
             assert!(stored == pattern(size), "{size}, {own}, {chunk:?}, {is_h2}");
         }

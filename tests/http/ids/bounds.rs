@@ -25,10 +25,10 @@ fn a_body_that_is_still_arriving_delays_no_holder_and_is_compared_at_its_end() {
     let body = padded(100);
     let mut old = begin_batch(&gate, 33, 100);
     old.send(&body[..99]);
-    gate.send(put("/orders/7", 34)).is_ok();
-    old.send(&body[99..]).reply().is(412, "stale-token");
+    gate.send(put("/orders/7", 34)).assert_ok();
+    old.send(&body[99..]).reply().assert_status(412, "stale-token");
     // The store's own 100 would be a second one.
-    begin_batch(&gate, 34, 100).send(&body).reply().is_ok();
+    begin_batch(&gate, 34, 100).send(&body).reply().assert_ok();
     assert_eq!(store.tokens(), [34, 34]);
 }
 
@@ -50,8 +50,8 @@ fn a_reload_during_a_body_lets_no_write_past_the_new_rules() {
         let mut old = begin_batch(&gate, 33, body.len());
         gate.setup.rules = SHOP.into();
         gate.reload();
-        gate.send(put("/orders/7", 34)).is_ok();
-        old.send(body).reply().is(503, "draining");
+        gate.send(put("/orders/7", 34)).assert_ok();
+        old.send(body).reply().assert_status(503, "draining");
         assert_eq!(store.tokens(), [34]);
     }
     // A reload that makes nothing stricter lets the request finish.
@@ -59,7 +59,7 @@ fn a_reload_during_a_body_lets_no_write_past_the_new_rules() {
     let mut healthy = begin_batch(&gate, 34, 100);
     gate.setup.rules = under_batch("drain_timeout: 9s");
     gate.reload();
-    healthy.send(padded(100)).reply().is_ok();
+    healthy.send(padded(100)).reply().assert_ok();
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_reload_during_a_body_lets_no_write_pass_as_a_read() {
     old.read_head().unwrap();
     gate.setup.rules = SHOP.into();
     gate.reload();
-    old.send(body).reply().is(503, "draining");
+    old.send(body).reply().assert_status(503, "draining");
     assert!(store.journal().is_empty());
 }
 
@@ -82,14 +82,14 @@ fn a_reload_during_a_body_lets_no_write_pass_as_a_read() {
 fn max_body_bytes_bounds_only_the_bodies_that_a_rule_reads() {
     let shop = Shop::new(Setup::rules(SHOP).listener("limits: { max_body_bytes: 2KiB }"));
     let request = |len| post("/orders/batch", JSON, padded(len));
-    shop.raises(request(2048), &["order/7"]);
-    shop.raises(request(2048).chunked(1), &["order/7"]);
+    shop.assert_raises(request(2048), &["order/7"]);
+    shop.assert_raises(request(2048).chunked(1), &["order/7"]);
     let packed =
         post("/orders/batch", JSON, gzipped(padded(100_000).as_bytes())).field("Content-Encoding", "gzip");
     for request in [request(2049), request(2049).chunked(500), packed] {
         let refusal = shop.gate.send(request.token(200));
         assert!(
-            refusal.is(413, "bad-request").json()["detail"]
+            refusal.assert_status(413, "bad-request").json()["detail"]
                 .to_string()
                 .contains("max_body_bytes")
         );
@@ -99,22 +99,22 @@ fn max_body_bytes_bounds_only_the_bodies_that_a_rule_reads() {
     Conn::open(shop.gate.port)
         .send(head)
         .reply()
-        .is(413, "bad-request");
+        .assert_status(413, "bad-request");
     shop.gate
         .send(put("/orders/7", 200).body(padded(3_000_000)))
-        .is_ok();
+        .assert_ok();
 }
 
 #[test]
 fn depth_and_the_number_of_ids_are_limited() {
     let shop = Shop::with(SHOP);
-    shop.refuses(
+    shop.assert_refuses(
         post("/orders/batch", JSON, "[".repeat(100_000)),
         "bad-request",
         "128",
     );
-    shop.refuses(batch(&["7"; 10_001]), "bad-request", "10000");
-    shop.raises(batch(&["7"; 10_000]), &["order/7"]);
+    shop.assert_refuses(batch(&["7"; 10_001]), "bad-request", "10000");
+    shop.assert_raises(batch(&["7"; 10_000]), &["order/7"]);
 }
 
 #[test]
@@ -129,13 +129,13 @@ fn a_full_budget_ends_the_oldest_unfinished_body() {
     young.send(&body[..600_000]);
     let refusal = stalled.reply();
     assert!(
-        refusal.is(503, "overloaded").json()["detail"]
+        refusal.assert_status(503, "overloaded").json()["detail"]
             .to_string()
             .contains("max_buffered_body_bytes")
     );
-    young.send(&body[600_000..]).reply().is_ok();
-    young.send(put("/orders/7", 1).bytes()).reply().is_ok();
-    idle.send(&body).reply().is_ok();
+    young.send(&body[600_000..]).reply().assert_ok();
+    young.send(put("/orders/7", 1).bytes()).reply().assert_ok();
+    idle.send(&body).reply().assert_ok();
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_body_that_pauses_for_too_long_is_refused() {
     begin_batch(&gate, 1, 100)
         .send("{")
         .reply()
-        .is(408, "bad-request");
+        .assert_status(408, "bad-request");
 }
 
 #[test]
@@ -160,12 +160,12 @@ fn a_rule_that_observes_lets_each_body_through() {
         post("/orders/batch", JSON, padded(300_000)),
         post("/orders/batch", JSON, padded(300_000)).chunked(700),
     ] {
-        shop.raises(request, &[]);
+        shop.assert_raises(request, &[]);
     }
     let lengths: Vec<_> = shop.store.journal().iter().map(|write| write.len).collect();
     assert_eq!(lengths[3..], [300_000, 300_000]);
-    shop.gate.send(batch(&["7"]).token(34)).is_ok();
-    shop.gate.send(batch(&["8", "7"]).token(33)).is_ok();
+    shop.gate.send(batch(&["7"]).token(34)).assert_ok();
+    shop.gate.send(batch(&["8", "7"]).token(33)).assert_ok();
     for words in ["is null", "as json", "_method", "over a limit", "stale-token"] {
         shop.gate.wait_for_log(words);
     }
@@ -178,6 +178,6 @@ fn a_rule_that_observes_and_cannot_read_a_body_hides_no_rule_that_enforces() {
       - { name: seen, mode: observe, match: { path: /a, json: { $.kind: x } }, resource: seen, token: { header: Fencing-Token } }
       - { name: a, match: { path: /a }, resource: a, token: { header: Fencing-Token } }",
     );
-    shop.raises(post("/a", JSON, "{"), &["a"]);
-    shop.raises(post("/a", JSON, padded(2_000_000)), &["a"]);
+    shop.assert_raises(post("/a", JSON, "{"), &["a"]);
+    shop.assert_raises(post("/a", JSON, padded(2_000_000)), &["a"]);
 }

@@ -18,7 +18,7 @@ pub(super) fn gzipped(bytes: &[u8]) -> Vec<u8> {
 #[test]
 fn a_stale_token_is_refused_wherever_the_id_stands() {
     let (store, gate) = start_with(Setup::rules(SHOP));
-    gate.send(put("/orders/7", 34)).is_ok();
+    gate.send(put("/orders/7", 34)).assert_ok();
     let multipart = "--b\r\nContent-Disposition: form-data; name=\"id\"\r\n\r\n7\r\n--b--\r\n";
     let requests = || {
         [
@@ -43,12 +43,12 @@ fn a_stale_token_is_refused_wherever_the_id_stands() {
     };
     let http2 = Client::open(gate.port);
     for (one, other) in requests().into_iter().zip(requests()) {
-        gate.send(one.token(33)).is(412, "stale-token");
-        http2.send(other.token(33)).is(412, "stale-token");
+        gate.send(one.token(33)).assert_status(412, "stale-token");
+        http2.send(other.token(33)).assert_status(412, "stale-token");
     }
     assert_eq!(store.look(|state| state.arrived.len()), 1);
     // All of a batch's resources pass, or none is raised.
-    gate.send(put("/orders/9", 1)).is_ok();
+    gate.send(put("/orders/9", 1)).assert_ok();
     for (one, other) in requests().into_iter().zip(requests()) {
         assert_eq!(gate.send(one.token(34)).field("Fencegate-Reason"), None);
         assert_eq!(http2.send(other.token(34)).field("Fencegate-Reason"), None);
@@ -65,9 +65,9 @@ fn the_store_gets_the_same_bytes() {
         "é".repeat(400_000)
     );
     let request = |n: u8| put(&format!("/orders/batch/{n}"), 1).body(body.clone());
-    gate.send(request(1)).is_ok();
-    gate.send(request(2).chunked(1000)).is_ok();
-    Client::open(gate.port).send(request(3)).is_ok();
+    gate.send(request(1)).assert_ok();
+    gate.send(request(2).chunked(1000)).assert_ok();
+    Client::open(gate.port).send(request(3)).assert_ok();
     for n in 1..=3 {
         assert!(
             store.content(&format!("/orders/batch/{n}")).unwrap() == body,
@@ -88,7 +88,7 @@ fn a_value_that_is_no_id_is_refused_with_its_place() {
         ("9007199254740993.0", "must be a whole number"),
         ("9,\"Id\":7", "json $.orders[*].id"),
     ] {
-        shop.refuses(batch(&["8", id]), "bad-request", words);
+        shop.assert_refuses(batch(&["8", id]), "bad-request", words);
     }
     for (body, words) in [
         (r#"{"orders":[{"id":7},{}]}"#, "is missing in one of the elements"),
@@ -96,23 +96,23 @@ fn a_value_that_is_no_id_is_refused_with_its_place() {
         ("", "has no value there"),
         (r#"{"orders":[{"id":7}]"#, "can't read the body as json"),
     ] {
-        shop.refuses(post("/orders/batch", JSON, body), "bad-request", words);
+        shop.assert_refuses(post("/orders/batch", JSON, body), "bad-request", words);
     }
-    shop.refuses(
+    shop.assert_refuses(
         post("/order.php?id=9", JSON, r#"{"id":7}"#),
         "bad-request",
         "as form",
     );
-    shop.refuses(
+    shop.assert_refuses(
         post("/soap", "text/xml", "<!DOCTYPE a><OrderId>7</OrderId>"),
         "bad-request",
         "as xml",
     );
-    shop.raises(
+    shop.assert_raises(
         batch(&["123456789012345678901234567890"]),
         &["order/123456789012345678901234567890"],
     );
-    shop.raises(ask("GET", "/orders/batch"), &[]);
+    shop.assert_raises(ask("GET", "/orders/batch"), &[]);
 }
 
 #[test]
@@ -128,25 +128,25 @@ fn the_values_of_all_sources_name_resources() {
 "#,
     );
     let request = post("/any?id=1", JSON, r#"{"id":2,"ids":[3,2]}"#).field("X-Order", "04");
-    shop.raises(request, &["order/1", "order/2", "order/3", "order/4"]);
-    shop.raises(post("/any", FORM, "id=5&id=6"), &["order/5", "order/6"]);
-    shop.refuses(
+    shop.assert_raises(request, &["order/1", "order/2", "order/3", "order/4"]);
+    shop.assert_raises(post("/any", FORM, "id=5&id=6"), &["order/5", "order/6"]);
+    shop.assert_refuses(
         post("/any?id=1", FORM, r#"{"id":2} x"#),
         "bad-request",
         "can't read the body",
     );
-    shop.refuses(
+    shop.assert_refuses(
         post("/any?id=1", FORM, "").field("X_Order", 4),
         "bad-request",
         "X-Order",
     );
     let dropped = post("/any", JSON, r#"{"id":2}"#).field("Connection", "content-type");
-    shop.refuses(dropped, "bad-request", "Connection names");
-    shop.raises(
+    shop.assert_refuses(dropped, "bad-request", "Connection names");
+    shop.assert_raises(
         post("/text?sku=a+b&sku=007", JSON, "not read"),
         &["sku/007", "sku/a b", "sku/a+b"],
     );
-    shop.refuses(post("/text?sku=a/../b", JSON, ""), "bad-request", "two ways");
+    shop.assert_refuses(post("/text?sku=a/../b", JSON, ""), "bad-request", "two ways");
 }
 
 #[test]
@@ -161,14 +161,14 @@ fn one_url_can_take_a_single_call_or_a_list_of_calls() {
 "#,
     );
     let call = |id: u8| format!(r#"{{"id":1,"method":"pay","params":{{"id":{id}}}}}"#);
-    shop.raises(post("/rpc", JSON, call(7)), &["order/7"]);
-    shop.raises(
+    shop.assert_raises(post("/rpc", JSON, call(7)), &["order/7"]);
+    shop.assert_raises(
         post("/rpc", JSON, format!("[{},{}]", call(8), call(9))),
         &["order/8", "order/9"],
     );
     // PHP would go through this object as through a list.
     let keyed = format!(r#"{{"params":{{"id":7}},"a":{}}}"#, call(8));
-    shop.refuses(post("/rpc", JSON, keyed), "bad-request", "expects a list");
+    shop.assert_refuses(post("/rpc", JSON, keyed), "bad-request", "expects a list");
 }
 
 #[test]
@@ -198,8 +198,8 @@ fn two_captures_in_one_list_pair_and_others_combine() {
         )
     };
     let body = r#"{"shops":["x","y"],"lines":[{"shop":"a","id":1},{"shop":"b","id":2}]}"#;
-    Shop::with(&rule("$.lines[*].shop")).raises(post("/lines", JSON, body), &["a/1", "b/2"]);
-    Shop::with(&rule("$.shops[*]")).raises(post("/lines", JSON, body), &["x/1", "x/2", "y/1", "y/2"]);
+    Shop::with(&rule("$.lines[*].shop")).assert_raises(post("/lines", JSON, body), &["a/1", "b/2"]);
+    Shop::with(&rule("$.shops[*]")).assert_raises(post("/lines", JSON, body), &["x/1", "x/2", "y/1", "y/2"]);
 }
 
 #[test]
@@ -232,8 +232,8 @@ fn a_claim_names_its_ids_in_a_body_or_in_its_query() {
     }
     // In a real request, the query stands for nothing.
     gate.send(ask("POST", "/orders/batch?id=8").token(35))
-        .is(400, "bad-request");
-    gate.send(put("/orders/9", 33)).is(412, "stale-token");
+        .assert_status(400, "bad-request");
+    gate.send(put("/orders/9", 33)).assert_status(412, "stale-token");
     assert_eq!(store.look(|state| state.arrived.len()), 0);
 }
 

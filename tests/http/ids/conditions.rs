@@ -15,15 +15,17 @@ fn calls(methods: &[&str]) -> Ask {
 #[test]
 fn a_read_by_post_needs_no_token_unless_a_write_is_beside_it() {
     let (_store, gate) = start_with(Setup::rules(SHOP));
-    gate.send(calls(&["\"order.get\"", "\"order.getAll\""])).is_ok();
+    gate.send(calls(&["\"order.get\"", "\"order.getAll\""]))
+        .assert_ok();
     gate.send(calls(&["\"order.get\"", "\"order.close\""]))
-        .is(428, "missing-token");
-    gate.send(calls(&["\"order.GET\""])).is(428, "missing-token");
-    gate.send(calls(&["\"order.get\""]).token(34)).is_ok();
+        .assert_status(428, "missing-token");
+    gate.send(calls(&["\"order.GET\""]))
+        .assert_status(428, "missing-token");
+    gate.send(calls(&["\"order.get\""]).token(34)).assert_ok();
     gate.send(calls(&["\"order.close\""]).token(33))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
     gate.send(post("/rpc?_method=DELETE", JSON, r#"{"method":"order.get"}"#))
-        .is(400, "method-override");
+        .assert_status(400, "method-override");
 }
 
 #[test]
@@ -36,11 +38,12 @@ fn a_form_cannot_turn_a_read_by_post_into_a_write() {
         ("method_override: allow", 428, "missing-token"),
     ] {
         let (_store, gate) = start_with(Setup::rules(rules).listener(line));
-        gate.send(post("/o/7", FORM, "_method=DELETE")).is(status, reason);
+        gate.send(post("/o/7", FORM, "_method=DELETE"))
+            .assert_status(status, reason);
         gate.send(post("/o/7", FORM, "_method=DELETE").chunked(3))
-            .is(status, reason);
-        gate.send(post("/o/7", FORM, r#"{"q":"a"}"#)).is_ok();
-        gate.send(post("/o/7", JSON, " ".repeat(2_000_000))).is_ok();
+            .assert_status(status, reason);
+        gate.send(post("/o/7", FORM, r#"{"q":"a"}"#)).assert_ok();
+        gate.send(post("/o/7", JSON, " ".repeat(2_000_000))).assert_ok();
         let part = |name| {
             format!("--b\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\nDELETE\r\n--b--\r\n")
         };
@@ -49,14 +52,15 @@ fn a_form_cannot_turn_a_read_by_post_into_a_write() {
             ("multipart/related; boundary=b", part("_method")),
             ("multipart/form-data", "_method=DELETE".into()),
         ] {
-            gate.send(post("/o/7", kind, body)).is(400, "method-override");
+            gate.send(post("/o/7", kind, body))
+                .assert_status(400, "method-override");
         }
         gate.send(post(
             "/o/7",
             "multipart/related; boundary=b",
             part("payment_method"),
         ))
-        .is_ok();
+        .assert_ok();
     }
 }
 
@@ -69,25 +73,25 @@ fn a_body_that_fits_only_in_part_never_reaches_a_laxer_rule() {
         &["\" order.close\""],
         &["[\"order.close\"]"],
     ] {
-        shop.refuses(calls(methods), "bad-request", "only some values fit");
+        shop.assert_refuses(calls(methods), "bad-request", "only some values fit");
     }
     let without_method = "{\"method\":\"order.close\",\"params\":{\"id\":7}}\n{}";
-    shop.refuses(
+    shop.assert_refuses(
         post("/rpc", JSON, without_method),
         "bad-request",
         "only some values fit",
     );
-    shop.refuses(
+    shop.assert_refuses(
         post("/rpc", JSON, "{'method':'order.close'}"),
         "bad-request",
         "as json",
     );
-    shop.refuses(
+    shop.assert_refuses(
         post("/rpc", JSON, r#"{"Method":"order.close"}"#),
         "bad-request",
         "$.method",
     );
-    shop.raises(calls(&["\"user.add\""]), &[]);
+    shop.assert_raises(calls(&["\"user.add\""]), &[]);
 }
 
 #[test]
@@ -101,20 +105,20 @@ fn rules_that_pass_or_deny_can_ask_for_values() {
       - { name: rest, match: {}, resource: rest, token: *token }
 "#,
     );
-    shop.raises(post("/a", JSON, r#"{"dry":true,"v":2.0}"#), &[]);
-    shop.raises(post("/a", JSON, r#"{"dry":false,"v":2}"#), &["a"]);
-    shop.refuses(ask("GET", "/query?q=drop+measurement+m"), "not-allowed", "denies");
-    shop.refuses(
+    shop.assert_raises(post("/a", JSON, r#"{"dry":true,"v":2.0}"#), &[]);
+    shop.assert_raises(post("/a", JSON, r#"{"dry":false,"v":2}"#), &["a"]);
+    shop.assert_refuses(ask("GET", "/query?q=drop+measurement+m"), "not-allowed", "denies");
+    shop.assert_refuses(
         post("/query?q=SELECT+1", FORM, "q=DROP+x"),
         "bad-request",
         "only some",
     );
-    shop.raises(ask("GET", "/query?q=SELECT+1"), &["rest"]);
-    shop.raises(
+    shop.assert_raises(ask("GET", "/query?q=SELECT+1"), &["rest"]);
+    shop.assert_raises(
         post("/xmlrpc", "text/xml", "<c><methodName>ping</methodName></c>"),
         &[],
     );
-    shop.raises(
+    shop.assert_raises(
         post("/xmlrpc", "text/xml", "<c><methodName>put</methodName></c>"),
         &["rest"],
     );
@@ -127,7 +131,7 @@ fn a_get_that_writes_needs_a_token_and_is_awaited() {
         assert_eq!(gate.send(ask(method, "/order.php?id=7")).status, 428);
     }
     gate.send(ask("GET", "/x/../order.php?id=7"))
-        .is(400, "ambiguous-path");
+        .assert_status(400, "ambiguous-path");
     let slow = ask("GET", "/order.php?id=7")
         .token(33)
         .field("x-stub-hold", "old")
@@ -137,7 +141,7 @@ fn a_get_that_writes_needs_a_token_and_is_awaited() {
     wait_until("the new holder waits", || waiting(&gate) == 1);
     store.release("old");
     slow.join().unwrap().unwrap();
-    next.join().unwrap().unwrap().is_ok();
+    next.join().unwrap().unwrap().assert_ok();
 }
 
 #[test]
@@ -158,7 +162,10 @@ fn a_get_that_writes_is_never_sent_twice() {
     let reply = client
         .send(ask("GET", "/order.php?id=7").token(1).bytes())
         .reply();
-    assert_eq!(reply.is(502, "upstream-failed").json()["applied"], "unknown");
+    assert_eq!(
+        reply.assert_status(502, "upstream-failed").json()["applied"],
+        "unknown"
+    );
     assert_eq!(seen.try_iter().collect::<Vec<_>>(), ["/warm", "/order.php?id=7"]);
 }
 
@@ -171,10 +178,10 @@ fn the_rule_says_what_a_read_only_client_may_send() {
     let (_store, gate) = start_with(Setup::rules(SHOP).listener(&clients));
     let send =
         |request: Ask| gate.send(request.field("Authorization", "Bearer a-long-enough-secret-of-the-viewer"));
-    send(calls(&["\"order.get\""])).is_ok();
-    send(calls(&["\"order.get\""]).chunked(5)).is_ok();
-    send(calls(&["\"order.close\""]).token(1).chunked(5)).is(403, "not-allowed");
-    send(ask("GET", "/order.php?id=7").token(1)).is(403, "not-allowed");
+    send(calls(&["\"order.get\""])).assert_ok();
+    send(calls(&["\"order.get\""]).chunked(5)).assert_ok();
+    send(calls(&["\"order.close\""]).token(1).chunked(5)).assert_status(403, "not-allowed");
+    send(ask("GET", "/order.php?id=7").token(1)).assert_status(403, "not-allowed");
     let observing = "
       - { name: seen, mode: observe, match: { path: /rpc, json: { $.method: get } }, safe_methods: [POST], resource: a, token: { header: T } }";
     let (_other, observer) = start_with(Setup::rules(observing).listener(&clients));
@@ -182,7 +189,7 @@ fn the_rule_says_what_a_read_only_client_may_send() {
     let login = "Bearer a-long-enough-secret-of-the-viewer";
     observer
         .send(unreadable.field("Authorization", login))
-        .is(403, "not-allowed");
+        .assert_status(403, "not-allowed");
     let by_post = observing.replace(", json: { $.method: get }", "");
     let (_third, observer) = start_with(
         Setup::rules(&by_post)
@@ -192,7 +199,7 @@ fn the_rule_says_what_a_read_only_client_may_send() {
     let too_large = post("/rpc", FORM, "_method=DELETE");
     observer
         .send(too_large.field("Authorization", login))
-        .is(403, "not-allowed");
+        .assert_status(403, "not-allowed");
     // No body is awaited before the login.
     let head = "POST /rpc HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 9\r\n\r\n";
     assert_eq!(Conn::open(gate.port).send(head).reply().status, 401);

@@ -78,7 +78,7 @@ impl Shop {
 
     /// The request reaches the store, and raises exactly these marks.
     #[track_caller]
-    fn raises(&self, request: Ask, resources: &[&str]) {
+    fn assert_raises(&self, request: Ask, resources: &[&str]) {
         let shown = String::from_utf8_lossy(&request.bytes()).into_owned();
         let (reply, has_arrived, raised) = self.send(request);
         assert!(has_arrived, "{shown:.300}: {reply:?}");
@@ -87,7 +87,7 @@ impl Shop {
 
     /// The gate refuses the request with these words, raises nothing, and sends nothing.
     #[track_caller]
-    fn refuses(&self, request: Ask, reason: &str, words: &str) {
+    fn assert_refuses(&self, request: Ask, reason: &str, words: &str) {
         let shown = String::from_utf8_lossy(&request.bytes()).into_owned();
         let (reply, has_arrived, raised) = self.send(request);
         assert!(!has_arrived && raised.is_empty(), "{shown:.300}: {raised:?}");

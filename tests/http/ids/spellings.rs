@@ -9,13 +9,13 @@ fn a_kept_slash_is_a_character_of_its_segment() {
     let rule = "
       - { name: package, match: { path: '/{name}' }, resource: 'package/{name}', token: { header: Fencing-Token } }";
     let write = |target| ask("PUT", target).body("v");
-    Shop::with(rule).refuses(write("/@team%2fx"), "ambiguous-path", "encoded_slashes: keep");
+    Shop::with(rule).assert_refuses(write("/@team%2fx"), "ambiguous-path", "encoded_slashes: keep");
     let shop = Shop::new(Setup::rules(rule).listener("encoded_slashes: keep"));
     for target in ["/@team%2fx", "/%40team%2Fx"] {
-        shop.raises(write(target), &["package/@team%2Fx"]);
+        shop.assert_raises(write(target), &["package/@team%2Fx"]);
     }
     assert_eq!(shop.store.journal()[0].target, "/@team%2fx");
-    shop.refuses(write("/a%2F..%2Fb"), "ambiguous-path", ".. segment");
+    shop.assert_refuses(write("/a%2F..%2Fb"), "ambiguous-path", ".. segment");
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn the_manuals_rules_give_both_spellings_of_a_package_one_resource() {
             "/@team/x",
             "/@team/x/-/x-1.0.0.tgz/-rev/1",
         ] {
-            shop.raises(ask("DELETE", target), &["package/@team%2Fx"]);
+            shop.assert_raises(ask("DELETE", target), &["package/@team%2Fx"]);
         }
     }
 }
@@ -53,24 +53,26 @@ fn an_allowed_override_is_fenced_under_both_methods() {
     let in_form = || post("/page", FORM, "id=7&_method=delete");
     let strict = Shop::with(rules);
     for request in [over("POST", "/a", "PATCH"), in_form(), in_form().chunked(4)] {
-        strict.refuses(request, "method-override", "method_override: allow");
+        strict.assert_refuses(request, "method-override", "method_override: allow");
     }
-    strict.raises(post("/page", FORM, "id=7&_method=post"), &["page"]);
+    strict.assert_raises(post("/page", FORM, "id=7&_method=post"), &["page"]);
 
     let shop = Shop::new(Setup::rules(rules).listener("method_override: allow"));
-    shop.raises(over("POST", "/a", "patch"), &["patch", "post"]);
-    shop.raises(post("/a?_method=PATCH", JSON, "{}"), &["patch", "post"]);
-    shop.raises(in_form(), &["gone/7", "page"]);
-    shop.raises(in_form().chunked(4), &["gone/7", "page"]);
-    shop.refuses(over("POST", "/login", "DELETE"), "unmatched-write", "no rule");
-    shop.refuses(
+    shop.assert_raises(over("POST", "/a", "patch"), &["patch", "post"]);
+    shop.assert_raises(post("/a?_method=PATCH", JSON, "{}"), &["patch", "post"]);
+    shop.assert_raises(in_form(), &["gone/7", "page"]);
+    shop.assert_raises(in_form().chunked(4), &["gone/7", "page"]);
+    shop.assert_refuses(over("POST", "/login", "DELETE"), "unmatched-write", "no rule");
+    shop.assert_refuses(
         over("POST", "/a", "PATCH, PUT"),
         "method-override",
         "name one method",
     );
-    shop.refuses(over("POST", "/a", "trace"), "method-override", "TRACE");
+    shop.assert_refuses(over("POST", "/a", "trace"), "method-override", "TRACE");
     for (method, other) in [("GET", "PATCH"), ("POST", "GET")] {
-        shop.gate.send(over(method, "/a", other)).is(428, "missing-token");
+        shop.gate
+            .send(over(method, "/a", other))
+            .assert_status(428, "missing-token");
     }
 }
 
@@ -93,9 +95,9 @@ fn a_quoted_value_matches_as_without_its_quotes() {
             ("urn:open", "b"),
             ("\"urn:open\"", "b"),
         ] {
-            shop.raises(action(value), &[resource]);
+            shop.assert_raises(action(value), &[resource]);
         }
-        shop.refuses(action("\"URN:close\""), "bad-request", "SOAPAction");
+        shop.assert_refuses(action("\"URN:close\""), "bad-request", "SOAPAction");
     }
 }
 
@@ -112,13 +114,13 @@ fn a_rule_that_spares_a_request_takes_only_the_plain_spelling() {
         "/orders/%37/quote",
         "/orders/7/%61:preis%20%C3%A4",
     ] {
-        shop.raises(ask("POST", target), &[]);
+        shop.assert_raises(ask("POST", target), &[]);
     }
     for target in [
         "/orders/7/%71uote",
         "/%6Frders/7/quote",
         "/orders/7/a%3Apreis%20%C3%A4",
     ] {
-        shop.raises(ask("POST", target), &["order/7"]);
+        shop.assert_raises(ask("POST", target), &["order/7"]);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{SHOP, Shop, batch};
 use crate::harness::gate::{Ask, Setup, ask, put, start_with};
-use crate::harness::redis::{self, Client, says};
+use crate::harness::redis::{self, Client, assert_contains};
 
 const LOCKS: &str = "locks: [{ name: orders, lock: 'order/{id}', resource: 'order/{id}', required: true }]";
 
@@ -18,12 +18,12 @@ fn all_spellings_of_an_id_in_a_path_have_one_resource() {
       - {{ name: user, match: {{ path: '/users/{{id:uuid}}' }}, resource: 'user/{{id}}', token: *token }}"
     ));
     for id in ["7", "007", "%37", "+7", "%207", "7/", "07.json"] {
-        shop.raises(write(&format!("/orders/{id}")), &["order/7"]);
+        shop.assert_raises(write(&format!("/orders/{id}")), &["order/7"]);
     }
     let name = "user/0a1b2c3d-0000-4e5f-8a6b-0123456789ab";
-    shop.raises(write("/users/0A1B2C3D00004E5F8A6B0123456789AB"), &[name]);
-    shop.refuses(write("/users/1-2-3-4-5"), "bad-request", "needs a UUID");
-    shop.refuses(write("/orders/7;v=1"), "ambiguous-path", "has a ;");
+    shop.assert_raises(write("/users/0A1B2C3D00004E5F8A6B0123456789AB"), &[name]);
+    shop.assert_refuses(write("/users/1-2-3-4-5"), "bad-request", "needs a UUID");
+    shop.assert_refuses(write("/orders/7;v=1"), "ambiguous-path", "has a ;");
 }
 
 #[test]
@@ -35,15 +35,15 @@ fn a_write_with_another_type_goes_on_only_to_fixed_text() {
     ] {
         let shop = Shop::new(setup);
         for id in ["update", "7.0", "0x7", "7abc", "1e1", "%D9%A7"] {
-            shop.refuses(
+            shop.assert_refuses(
                 write(&format!("/orders/{id}")),
                 "bad-request",
                 "needs a whole number",
             );
         }
-        shop.raises(batch(&["7"]), &["order/7"]);
+        shop.assert_raises(batch(&["7"]), &["order/7"]);
     }
-    Shop::with(SHOP).raises(ask("GET", "/orders/search"), &[]);
+    Shop::with(SHOP).assert_raises(ask("GET", "/orders/search"), &[]);
 }
 
 #[test]
@@ -51,32 +51,34 @@ fn a_typed_rule_that_observes_refuses_nothing_and_hides_no_rule() {
     let typed = "
       - { name: typed, mode: observe, match: { path: '/o/{id:int}' }, resource: 'seen/{id}', token: { header: Fencing-Token } }";
     let alone = Shop::with(typed);
-    alone.raises(write("/o/x"), &[]);
+    alone.assert_raises(write("/o/x"), &[]);
     alone.gate.wait_for_log("needs a whole number");
     let rest = "
       - { name: rest, match: { path: '/o/{*rest}' }, resource: rest, token: { header: Fencing-Token } }";
-    Shop::with(&format!("{typed}{rest}")).raises(write("/o/x"), &["rest"]);
+    Shop::with(&format!("{typed}{rest}")).assert_raises(write("/o/x"), &["rest"]);
 }
 
 #[test]
 fn a_required_lock_must_be_named_in_its_plain_spelling() {
     let shop = Shop::new(Setup::rules(SHOP).top(LOCKS));
     let under = |lock: &str| write("/orders/007").field("Fencing-Lock", lock);
-    shop.raises(under("order/7"), &["order/7"]);
-    shop.refuses(
+    shop.assert_raises(under("order/7"), &["order/7"]);
+    shop.assert_refuses(
         under("order/007"),
         "wrong-lock",
         "belongs to the lock \"order/7\"",
     );
-    shop.refuses(write("/orders/7"), "wrong-lock", "required: true");
-    shop.refuses(
+    shop.assert_refuses(write("/orders/7"), "wrong-lock", "required: true");
+    shop.assert_refuses(
         batch(&["7", "8"]).field("Fencing-Lock", "order/7"),
         "wrong-lock",
         "order/8",
     );
-    shop.gate.send(write("/orders/7")).is(428, "missing-token");
-    shop.raises(ask("GET", "/orders/7"), &[]);
-    shop.raises(
+    shop.gate
+        .send(write("/orders/7"))
+        .assert_status(428, "missing-token");
+    shop.assert_raises(ask("GET", "/orders/7"), &[]);
+    shop.assert_raises(
         ask("GET", "/orders/7").field("Fencing-Lock", "order/7"),
         &["order/7"],
     );
@@ -86,13 +88,13 @@ fn a_required_lock_must_be_named_in_its_plain_spelling() {
             .token("by-lock")
             .field("Fencing-Tokens", tokens)
     };
-    shop.gate.send(with("order/7=200,order/8=5")).is_ok();
+    shop.gate.send(with("order/7=200,order/8=5")).assert_ok();
     shop.gate
         .send(with("order/7=200,order/8=4"))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
     shop.gate
         .send(with("order/7=200,order/9=5"))
-        .is(403, "wrong-lock");
+        .assert_status(403, "wrong-lock");
 }
 
 #[test]
@@ -100,8 +102,8 @@ fn required_holds_for_writes_without_a_token_and_in_redis() {
     let rule = "
       - { name: o, missing: pass, match: { path: '/{kind}/{id}' }, resource: '{kind}/{id}', token: { header: Fencing-Token } }";
     let (_store, gate) = start_with(Setup::rules(rule).top(LOCKS));
-    gate.send(write("/order/7")).is(403, "wrong-lock");
-    gate.send(put("/user/7", 1)).is_ok();
+    gate.send(write("/order/7")).assert_status(403, "wrong-lock");
+    gate.send(put("/user/7", 1)).assert_ok();
 
     let rule = "
       - { name: o, match: { keys: '{kind}:{id}' }, resource: '{kind}/{id}', token: { connection: true } }";
@@ -110,5 +112,5 @@ fn required_holds_for_writes_without_a_token_and_in_redis() {
     client.send_all(&["SET user:7 a", "SET user:8 a", "SET order:7 a"]);
     let replies = client.replies(3);
     assert_eq!(replies[..2], ["+OK", "+OK"]);
-    says(&replies[2], &["-FENCED", "required: true"]);
+    assert_contains(&replies[2], &["-FENCED", "required: true"]);
 }

@@ -47,7 +47,7 @@ fn each_request_on_a_connection_has_the_last_address_outside_the_list_as_its_cli
 fn a_peer_outside_the_list_is_not_believed() {
     for key in ["trusted_proxies: [10.0.0.0/8]", ""] {
         let scene = Scene::start(only_for_job(Setup::default().listener(key)));
-        scene.gate.send(write_for(JOB)).is(403, "not-allowed");
+        scene.gate.send(write_for(JOB)).assert_status(403, "not-allowed");
         scene.gate.wait_for_log("client=127.0.0.1");
     }
 }
@@ -57,15 +57,18 @@ fn the_listeners_allow_checks_the_peer_and_a_rules_allow_the_client() {
     let mut scene = Scene::start(only_for_job(
         behind_proxy().listener("allow: { cidr: [127.0.0.1] }"),
     ));
-    scene.gate.send(write_for(JOB)).is_ok();
+    scene.gate.send(write_for(JOB)).assert_ok();
     scene
         .gate
         .send(write_for("192.0.2.7, 192.0.2.8"))
-        .is(403, "not-allowed");
-    scene.gate.send(put("/b/k", 5)).is(403, "not-allowed");
+        .assert_status(403, "not-allowed");
+    scene.gate.send(put("/b/k", 5)).assert_status(403, "not-allowed");
     scene.gate.setup = only_for_job(behind_proxy().listener("allow: { cidr: [192.0.2.7] }"));
     scene.gate.reload();
-    scene.gate.send(write_for(JOB)).is(403, "host-not-allowed");
+    scene
+        .gate
+        .send(write_for(JOB))
+        .assert_status(403, "host-not-allowed");
 }
 
 #[test]
@@ -76,8 +79,8 @@ fn an_unknown_client_is_neither_the_proxy_nor_an_earlier_address() {
         scene
             .gate
             .send(write_for("192.0.2.7, unknown"))
-            .is(403, "not-allowed");
-        scene.gate.send(write_for(JOB)).is_ok();
+            .assert_status(403, "not-allowed");
+        scene.gate.send(write_for(JOB)).assert_ok();
     }
 }
 
@@ -87,8 +90,11 @@ fn the_allow_of_credentials_checks_the_client() {
     let token = secrets.put("token", "hush-token");
     let key = format!("credentials: {{ bearer: {{ token_file: {token} }}, allow: {{ cidr: [{JOB}] }} }}");
     let scene = Scene::start(behind_proxy().upstream(&key));
-    scene.gate.send(write_for(JOB)).is_ok();
-    scene.gate.send(write_for("192.0.2.8")).is(403, "not-allowed");
+    scene.gate.send(write_for(JOB)).assert_ok();
+    scene
+        .gate
+        .send(write_for("192.0.2.8"))
+        .assert_status(403, "not-allowed");
 }
 
 #[test]
@@ -96,18 +102,20 @@ fn streams_that_are_open_together_keep_their_clients() {
     let scene = Scene::start(only_for_job(behind_proxy()));
     let proxy = h2::Client::open(scene.gate.port);
     let mut of_job = proxy.begin(&write_for(JOB).body("x"));
-    proxy.send(write_for("192.0.2.8")).is(403, "not-allowed");
-    proxy.send(put("/b/k", 5)).is(403, "not-allowed");
+    proxy
+        .send(write_for("192.0.2.8"))
+        .assert_status(403, "not-allowed");
+    proxy.send(put("/b/k", 5)).assert_status(403, "not-allowed");
     of_job.data("x").end();
-    of_job.reply().is_ok();
+    of_job.reply().assert_ok();
 }
 
 #[test]
 fn the_log_shows_the_refused_client_and_the_raiser() {
     let scene = Scene::start(behind_proxy());
-    scene.gate.send(write_for(JOB)).is_ok();
+    scene.gate.send(write_for(JOB)).assert_ok();
     let stale = put("/b/k", 4).field("X-Forwarded-For", "192.0.2.8");
-    scene.gate.send(stale).is(412, "stale-token");
+    scene.gate.send(stale).assert_status(412, "stale-token");
     scene.gate.wait_for_log("client=192.0.2.8");
     scene.gate.wait_for_log("raised_by=192.0.2.7");
 }
@@ -127,11 +135,11 @@ fn the_log_shows_the_client_of_a_failed_login() {
 fn a_malformed_request_is_not_logged_for_the_client_before_it() {
     let scene = Scene::start(behind_proxy());
     let mut proxy = Conn::open(scene.gate.port);
-    proxy.send(write_for(JOB).bytes()).reply().is_ok();
+    proxy.send(write_for(JOB).bytes()).reply().assert_ok();
     proxy
         .send("GET / HTTP/1.1\r\n\r\n")
         .reply()
-        .is(400, "bad-request");
+        .assert_status(400, "bad-request");
     scene.gate.wait_for_log("client=127.0.0.1");
 }
 
@@ -147,7 +155,7 @@ fn the_store_gets_each_hop_once() {
         ),
         (put("/b/k", 5), "127.0.0.1"),
     ] {
-        proxy.send(request.bytes()).reply().is_ok();
+        proxy.send(request.bytes()).reply().assert_ok();
         assert_eq!(scene.next_hops(), hops);
     }
 }

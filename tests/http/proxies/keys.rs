@@ -47,16 +47,16 @@ fn explain_finds_the_client_as_the_gate_does() {
 #[test]
 fn a_reload_compares_the_listeners_allow_with_the_peer() {
     let allowing = |network| behind_proxy().listener(&format!("allow: {{ cidr: [{network}] }}"));
-    ends_connections_only_for(allowing("127.0.0.1"), allowing(JOB));
+    assert_ends_connections_only_for(allowing("127.0.0.1"), allowing(JOB));
 }
 
 #[test]
 fn a_reload_that_changes_the_proxies_ends_their_connections() {
     let unchanged = || behind_proxy().listener("limits: { max_waiting: 7 }");
     let plain = || Setup::default().front(Front::Http1);
-    ends_connections_only_for(unchanged(), plain());
-    ends_connections_only_for(unchanged(), plain().listener("trusted_proxies: [10.0.0.0/8]"));
-    ends_connections_only_for(
+    assert_ends_connections_only_for(unchanged(), plain());
+    assert_ends_connections_only_for(unchanged(), plain().listener("trusted_proxies: [10.0.0.0/8]"));
+    assert_ends_connections_only_for(
         unchanged(),
         plain().listener(TRUSTED).listener("accept_proxy: true"),
     );
@@ -75,20 +75,20 @@ fn a_connection_to_a_removed_listener_goes_on_if_the_other_listener_allows_its_p
         change(&gate, "listeners:\n", &both);
         reload_ok(&gate);
         let mut kept = Conn::open(port);
-        kept.send(write_for(JOB).bytes()).reply().is_ok();
+        kept.send(write_for(JOB).bytes()).reply().assert_ok();
         change(&gate, &both, "listeners:\n");
         reload_ok(&gate);
         assert_eq!(kept.send(write_for(JOB).bytes()).reply().status, status);
     }
 }
 
-fn ends_connections_only_for(harmless: Setup, ending: Setup) {
+fn assert_ends_connections_only_for(harmless: Setup, ending: Setup) {
     let mut scene = Scene::start(behind_proxy());
     let mut first = Conn::open(scene.gate.port);
     let second = h2::Client::open(scene.gate.port);
     for setup in [harmless, ending] {
-        first.send(write_for(JOB).bytes()).reply().is_ok();
-        second.send(write_for(JOB)).is_ok();
+        first.send(write_for(JOB).bytes()).reply().assert_ok();
+        second.send(write_for(JOB)).assert_ok();
         scene.gate.setup = setup;
         scene.gate.reload();
     }

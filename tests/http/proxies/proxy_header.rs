@@ -47,7 +47,10 @@ fn forwarded_for_counts_only_if_the_header_names_a_trusted_proxy() {
 #[test]
 fn a_health_check_without_an_address_is_answered() {
     let scene = Scene::start(only_for_job(accepting()));
-    open(&scene, LOCAL).send(ask("GET", "/").bytes()).reply().is_ok();
+    open(&scene, LOCAL)
+        .send(ask("GET", "/").bytes())
+        .reply()
+        .assert_ok();
 }
 
 #[test]
@@ -63,7 +66,7 @@ fn the_store_gets_the_headers_address_once_and_then_the_proxys() {
         ),
         (LOCAL.to_vec(), write_for(JOB), "192.0.2.7, 0.0.0.0, 127.0.0.1"),
     ] {
-        open(&scene, &header).send(request.bytes()).reply().is_ok();
+        open(&scene, &header).send(request.bytes()).reply().assert_ok();
         assert_eq!(scene.next_hops(), hops);
     }
 }
@@ -97,7 +100,7 @@ fn a_peer_outside_the_list_needs_no_header_and_may_send_none() {
     );
     for header in [line_for(JOB), header(&[])] {
         let bytes = [header, put("/b/k", 5).bytes()].concat();
-        open(&scene, &bytes).reply().is(400, "bad-request");
+        open(&scene, &bytes).reply().assert_status(400, "bad-request");
     }
 }
 
@@ -121,6 +124,9 @@ fn a_trusted_proxy_without_a_whole_header_is_closed() {
 fn a_stop_does_not_wait_for_a_header() {
     let mut scene = Scene::start(accepting().listener("limits: { header_timeout: 10m }"));
     let _silent = Conn::open(scene.gate.port);
-    open(&scene, LOCAL).send(ask("GET", "/").bytes()).reply().is_ok();
+    open(&scene, LOCAL)
+        .send(ask("GET", "/").bytes())
+        .reply()
+        .assert_ok();
     assert_eq!(scene.gate.stop(), Some(0));
 }

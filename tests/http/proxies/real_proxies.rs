@@ -41,7 +41,7 @@ fn write(origin: &str, arguments: &[&str]) -> String {
         .args(["-X", "PUT", "-d", "x", "-H", "Fencing-Token: 5"])
         .args(arguments)
         .arg(format!("{origin}/b/k"));
-    run(&mut curl).is_fine().out.clone()
+    run(&mut curl).assert_success().out.clone()
 }
 
 const AS_JOB: [&str; 2] = ["-H", "X-Forwarded-For: 127.0.0.7"];

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::{Stage, name, renamed, says, wait_for_standby};
+use super::{Stage, assert_says, name, renamed, wait_for_standby};
 use crate::harness::gate::{Conn, Gate, RULE, Reply, Setup, ask, program, put, start_with, wait_until};
 use crate::harness::released::{Release, older_program};
 use crate::http::standby::wait_active;
@@ -38,7 +38,7 @@ fn a_gate_that_finds_the_bucket_elsewhere_stands_by() {
     let fewer = start(&stage, "s3: {}\n    paths: strict\n    safe_methods: [GET]");
     wait_active(&fewer);
     fewer.wait_for_log("differs in s3, paths, safe_methods");
-    put_in_host(&fewer, 33).is(400, "bad-request");
+    put_in_host(&fewer, 33).assert_status(400, "bad-request");
 }
 
 #[test]
@@ -48,19 +48,19 @@ fn s3_is_added_and_removed_at_one_gate_after_the_other() {
     for (line, token) in [(S3, 34), ("", 44)] {
         a.setup.listener = vec![line.into()];
         let reloaded = a.try_reload(&[]);
-        put_in_host(&a, token).is_ok();
-        put_in_host(&b, token - 1).is(412, "stale-token");
-        says(&reloaded, 0, &["differs in s3"]);
-        says(&a.try_reload(&["--forget-old-names"]), 2, &["s3 differs"]);
+        put_in_host(&a, token).assert_ok();
+        put_in_host(&b, token - 1).assert_status(412, "stale-token");
+        assert_says(&reloaded, 0, &["differs in s3"]);
+        assert_says(&a.try_reload(&["--forget-old-names"]), 2, &["s3 differs"]);
         a.stop();
         a.start();
         wait_active(&a);
-        put_in_host(&b, token + 1).is_ok();
-        put_in_host(&a, token).is(412, "stale-token");
+        put_in_host(&b, token + 1).assert_ok();
+        put_in_host(&a, token).assert_status(412, "stale-token");
         b.setup.listener = vec![line.into()];
         b.reload();
         for gate in [&a, &b] {
-            says(&gate.try_reload(&["--forget-old-names"]), 0, &[]);
+            assert_says(&gate.try_reload(&["--forget-old-names"]), 0, &[]);
         }
     }
 }
@@ -73,13 +73,13 @@ fn writes_that_only_the_earlier_s3_could_fence_are_refused() {
             .listener("unmatched: { writes: pass }")
             .listener(S3),
     );
-    put_in_host(&gate, 34).is_ok();
+    put_in_host(&gate, 34).assert_ok();
     gate.setup.listener.pop();
     gate.reload();
-    put_in_host(&gate, 33).is(400, "ambiguous-path");
+    put_in_host(&gate, 33).assert_status(400, "ambiguous-path");
     gate.send(ask("POST", "/lake?delete").token(33))
-        .is(400, "ambiguous-path");
-    gate.send(put("/lake/raw/k", 34)).is_ok();
+        .assert_status(400, "ambiguous-path");
+    gate.send(put("/lake/raw/k", 34)).assert_ok();
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn another_lock_for_a_resource_comes_only_by_reloads() {
     [&a, &b].into_iter().for_each(wait_active);
     wait_for_standby(&start(locks("new")), &["another lock", "bucket/{b}"]);
     a.setup.top = vec![locks("new")];
-    says(&a.try_reload(&[]), 0, &["differs in locks"]);
+    assert_says(&a.try_reload(&[]), 0, &["differs in locks"]);
     for gate in [&mut a, &mut b] {
         gate.setup.top = vec![locks("new")];
         gate.stop();
@@ -116,12 +116,13 @@ fn the_query_field_of_a_second_path_is_compared_and_kept() {
         &stage.start("all", &rules.replace("query: to", "query: into")),
         &["names some resources"],
     );
-    gate.send(put("/b/k?to=/b/j", 34)).is_ok();
+    gate.send(put("/b/k?to=/b/j", 34)).assert_ok();
     gate.stop();
     gate.setup.rules = rules.replace("old/", "new/");
     gate.start();
     wait_active(&gate);
-    gate.send(put("/a/k?to=/b/k", 33)).is(412, "stale-token");
+    gate.send(put("/a/k?to=/b/k", 33))
+        .assert_status(412, "stale-token");
 }
 
 #[test]
@@ -131,7 +132,7 @@ fn a_declaration_in_the_form_of_0_6_0_gives_a_warning() {
     let id = || super::get(&first, "/api/v1/gates")["gates"][0]["id"].clone();
     wait_until("the list of gates", || id().is_string());
     let key = format!("/test/about:{}", id().as_str().unwrap());
-    first.send(put("/a/k", 34)).is_ok();
+    first.send(put("/a/k", 34)).assert_ok();
     let mut about: Value = serde_json::from_str(&control.get(&key).unwrap()).unwrap();
     let mut rules: Value = serde_json::from_str(about["rules"].as_str().unwrap()).unwrap();
     rules["states"][0][0].as_object_mut().unwrap().remove("reading");
@@ -167,21 +168,21 @@ fn a_rename_goes_through_gates_of_this_and_the_last_release() {
             wait_active(&new);
         }
     }
-    put_in_host(&old, 34).is_ok();
+    put_in_host(&old, 34).assert_ok();
     new.setup.rules = renamed();
     new.reload();
     for gate in [&mut new, &mut old] {
         gate.stop();
         gate.start();
         wait_active(gate);
-        put_in_host(gate, 33).is(412, "stale-token");
+        put_in_host(gate, 33).assert_status(412, "stale-token");
     }
     old.setup.rules = renamed();
     old.reload();
-    put_in_host(&new, 35).is_ok();
+    put_in_host(&new, 35).assert_ok();
     for gate in [&old, &new] {
-        says(&gate.try_reload(&["--forget-old-names"]), 0, &[]);
-        put_in_host(gate, 34).is(412, "stale-token");
+        assert_says(&gate.try_reload(&["--forget-old-names"]), 0, &[]);
+        put_in_host(gate, 34).assert_status(412, "stale-token");
     }
 }
 
@@ -193,15 +194,15 @@ fn a_gate_that_starts_with_a_new_type_finds_the_marks_of_other_spellings_in_etcd
         let stage = Stage::new();
         let mut gate = stage.start(active, rule);
         wait_active(&gate);
-        gate.send(put("/o/007", 34)).is_ok();
+        gate.send(put("/o/007", 34)).assert_ok();
         gate.setup.rules = rule.replacen("{id}", "{id:int}", 1);
         gate.reload();
-        gate.send(put("/o/7", 33)).is(412, "stale-token");
+        gate.send(put("/o/7", 33)).assert_status(412, "stale-token");
         gate.stop();
         gate.start();
         wait_active(&gate);
-        gate.send(put("/o/7", 33)).is(412, "stale-token");
-        gate.send(put("/o/7", 34)).is_ok();
+        gate.send(put("/o/7", 33)).assert_status(412, "stale-token");
+        gate.send(put("/o/7", 34)).assert_ok();
     }
 }
 
@@ -213,7 +214,7 @@ fn a_gate_with_a_new_type_learns_of_marks_that_a_gate_without_it_makes_later() {
     let (mut typed, untyped) = (stage.ready(rule), stage.ready(rule));
     typed.setup.rules = rule.replacen("{id}", "{id:int}", 1);
     typed.reload();
-    untyped.send(put("/o/007", 34)).is_ok();
+    untyped.send(put("/o/007", 34)).assert_ok();
     wait_until("the other spelling counts", || {
         typed.send(put("/o/7", 33)).status == 412
     });
@@ -225,14 +226,14 @@ fn under_confirm_the_lock_of_another_spelling_shuts_no_holder_out() {
       - { name: o, match: { path: '/o/{id}' }, resource: 'o/{id}', token: { header: Fencing-Token } }";
     let stage = Stage::new();
     let (store, mut gate) = start_with(Setup::rules(rule));
-    gate.send(put("/o/007", 1)).is_ok();
+    gate.send(put("/o/007", 1)).assert_ok();
     let service = stage.etcd.endpoints()[0].replace("http://", "etcd://");
     gate.setup.top.push(format!(
         "locks: [{{ name: o, lock: 'o/{{id}}', resource: 'o/{{id}}', url: '{service}', confirm: true }}]"
     ));
     gate.setup.rules = rule.replacen("{id}", "{id:int}", 1);
     gate.reload();
-    gate.send(put("/o/7", 1)).is(403, "unknown-token");
+    gate.send(put("/o/7", 1)).assert_status(403, "unknown-token");
     let via = format!("S=http://127.0.0.1:{}", gate.port);
     let job = "curl -fsS -X PUT -d v $S/o/7";
     let held = Command::new(program())
@@ -240,7 +241,7 @@ fn under_confirm_the_lock_of_another_spelling_shuts_no_holder_out() {
             "hold", "--lock", &service, "--name", "o/7", "--via", &via, "--", "sh", "-c", job,
         ])
         .output();
-    says(&held.unwrap(), 0, &[]);
+    assert_says(&held.unwrap(), 0, &[]);
     assert_eq!(store.journal().len(), 2);
 }
 
@@ -250,10 +251,10 @@ fn active_gates_compare_types_and_captures() {
       - { name: o, match: { path: /o }, captures: { id: { json: $.id, type: int } }, resource: 'o/{id}', token: { header: Fencing-Token } }";
     let stage = Stage::new();
     let (first, second) = (stage.ready(rule), stage.ready(rule));
-    first.send(put("/o", 34).body(r#"{"id":7}"#)).is_ok();
+    first.send(put("/o", 34).body(r#"{"id":7}"#)).assert_ok();
     second
         .send(put("/o", 33).body(r#"{"id":"007"}"#))
-        .is(412, "stale-token");
+        .assert_status(412, "stale-token");
     for other in [rule.replace(", type: int", ""), rule.replace("$.id", "$.order")] {
         wait_for_standby(&stage.start("all", &other), &["has other rules"]);
     }

@@ -70,7 +70,7 @@ const STRANGER: &str = "CREATE USER stranger;";
 
 #[test]
 fn mariadb_admin_drops_and_creates_the_database_of_the_url() {
-    drops_and_creates(
+    assert_drops_and_creates(
         &Service::mariadb_with(&[], &[], STRANGER),
         ["mariadb", "mariadb-admin"].map(|name| format!("{name} --no-defaults --skip-ssl")),
     );
@@ -81,11 +81,11 @@ fn mariadb_admin_drops_and_creates_the_database_of_the_url() {
 fn oracles_mysql_drops_and_creates_the_database_of_the_url() {
     if let Some(server) = Service::oracle_with(&[], &[], STRANGER) {
         let clients = ["mysql", "mysqladmin"].map(|name| oracle_program(name).unwrap() + " --no-defaults");
-        drops_and_creates(&server, clients);
+        assert_drops_and_creates(&server, clients);
     }
 }
 
-fn drops_and_creates(server: &Service, clients: [String; 2]) {
+fn assert_drops_and_creates(server: &Service, clients: [String; 2]) {
     let [shell, admin] = &clients;
     let rules = " [{ name: all, match: { database: app }, resource: 'db/{database}', token: { connection_attribute: fencing_token } }]\n";
     let gate = Setup::rules(rules)

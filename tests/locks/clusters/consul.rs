@@ -41,10 +41,10 @@ fn a_lock_of_a_minute_outlasts_its_node() {
         (2..=4).for_each(|n| datacenter.kill(n));
         let server = datacenter.nodes[0].http;
         let deregister = Consul::order("PUT", "/v1/catalog/deregister");
-        deregister.body(r#"{"Node": "node-2"}"#).send(server).is_ok();
+        deregister.body(r#"{"Node": "node-2"}"#).send(server).assert_ok();
         Consul::order("PUT", "/v1/agent/force-leave/node-3")
             .send(server)
-            .is_ok();
+            .assert_ok();
     });
 }
 
@@ -184,7 +184,7 @@ impl Cluster for Agents<'_> {
             Accident::NewLeader => self.datacenter.leave(leader),
             Accident::LoginChanged => {
                 let policy = Consul::order("PUT", "/v1/acl/policy").body(r#"{"Name": "other"}"#);
-                policy.send(nodes[leader].http).is_ok();
+                policy.send(nodes[leader].http).assert_ok();
             }
         }
     }

@@ -65,17 +65,20 @@ fn a_member_of_zookeeper_that_is_cut_off_confirms_nobody() {
         kazoo.ask(&format!("(held := zk.Lock('/locks/{name}')).acquire()"));
         let number: u64 = kazoo.ask(&format!("oldest('/locks/{name}')")).parse().unwrap();
         for gate in [&alone, &whole] {
-            gate.answered(name, number + 1).is(403, "unknown-token");
+            gate.answered(name, number + 1)
+                .assert_status(403, "unknown-token");
         }
         cluster.suffer(Accident::CutOff(role));
         // For all that this member knows, the holder may be a past one, and the next number the present one.
-        alone.write(name, number).is(503, "store-unavailable");
-        alone.write(name, number + 1).is(503, "store-unavailable");
-        whole.answered(name, number).is_ok();
+        alone.write(name, number).assert_status(503, "store-unavailable");
+        alone
+            .write(name, number + 1)
+            .assert_status(503, "store-unavailable");
+        whole.answered(name, number).assert_ok();
         kazoo.ask("zk.retry(held.release)");
         wait_until("the watch", || whole.mark(name) == Some(number + 1));
         cluster.heal();
-        alone.answered(name, number).is(403, "unknown-token");
+        alone.answered(name, number).assert_status(403, "unknown-token");
     }
 }
 
@@ -128,7 +131,7 @@ impl Ensemble {
         };
         let (gate, holder) = (Guard::new(&url), Holder::start(&lock));
         let number = holder.words[0].parse().unwrap();
-        gate.answered("job", number).is_ok();
+        gate.answered("job", number).assert_ok();
         self.suffer(Accident::Frozen(Role::Follower));
         let (code, printed) = run(hold(&lock.url).arg("--try"));
         assert_eq!(code, 75, "{printed}");

@@ -208,7 +208,7 @@ pub fn a_renewing_leader_keeps_its_term_until_it_releases(cluster: &Kubernetes) 
             assert_eq!(stub.tokens().last(), Some(&number));
         }
         let free = cluster.patch_lease(&lease.name, &json!({ "spec": release }));
-        b.exits(76, "given up");
+        b.assert_exits(76, "given up");
         lease.wait_for_mark(&gate, free);
     }
 }
@@ -283,17 +283,17 @@ impl<'a> Gap<'a> {
             b.signal(libc::SIGCONT);
         }
         for (_, b) in &mut self.lost {
-            b.exits(76, "its term");
+            b.assert_exits(76, "its term");
         }
         self.assert_numbers_pass();
         for (lease, b) in &mut self.kept {
             if !lease.habit.outlasts_gap {
-                b.exits(76, "its term may have ended");
+                b.assert_exits(76, "its term may have ended");
             }
             let next = lease.write("D");
             lease.wait_for_mark(&self.gate, next);
             if lease.habit.outlasts_gap {
-                b.exits(76, "\"D\" has the Lease now");
+                b.assert_exits(76, "\"D\" has the Lease now");
             }
         }
     }

@@ -128,7 +128,7 @@ fn a_service_that_resigns_and_never_exits_gets_one_sigterm_and_then_sigkill() {
     service.signal(libc::SIGTERM);
     assert_eq!(service.line(), "term");
     etcd.control().delete("docs/b");
-    service.exits(76, "has not ended within --grace");
+    service.assert_exits(76, "has not ended within --grace");
     assert_eq!(service.line(), "");
 }
 

@@ -73,7 +73,7 @@ fn a_term_without_an_acquire_time_is_followed(cluster: &Kubernetes) {
     assert!(write(&b).unwrap() < 300);
     assert_eq!(stub.tokens(), [number]);
     choose("C");
-    b.exits(76, "\"C\" has the Lease now");
+    b.assert_exits(76, "\"C\" has the Lease now");
 }
 
 fn gate() -> (Stub, Gate, String) {
@@ -111,11 +111,11 @@ fn an_unchanged_scheduler_is_ended_with_its_term(cluster: &Kubernetes) {
     assert_eq!(stub.tokens(), [number]);
     b.pause();
     let successor = elect(cluster, "scheduler", "C");
-    gate.send(put("/orders/1", successor)).is_ok();
+    gate.send(put("/orders/1", successor)).assert_ok();
     let late = ask("PUT", "/orders/1").body("late").spawn(b.port);
     b.signal(libc::SIGCONT);
     assert!(!late.join().unwrap().is_ok_and(|reply| reply.status != 412));
-    b.exits(76, "\"C\" has the Lease now");
+    b.assert_exits(76, "\"C\" has the Lease now");
     assert_eq!(stub.tokens(), [number, successor]);
 }
 
@@ -126,11 +126,11 @@ fn a_retry_from_the_first_term_never_gets_the_number_of_the_second(cluster: &Kub
     // These writes have nothing but the identity, so only their order shows that there were two terms.
     let [_, of_c, _] =
         ["B", "C", "B"].map(|holder| cluster.put_lease("retry", &json!({ "holderIdentity": holder })));
-    gate.send(put("/orders/1", of_c)).is_ok();
+    gate.send(put("/orders/1", of_c)).assert_ok();
     let retry = ask("PUT", "/orders/1").body("retry").spawn(b.port);
     b.signal(libc::SIGCONT);
     assert!(!retry.join().unwrap().is_ok_and(|reply| reply.status != 412));
-    b.exits(76, "its term has ended");
+    b.assert_exits(76, "its term has ended");
     assert_eq!(stub.tokens(), [of_c]);
 }
 
@@ -155,7 +155,7 @@ fn each_end_of_a_term_ends_the_command(cluster: &Kubernetes) {
             Some(holder) => drop(elect(cluster, "ends", holder)),
             None => cluster.delete_lease("ends"),
         }
-        b.exits(76, how);
+        b.assert_exits(76, how);
         assert!(write(&b).is_err());
     }
 }
@@ -166,7 +166,7 @@ fn the_record_of_a_predecessor_gives_no_number(cluster: &Kubernetes) {
     let b = Follower::start(&cluster.url("predecessor"), "B", &url, IDLE);
     cluster.patch_lease("predecessor", &json!({ "metadata": { "labels": { "a": "b" } } }));
     assert_eq!(write(&b).unwrap(), 428);
-    b.says("--identity doesn't match");
+    b.assert_says("--identity doesn't match");
     // client-go only renews a Lease that has its identity.
     let number = renew(cluster, "predecessor");
     assert!(write(&b).unwrap() < 300);
@@ -179,7 +179,7 @@ fn a_leftover_process_that_renews_gives_no_number(cluster: &Kubernetes) {
     let b = Follower::start(&cluster.url("leftover"), "B_*", &url, IDLE);
     renew(cluster, "leftover");
     assert_eq!(write(&b).unwrap(), 428);
-    b.says("counts as another process");
+    b.assert_says("counts as another process");
     assert_eq!(
         elect(cluster, "leftover", "B_77777777-7a41-4c55-9d0e-3f6a8b2c4d1e"),
         b.number()
@@ -195,7 +195,7 @@ fn a_crash_ends_the_rest_of_the_command(cluster: &Kubernetes) {
         "sleep 600 & echo $!; kill -9 $$",
     );
     let child = b.line();
-    b.exits(137, "");
+    b.assert_exits(137, "");
     assert!(!crate::harness::processes::is_alive(child));
 }
 
@@ -238,7 +238,7 @@ fn a_command_that_resigns_at_its_stop_keeps_its_exit_code(cluster: &Kubernetes) 
     elect(cluster, "resigns", "");
     wait_for("the port to close", || write(&b).err());
     assert_eq!(b.tell(""), "bye");
-    b.exits(3, "");
+    b.assert_exits(3, "");
 }
 
 /// After a restart, the server's cache has no older versions. After a compaction, its etcd has none either.
@@ -256,7 +256,7 @@ fn the_server_is_away(cluster: &Kubernetes) {
     let mut gap = electors::Gap::before(cluster);
     // A paused process would still find the events in its socket.
     cluster.kill();
-    leader.says("keeps its token");
+    leader.assert_says("keeps its token");
     assert!(write(&leader).unwrap() < 300);
     assert_eq!(ask("GET", "/orders/1").send(waiter.port).status, 503);
     [&twice, &once].iter().for_each(|follower| follower.pause());
@@ -277,8 +277,8 @@ fn the_server_is_away(cluster: &Kubernetes) {
     [&blind, &renewed, &twice, &once]
         .iter()
         .for_each(|follower| follower.signal(libc::SIGCONT));
-    blind.exits(76, "a term that hold has missed");
-    twice.exits(76, "its term has ended");
+    blind.assert_exits(76, "a term that hold has missed");
+    twice.assert_exits(76, "its term has ended");
     assert_eq!(once.number(), first);
     for waits in [&waiter, &renewed] {
         wait_for("an answer", || (write(waits).unwrap() == 428).then_some(()));

@@ -80,7 +80,7 @@ impl Follower {
     }
 
     #[track_caller]
-    fn says(&self, text: &str) {
+    fn assert_says(&self, text: &str) {
         wait_for(text, || self.log().contains(text).then_some(()));
     }
 
@@ -109,7 +109,7 @@ impl Follower {
     }
 
     #[track_caller]
-    fn exits(&mut self, code: i32, text: &str) {
+    fn assert_exits(&mut self, code: i32, text: &str) {
         let status = wait_for("the end of hold", || self.child.try_wait().unwrap());
         assert!(
             status.code() == Some(code) && self.log().contains(text),

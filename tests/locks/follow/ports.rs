@@ -6,10 +6,10 @@ use std::net::TcpStream;
 
 use super::kubernetes::elect;
 use super::{Follower, IDLE};
-use crate::harness::gate::sessions::{BY_PREFACE, Backend, Manners, is_reset, tcp};
+use crate::harness::gate::sessions::{BY_PREFACE, Backend, Manners, assert_reset, tcp};
 use crate::harness::gate::{Conn, Front, Gate, RULE, Setup, ask, fences, put, rule_with, start_with};
 use crate::harness::locks::{Kubernetes, PASSWORD, Service};
-use crate::harness::redis::{self, Client, says};
+use crate::harness::redis::{self, Client, assert_contains};
 
 /// Makes `B` the leader, and returns its number.
 fn elect_unseen(cluster: &Kubernetes, lease: &str, b: &Follower, send: impl FnOnce()) -> u64 {
@@ -26,7 +26,7 @@ fn highest(gate: &Gate) -> String {
 
 pub fn http_and_tcp(cluster: &Kubernetes) {
     let (_stub, gate) = start_with(Setup::rules(RULE));
-    gate.send(put("/orders/1", 1)).is_ok();
+    gate.send(put("/orders/1", 1)).assert_ok();
     let b = Follower::start(
         &cluster.url("http"),
         "B",
@@ -34,12 +34,14 @@ pub fn http_and_tcp(cluster: &Kubernetes) {
         IDLE,
     );
     let mut open = Conn::open(b.port);
-    open.send(ask("GET", "/orders/1").bytes()).reply().is_ok();
-    put("/orders/1", 99).send(b.port).is(428, "missing-token");
+    open.send(ask("GET", "/orders/1").bytes()).reply().assert_ok();
+    put("/orders/1", 99)
+        .send(b.port)
+        .assert_status(428, "missing-token");
     let number = elect_unseen(cluster, "http", &b, || {
         open.send(ask("GET", "/orders/1").bytes());
     });
-    open.reply().is_ok();
+    open.reply().assert_ok();
     assert_eq!(highest(&gate), number.to_string());
 
     let backend = Backend::start(Manners {
@@ -57,7 +59,7 @@ pub fn http_and_tcp(cluster: &Kubernetes) {
     open.write_all(b"early").unwrap();
     open.read_exact(&mut [0; 5]).unwrap();
     let number = elect_unseen(cluster, "tcp", &b, || open.write_all(b"unfenced").unwrap());
-    is_reset(&mut open);
+    assert_reset(&mut open);
     let mut new = TcpStream::connect(("127.0.0.1", b.port)).unwrap();
     new.write_all(b"new").unwrap();
     backend.wait_for(1, b"new");
@@ -74,22 +76,22 @@ pub fn redis(cluster: &Kubernetes) {
         IDLE,
     );
     let [mut open, mut subscriber, mut in_transaction, mut reset] = [b.port; 4].map(Client::of);
-    says(&open.ask("SET orders:1 early"), &["missing token"]);
-    says(&subscriber.ask("SUBSCRIBE news"), &["subscribe"]);
+    assert_contains(&open.ask("SET orders:1 early"), &["missing token"]);
+    assert_contains(&subscriber.ask("SUBSCRIBE news"), &["subscribe"]);
     assert_eq!(
         (in_transaction.ask("MULTI"), reset.ask("PING")),
         ("+OK".into(), "+PONG".into())
     );
     let number = elect_unseen(cluster, "redis", &b, || open.send("SET orders:1 led"));
     assert_eq!((open.reply(), highest(&gate)), ("+OK".into(), number.to_string()));
-    says(&subscriber.ask("PING"), &["pong"]);
-    says(&subscriber.ask("UNSUBSCRIBE"), &["unsubscribe"]);
+    assert_contains(&subscriber.ask("PING"), &["pong"]);
+    assert_contains(&subscriber.ask("UNSUBSCRIBE"), &["unsubscribe"]);
     assert_eq!(reset.ask("RESET"), "+RESET");
     for client in [&mut subscriber, &mut reset] {
         assert_eq!(client.ask("SET orders:1 again"), "+OK");
     }
     in_transaction.send_all(&["SET free:1 unfenced", "EXEC"]);
-    b.says("it is in a transaction");
+    b.assert_says("it is in a transaction");
     assert_eq!(server.client().ask("EXISTS free:1"), ":0");
 }
 

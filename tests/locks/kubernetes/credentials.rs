@@ -57,7 +57,7 @@ fn rotation(cluster: &Kubernetes) {
     fs::write(folder.path().join("token"), new + "\n").unwrap();
     cluster
         .request("DELETE", &format!("{ACCOUNTS}/old"), &Value::Null)
-        .is_ok();
+        .assert_ok();
     slowly("the end of the old token", || {
         let request =
             ask("GET", &format!("{LEASES}/rotation")).field("Authorization", format!("Bearer {old}"));

@@ -54,7 +54,7 @@ impl Guarded {
     #[track_caller]
     fn assert_unknown(&self, bucket: &str, tokens: &[u64]) {
         for token in tokens {
-            self.write(bucket, *token).is(403, "unknown-token");
+            self.write(bucket, *token).assert_status(403, "unknown-token");
         }
     }
 
@@ -96,15 +96,15 @@ fn own_holders(cluster: &Kubernetes) {
     let (job, first) = start(job_of(&url, "60s"));
     let edit = cluster.patch_lease("own-docs", &json!({ "metadata": { "labels": { "a": "b" } } }));
     guarded.assert_unknown("docs", &[first - 1, edit, u64::MAX]);
-    guarded.write("docs", first).is_ok();
+    guarded.write("docs", first).assert_ok();
     assert_eq!(job.finish(), Some(0));
     slowly("the watch", || guarded.mark() > first);
-    guarded.write("docs", first).is(412, "stale-token");
+    guarded.write("docs", first).assert_status(412, "stale-token");
     guarded.assert_unknown("docs", &[guarded.mark()]);
 
     let (job, second) = start(job_of(&url, "9s"));
     wait_for_renewal(cluster, "own-docs");
-    guarded.write("docs", second).is_ok();
+    guarded.write("docs", second).assert_ok();
     signal(&job.0, libc::SIGKILL);
     guarded.wait_for_mark(second + 1);
 }
@@ -124,8 +124,8 @@ fn elector(cluster: &Kubernetes) {
     let guarded = Guarded::new(cluster, "elector", "confirm: true, watch: false");
     guarded.assert_unknown("docs", &past);
     guarded.assert_unknown("docs", &[0, 1, between, last + 1]);
-    guarded.write("docs", taken).is_ok();
-    guarded.write("docs", resumed).is_ok();
+    guarded.write("docs", taken).assert_ok();
+    guarded.write("docs", resumed).assert_ok();
     cluster.put_lease("elector-docs", &json!({}));
     guarded.assert_unknown("docs", &[last]);
 }
@@ -143,23 +143,23 @@ fn null_time(cluster: &Kubernetes) {
         Some(&json!(null))
     );
     let guarded = Guarded::new(cluster, "null", "confirm: true");
-    guarded.write("docs", put("null-docs", "a")).is_ok();
+    guarded.write("docs", put("null-docs", "a")).assert_ok();
     let next = put("null-docs", "b");
     guarded.wait_for_mark(next);
-    guarded.write("docs", next).is_ok();
+    guarded.write("docs", next).assert_ok();
 }
 
 fn watched_elector(cluster: &Kubernetes) {
     let guarded = Guarded::new(cluster, "watched", "confirm: false");
     let put = |holder, renewal| cluster.put_lease("watched-docs", &held_by(holder, 1, renewal));
     let (first, resumed) = (put("a", 0), put("a", 1));
-    guarded.write("docs", first).is_ok();
+    guarded.write("docs", first).assert_ok();
     put("a", 2);
     let second = put("b", 0);
     put("b", 1);
     guarded.wait_for_mark(second);
-    guarded.write("docs", resumed).is(412, "stale-token");
-    guarded.write("docs", second).is_ok();
+    guarded.write("docs", resumed).assert_status(412, "stale-token");
+    guarded.write("docs", second).assert_ok();
     // The same identity in a Lease that is made anew is another term.
     let last = put("b", 2);
     cluster.delete_lease("watched-docs");
@@ -171,14 +171,14 @@ fn watched_elector(cluster: &Kubernetes) {
 fn late_gate(cluster: &Kubernetes) {
     let mut guarded = Guarded::new(cluster, "later", "confirm: false");
     let put = |holder, renewal| cluster.put_lease("later-docs", &held_by(holder, 1, renewal));
-    guarded.write("docs", put("a", 0)).is_ok();
+    guarded.write("docs", put("a", 0)).assert_ok();
     guarded.gate.stop();
     put("a", 1);
     let second = put("b", 0);
     put("b", 1);
     guarded.gate.start();
     guarded.wait_for_mark(second);
-    guarded.write("docs", second).is_ok();
+    guarded.write("docs", second).assert_ok();
 }
 
 fn missing_right(cluster: &Kubernetes) {
@@ -204,7 +204,7 @@ impl Compacted {
         put("asking-live", 1);
         put("asking-ending", 1);
         let watching = Guarded::new(cluster, "watching", "confirm: false");
-        watching.write("docs", put("watching-docs", 0)).is_ok();
+        watching.write("docs", put("watching-docs", 0)).assert_ok();
         put("watching-docs", 1);
         let asking = Guarded::new(cluster, "asking", "confirm: true, watch: false");
         Compacted {
@@ -220,15 +220,15 @@ impl Compacted {
         let list = format!("{}{exact}", crate::harness::locks::kubernetes::LEASES);
         assert_eq!(cluster.request("GET", &list, &json!(null)).status, 410);
         let next = cluster.put_lease("asking-ending", &held_by("b", 60, 0));
-        self.asking.write("live", self.live).is_ok();
+        self.asking.write("live", self.live).assert_ok();
         self.asking.assert_unknown("ending", &[self.ending]);
-        self.asking.write("ending", next).is_ok();
+        self.asking.write("ending", next).assert_ok();
 
         let mark = self.watching.mark();
         self.watching.gate.stop();
         self.watching.gate.start();
         self.watching.wait_until_up();
-        self.watching.write("docs", mark).is_ok();
+        self.watching.write("docs", mark).assert_ok();
         self.watching
             .wait_for_mark(cluster.put_lease("watching-docs", &held_by("b", 60, 0)));
     }

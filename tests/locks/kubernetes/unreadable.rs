@@ -66,9 +66,9 @@ fn an_unreadable_lease_confirms_no_token_and_stops_no_other_lease() {
         config.path().display()
     )));
     let write = |path: &str, token: u64| gate.send(ask("PUT", path).token(token).body("text"));
-    write("/odd/a", 6).is(503, "store-unavailable");
+    write("/odd/a", 6).assert_status(503, "store-unavailable");
     gate.wait_for_log("job-odd");
-    write("/docs/a", 5).is_ok();
+    write("/docs/a", 5).assert_ok();
     drop(release);
     wait_until("the watch", || fences(&gate)[0]["highest"] == "9");
 }

@@ -182,9 +182,9 @@ fn assert_missing_rights_are_named(database: &Database) {
     )));
     let holder = original(database).lease().start();
     let write = || gate.send(ask("PUT", "/docs/report").token(holder.number).body("text"));
-    write().is_ok();
+    write().assert_ok();
     gate.wait_for_log("whose holder is unknown");
-    write().is_ok();
+    write().assert_ok();
     assert_eq!(holder.finish().0, 0);
     database.sql("DROP TABLE fencegate_runs");
     let lock = format!("{service}?lock=new");

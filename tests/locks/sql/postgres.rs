@@ -251,6 +251,6 @@ fn assert_gate_asks_through_a_socket(database: &Database) {
     let holder = original(database).start();
     let write = |token: u64| gate.send(ask("PUT", "/docs/report").token(token).body("text"));
     wait_until("the holder's write", || write(holder.number).status < 300);
-    write(holder.number + 1).is(403, "unknown-token");
+    write(holder.number + 1).assert_status(403, "unknown-token");
     assert_eq!(holder.finish().0, 0);
 }

@@ -16,7 +16,7 @@ fn url(gate: &Gate) -> String {
 fn a_write_that_is_refused_for_its_token_fails_the_job() {
     let rules = RULE.replace("Fencing-Token", "Fencing-Token, max_step: 100");
     let (_stub, gate) = start_with(Setup::rules(&rules).listener("errors: s3"));
-    gate.send(put("/orders/1", 34)).is_ok();
+    gate.send(put("/orders/1", 34)).assert_ok();
     let stale = "stale-token: token 33 is lower than 34";
     let job = |token, script: &str| run(&mut hold(token, &url(&gate), script));
     for (words, what) in [

@@ -24,7 +24,7 @@ fn scripts_end_as_they_do_bare_or_under_flock_unless_the_manual_says_why_not() {
         .arg("-B")
         .arg(pages::at("tests/locks/wrapper/table.py"))
         .env("FENCEGATE_BIN", program());
-    backends::run(&mut table).is_fine();
+    backends::run(&mut table).assert_success();
 }
 
 /// The same `hold`, but it inherits a child. That child's id is in the file `tunnel`.

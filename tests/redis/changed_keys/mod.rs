@@ -15,7 +15,7 @@ use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::{Gate, is_long_run};
 use crate::harness::pages;
 use crate::harness::redis::{
-    Client, Server, fences, lacks_before_7, newer_server, says, setup, until, written,
+    Client, Server, assert_contains, fences, lacks_before_7, newer_server, setup, until, written,
 };
 
 /// Each key is a resource, and only a write raises its mark.
@@ -52,7 +52,7 @@ fn try_everything(program: &Path) {
     let module = folder.path().join("module.so");
     let mut compiler = Command::new("cc");
     compiler.args(["-shared", "-fPIC", "-o"]).arg(&module);
-    run(compiler.arg(pages::at("tests/harness/redis_module.c"))).is_fine();
+    run(compiler.arg(pages::at("tests/harness/redis_module.c"))).assert_success();
 
     let mut trial = Trial::start(program, &[], &[&format!("loadmodule {}", module.display())]);
     trial.try_writes(|_| true);
@@ -86,7 +86,7 @@ fn a_waiting_xreadgroup_takes_no_message_of_a_newer_holder() {
     old.send("XREADGROUP GROUP g old block\0 0 STREAMS x >");
     until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
     assert_eq!(new.ask("XADD x 1-0 f v"), "1-0");
-    says(&old.reply(), &["-FENCED stale token 33 < 34"]);
+    assert_contains(&old.reply(), &["-FENCED stale token 33 < 34"]);
     assert_eq!(
         new.ask("XREADGROUP GROUP g new STREAMS x >"),
         "[[x [[1-0 [f v]]]]]"
@@ -372,7 +372,7 @@ fn changed(before: &Keys, after: &Keys) -> Keys {
 fn table_of(server: &Server) -> BTreeMap<String, Value> {
     let mut cli = program("/usr/bin/redis-cli", server.folder.path());
     let printed = run(cli.args(["-p", &server.port.to_string(), "--json", "COMMAND"]));
-    let commands: Vec<Value> = serde_json::from_str(&printed.is_fine().out).unwrap();
+    let commands: Vec<Value> = serde_json::from_str(&printed.assert_success().out).unwrap();
     let entries = commands
         .iter()
         .flat_map(|entry| entry[9].as_array().unwrap().iter().chain([entry]));

@@ -10,7 +10,7 @@ use crate::harness::backends::{self, free_port};
 use crate::harness::failover::{assert_has_primary, wait_for_upstream};
 use crate::harness::gate::{Conn, Pki};
 use crate::harness::redis::{
-    Client, RULES, Server, lacks_before_7, newer_server, says, setup, until, written,
+    Client, RULES, Server, assert_contains, lacks_before_7, newer_server, setup, until, written,
 };
 
 fn listings<'a>() -> impl Iterator<Item = &'a str> {
@@ -36,7 +36,7 @@ fn assert_leads(reply: &str, wanted: &[u16], hidden: &[u16]) {
     );
 }
 
-fn every_reply_names_listeners(program: &Path) {
+fn assert_every_reply_names_listeners(program: &Path) {
     let cluster = Cluster::of(program, 4, |_| vec!["cluster-announce-hostname localhost".into()]);
     let real = cluster.ports();
     let all = listeners(setup(RULES), &real);
@@ -99,7 +99,7 @@ fn every_reply_names_listeners(program: &Path) {
     client.send_all(&["MULTI", "ROLE"]);
     client.send_bytes(&written(&[b"ECHO", nodes.as_bytes()]));
     client.send("EXEC");
-    says(&client.replies(4)[3], &[&nodes]);
+    assert_contains(&client.replies(4)[3], &[&nodes]);
 
     // The replica has no listener here.
     let three = cluster.gate();
@@ -117,17 +117,17 @@ fn every_reply_of_redis_7_names_listeners() {
     if lacks_before_7("host names in a cluster") {
         return;
     }
-    every_reply_names_listeners(Path::new(DEBIAN));
+    assert_every_reply_names_listeners(Path::new(DEBIAN));
 }
 
 #[test]
 fn every_reply_of_a_newer_redis_names_listeners() {
-    newer_server("redis-server").inspect(|program| every_reply_names_listeners(program));
+    newer_server("redis-server").inspect(|program| assert_every_reply_names_listeners(program));
 }
 
 #[test]
 fn every_reply_of_valkey_names_listeners() {
-    newer_server("valkey-server").inspect(|program| every_reply_names_listeners(program));
+    newer_server("valkey-server").inspect(|program| assert_every_reply_names_listeners(program));
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_primary_without_a_listener_is_an_error_until_a_reload_adds_one() {
     for command in [&*get].into_iter().chain(listings()) {
         client.send_all(&["PING", command, "ECHO behind"]);
         let replies = client.replies(3);
-        says(
+        assert_contains(
             &replies[1],
             &["-FENCED no listener for the node 127.0.0.1:", &hint],
         );
@@ -186,7 +186,7 @@ fn nodes_with_one_port_and_no_host_are_told_apart_by_the_slot() {
     let mut client = all.holder(0, 1);
     for at in [1, 2] {
         let get = format!("GET {}", KEYS[at]);
-        says(&cluster.nodes[0].client().ask(&get), &[&format!(" ?:{port}")]);
+        assert_contains(&cluster.nodes[0].client().ask(&get), &[&format!(" ?:{port}")]);
         assert_eq!(client.ask(&get), all.moved(at));
     }
     cluster.open_slot(SLOTS[0], 0, 2);
@@ -264,7 +264,7 @@ fn a_cluster_with_tls_ports_works_also_under_hold() {
         KEYS.join(" ")
     );
     assert_eq!(
-        backends::run(&mut hold(1, &url, &script)).is_fine().out,
+        backends::run(&mut hold(1, &url, &script)).assert_success().out,
         "OK\nOK\nOK\n"
     );
 }
@@ -298,7 +298,7 @@ fn hold_opens_a_port_for_each_listener_and_closes_them_all() {
         assert_leads(&other.replies(5)[4], &local, &hidden);
     }
     assert_eq!(other.ask(&format!("SET {} x", KEYS[2])), "+OK");
-    says(
+    assert_contains(
         &all.holder(2, 4).ask(&format!("SET {} x", KEYS[2])),
         &["stale token 4 < 5"],
     );
@@ -314,7 +314,7 @@ fn hold_opens_a_port_for_each_listener_and_closes_them_all() {
     // The servers stand in for a gate that doesn't translate.
     let url = format!("redis://127.0.0.1:{}", cluster.nodes[0].port);
     let said = backends::run(&mut hold(5, &url, "redis-cli -c -p $P SET orders:{c} past"));
-    says(&said.err, &["it is no listener of fencegate"]);
+    assert_contains(&said.err, &["it is no listener of fencegate"]);
     assert_eq!(cluster.nodes[1].client().ask("GET orders:{c}"), "nil");
 }
 
@@ -337,7 +337,7 @@ fn a_replica_of_valkey_redirects_to_the_listener_of_its_primary() {
         format!("-REDIRECT 127.0.0.1:{}", both.ports[1])
     );
     let alone = listeners(setup(RULES), &[replica.port]);
-    says(
+    assert_contains(
         &alone.holder(0, 1).ask("ROLE"),
         &["[slave no-listener.invalid :0 "],
     );
@@ -382,14 +382,14 @@ fn sentinel_gives_no_address_through_a_listener() {
             "replicas main",
             "SENTINELS main",
         ] {
-            says(&both.holder(at, 1).ask(&format!("SENTINEL {command}")), &hint);
+            assert_contains(&both.holder(at, 1).ask(&format!("SENTINEL {command}")), &hint);
         }
     }
     for command in ["SUBSCRIBE a +switch-master", "PSUBSCRIBE *"] {
-        says(&both.holder(0, 1).ask(command), &hint);
-        says(&both.holder(1, 1).ask(command), &["subscribe "]);
+        assert_contains(&both.holder(0, 1).ask(command), &hint);
+        assert_contains(&both.holder(1, 1).ask(command), &["subscribe "]);
     }
-    says(
+    assert_contains(
         &both.gate.explain(&["--listener", "store", "SENTINEL", "masters"]),
         &hint[1..],
     );

@@ -9,36 +9,36 @@ use crate::harness::backends;
 use crate::harness::gate::dice::rounds;
 use crate::harness::gate::is_long_run;
 use crate::harness::redis::{
-    Client, RULES, fences, lacks_before_7, newer_server, says, setup, until, waiting, written,
+    Client, RULES, assert_contains, fences, lacks_before_7, newer_server, setup, until, waiting, written,
 };
 
 const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/cluster/client.py");
 
-fn all_stale_writes_are_refused(program: &Path) {
+fn assert_all_stale_writes_are_refused(program: &Path) {
     let cluster = Cluster::of(program, 3, |_| Vec::new());
     let all = cluster.gate();
     let (port, python) = (all.ports[0].to_string(), backends::python_with(&["redis"]));
     for (token, wanted) in [("34", "30 written, 0 stale\n"), ("33", "0 written, 30 stale\n")] {
         let mut command = backends::program(&python, all.gate.folder.path());
         let said = backends::run(command.args([CLIENT, "write", &port, token, token]));
-        assert_eq!(said.is_fine().out, wanted);
+        assert_eq!(said.assert_success().out, wanted);
     }
     let url = format!("redis://127.0.0.1:{port}");
     let by_python = format!("{python} {CLIENT} write $P $FENCING_TOKEN");
     let by_cli = "seq 0 29 | sed \"s/.*/SET orders:& $FENCING_TOKEN/\" | redis-cli -c -p $P";
     let said = backends::run(&mut hold_with(&["--strict"], 35, &url, &by_python));
-    assert_eq!(said.is_fine().out, "30 written, 0 stale\n");
+    assert_eq!(said.assert_success().out, "30 written, 0 stale\n");
     let said = backends::run(&mut hold_with(&["--strict"], 36, &url, by_cli));
-    assert_eq!(said.is_fine().out.matches("OK").count(), 30);
+    assert_eq!(said.assert_success().out.matches("OK").count(), 30);
     let said = backends::run(&mut hold(35, &url, &by_python));
     assert_eq!((said.code, &*said.out), (Some(76), "0 written, 30 stale\n"));
-    says(&said.err, &["(and 29 more writes)"]);
+    assert_contains(&said.err, &["(and 29 more writes)"]);
     let said = backends::run(&mut hold(35, &url, by_cli));
     assert_eq!(said.out.matches("FENCED stale token 35 < 36").count(), 30);
     // Without `hold`, redis-cli loses its token at a redirect.
     let mut cli = backends::program("/usr/bin/redis-cli", all.gate.folder.path());
     let said = backends::run(cli.args(["-c", "-p", &port, "SET", KEYS[2], "x"]));
-    says(&said.out, &["FENCED missing token"]);
+    assert_contains(&said.out, &["FENCED missing token"]);
     for n in 0..30 {
         let mut values = cluster
             .nodes
@@ -50,7 +50,7 @@ fn all_stale_writes_are_refused(program: &Path) {
 
 #[test]
 fn all_stale_writes_to_redis_7_are_refused() {
-    all_stale_writes_are_refused(Path::new(DEBIAN));
+    assert_all_stale_writes_are_refused(Path::new(DEBIAN));
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn all_stale_writes_to_newer_servers_are_refused() {
         .into_iter()
         .filter_map(newer_server)
     {
-        all_stale_writes_are_refused(&program);
+        assert_all_stale_writes_are_refused(&program);
     }
 }
 
@@ -76,7 +76,7 @@ fn a_slot_that_moves_keeps_its_fence() {
     let ask = format!("-ASK {} 127.0.0.1:{}", SLOTS[0], all.ports[1]);
     assert_eq!(source.ask("SET orders:{b} x"), ask);
     if !lacks_before_7("TRYAGAIN at the source of a slot") {
-        says(&source.ask("MSET orders:{b}:here x orders:{b} x"), &["-TRYAGAIN"]);
+        assert_contains(&source.ask("MSET orders:{b}:here x orders:{b} x"), &["-TRYAGAIN"]);
     }
     assert_eq!(target.ask("SET orders:{b} x"), all.moved(0));
 
@@ -100,8 +100,8 @@ fn a_slot_that_moves_keeps_its_fence() {
     assert!(!all.gate.log().contains("doubt"), "{}", all.gate.log());
     target.send_all(&[&["ASKING", "SET orders:{b} z"], &transaction[..]].concat());
     let replies = target.replies(7);
-    says(&replies[1], &["stale token 33 < 34"]);
-    says(&replies[6], &["-EXECABORT"]);
+    assert_contains(&replies[1], &["stale token 33 < 34"]);
+    assert_contains(&replies[6], &["-EXECABORT"]);
 
     // A newer holder at one node waits for an older write at another.
     let mut old = all.holder(0, 34);
@@ -129,7 +129,7 @@ fn a_token_for_one_transaction_works_at_every_node() {
     assert_eq!(transaction(&mut target, "FENCE 34")[0], all.moved(0));
     assert_eq!(transaction(&mut source, "FENCE 34")[1], "[+OK +OK]");
     cluster.open_slot(SLOTS[0], 0, 1);
-    says(&transaction(&mut target, "FENCE 33")[0], &["stale token 33 < 34"]);
+    assert_contains(&transaction(&mut target, "FENCE 33")[0], &["stale token 33 < 34"]);
     assert_eq!(transaction(&mut target, "FENCE 35")[1], "[+OK +OK]");
 
     // The gate's own elements keep their places beside those that it has changed.
@@ -182,6 +182,6 @@ fn a_resharding_under_load_lets_no_stale_write_in() {
         try_stale();
     }
     drop(tell);
-    says(&lines.next().unwrap(), &["fine: "]);
+    assert_contains(&lines.next().unwrap(), &["fine: "]);
     assert!(child.wait().unwrap().success());
 }

@@ -10,7 +10,9 @@ use std::thread;
 use crate::harness::backends::free_port;
 use crate::harness::gate::{Gate, Setup, TIMEOUT};
 use crate::harness::pages;
-use crate::harness::redis::{Client, RULES, Server, lacks_before_7, newer_server, says, setup, until};
+use crate::harness::redis::{
+    Client, RULES, Server, assert_contains, lacks_before_7, newer_server, setup, until,
+};
 use crate::harness::relay::Relay;
 
 #[test]
@@ -29,7 +31,7 @@ fn after_a_lost_reply_the_new_holder_waits_for_a_modules_thread() {
         assert_eq!(old.reply(), "END");
         assert_outwaits_the_thread(&gate, &server);
         gate.wait_for_log("there is no proof");
-        says(&gate.log(), &["add threads to upstream.proof_covers"]);
+        assert_contains(&gate.log(), &["add threads to upstream.proof_covers"]);
     }
 }
 
@@ -57,7 +59,7 @@ fn a_command_that_the_gate_unblocks_stays_in_doubt_also_after_a_crash() {
         let mut old = holder(&gate);
         begin(&server, &mut old, "THREADS.BSET");
         assert_waits(&gate);
-        says(&old.reply(), &["-FENCED upstream", "may still carry it out"]);
+        assert_contains(&old.reply(), &["-FENCED upstream", "may still carry it out"]);
         assert_eq!([old.ask("QUIT"), old.reply()], ["+OK", "END"]);
         // This session's record is saved behind all changes to the old one's.
         assert_eq!(Client::holder(&gate, 1).ask("SET orders:2 a"), "+OK");
@@ -78,7 +80,7 @@ fn a_command_without_a_fence_that_a_stop_unblocks_may_still_run_too() {
     let mut client = holder(&gate);
     begin(&server, &mut client, "THREADS.BSET");
     gate.signal(libc::SIGTERM);
-    says(&client.reply(), &["-FENCED upstream", "may still carry it out"]);
+    assert_contains(&client.reply(), &["-FENCED upstream", "may still carry it out"]);
 }
 
 #[test]
@@ -92,7 +94,7 @@ fn a_command_that_another_client_unblocks_stays_in_doubt() {
         server.client().ask(&format!("CLIENT UNBLOCK {} ERROR", &id[1..])),
         ":1"
     );
-    says(&old.reply(), &["-UNBLOCKED"]);
+    assert_contains(&old.reply(), &["-UNBLOCKED"]);
     assert_outwaits_the_thread(&gate, &server);
 }
 
@@ -107,7 +109,7 @@ fn a_thread_that_a_script_or_a_transaction_has_started_stays_in_doubt() {
         let gate = patient().start(server.port);
         let mut old = holder(&gate);
         old.send_all(commands);
-        says(
+        assert_contains(
             &old.replies(commands.len()).concat(),
             &["Blocking module command"],
         );
@@ -129,7 +131,7 @@ fn a_modules_own_reply_and_an_unblocked_blpop_leave_no_doubt() {
     old.send("BLPOP orders:1:list 0");
     until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
     assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 new"), "+OK");
-    says(&old.reply(), &["stale token"]);
+    assert_contains(&old.reply(), &["stale token"]);
 }
 
 #[test]

@@ -69,8 +69,9 @@ fn assert_whole(store: &str, export: &Path) {
         "{export:?}"
     );
     for (target, stale, mark) in MARKS {
-        gate.send(ask("PUT", target).token(stale)).is(412, "stale-token");
-        gate.send(ask("PUT", target).token(mark)).is_ok();
+        gate.send(ask("PUT", target).token(stale))
+            .assert_status(412, "stale-token");
+        gate.send(ask("PUT", target).token(mark)).assert_ok();
     }
 }
 

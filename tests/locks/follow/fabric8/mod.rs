@@ -36,10 +36,11 @@ fn a_leader_keeps_its_number_until_another_takes_the_lease() {
     a.pause();
     let second = b.number();
     wait_for("the watch", || (mark_of(&gate, "orders") == second).then_some(()));
-    gate.send(put("/orders/1", first)).is(412, "stale-token");
+    gate.send(put("/orders/1", first))
+        .assert_status(412, "stale-token");
     send_signal(process, libc::SIGCONT);
     a.signal(libc::SIGCONT);
-    a.exits(76, "\"B\" has the Lease now");
+    a.assert_exits(76, "\"B\" has the Lease now");
     assert_writes_after_renewals(&cluster, &b);
     assert_eq!(stub.tokens(), [first, first, second]);
 }

@@ -8,7 +8,7 @@ use super::{Job, assert_ends, assert_guards, gate, hold, write};
 use crate::harness::backends::python_with;
 use crate::harness::gate::{Gate, wait_until};
 use crate::harness::pages::page;
-use crate::harness::redis::{self, Client, Server, says};
+use crate::harness::redis::{self, Client, Server, assert_contains};
 
 /// Holders with and without the option exclude each other, and a gate knows both.
 pub fn assert_layouts_share_a_lock(plain: &str, gate: &Gate) {
@@ -85,7 +85,7 @@ fn the_rules_fence_each_helper_key_with_its_object() {
         for name in ["orders:7", "orders:7:items", "orders:7:a:b"] {
             let set = format!("SET {} x", key.replace("NAME", name));
             assert_eq!(holder.ask(&set), "+OK", "{set}");
-            says(&stale.ask(&set), &["stale token", "resource=orders/7 "]);
+            assert_contains(&stale.ask(&set), &["stale token", "resource=orders/7 "]);
             assert_eq!(stale.ask(&set.replace("orders:7", "orders:70")), "+OK", "{set}");
         }
     }
