@@ -292,7 +292,7 @@ fn rule_for_transactions_is_checked_and_explained() {
 }
 
 #[test]
-fn a_floor_over_all_names_is_not_cured_by_a_prefix() {
+fn a_floor_over_all_names_does_not_get_the_hint_to_use_a_prefix() {
     let job =
         "\n      - { name: job, match: { keys: report }, resource: report, token: { connection: true } }";
     let config = page("examples/recipes/fence.yaml") + job;

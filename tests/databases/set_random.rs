@@ -103,10 +103,10 @@ fn mysql_scanner_finds_the_variable_that_the_server_sets() {
             dice.pick(&["", "NO_BACKSLASH_ESCAPES", "ANSI_QUOTES"]),
         );
         let (mut conversation, mut statements) = (MysqlConversation::new(true), MysqlStatements::default());
-        let prelude = format!("SET @fencegate.token = 'before', sql_mode = '{mode}'");
-        conversation.send(&server.query(&prelude));
+        let setup_request = format!("SET @fencegate.token = 'before', sql_mode = '{mode}'");
+        conversation.send(&server.query(&setup_request));
         conversation
-            .receive(&packet(1, &server.send(&prelude).packet().unwrap()))
+            .receive(&packet(1, &server.send(&setup_request).packet().unwrap()))
             .unwrap();
         if server.ask(&sql).is_err() {
             continue;

@@ -24,7 +24,7 @@ fn a_gate_that_has_only_refused_leaves_no_use_and_its_crash_costs_no_wait() {
 }
 
 #[test]
-fn neither_a_floor_nor_a_mark_of_the_other_mode_gives_a_refusing_gate_a_use() {
+fn neither_a_floor_nor_a_mark_of_the_other_mode_gives_a_refusing_gate_a_usage_record() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let brief = "
       - { name: brief, match: { path: '/brief/{id}' }, resource: 'brief/{id}', token: { header: Fencing-Token }, forget_after: 1s }";
@@ -63,17 +63,17 @@ fn a_refusal_holds_up_no_holder_and_does_not_outlast_a_reset() {
 }
 
 #[test]
-fn a_new_holder_at_another_gate_wants_the_resource_with_its_first_transaction() {
+fn a_new_holder_at_another_gate_writes_its_pending_change_with_its_first_transaction() {
     let (etcd, stub, [one, two]) = group(|setup| setup);
     let slow = put("/orders/1", 5).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait_for_head(5);
     let before = etcd.control().revision();
     let newer = put("/orders/1", 6).spawn(two.port);
-    wait_until("the want", || count(&etcd, "all:want/") == 1);
+    wait_until("the pending change", || count(&etcd, "all:want/") == 1);
     let all = || Some(etcd_client::GetOptions::new().with_prefix());
-    let wants =
+    let pending_changes =
         (etcd.control()).must(async |mut client| client.get(format!("{PREFIX}all:want/"), all()).await);
-    assert_eq!(wants.kvs()[0].mod_revision(), before + 1);
+    assert_eq!(pending_changes.kvs()[0].mod_revision(), before + 1);
     stub.release("slow");
     slow.join().unwrap().unwrap().assert_ok();
     if newer.join().unwrap().unwrap().status != 200 {

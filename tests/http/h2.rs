@@ -398,7 +398,7 @@ fn an_early_answer_reaches_the_client_at_once() {
     let gate = Setup::default().settle_after("60s").start(backend.port);
     let client = Client::open(gate.port);
     let mut upload = client.begin(&put("/orders/1", 33).body(vec![0; 50 << 20]));
-    upload.offer(vec![b'x'; 50 << 20], true);
+    upload.queue(vec![b'x'; 50 << 20], true);
     let reply = upload.reply();
     assert_eq!((reply.status, reply.body.as_slice()), (413, b"big".as_slice()));
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);

@@ -80,8 +80,11 @@ fn a_reset_of_streams_that_wait_ends_its_connection_or_is_bounded() {
             out.extend(frame(RST_STREAM, 0, stream, &8u32.to_be_bytes()));
             out
         });
-        let away = if sent < 20_000 { client.farewell() } else { None };
-        assert!(matches!(away, None | Some(ENHANCE_YOUR_CALM)), "{away:?}");
+        let goaway_code = if sent < 20_000 { client.farewell() } else { None };
+        assert!(
+            matches!(goaway_code, None | Some(ENHANCE_YOUR_CALM)),
+            "{goaway_code:?}"
+        );
     });
     stub.release("old");
     old.join().unwrap().unwrap().assert_ok();

@@ -22,7 +22,7 @@ fn reset(gate: &Gate, token: u64, timeout: &str) -> Reply {
     admin(gate, "POST", "fences/reset", &order.to_string())
 }
 
-fn wait_for_want(etcd: &Etcd) {
+fn wait_for_pending_change(etcd: &Etcd) {
     wait_until("the other gate's change", || count(etcd, "all:want/") == 1);
 }
 
@@ -36,7 +36,7 @@ fn a_reset_that_was_given_up_does_not_undo_a_later_one() {
         reset(&one, 0, "200ms").assert_status(503, "draining");
         std::thread::scope(|scope| {
             let second = scope.spawn(|| reset(&two, later, "20s"));
-            wait_for_want(&etcd);
+            wait_for_pending_change(&etcd);
             stub.release("slow");
             second.join().unwrap().assert_ok();
         });
@@ -62,7 +62,7 @@ fn an_operator_who_waits_is_told_that_the_mark_has_changed_and_can_reset_again()
             admin(&one, "GET", "fences/waiting", "").json()["fences"] != serde_json::json!([])
         });
         let second = scope.spawn(|| reset(&two, 20, "20s"));
-        wait_for_want(&etcd);
+        wait_for_pending_change(&etcd);
         stub.release("slow");
         second.join().unwrap().assert_ok();
         let (code, said) = first.join().unwrap();

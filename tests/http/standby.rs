@@ -140,7 +140,7 @@ fn who_stands_by_says_so_and_lets_nothing_through_but_reads_without_a_token() {
 }
 
 #[test]
-fn an_etcd_that_is_away_at_the_start_leaves_it_standing_by_until_it_comes() {
+fn an_etcd_that_is_unavailable_at_the_start_leaves_it_standing_by_until_it_comes() {
     let etcd = Etcd::one();
     etcd.stop(0);
     let stub = Stub::start();

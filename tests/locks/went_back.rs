@@ -19,26 +19,26 @@ use crate::locks::services::{Holder, Lock};
 const SAID: &str = "tokens went back";
 
 #[test]
-fn restore_of_etcd_is_named_and_cured_under_watch() {
-    assert_restore_is_cured("watch: true", None, false);
+fn restore_of_etcd_is_named_and_repaired_under_watch() {
+    assert_restore_is_repaired("watch: true", None, false);
 }
 
 #[test]
-fn restore_of_etcd_is_named_and_cured_under_confirm_with_marks_in_etcd() {
-    assert_restore_is_cured("watch: false, confirm: true", Some("one"), false);
+fn restore_of_etcd_is_named_and_repaired_under_confirm_with_marks_in_etcd() {
+    assert_restore_is_repaired("watch: false, confirm: true", Some("one"), false);
 }
 
 #[test]
-fn restore_of_etcd_is_named_and_cured_at_all_active_gates() {
-    assert_restore_is_cured("confirm: true", Some("all"), false);
+fn restore_of_etcd_is_named_and_repaired_at_all_active_gates() {
+    assert_restore_is_repaired("confirm: true", Some("all"), false);
 }
 
 #[test]
 fn restore_of_etcd_is_found_by_a_gate_that_starts_after_it() {
-    assert_restore_is_cured("confirm: true", None, true);
+    assert_restore_is_repaired("confirm: true", None, true);
 }
 
-fn assert_restore_is_cured(keys: &str, active: Option<&str>, starts_later: bool) {
+fn assert_restore_is_repaired(keys: &str, active: Option<&str>, starts_later: bool) {
     let (mut etcd, stub, folder) = (Etcd::one(), Stub::start(), tempfile::tempdir().unwrap());
     let (url, backup) = (
         etcd.endpoint(0).replace("http", "etcd"),
@@ -281,7 +281,7 @@ fn alarm_stays_while_the_mark_rises_and_ends_when_the_tokens_catch_up() {
 
 /// These tokens follow the clock. They go back only if the lost ones were ahead of it.
 #[test]
-fn restore_of_a_table_in_postgres_is_named_and_cured() {
+fn restore_of_a_table_in_postgres_is_named_and_repaired() {
     let db = Database::primary(Kind::Postgres);
     let url = format!("postgres://me:{PASSWORD}@{}/app", db.address());
     let lock = Lock {
@@ -297,7 +297,7 @@ fn restore_of_a_table_in_postgres_is_named_and_cured() {
 }
 
 #[test]
-fn loss_of_the_keys_in_redis_is_named_and_cured() {
+fn loss_of_the_keys_in_redis_is_named_and_repaired() {
     let server = Server::start();
     let url = format!("redis://127.0.0.1:{}", server.port);
     let lock = Lock {

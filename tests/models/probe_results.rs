@@ -62,7 +62,7 @@ impl Gate {
 }
 
 impl State {
-    fn looked(mut self, at: usize) -> State {
+    fn probed(mut self, at: usize) -> State {
         self.gates[at].find(self.session);
         self.was_seen_alive |= self.session == ProbeResult::Alive;
         self
@@ -110,7 +110,7 @@ impl State {
         for _ in 0..20 {
             let before = self;
             for at in 0..GATES {
-                self = holder.map_or(self, |holder| self.looked(holder));
+                self = holder.map_or(self, |holder| self.probed(holder));
                 self = self.heard(at).updated(at, true, mutant);
             }
             if self == before {
@@ -128,7 +128,7 @@ impl State {
             }
         }
         for at in 0..GATES {
-            all.extend([self.looked(at), self.heard(at), self.updated(at, true, mutant)]);
+            all.extend([self.probed(at), self.heard(at), self.updated(at, true, mutant)]);
             all.extend((self.lost_responses_left > 0).then(|| self.updated(at, false, mutant)));
         }
         all
@@ -176,7 +176,7 @@ fn explore(rules: &[Rule], mutant: Option<Mutant>) -> Result<usize, Box<(Rule, S
 }
 
 #[test]
-fn a_probe_result_holds_all_gates_and_a_look_at_any_gate_ends_it() {
+fn a_probe_result_holds_all_gates_and_a_probe_at_any_gate_ends_it() {
     let states = explore(&[Rule::Holds, Rule::CountsTheTime, Rule::Ends], None).unwrap();
     println!("{states} states");
 }

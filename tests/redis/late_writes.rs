@@ -674,7 +674,7 @@ fn a_server_with_a_password_is_asked_with_the_gates_own() {
 }
 
 #[test]
-fn a_server_that_is_away_or_comes_back_is_no_ones_end_but_its_connections() {
+fn a_server_that_is_unavailable_or_comes_back_is_no_ones_end_but_its_connections() {
     let (server, gate) = start();
     let port = server.port;
     let mut client = Client::holder(&gate, 1);

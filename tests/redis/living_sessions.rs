@@ -7,7 +7,7 @@ use crate::harness::redis::{Client, RULES, Server, setup, until, waiting};
 use crate::harness::relay::{Relay, Way};
 
 #[test]
-fn session_that_was_lost_while_etcd_was_away_is_ended_before_the_new_holder_passes() {
+fn session_that_was_lost_while_etcd_was_unavailable_is_ended_before_the_new_holder_passes() {
     let server = Server::with(&[
         "user default on nopass +command +ping",
         "user job on >pw ~* +@all",

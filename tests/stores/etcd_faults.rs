@@ -15,7 +15,7 @@ use fencegate::marks::ledger::{Ledger, LedgerError};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 
 #[test]
-fn an_etcd_that_is_away_at_the_start_is_waited_for() {
+fn an_etcd_that_is_unavailable_at_the_start_is_waited_for() {
     let mut etcd = Etcd::one();
     etcd.kill(0);
     let mut instance = Instance::start(settings(etcd.endpoints()));

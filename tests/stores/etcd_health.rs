@@ -188,7 +188,7 @@ fn present_holders_go_on_while_an_old_etcd_is_full() {
 }
 
 #[test]
-fn both_modes_warn_before_etcd_is_full_and_until_it_is_cured() {
+fn both_modes_warn_before_etcd_is_full_and_until_it_is_repaired() {
     let (pki, stub) = (Pki::new(), Stub::start());
     let [ca, cert, key] = ["ca.pem", "server.pem", "server.key"].map(|name| pki.show(name));
     let read = |path| std::fs::read(path).unwrap();

@@ -94,7 +94,7 @@ fn after_a_version_that_records_no_lease_the_observed_one_or_the_own_counts() {
 }
 
 #[test]
-fn the_same_term_goes_on_after_etcd_was_away_for_longer_than_its_lease() {
+fn the_same_term_goes_on_after_etcd_was_unavailable_for_longer_than_its_lease() {
     let mut etcd = Etcd::one();
     let mut lease = settings(etcd.endpoints());
     lease.owner_ttl = Duration::from_secs(5);

@@ -45,7 +45,7 @@ fn a_key_goes_with_its_session_or_with_a_clean_stop() {
 }
 
 #[test]
-fn a_new_session_writes_while_etcd_is_away_and_is_recorded_later() {
+fn a_new_session_writes_while_etcd_is_unavailable_and_is_recorded_later() {
     let (etcd, server) = (Etcd::one(), Server::start());
     let (control, gate) = (etcd.control(), start(&etcd, &server, "60s"));
     let _before = writer(&gate);

@@ -314,8 +314,8 @@ fn a_recovery_never_puts_its_new_file_where_the_folder_is_another() {
     assert_eq!(ledger_process.raise("a", 1), "ok");
     ledger_process.fail("S");
     assert_eq!(ledger_process.raise("a", 2), "failed");
-    let away = place.path().join("away");
-    fs::rename(&ledger_process.folder, &away).unwrap();
+    let moved = place.path().join("away");
+    fs::rename(&ledger_process.folder, &moved).unwrap();
     fs::create_dir(&ledger_process.folder).unwrap();
     ledger_process.fail("-");
     // A close tries to recover at once.
@@ -323,7 +323,7 @@ fn a_recovery_never_puts_its_new_file_where_the_folder_is_another() {
     assert_eq!(ledger_process.send_command("close"), "failed");
     assert_eq!(fs::read_dir(&ledger_process.folder).unwrap().count(), 0);
     fs::remove_dir(&ledger_process.folder).unwrap();
-    fs::rename(&away, &ledger_process.folder).unwrap();
+    fs::rename(&moved, &ledger_process.folder).unwrap();
     ledger_process.kill_and_check();
 }
 
@@ -335,11 +335,11 @@ fn a_recovery_goes_on_when_the_folder_is_back() {
     let inode = ledger_process.inode();
     ledger_process.fail("S");
     assert_eq!(ledger_process.raise("a", 2), "failed");
-    let away = place.path().join("away");
-    fs::rename(&ledger_process.folder, &away).unwrap();
+    let moved = place.path().join("away");
+    fs::rename(&ledger_process.folder, &moved).unwrap();
     ledger_process.fail("-");
     assert_eq!(ledger_process.raise("a", 3), "failed");
-    fs::rename(&away, &ledger_process.folder).unwrap();
+    fs::rename(&moved, &ledger_process.folder).unwrap();
     ledger_process.raise_until_ok("a", 4);
     assert_ne!(
         ledger_process.inode(),
@@ -347,9 +347,9 @@ fn a_recovery_goes_on_when_the_folder_is_back() {
         "the ledger continues in a new file"
     );
     // From now on, the ledger expects the new file at this path.
-    fs::rename(&ledger_process.folder, &away).unwrap();
+    fs::rename(&ledger_process.folder, &moved).unwrap();
     assert_eq!(ledger_process.raise("a", 5), "failed");
-    fs::rename(&away, &ledger_process.folder).unwrap();
+    fs::rename(&moved, &ledger_process.folder).unwrap();
     assert_eq!(ledger_process.raise("a", 6), "ok");
     ledger_process.kill_and_check();
 }

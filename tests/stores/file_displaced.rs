@@ -30,17 +30,17 @@ fn assert_refused(opened: &Opened, folder: &Path, token: u128) {
 #[test]
 fn a_renamed_folder_stops_raises_until_it_is_back() {
     let (place, folder, opened) = running();
-    let away = place.path().join("away");
+    let moved = place.path().join("away");
     for round in 1..=2 {
-        fs::rename(&folder, &away).unwrap();
+        fs::rename(&folder, &moved).unwrap();
         for token in 2..10 {
             assert_refused(&opened, &folder, round * 10 + token);
         }
         assert!(opened.ledger.note_settle_after(SETTLE).is_err());
         assert!(!folder.exists(), "the ledger doesn't make a new folder");
         // The moved folder is still locked.
-        assert!(matches!(open(&away), Err(FileOpenError::InUse { .. })));
-        fs::rename(&away, &folder).unwrap();
+        assert!(matches!(open(&moved), Err(FileOpenError::InUse { .. })));
+        fs::rename(&moved, &folder).unwrap();
         change(&opened.ledger, raise("a", round * 10 + 2)).unwrap();
         assert_eq!(all_marks(&opened.ledger)["a"], round * 10 + 2);
     }
@@ -69,11 +69,11 @@ fn a_removed_folder_stops_raises_for_ever_and_is_not_made_anew() {
 #[test]
 fn a_close_while_the_folder_is_elsewhere_is_not_clean() {
     let (place, folder, opened) = running();
-    let away = place.path().join("away");
-    fs::rename(&folder, &away).unwrap();
+    let moved = place.path().join("away");
+    fs::rename(&folder, &moved).unwrap();
     assert!(matches!(opened.ledger.close(true), Err(LedgerError::Failed(_))));
     drop(opened);
-    fs::rename(&away, &folder).unwrap();
+    fs::rename(&moved, &folder).unwrap();
     let next = open(&folder).unwrap();
     assert!(!next.found.clean);
     assert_eq!(next.marks["a"], 1);
@@ -130,14 +130,14 @@ fn a_removed_lock_stops_raises_and_a_second_instance_is_still_refused() {
 fn a_person_is_told_once_each_time() {
     LazyLock::force(&LOG);
     let (place, folder, opened) = running();
-    let away = place.path().join("away");
+    let moved = place.path().join("away");
     for round in 1..=2 {
-        fs::rename(&folder, &away).unwrap();
+        fs::rename(&folder, &moved).unwrap();
         for token in 2..6 {
             assert_refused(&opened, &folder, token);
         }
         assert_eq!(errors_about(&folder), round);
-        fs::rename(&away, &folder).unwrap();
+        fs::rename(&moved, &folder).unwrap();
         change(&opened.ledger, raise("a", 10 * round as u128)).unwrap();
     }
     assert_eq!(errors_about(&folder), 2);

@@ -6,12 +6,12 @@ use crate::harness::gate::{Conn, Gate, api, ask, wait_until};
 use crate::harness::locks::PASSWORD;
 
 for_both!(
-    wrong_password_and_missing_right_are_told_until_they_are_cured,
+    wrong_password_and_missing_right_are_told_until_they_are_corrected,
     reload_warns_of_an_unknown_user,
     user_without_a_second_connection_is_told,
 );
 
-fn wrong_password_and_missing_right_are_told_until_they_are_cured(db: &Database) {
+fn wrong_password_and_missing_right_are_told_until_they_are_corrected(db: &Database) {
     let (user, file) = (
         add_user(db, "own_user", ""),
         tempfile::NamedTempFile::new().unwrap(),

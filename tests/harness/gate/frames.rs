@@ -183,13 +183,13 @@ impl Frames {
     /// frames.
     #[track_caller]
     pub fn outcome(&mut self, stream: u32) -> Outcome {
-        let (mut status, mut body, mut away) = (None, Vec::new(), None);
+        let (mut status, mut body, mut goaway_code) = (None, Vec::new(), None);
         while let Some(frame) = self.read().unwrap() {
             match frame.kind {
                 SETTINGS if frame.flags & ACK == 0 => {
                     let _closed_by_now = self.try_send(super::frames::frame(SETTINGS, ACK, 0, &[]));
                 }
-                GOAWAY => away = Some(code(&frame.payload[4..])),
+                GOAWAY => goaway_code = Some(code(&frame.payload[4..])),
                 RST_STREAM if frame.stream == stream => return Outcome::Reset(code(&frame.payload), status),
                 HEADERS if frame.stream == stream => {
                     // Trailers have no status.
@@ -204,19 +204,19 @@ impl Frames {
                 return Outcome::Answered(status.unwrap_or(0), body);
             }
         }
-        Outcome::Closed(away)
+        Outcome::Closed(goaway_code)
     }
 
     /// Reads until the connection has ended, and returns the code of its GOAWAY frame.
     #[track_caller]
     pub fn farewell(&mut self) -> Option<u32> {
-        let mut away = None;
+        let mut goaway_code = None;
         while let Some(frame) = self.read().unwrap() {
             if frame.kind == GOAWAY {
-                away = Some(code(&frame.payload[4..]));
+                goaway_code = Some(code(&frame.payload[4..]));
             }
         }
-        away
+        goaway_code
     }
 }
 

@@ -95,7 +95,7 @@ impl Client {
             let size = ask.chunked.unwrap_or(usize::MAX);
             let mut pieces = ask.body.chunks(size).peekable();
             while let Some(piece) = pieces.next() {
-                exchange.offer(piece.to_vec(), pieces.peek().is_none());
+                exchange.queue(piece.to_vec(), pieces.peek().is_none());
             }
         }
         exchange
@@ -136,7 +136,7 @@ pub struct Exchange {
 
 impl Exchange {
     /// Queues a piece of the body, and does not wait for flow control.
-    pub fn offer(&mut self, piece: impl Into<Bytes>, last: bool) {
+    pub fn queue(&mut self, piece: impl Into<Bytes>, last: bool) {
         // If the gate has reset the stream, the response explains it better than this error.
         let _told_by_the_response = self.send.send_data(piece.into(), last);
     }

@@ -54,7 +54,7 @@ fn it_fails_over_http2_and_under_a_rule_that_only_observes() {
     let (gate, at_work) = start(setup, "a");
     let client = h2::Client::open(gate.port);
     let mut upload = client.begin(&put("/orders/1", 33).body("abcd"));
-    upload.offer("ab", false);
+    upload.queue("ab", false);
     let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
     store.write_all(STREAMED).unwrap();
     assert_no_success(&upload.reply());

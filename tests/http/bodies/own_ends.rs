@@ -120,7 +120,7 @@ fn an_http2_stream_without_its_end_is_followed_in_the_same_way() {
         let (gate, at_work) = start(without_translator(), body);
         let client = h2::Client::open(gate.port);
         let mut old = client.begin(&put("/orders/1", 33).chunked(9));
-        old.offer(body, false);
+        old.queue(body, false);
         let store = at_work.recv_timeout(TIMEOUT).unwrap();
         if is_reset {
             old.reset();

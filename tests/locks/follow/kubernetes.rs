@@ -44,7 +44,7 @@ fn a_process_gets_the_number_of_its_first_term_and_no_other() {
             ("mysql", ports::mysql),
         ],
     );
-    the_server_is_away(&cluster);
+    the_server_is_unavailable(&cluster);
 }
 
 /// Writes the Lease as an elector does that takes it. Returns the version.
@@ -242,7 +242,7 @@ fn a_command_that_resigns_at_its_stop_keeps_its_exit_code(cluster: &Kubernetes) 
 }
 
 /// After a restart, the server's cache has no older versions. After a compaction, its etcd has none either.
-fn the_server_is_away(cluster: &Kubernetes) {
+fn the_server_is_unavailable(cluster: &Kubernetes) {
     let (stub, _gate, url) = gate();
     let start = |lease| {
         elect(cluster, lease, "A");

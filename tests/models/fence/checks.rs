@@ -31,7 +31,7 @@ pub const MAX_STEP: &str = "max_step";
 /// A refused request raises nothing (S7, S12).
 pub const RAISES_NOTHING: &str = "a refused request raises nothing";
 /// The door and the core give the same responses, and a core at rest can be made from its door alone.
-pub const FAST_PATH_AND_CORE: &str = "the door and the core agree";
+pub const FAST_PATH_AND_CORE: &str = "the fast path and the core agree";
 /// The fence doesn't ask the ledger again for a change that is already durable. Otherwise a raise would never
 /// end.
 pub const ASKS_ONCE: &str = "a durable change is not written again";

@@ -97,6 +97,6 @@ impl State {
         let mut resources = self.store.resources.iter();
         self.is_quiet()
             && places.all(|place| place.membership.is_empty())
-            && resources.all(|resource| resource.want.is_none() && resource.users == [false; 3])
+            && resources.all(|resource| resource.pending_change.is_none() && resource.users == [false; 3])
     }
 }

@@ -9,7 +9,7 @@ use fencegate::decide::owner::Revision;
 use super::world::{id, level};
 
 #[test]
-fn a_raise_that_a_reset_has_dropped_does_not_replace_a_later_want() {
+fn a_raise_that_a_reset_has_dropped_does_not_replace_a_later_pending_change() {
     let around = PlanContext {
         me: id(0),
         floor: None,
@@ -17,9 +17,12 @@ fn a_raise_that_a_reset_has_dropped_does_not_replace_a_later_want() {
         is_retired: &|_| false,
         is_settled: &|_| false,
     };
-    let view = |mark, want, revision| ResourceView {
+    let view = |mark, pending, revision| ResourceView {
         mark: Some((level(Token(mark)), Revision(revision))),
-        want: Some((PendingChange::Raise(level(Token(want))), Revision(revision + 1))),
+        want: Some((
+            PendingChange::Raise(level(Token(pending))),
+            Revision(revision + 1),
+        )),
         ..ResourceView::default()
     };
     let mut membership = Membership::default();

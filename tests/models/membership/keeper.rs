@@ -126,11 +126,14 @@ impl World {
 
     fn falsify(&self, reply: &mut JoinReply, request: &JoinRequest<()>) {
         match self.mutant {
-            Some(Mutant::RefusesOnlyWithAUse) => reply.asked_at = Moment(0),
+            Some(Mutant::RefusesOnlyWithAUsageRecord) => reply.asked_at = Moment(0),
             Some(Mutant::KeepsACachedMark) => reply.asked_at = reply.asked_at.plus(Duration::from_secs(60)),
-            Some(Mutant::DropsItsOwnWant) => {
-                let own_want = request.purpose.proposed_token.map(PendingChange::Raise);
-                reply.join_result.want.take_if(|want| Some(*want) == own_want);
+            Some(Mutant::DropsItsOwnPendingChange) => {
+                let own_change = request.purpose.proposed_token.map(PendingChange::Raise);
+                reply
+                    .join_result
+                    .want
+                    .take_if(|change| Some(*change) == own_change);
             }
             _ => {}
         }
@@ -167,7 +170,7 @@ impl World {
         let reset = self.resets[at];
         let format = TokenFormat::Integer;
         let fence = state.fence(reset.gate, reset.resource);
-        if fence.is_away() && !self.is_alone {
+        if fence.is_unjoined() && !self.is_alone {
             self.handle(
                 state,
                 reset.gate,
@@ -289,16 +292,16 @@ impl World {
             .requests_at(gate, resource)
             .any(|at| state.flights[at].phase == Phase::Waiting);
         let fence = state.fence(gate, resource);
-        let is_idle = fence.machine.is_idle() || self.breaks(Mutant::LeavesInDoubt) && !fence.is_away();
-        let was_away = fence.is_away();
+        let is_idle = fence.machine.is_idle() || self.breaks(Mutant::LeavesInDoubt) && !fence.is_unjoined();
+        let was_unjoined = fence.is_unjoined();
         if is_pinned || !is_idle || !(fence.fast_path.leave() || fence.fast_path.leave()) {
             return;
         }
         // A single gate keeps its marks in memory.
         if !self.is_alone || fence.fast_path.is_unmarked() {
-            *fence = Fence::away(None);
+            *fence = Fence::unjoined(None);
         }
-        if !was_away {
+        if !was_unjoined {
             state.gates[gate].commands.push((resource, Command::Leave));
         }
     }

@@ -150,12 +150,12 @@ fn a_transaction_that_tests_too_little_is_found() {
         &[
             (Mutant::NoTestOfOthers, Rule::Promise),
             (Mutant::NoTestOfTheMark, Rule::MarksRise),
-            (Mutant::NoTestOfAnOffer, Rule::MarksRise),
+            (Mutant::NoTestOfAProposedToken, Rule::MarksRise),
         ],
     );
     must_find(
         &worlds::with_confirmation(worlds::three_holders()),
-        &[(Mutant::NoTestOfTheWant, Rule::MarksRise)],
+        &[(Mutant::NoTestOfThePendingChange, Rule::MarksRise)],
     );
     must_find(
         &worlds::lift(),
@@ -207,12 +207,12 @@ fn a_use_for_a_refusal_and_a_join_without_an_end_are_found() {
         &worlds::refusals(false),
         &[
             (Mutant::JoinsForAnyRequest, Rule::NoUseToRefuse),
-            (Mutant::RefusesOnlyWithAUse, Rule::Finishes),
+            (Mutant::RefusesOnlyWithAUsageRecord, Rule::Finishes),
         ],
     );
     must_find(
         &worlds::impatient_holder(),
-        &[(Mutant::DropsItsOwnWant, Rule::NothingIsLeft)],
+        &[(Mutant::DropsItsOwnPendingChange, Rule::NothingIsLeft)],
     );
 }
 
@@ -234,7 +234,7 @@ fn a_living_session_that_is_forgotten_is_found() {
     must_find(
         &worlds::long_statement(),
         &[
-            (Mutant::ReportsSettledWithAnOpenCase, Rule::Promise),
+            (Mutant::ReportsSettledWithAnOrphan, Rule::Promise),
             (Mutant::PublishesOnce, Rule::Promise),
             (Mutant::NoTestOfLostSessions, Rule::Promise),
             (Mutant::OnlyAProbeResultHolds, Rule::Promise),
@@ -299,13 +299,16 @@ fn a_raise_that_never_ends_and_a_key_that_stays_are_found() {
     must_find(
         &worlds::retirement(false),
         &[
-            (Mutant::NoWant, Rule::Finishes),
+            (Mutant::NoPendingChange, Rule::Finishes),
             (Mutant::IgnoresNews, Rule::Finishes),
             (Mutant::NoClear, Rule::Finishes),
             (Mutant::NoClearingUp, Rule::NothingIsLeft),
         ],
     );
-    must_find(&worlds::orphan(), &[(Mutant::OrphansStay, Rule::NothingIsLeft)]);
+    must_find(
+        &worlds::abandoned_change(),
+        &[(Mutant::AbandonedChangesStay, Rule::NothingIsLeft)],
+    );
 }
 
 #[test]

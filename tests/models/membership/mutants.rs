@@ -9,13 +9,13 @@ pub enum Mutant {
     /// The test of the mark's revision always holds.
     NoTestOfTheMark,
     /// An offer isn't compared with the mark.
-    NoTestOfAnOffer,
+    NoTestOfAProposedToken,
     /// The test of the want's revision always holds.
-    NoTestOfTheWant,
+    NoTestOfThePendingChange,
     /// The test of the floors always holds.
     NoTestOfTheFloors,
     /// No want is written.
-    NoWant,
+    NoPendingChange,
     /// A gate that waits never deletes the use of a settled gate.
     NoClear,
     /// A reset writes no entry in the audit trail.
@@ -55,7 +55,7 @@ pub enum Mutant {
     /// The reset of a retired gate stays in the store.
     KeepsTheResetOfARetiredGate,
     /// Only a request makes a gate finish the want of a gate that has crashed.
-    OrphansStay,
+    AbandonedChangesStay,
     /// Only a change of the mark clears the use of a settled gate.
     NoClearingUp,
     /// The reset of a settled gate stays until a request comes.
@@ -71,9 +71,9 @@ pub enum Mutant {
     /// A gate joins whatever the request's token is, as in 0.7.0.
     JoinsForAnyRequest,
     /// A join that has left no use refuses nobody.
-    RefusesOnlyWithAUse,
+    RefusesOnlyWithAUsageRecord,
     /// The fence doesn't follow the want that its join has written.
-    DropsItsOwnWant,
+    DropsItsOwnPendingChange,
     /// A request isn't compared with the floor.
     IgnoresTheFloor,
     /// A cached mark refuses for a minute.
@@ -111,7 +111,7 @@ pub enum Mutant {
 
     // ---- lost sessions; version 0.6.0 made all four
     /// A retired gate records a clean stop when its doubts are over, although a session was never seen to end.
-    ReportsSettledWithAnOpenCase,
+    ReportsSettledWithAnOrphan,
     /// A gate tries only once to tell the others of a lost session.
     PublishesOnce,
     /// A gate writes a mark although it has not heard of a lost session yet.

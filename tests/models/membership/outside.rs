@@ -18,7 +18,7 @@ impl World {
         let level = level(Token(highest.0 + step));
         let mut tests = vec![
             TxnCondition::MarkIs(view.mark.map(|mark| mark.1).unwrap_or_default()),
-            TxnCondition::WantIs(view.want.map(|want| want.1).unwrap_or_default()),
+            TxnCondition::WantIs(view.want.map(|change| change.1).unwrap_or_default()),
         ];
         let known = self.published(state);
         let then = if view.others.is_empty() && !state.store.is_held && !self.reach(known, resource) {
@@ -46,8 +46,8 @@ impl World {
         for resource in &mut state.store.resources {
             resource.users[gate] = false;
             if !self.breaks(Mutant::ClearingUpLeavesResets) {
-                (resource.want)
-                    .take_if(|(want, _)| matches!(want, PendingChange::Reset(_, by) if *by == id(gate)));
+                (resource.pending_change)
+                    .take_if(|(change, _)| matches!(change, PendingChange::Reset(_, by) if *by == id(gate)));
             }
         }
     }

@@ -82,13 +82,13 @@ impl World {
     }
 
     /// Whether another gate has a reason to look for this gate's sessions.
-    pub fn may_look(&self, gate: &Gate) -> bool {
+    pub fn may_probe(&self, gate: &Gate) -> bool {
         let is_retired = gate.retired_for.is_some() || self.breaks(Mutant::ProofBeforeRetiring);
         self.needs_proof && is_retired && !gate.has_proof
     }
 
     /// Another gate kills the recorded session, or sees that it is gone.
-    pub fn look(&self, gate: &mut Gate) {
+    pub fn probe(&self, gate: &mut Gate) {
         gate.has_proof = gate.session == Session::None || self.breaks(Mutant::TrustsAKill);
         if gate.session == Session::Open {
             gate.session = Session::Killed;

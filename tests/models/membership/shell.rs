@@ -85,7 +85,11 @@ impl World {
         let is_due = |resource: &usize| match self.plan(state, gate, *resource) {
             _ if own.response.is_some() => false,
             PlannedStep::Rest => false,
-            PlannedStep::Wait if self.never_polls && state.store.resources[*resource].want.is_some() => false,
+            PlannedStep::Wait
+                if self.never_polls && state.store.resources[*resource].pending_change.is_some() =>
+            {
+                false
+            }
             PlannedStep::Wait => own.retired_for.is_none() || self.breaks(Mutant::ReadsWithoutTheTurnKey),
             // Retiring has deleted the turn key.
             PlannedStep::Do(_) => own.retired_for.is_none(),
@@ -125,13 +129,13 @@ impl World {
         self.hear_of_lost(state, gate);
         let view = |part: &Part| (part.resource, self.view_after(state, gate, part));
         let views = transaction.parts.iter().map(view).collect();
-        let mut offers = [ProposalOutcome::Unused; 2];
+        let mut proposals = [ProposalOutcome::Unused; 2];
         for part in &transaction.parts {
-            offers[part.resource] = offer_outcome(state, gate, part.resource, revisions[part.resource]);
+            proposals[part.resource] = proposal_outcome(state, gate, part.resource, revisions[part.resource]);
         }
         state.gates[gate].response = Some(Response {
             views,
-            offers,
+            proposals,
             floor: state.store.floor,
             asked_at: state.now(),
         });
@@ -157,11 +161,11 @@ impl World {
     }
 
     pub fn may_hear_of_end(&self, state: &State, gate: usize, resource: usize) -> bool {
-        let (own, want) = (&state.gates[gate], state.store.resources[resource].want);
+        let (own, pending_change) = (&state.gates[gate], state.store.resources[resource].pending_change);
         let membership = &own.places[resource].membership;
         own.response.is_none()
             && membership.has_own()
-            && membership.view().want != want
+            && membership.view().want != pending_change
             && self.plan(state, gate, resource) == PlannedStep::Wait
     }
 
@@ -173,27 +177,27 @@ impl World {
         state.gates[gate].floor = response.floor;
         for (resource, view) in response.views {
             let mut membership = std::mem::take(&mut state.gates[gate].places[resource].membership);
-            let (standing, rests) = self.around(state, gate, resource, |around| {
+            let (join_result, rests) = self.around(state, gate, resource, |around| {
                 (
                     membership.see(view, around),
                     membership.plan(around) == PlannedStep::Rest,
                 )
             });
-            let want = membership.view().want.filter(|_| membership.is_joined());
+            let pending_change = membership.view().want.filter(|_| membership.is_joined());
             if !(self.breaks(Mutant::DropsARestingMembership) && rests && !membership.is_joined()) {
                 state.gates[gate].places[resource].membership = membership;
             }
-            if let Some(standing) = standing {
+            if let Some(join_result) = join_result {
                 let reply = JoinReply {
-                    join_result: standing,
+                    join_result,
                     asked_at: response.asked_at,
-                    proposal: response.offers[resource],
+                    proposal: response.proposals[resource],
                     is_unheld: false,
                 };
                 self.tell(state, gate, resource, Some(reply));
             }
-            if let Some((want, _)) = want {
-                self.handle(state, gate, resource, ResourceEvent::ChangePending(want));
+            if let Some((change, _)) = pending_change {
+                self.handle(state, gate, resource, ResourceEvent::ChangePending(change));
             }
         }
     }
@@ -240,30 +244,32 @@ impl World {
         state: &mut State,
         gate: usize,
         resource: usize,
-        (want, revision): (PendingChange, Revision),
+        (change, revision): (PendingChange, Revision),
     ) {
         let membership = &mut state.gates[gate].places[resource].membership;
-        if !membership.hear(want, revision) || self.breaks(Mutant::IgnoresNews) {
+        if !membership.hear(change, revision) || self.breaks(Mutant::IgnoresNews) {
             return;
         }
         if self.breaks(Mutant::LeavesBeforeTheDrain) {
             membership.leave();
         }
-        self.handle(state, gate, resource, ResourceEvent::ChangePending(want));
+        self.handle(state, gate, resource, ResourceEvent::ChangePending(change));
     }
 }
 
 /// What a transaction has done with the offer of the gate's join. The resource had the revision `before` until then.
-fn offer_outcome(state: &State, gate: usize, resource: usize, before: Revision) -> ProposalOutcome {
-    let has_offer = state.gates[gate].places[resource]
+fn proposal_outcome(state: &State, gate: usize, resource: usize, before: Revision) -> ProposalOutcome {
+    let has_proposal = state.gates[gate].places[resource]
         .membership
         .proposed_token()
         .is_some();
-    let is_own_work = |revision: Revision| has_offer && revision > before;
+    let is_own_work = |revision: Revision| has_proposal && revision > before;
     let stored = &state.store.resources[resource];
     let has_raised = stored.mark.is_some_and(|(_, revision)| is_own_work(revision));
-    let has_wanted = stored.want.is_some_and(|(_, revision)| is_own_work(revision));
-    ProposalOutcome::of(has_raised, has_wanted, None)
+    let wrote_pending_change = stored
+        .pending_change
+        .is_some_and(|(_, revision)| is_own_work(revision));
+    ProposalOutcome::of(has_raised, wrote_pending_change, None)
 }
 
 impl Transaction {

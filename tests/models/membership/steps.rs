@@ -52,7 +52,7 @@ pub enum Action {
     /// Another gate deletes the keys of this one.
     ClearUp(usize),
     /// Some gate finishes the want of this resource, which has no users.
-    FinishOrphan(usize),
+    FinishAbandonedChange(usize),
     /// Some gate plans to shut out the holder of this resource, without joining it.
     PlanLift(usize),
     LandLift,
@@ -62,7 +62,7 @@ pub enum Action {
     Crash(usize),
     RetireCrashed(usize),
     RetireWrongly(usize),
-    LookForSessions(usize),
+    ProbeSessions(usize),
     EndSession(usize),
     HearOfLost(usize),
     /// A retired gate records that it has stopped cleanly.
@@ -97,7 +97,7 @@ impl World {
         };
         let place = |mark: &Option<u128>| Place {
             // Only a single gate reads all marks at its start.
-            fence: Fence::away(mark.filter(|_| self.is_alone).map(Token)),
+            fence: Fence::unjoined(mark.filter(|_| self.is_alone).map(Token)),
             membership: Membership::default(),
             callback: None,
             audit: None,
@@ -156,8 +156,8 @@ impl World {
             all.chance(may_forget, Action::RaiseFloor(at));
             all.chance(state.faults_left.lifts > 0, Action::PlanLift(at));
             all.cleanup(
-                resource.want.is_some() && !self.breaks(Mutant::OrphansStay),
-                Action::FinishOrphan(at),
+                resource.pending_change.is_some() && !self.breaks(Mutant::AbandonedChangesStay),
+                Action::FinishAbandonedChange(at),
             );
         }
         all.chance(state.faults_left.delays > 0, Action::Delay);
@@ -209,7 +209,7 @@ impl World {
         );
         all.progress(!own.is_up() && is_member, Action::RetireCrashed(gate));
         all.chance(self.may_report_settled(state, gate), Action::ReportSettled(gate));
-        all.progress(self.may_look(own), Action::LookForSessions(gate));
+        all.progress(self.may_probe(own), Action::ProbeSessions(gate));
         all.progress(own.session == Session::Killed, Action::EndSession(gate));
         all.cleanup(
             self.is_settled(own) && !self.breaks(Mutant::NoClearingUp),
@@ -230,7 +230,7 @@ impl World {
         }
         for (at, place) in own.places.iter().enumerate() {
             all.progress(place.fence.retry_at.is_some(), Action::Retry(0, at));
-            all.cleanup(!place.fence.is_away(), Action::LeaveIdle(0, at));
+            all.cleanup(!place.fence.is_unjoined(), Action::LeaveIdle(0, at));
         }
     }
 
@@ -259,10 +259,11 @@ impl World {
             if place.membership.is_empty() {
                 continue;
             }
-            let is_news = resource.want.is_some() && resource.want != place.membership.view().want;
+            let is_news =
+                resource.pending_change.is_some() && resource.pending_change != place.membership.view().want;
             all.progress(is_news, Action::Hear(gate, at));
             all.chance(self.may_hear_of_end(state, gate, at), Action::HearOfEnd(gate, at));
-            for old in 0..resource.old_wants.len() {
+            for old in 0..resource.old_pending_changes.len() {
                 all.chance(true, Action::HearOld(gate, at, old));
             }
         }
@@ -319,7 +320,7 @@ impl World {
                     state,
                     gate,
                     resource,
-                    state.store.resources[resource].want.unwrap(),
+                    state.store.resources[resource].pending_change.unwrap(),
                 );
             }
             Action::HearOld(gate, resource, at) => {
@@ -327,16 +328,17 @@ impl World {
                     state,
                     gate,
                     resource,
-                    state.store.resources[resource].old_wants[at],
+                    state.store.resources[resource].old_pending_changes[at],
                 );
                 if state.faults_left.old_news == 0 {
-                    (state.store.resources.iter_mut()).for_each(|resource| resource.old_wants.clear());
+                    (state.store.resources.iter_mut())
+                        .for_each(|resource| resource.old_pending_changes.clear());
                 }
             }
             Action::HearOfEnd(gate, resource) => state.gates[gate].places[resource].membership.conclude(None),
             Action::LeaveIdle(gate, resource) => self.leave_unused(state, gate, resource),
             Action::ClearUp(gate) => self.clear_up(state, gate),
-            Action::FinishOrphan(resource) => {
+            Action::FinishAbandonedChange(resource) => {
                 if let Some(lift) = self.lift(state, resource, 0) {
                     self.execute(state, NOBODY, &lift);
                 }
@@ -350,7 +352,7 @@ impl World {
             Action::Forget => self.forget(state),
             Action::Crash(gate) => self.stop(state, gate),
             Action::RetireCrashed(gate) | Action::RetireWrongly(gate) => self.retire(state, gate),
-            Action::LookForSessions(gate) => self.look(&mut state.gates[gate]),
+            Action::ProbeSessions(gate) => self.probe(&mut state.gates[gate]),
             Action::EndSession(gate) => self.end_session(state, gate),
             Action::HearOfLost(gate) => self.hear_of_lost(state, gate),
             Action::ReportSettled(gate) => state.gates[gate].has_proof = true,

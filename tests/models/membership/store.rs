@@ -93,14 +93,16 @@ impl World {
                 let holds = |test: &TxnCondition| self.holds(*test, resource, gate, knows);
                 let branch = if tests.iter().all(holds) { then } else { otherwise };
                 self.choose(branch, resource, gate, knows, chosen);
-            } else if !(matches!(act, PlannedOp::Want(_)) && self.breaks(Mutant::NoWant)) {
+            } else if !(matches!(act, PlannedOp::Want(_)) && self.breaks(Mutant::NoPendingChange)) {
                 chosen.push(act);
             }
         }
     }
 
     fn holds(&self, test: TxnCondition, resource: &Resource, gate: usize, knows: Knows) -> bool {
-        let Resource { mark, want, .. } = resource;
+        let Resource {
+            mark, pending_change, ..
+        } = resource;
         let is_comparable = |revision| !self.has_old_marks || revision > Revision(1);
         let (holds, mutant) = match test {
             TxnCondition::MarkIs(revision) => (
@@ -112,11 +114,11 @@ impl World {
                     let is_between = (least..above).contains(&mark.token);
                     is_comparable(revision) && mark.format.same_kind(format) && is_between
                 }),
-                Mutant::NoTestOfAnOffer,
+                Mutant::NoTestOfAProposedToken,
             ),
             TxnCondition::WantIs(revision) => (
-                want.map_or(Revision(0), |want| want.1) == revision,
-                Mutant::NoTestOfTheWant,
+                pending_change.map_or(Revision(0), |change| change.1) == revision,
+                Mutant::NoTestOfThePendingChange,
             ),
             TxnCondition::NoOthers => (
                 resource.others(gate).next().is_none() && knows.lost,
@@ -133,26 +135,26 @@ impl World {
             *act != PlannedOp::Use || self.may_use(gate, resource),
         );
         let resource = &mut state.store.resources[resource];
-        let before = resource.want;
+        let before = resource.pending_change;
         match act {
             PlannedOp::Use => resource.users[gate] = true,
             PlannedOp::Unuse => resource.users[gate] = false,
             PlannedOp::Clear(_) if self.breaks(Mutant::NoClear) => {}
             PlannedOp::Clear(other) => resource.users[index(*other)] = false,
-            PlannedOp::Want(want) => resource.want = Some((*want, resource.revision)),
-            PlannedOp::Unwant => resource.want = None,
+            PlannedOp::Want(change) => resource.pending_change = Some((*change, resource.revision)),
+            PlannedOp::Unwant => resource.pending_change = None,
             PlannedOp::If(..) | PlannedOp::Mark(_) | PlannedOp::Audit => {
                 unreachable!("the caller has done it")
             }
         }
-        if resource.want != before && state.faults_left.old_news > 0 {
-            resource.old_wants.extend(before);
+        if resource.pending_change != before && state.faults_left.old_news > 0 {
+            resource.old_pending_changes.extend(before);
         }
     }
 
     fn may_forget(&self, resource: &Resource) -> bool {
         let is_unused = resource.users == [false; 3] || self.breaks(Mutant::ForgetsInUse);
-        resource.mark.is_some() && resource.want.is_none() && is_unused
+        resource.mark.is_some() && resource.pending_change.is_none() && is_unused
     }
 
     /// The floor rises in a transaction of its own, to a mark that was idle a moment ago.
@@ -189,7 +191,7 @@ impl Resource {
     pub fn view(&self, gate: usize) -> ResourceView {
         ResourceView {
             mark: self.mark,
-            want: self.want,
+            want: self.pending_change,
             others: self.others(gate).map(id).collect(),
             is_user: self.users.get(gate) == Some(&true),
         }

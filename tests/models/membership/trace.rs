@@ -54,22 +54,22 @@ impl World {
 
 fn show_resource(resource: &Resource) -> String {
     let mark = resource.mark.map(|(level, _)| level.token.0);
-    let want = match resource.want {
-        Some((PendingChange::Raise(level), _)) => format!("wants a raise to {:?}", level.token),
-        Some((PendingChange::Reset(level, _), _)) => format!("wants a reset to {:?}", level.token),
-        None => "no want".to_owned(),
+    let pending_change = match resource.pending_change {
+        Some((PendingChange::Raise(level), _)) => format!("a pending raise to {:?}", level.token),
+        Some((PendingChange::Reset(level, _), _)) => format!("a pending reset to {:?}", level.token),
+        None => "no pending change".to_owned(),
     };
     let users: Vec<usize> = (0..resource.users.len())
         .filter(|gate| resource.users[*gate])
         .collect();
-    format!("mark {mark:?}, {want}, used by {users:?}")
+    format!("mark {mark:?}, {pending_change}, used by {users:?}")
 }
 
 fn show_fence(fence: &Fence) -> String {
     let core = fence.machine.core();
     let step = match core.step() {
         FenceStep::Open if fence.machine.is_joining() => "joining",
-        FenceStep::Open if fence.is_away() => "away",
+        FenceStep::Open if fence.is_unjoined() => "unjoined",
         FenceStep::Open => "open",
         FenceStep::Draining => "draining",
         FenceStep::Committing(_) => "committing",

@@ -13,7 +13,7 @@ use crate::decide::resource::{ArrivingRequest, JoinRequest, ProposalOutcome, Res
 use fencegate::base::{Moment, Token, TokenFormat};
 use fencegate::decide::owner::Revision;
 
-use super::lost::Case;
+use super::lost::Orphan;
 use super::mutants::Mutant;
 
 /// The gates, the clients, and what may go wrong.
@@ -148,13 +148,13 @@ pub struct Store {
 #[derive(Clone, Hash, Debug, Default)]
 pub struct Resource {
     pub mark: Option<(MarkLevel, Revision)>,
-    pub want: Option<(PendingChange, Revision)>,
+    pub pending_change: Option<(PendingChange, Revision)>,
     /// By gate.
     pub users: [bool; 3],
     /// Each resource counts by itself, so that the order among resources makes no new states.
     pub revision: Revision,
     /// The wants that have gone, while news of them can still come.
-    pub old_wants: Vec<(PendingChange, Revision)>,
+    pub old_pending_changes: Vec<(PendingChange, Revision)>,
     /// For the checks: the last mark, also if it was forgotten.
     pub last: Rank,
     /// For the checks: the highest token that any gate has admitted.
@@ -248,7 +248,7 @@ pub struct Fence {
 
 impl Fence {
     /// A fence that is away, and remembers this mark.
-    pub fn away(mark: Option<Token>) -> Fence {
+    pub fn unjoined(mark: Option<Token>) -> Fence {
         let fast_path = FastPath::new(mark);
         assert!(!fast_path.leave() && fast_path.leave());
         Fence {
@@ -260,7 +260,7 @@ impl Fence {
         }
     }
 
-    pub fn is_away(&self) -> bool {
+    pub fn is_unjoined(&self) -> bool {
         self.machine.core().is_unjoined(&self.fast_path)
     }
 }
@@ -268,7 +268,7 @@ impl Fence {
 // Without the door's generation. A request here commits in the step that admits it, so it never meets another one.
 impl Hash for Fence {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (&self.machine, self.fast_path.committed(), self.is_away()).hash(hasher);
+        (&self.machine, self.fast_path.committed(), self.is_unjoined()).hash(hasher);
         (self.order, self.awaits_tick, self.retry_at).hash(hasher);
     }
 }
@@ -306,7 +306,7 @@ pub struct Response {
     /// Each with its resource.
     pub views: Vec<(usize, ResourceView)>,
     /// By resource: what the transaction has done with the offer of a join.
-    pub offers: [ProposalOutcome; 2],
+    pub proposals: [ProposalOutcome; 2],
     pub floor: Option<Token>,
     pub asked_at: Moment,
 }
@@ -317,7 +317,7 @@ pub struct Flight {
     pub wait: RequestWait,
     /// By resource: the rank of a write that can still take effect.
     pub may_land: [Option<Rank>; 2],
-    pub case: Case,
+    pub orphan: Orphan,
 }
 
 impl Flight {
@@ -325,7 +325,7 @@ impl Flight {
         phase: Phase::New,
         wait: RequestWait::NONE,
         may_land: [None; 2],
-        case: Case::NONE,
+        orphan: Orphan::NONE,
     };
     pub const ENDED: Flight = Flight {
         phase: Phase::Ended,

@@ -156,7 +156,7 @@ pub fn refusals(has_old_marks: bool) -> World {
 }
 
 /// The only user crashes during its own raise.
-pub fn orphan() -> World {
+pub fn abandoned_change() -> World {
     pair(vec![write(0, 1), read(0, 2)], faults(|most| most.crashes = 1))
 }
 
@@ -305,7 +305,7 @@ pub fn another_kind() -> World {
 }
 
 /// Two holders come to one gate, which the other gate's raise has kept out. The fences keep their machines.
-pub fn unused_offers() -> World {
+pub fn unused_proposals() -> World {
     World {
         has_old_marks: true,
         keeps_idle_machines: true,
@@ -391,7 +391,7 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("wrong retirement", retirement(true)),
         ("refusals", refusals(false)),
         ("refusals by old marks", refusals(true)),
-        ("orphan", orphan()),
+        ("abandoned change", abandoned_change()),
         ("proof", proof()),
         ("long statement", long_statement()),
         ("reset and raise", reset_and_raise()),
@@ -406,7 +406,7 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("refusal and reset", refusal_and_reset()),
         ("bounded steps", bounded_steps()),
         ("another kind", another_kind()),
-        ("unused offers", unused_offers()),
+        ("unused proposals", unused_proposals()),
         ("single gate", single_gate()),
         ("single gate after a crash", single_gate_after_a_crash()),
         ("single gate with a floor", single_gate_with_a_floor()),

@@ -228,7 +228,7 @@ fn the_promise_holds_when_a_lease_ends_early() {
 
 #[test]
 fn an_owner_whose_lease_outlives_its_certainty_goes_on() {
-    explore("lapse and go on", expire_and_go_on());
+    explore("expire and go on", expire_and_go_on());
 }
 
 #[test]

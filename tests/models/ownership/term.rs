@@ -162,7 +162,7 @@ impl World {
     pub fn expire(&self, state: &mut State, instance: usize) {
         let now = self.clock(state, instance);
         let turn = owned(state, instance).validity.check_expiry(now);
-        assert!(turn.is_some(), "this action exists only after a lapse");
+        assert!(turn.is_some(), "this action exists only after an expiry");
         if !self.breaks(Mutant::ResetsOnlyWhenToldByStore) {
             self.reset_connections(state, instance);
         }

@@ -10,7 +10,7 @@ use crate::harness::skips::assert_passed_in_child;
 /// The test adds up the processor time of all threads with a certain name. Other tests also have such
 /// threads, so this test runs again in a process of its own.
 #[test]
-fn an_etcd_that_is_away_costs_next_to_nothing() {
+fn an_etcd_that_is_unavailable_costs_next_to_nothing() {
     const ALONE: &str = "FENCEGATE_TEST_ALONE";
     if std::env::var_os(ALONE).is_none() {
         let name = "stores::etcd_away::an_etcd_that_is_away_costs_next_to_nothing";
