@@ -45,7 +45,7 @@ fn fast_way(c: &mut Criterion) {
     group.finish();
 }
 
-/// The door alone refuses a stale token.
+/// The fast path alone refuses a stale token.
 fn refusal(c: &mut Criterion) {
     let (table, keys) = table(1_000);
     let mut next = keys.iter().cycle();

@@ -1,5 +1,5 @@
 //! Ordinary spellings in a configuration give the same result as the clean ones, and the schema accepts them.
-//! A text with two readings is refused with its cure.
+//! A text with two readings is refused with a hint.
 
 use std::fs;
 use std::process::Command;

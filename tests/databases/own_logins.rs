@@ -70,7 +70,7 @@ fn jobs_leave_no_aborted_connection_at_a_server_without_tls() {
     });
 }
 
-/// On a busy machine, a question's first byte can come after the gate has connected to the server.
+/// On a busy machine, a query's first byte can come after the gate has connected to the server.
 fn assert_most_runs_leave_no_trace(counters: impl Fn() -> String, run: impl Fn()) {
     let leaves_trace = |_: &usize| {
         let before = counters();

@@ -251,7 +251,7 @@ fn postgres_transaction_that_looks_for_an_old_session_stays_as_it_was() {
         relay.hold_open(Way::Down, 2 * TIMEOUT, 1);
         old.send("COMMIT");
         wait_until("the answer", || relay.is_holding());
-        // Its case opens when the new transaction waits already.
+        // Its session becomes an orphan when the new transaction waits already.
         let mut new = db.login(gate.port).open();
         new.run(&format!("BEGIN ISOLATION LEVEL {level}"));
         new.run(&first);

@@ -90,7 +90,7 @@ pub fn assert_in_order(stored: &[u64], acknowledged: &[u64]) -> usize {
     acknowledged.iter().filter(is_lost).count()
 }
 
-/// Waits until the gate's listener has this state and the server at this port, and its trouble has these words.
+/// Waits until the gate's listener has this state and the server at this port, and its `trouble` has these words.
 #[track_caller]
 pub fn wait_for_upstream(gate: &Gate, state: &str, port: Option<u16>, words: &str) {
     let server = Value::from(port.map(|port| format!("tcp://127.0.0.1:{port}")));

@@ -40,7 +40,7 @@ fn an_election_of_others_is_followed_for_one_term() {
 #[test]
 fn a_job_outlives_single_questions_without_a_response() {
     let folder = tempfile::tempdir().unwrap();
-    // The second question has no response, and the third one is killed.
+    // The second query has no response, and the third one is killed.
     let lock = "exec:echo >> asked; case $(wc -l < asked) in 2) exit 75;; 3) kill -9 $$;; esac; echo 7";
     let script = "until [ $(wc -l < asked) -ge 4 ]; do sleep 0.1; done";
     let mut command = hold(lock, &["--ttl", "9s", "--grace", "100ms"], script);

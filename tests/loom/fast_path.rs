@@ -221,7 +221,7 @@ fn a_write_taken_back_and_tried_again_is_counted_once() {
     });
 }
 
-/// A fence that the next [`FastPath::leave`] makes away, unless a request comes first.
+/// A fence that the next [`FastPath::leave`] makes unjoined, unless a request comes first.
 fn unused() -> Arc<Fence> {
     let fence = Fence::at(Some(PAIR_OLD));
     assert!(!fence.fast_path.leave());

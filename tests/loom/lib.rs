@@ -8,7 +8,7 @@ pub mod decide {
     pub mod fence;
 }
 
-/// Notes a use of the fast path. The method itself is private to its crate.
+/// Records that a request has used the fast path. The method itself is private to its crate.
 pub fn touch(fast_path: &decide::fence::FastPath) {
     fast_path.touch();
 }

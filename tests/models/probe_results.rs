@@ -1,7 +1,7 @@
-//! Model checks of how the gates agree on a lost session: three gates, one key, and holders who look.
+//! Model checks of how the gates agree on a lost session: three gates, one key, and holders that probe.
 //!
-//! The gates run the real `ProbeSync`. Each hears of the key late, and the response to a write can get lost. The session
-//! lives at first. Then it ends, or its server is restarted, after which no look can tell anything.
+//! The gates run the real `ProbeSync`. Each hears of the key late, and the response to a write can get lost. The
+//! session lives at first. Then it ends, or its server is restarted, after which no probe can show anything.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -16,9 +16,9 @@ const OWN: usize = 0;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Mutant {
-    /// The session's own gate writes no sighting, as in 0.7.0.
+    /// The session's own gate writes no probe result, as in 0.7.0.
     OwnGateIsSilent,
-    /// Only the session's own gate takes sightings, as in 0.7.0.
+    /// Only the session's own gate takes probe results, as in 0.7.0.
     OthersTakeNothing,
     /// A gate that takes "out of sight" doesn't count `settle_after` from then.
     NoTimeAfterAProbeResult,
@@ -26,17 +26,17 @@ enum Mutant {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rule {
-    /// Once the gates agree, a session that was seen alive holds raises at each of them until a later look.
+    /// Once the gates agree, a session that was seen alive holds raises at each of them until a later probe.
     Holds,
     /// Once the gates agree, each has counted `settle_after` from a time at which the session was seen alive.
     CountsTheTime,
-    /// When the session is not alive, one holder's looks at any gate end the wait for proof at all gates.
+    /// When the session is not alive, one holder's probes at any gate end the wait for proof at all gates.
     Ends,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct State {
-    /// What a look shows.
+    /// What a probe shows.
     session: ProbeResult,
     key: StoredProbeResult,
     gates: [Gate; GATES],
@@ -105,7 +105,7 @@ impl State {
         self
     }
 
-    /// The state when the gates have nothing more to tell each other. With `holder`, one looks there all the time.
+    /// The state when the gates have nothing more to tell each other. With `holder`, that gate probes all the time.
     fn at_rest(mut self, holder: Option<usize>, mutant: Option<Mutant>) -> State {
         for _ in 0..20 {
             let before = self;

@@ -1,6 +1,6 @@
 //! After a lost reply or a crash, the gate ends the old session at the server, and the new holder needn't wait.
 //!
-//! `settle_after` is longer than any test's patience, so a new holder that gets through has had proof.
+//! `settle_after` is longer than any test's timeout, so a new holder that gets through has had proof.
 
 mod other_urls;
 mod running_on;

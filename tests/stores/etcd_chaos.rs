@@ -93,7 +93,7 @@ fn run_instance(
                 .map(|(name, mark)| (name, mark.token.0))
                 .collect();
             for (name, (token, at)) in acknowledged.lock().unwrap().iter() {
-                // A mark that was acknowledged after `answered_at` may belong to a later tenure.
+                // A mark that was acknowledged after `answered_at` may belong to a later term.
                 assert!(
                     *at > answered_at || marks[name] >= *token,
                     "{name} {token} is lost: {:?}",

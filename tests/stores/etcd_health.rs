@@ -321,7 +321,7 @@ fn a_new_holder_waits_while_etcd_has_no_leader() {
         for port in gates.iter().map(|gate| gate.port) {
             threads.spawn(move || {
                 let reply = put("/orders/1", 7).send(port);
-                // On a busy machine, the election can outlast the gate's patience.
+                // On a busy machine, the election can outlast the gate's timeout.
                 if reply.status != 503 || began.elapsed() < Duration::from_secs(4) {
                     reply.assert_ok();
                 }

@@ -1,4 +1,4 @@
-//! What the next owner knows of the lease before its own, and what becomes of a lease while etcd is away.
+//! What the next owner knows of the lease before its own, and what becomes of a lease while etcd is unavailable.
 
 use std::time::{Duration, Instant};
 

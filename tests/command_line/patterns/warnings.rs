@@ -27,7 +27,8 @@ fn table(text: &str) -> impl Iterator<Item = (&str, &str)> {
         .map(|line| line.trim_start().split_once(" => ").unwrap())
 }
 
-/// Asserts that each pattern gets a warning with its cure, and that the cure and the quoted form get none.
+/// Asserts that each pattern gets a warning with its hint, and that the suggested pattern and the quoted form get
+/// none.
 #[track_caller]
 fn assert_hints(protocol: &str, key: &str, cases: &str) {
     for (pattern, meant) in table(cases) {

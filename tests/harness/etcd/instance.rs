@@ -117,7 +117,7 @@ impl Instance {
         }
     }
 
-    /// Waits until the instance has lost the ownership, and returns the reason. The lease may lapse before.
+    /// Waits until the instance has lost the ownership, and returns the reason. The lease may expire first.
     #[track_caller]
     pub fn ended(&mut self) -> String {
         loop {

@@ -18,7 +18,7 @@ pub struct Reply {
     /// The head as received, without the empty line at its end.
     pub head: String,
     pub body: Vec<u8>,
-    /// The statuses of the interim (1xx) answers that came before.
+    /// The statuses of the interim (1xx) responses that came before.
     pub interim: Vec<u16>,
     /// The trailer lines as received.
     pub trailers: String,
@@ -365,7 +365,7 @@ impl Ask {
             .iter()
             .any(|(name, _)| name.starts_with("x-stub-") && name.ends_with("hold"))
         {
-            // The response comes only after many other steps of the test, each with its own patience.
+            // The response comes only after many other steps of the test, each with its own timeout.
             conn.timeout(super::HOLD_MAX);
         }
         conn.try_send(self.bytes())?;

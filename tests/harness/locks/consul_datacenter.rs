@@ -66,7 +66,7 @@ impl Datacenter {
         let is_healthy = |node: &Node| Consul::gives_sessions(node.http);
         let mut asked = std::time::Instant::now();
         wait_for("Consul's nodes", || {
-            // Each question makes a session, so they must not come too often.
+            // Each request makes a session, so they must not come too often.
             crate::harness::gate::sleep_until(asked + std::time::Duration::from_millis(200));
             asked = std::time::Instant::now();
             (self.nodes.iter().all(is_healthy) && self.voters().len() == self.servers).then_some(())

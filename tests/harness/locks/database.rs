@@ -187,7 +187,7 @@ impl Database {
         wait_until(question, || {
             let is_there = self.try_sql(question).is_ok_and(|said| said == response);
             if !is_there {
-                // Each question is a process and a login.
+                // Each query is a process and a login.
                 std::thread::sleep(std::time::Duration::from_millis(200));
             }
             is_there

@@ -209,7 +209,7 @@ impl Cluster for Ensemble {
             Some((victim, Accident::CutOff(_))) => self.servers.set_wires(victim, Mode::Pass),
             _ => {}
         }
-        // A member that was away may not have noticed it yet.
+        // A member that was unavailable may not have noticed it yet.
         for member in 0..self.members() {
             let url = format!("{}/ready", self.url(&[member]));
             wait_until("the member", || run(hold(&url).args(["--wait", "5s"])).0 == 0);

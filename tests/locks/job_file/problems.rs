@@ -1,4 +1,4 @@
-//! A wrong file starts nothing. Each problem has its line and its cure, and shows no secret.
+//! A wrong file starts nothing. Each problem has its line and its hint, and shows no secret.
 
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt;

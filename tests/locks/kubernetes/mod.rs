@@ -100,7 +100,7 @@ fn wait_for_renewal(cluster: &Kubernetes, lease: &str) {
     slowly("a renewal", || renewed() != before);
 }
 
-/// Waits with pauses, because each look costs the server a TLS handshake.
+/// Waits with pauses, because each check costs the server a TLS handshake.
 #[track_caller]
 fn slowly(what: &str, mut is: impl FnMut() -> bool) {
     wait_for(what, || {

@@ -1,4 +1,4 @@
-//! A local port while its gate is away. `tests/protection/evidence` has the exit codes, for each protocol.
+//! A local port while its gate is unavailable. `tests/protection/evidence` has the exit codes, for each protocol.
 
 use std::net::TcpListener;
 use std::process::Command;

@@ -30,7 +30,7 @@ pub const S3: &str = "S3: lower tokens are refused at once";
 pub const MAX_STEP: &str = "max_step";
 /// A refused request raises nothing (S7, S12).
 pub const RAISES_NOTHING: &str = "a refused request raises nothing";
-/// The door and the core give the same responses, and a core at rest can be made from its door alone.
+/// The fast path and the core give the same responses, and a core at rest can be made from its fast path alone.
 pub const FAST_PATH_AND_CORE: &str = "the fast path and the core agree";
 /// The fence doesn't ask the ledger again for a change that is already durable. Otherwise a raise would never
 /// end.

@@ -45,7 +45,7 @@ fn handover() -> World {
     }
 }
 
-/// Several holders after each other. Answers get lost, and the socket is full once.
+/// Several holders after each other. Responses get lost, and the socket is full once.
 fn holders() -> World {
     World {
         crashes: u8::from(is_long_run()),

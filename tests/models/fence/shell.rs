@@ -191,7 +191,7 @@ impl World {
         self.settle(state, at);
     }
 
-    /// The flight has ended. Its doors no longer count it, and a raise that waited for it continues.
+    /// The flight has ended. Its fast paths no longer count it, and a raise that waited for it continues.
     pub fn settle(&self, state: &mut State, at: usize) {
         let counted = std::mem::take(&mut state.flights[at].counted);
         for place in 0..state.fences.len() {

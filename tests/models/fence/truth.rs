@@ -17,7 +17,7 @@ pub fn take_effect(state: &mut State, at: usize) {
     sent.pending = false;
     let ranks = sent.ranks;
     if sent.deadline.is_some() {
-        state.flights[at].sent = None; // no one waits for its answer
+        state.flights[at].sent = None; // no one waits for its response
     }
     let mut judged = state.fences.iter().zip(ranks);
     if judged.any(|(fence, rank)| rank.is_some_and(|rank| rank < fence.newest_forwarded)) {

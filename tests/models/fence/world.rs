@@ -48,7 +48,7 @@ pub struct World {
 }
 
 impl World {
-    /// A world without faults, except that answers may get lost.
+    /// A world without faults, except that responses may get lost.
     pub fn without_faults(fences: usize, requests: Vec<Request>) -> World {
         World {
             fences,
@@ -186,7 +186,7 @@ pub struct FaultsLeft {
     pub resets: usize,
 }
 
-/// One resource: the door and the core of the gate, the state that the shell has for them, and the true
+/// One resource: the fast path and the core of the gate, the state that the shell has for them, and the true
 /// state. The gate can't see the true state; the checks use it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Fence {
@@ -228,7 +228,7 @@ impl Fence {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Flight {
     pub phase: Phase,
-    /// The fences whose doors count it. One bit for each fence.
+    /// The fences whose fast paths count it. One bit for each fence.
     pub counted: u8,
     /// Truth: the whole request was sent, and has no response yet.
     pub sent: Option<Sent>,

@@ -1,4 +1,4 @@
-//! The ledger of a single gate that records its uses, as the file does. Only here a raise can overtake a join.
+//! The ledger of a single gate that writes usage records, as the file does. Only here a raise can overtake a join.
 //!
 //! The model has no restart. It checks what a restart relies on: each write that can still land has a recorded use.
 

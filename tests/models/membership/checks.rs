@@ -12,7 +12,7 @@ pub enum Rule {
     AdmitsTheMark,
     /// Only a reset lowers a mark, also one that was forgotten.
     MarksRise,
-    /// No mark changes while a run that has recorded no uses may still write.
+    /// No mark changes while a run that has written no usage records may still write.
     Hold,
     /// A reset sets its own token, at most once. It has happened when the operator gets the response.
     ResetOnce,
@@ -20,7 +20,7 @@ pub enum Rule {
     ResetAsOrdered,
     /// A gate that only refuses requests for a resource never uses it, so nobody waits for it after its crash.
     NoUseToRefuse,
-    /// A single gate has a record of its use for as long as a write can take effect.
+    /// A single gate has a usage record for as long as a write can take effect.
     UseIsRecorded,
     /// A request that needs a lock service's confirmation raises nothing before it.
     ConfirmedFirst,
@@ -33,7 +33,7 @@ pub enum Rule {
     Assertions,
     /// From each state, all that waits can finish. That needs no new request, and no gate has to become idle.
     Finishes,
-    /// From each state, all uses and wants can go without a new request.
+    /// From each state, all usage records and pending changes can go without a new request.
     NothingIsLeft,
 }
 
@@ -91,7 +91,7 @@ impl State {
             && machines.all(|machine| machine.core().step() == FenceStep::Open && !machine.is_joining())
     }
 
-    /// Whether the store has only marks, and the gates have no seats.
+    /// Whether the store has only marks, and the gates have no memberships.
     pub fn is_tidy(&self) -> bool {
         let mut places = self.gates.iter().flat_map(|gate| &gate.places);
         let mut resources = self.store.resources.iter();

@@ -19,7 +19,7 @@ use crate::decide::resource::{
 
 /// The clock stands still, except for a few steps of [`CachedMark::TTL`]. So equal states stay equal.
 const START: Moment = Moment(1_000_000_000);
-/// When a doubt or a hold ends. Only the event that ends it comes at this moment.
+/// When a doubt ends or a `not_before` is reached. Only the event that ends it comes at this moment.
 pub const NEXT_TICK: Moment = Moment(1_000_000_000_000);
 pub const NEVER: Moment = Moment(u64::MAX);
 
@@ -33,7 +33,7 @@ impl State {
     }
 }
 
-/// The model has no renames and no brief uses. Its lost sessions hold a change at the seat; see `lost.rs`.
+/// The model has no renames and no eager release. Its lost sessions block a change in the membership; see `lost.rs`.
 #[derive(Clone, Copy)]
 pub struct ModelContext {
     is_shared: bool,
@@ -75,7 +75,7 @@ impl ResourceContext for ModelContext {
 
 impl World {
     pub fn context(&self, state: &State, gate: usize) -> ModelContext {
-        // With several gates, the seat waits for the run before.
+        // With several gates, the membership waits for the run before.
         let is_held = self.is_alone && state.store.is_held && !self.breaks(Mutant::IgnoresTheHold);
         ModelContext {
             is_shared: !self.is_alone,
@@ -152,7 +152,7 @@ impl World {
         self.handle(state, gate, resource, ResourceEvent::Durable(response));
     }
 
-    /// The timer of a doubt or of a hold runs out, if the machine has set it.
+    /// The timer of a doubt or of a `not_before` runs out, if the machine has set it.
     pub fn end_waits(&self, state: &mut State, gate: usize, resource: usize) {
         if std::mem::take(&mut state.fence(gate, resource).awaits_tick) {
             self.handle_at(state, gate, resource, ResourceEvent::Advance, NEXT_TICK);
@@ -286,7 +286,7 @@ impl World {
         }
     }
 
-    /// The gate leaves a resource if that is idle, as `Table::leave` does.
+    /// The gate leaves a resource if that is idle, as `FenceTable::leave` does.
     pub fn leave_unused(&self, state: &mut State, gate: usize, resource: usize) {
         let is_pinned = self
             .requests_at(gate, resource)

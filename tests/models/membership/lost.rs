@@ -28,7 +28,7 @@ impl Orphan {
 }
 
 impl World {
-    /// The requests whose open cases pass the test, as bits. The test also gets the request's gate.
+    /// The requests whose orphaned sessions pass the test, as bits. The test also gets the request's gate.
     fn orphans(&self, state: &State, test: impl Fn(Orphan, usize) -> bool) -> u32 {
         if !self.has_no_user {
             return 0;
@@ -44,7 +44,7 @@ impl World {
         self.orphans(state, |orphan, _| orphan.is_published)
     }
 
-    /// The cases that the gate's next transaction publishes.
+    /// The orphaned sessions that the gate's next transaction publishes.
     pub fn unpublished(&self, state: &State, gate: usize) -> u32 {
         self.orphans(state, |orphan, of| {
             of == gate && !orphan.is_published && !orphan.is_dropped
@@ -55,7 +55,7 @@ impl World {
         self.orphans(state, |orphan, of| of == gate || orphan.known_by & 1 << gate != 0)
     }
 
-    /// The cases that keep this gate from writing a mark.
+    /// The orphaned sessions that keep this gate from writing a mark.
     pub fn holding(&self, state: &State, gate: usize) -> u32 {
         if self.breaks(Mutant::OnlyAProbeResultHolds) {
             return self.orphans(state, |orphan, _| orphan.seen_by & 1 << gate != 0);
@@ -63,7 +63,7 @@ impl World {
         self.known(state, gate)
     }
 
-    /// Whether one of these cases may write the resource.
+    /// Whether one of these orphaned sessions may write the resource.
     pub fn reach(&self, orphans: u32, resource: usize) -> bool {
         let mut requests = self.requests.iter().enumerate();
         orphans != 0
@@ -89,7 +89,7 @@ impl World {
         change(state, news, |orphan| orphan.known_by |= 1 << gate);
     }
 
-    /// A holder looks for the sessions that its gate knows of.
+    /// A holder probes for the sessions that its gate knows of.
     pub fn log_in(&self, state: &mut State, gate: usize) {
         if self.breaks(Mutant::OnlyAProbeResultHolds) {
             change(state, self.known(state, gate), |orphan| {

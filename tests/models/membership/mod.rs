@@ -1,9 +1,9 @@
 //! Model checks of `store.active: all`: up to three gates share two resources.
 //!
 //! The model has no copy of the protocol. `keeper.rs` and `requests.rs` drive the real machine of `src/decide/resource`,
-//! `shell.rs` drives the real `Seat` of `src/decide/crew`, and `store.rs` carries out the seats' acts. `alone.rs` has the
-//! ledger of a single gate. Gates crash, are paused, or are retired although they run. Answers of the backend and of the
-//! store get lost, and transactions and news come late.
+//! `shell.rs` drives the real `Membership` of `src/decide/membership`, and `store.rs` carries out the planned
+//! operations. `alone.rs` has the ledger of a single gate. Gates crash, are paused, or are retired although they run.
+//! Responses of the backend and of the store get lost, and transactions and news come late.
 //! `checks.rs` has the rules. Each mistake in `mutants.rs` must break one of them.
 //!
 //! All states of small worlds are explored, and random walks go through large ones. `FENCEGATE_LONG=1` does more of

@@ -3,20 +3,20 @@
 /// One mistake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {
-    // ---- the acts
+    // ---- the planned operations
     /// The test for other users always holds.
     NoTestOfOthers,
     /// The test of the mark's revision always holds.
     NoTestOfTheMark,
-    /// An offer isn't compared with the mark.
+    /// A proposed token isn't compared with the mark.
     NoTestOfAProposedToken,
-    /// The test of the want's revision always holds.
+    /// The test of the pending change's revision always holds.
     NoTestOfThePendingChange,
     /// The test of the floors always holds.
     NoTestOfTheFloors,
-    /// No want is written.
+    /// No pending change is written.
     NoPendingChange,
-    /// A gate that waits never deletes the use of a settled gate.
+    /// A gate that waits never deletes the usage record of a settled gate.
     NoClear,
     /// A reset writes no entry in the audit trail.
     NoAudit,
@@ -26,7 +26,7 @@ pub enum Mutant {
     NoTurnKey,
     /// A transaction that only reads doesn't look at the turn key.
     ReadsWithoutTheTurnKey,
-    /// The uses of a gate go with its lease.
+    /// The usage records of a gate go with its lease.
     UseHasALease,
     /// A mark is forgotten although a gate uses it.
     ForgetsInUse,
@@ -36,27 +36,27 @@ pub enum Mutant {
     ForgetsALaterMark,
 
     // ---- the shell
-    /// A seat sees the view of a transaction whose turn was over.
+    /// A membership sees the view of a transaction whose turn was over.
     SeesAfterARefusal,
-    /// A seat isn't told that the store has failed.
+    /// A membership isn't told that the store has failed.
     NoFail,
-    /// A seat that rests is dropped, although it remembers a reset.
+    /// A membership that rests is dropped, although it remembers a reset.
     DropsARestingMembership,
-    /// A seat isn't told which mark its reset was ordered for, as in 0.10.0.
+    /// A membership isn't told which mark its reset was ordered for, as in 0.10.0.
     ResetsAnyMark,
-    /// The keeper doesn't hear of wants.
+    /// The keeper doesn't hear of pending changes.
     IgnoresNews,
-    /// A gate leaves when it hears of a want, and drains afterwards.
+    /// A gate leaves when it hears of a pending change, and drains afterwards.
     LeavesBeforeTheDrain,
-    /// A gate that leaves doesn't read the want.
+    /// A gate that leaves doesn't read the pending change.
     LeavesWithoutReading,
-    /// The plans don't know that a run without recorded uses may still write.
+    /// The plans don't know that a run without usage records may still write.
     IgnoresTheHold,
     /// The reset of a retired gate stays in the store.
     KeepsTheResetOfARetiredGate,
-    /// Only a request makes a gate finish the want of a gate that has crashed.
+    /// Only a request makes a gate finish the pending change of a gate that has crashed.
     AbandonedChangesStay,
-    /// Only a change of the mark clears the use of a settled gate.
+    /// Only a change of the mark clears the usage record of a settled gate.
     NoClearingUp,
     /// The reset of a settled gate stays until a request comes.
     ClearingUpLeavesResets,
@@ -64,21 +64,21 @@ pub enum Mutant {
     LiftTrustsItsView,
 
     // ---- the keeper
-    /// A door opens after a change, although the gate has left.
+    /// A fast path opens after a change, although the gate has left.
     OpensWithoutAUse,
     /// A gate leaves an idle resource during a doubt.
     LeavesInDoubt,
     /// A gate joins whatever the request's token is, as in 0.7.0.
     JoinsForAnyRequest,
-    /// A join that has left no use refuses nobody.
+    /// A join that has left no usage record refuses nobody.
     RefusesOnlyWithAUsageRecord,
-    /// The fence doesn't follow the want that its join has written.
+    /// The fence doesn't follow the pending change that its join has written.
     DropsItsOwnPendingChange,
     /// A request isn't compared with the floor.
     IgnoresTheFloor,
     /// A cached mark refuses for a minute.
     KeepsACachedMark,
-    /// A gate keeps its use of a resource whose mark it can't compare.
+    /// A gate keeps its usage record for a resource whose mark it can't compare.
     StaysAfterAConflict,
     /// A request isn't limited by its `max_step`.
     IgnoresMaxStep,
@@ -106,7 +106,7 @@ pub enum Mutant {
     TrustsAKill,
     /// A retired gate can record a session.
     RecordsWhileRetired,
-    /// The sessions are looked at before the gate is retired.
+    /// The sessions are probed before the gate is retired.
     ProofBeforeRetiring,
 
     // ---- lost sessions; version 0.6.0 made all four
@@ -116,6 +116,6 @@ pub enum Mutant {
     PublishesOnce,
     /// A gate writes a mark although it has not heard of a lost session yet.
     NoTestOfLostSessions,
-    /// A raise doesn't wait for the new holder's look, but only for a session that was seen alive before.
+    /// A raise doesn't wait for the new holder's probe, but only for a session that was seen alive before.
     OnlyAProbeResultHolds,
 }

@@ -1,4 +1,5 @@
-//! What gates do without a seat and outside their turn, as in `src/marks/ledger/etcd/all/unjoined.rs` and `retiring.rs`.
+//! What gates do without a membership and outside their turn, as in `src/marks/ledger/etcd/all/unjoined.rs` and
+//! `retiring.rs`.
 
 use crate::decide::membership::{PendingChange, PlannedOp, TxnCondition};
 use fencegate::base::Token;
@@ -8,7 +9,7 @@ use super::world::{NOBODY, Part, State, Transaction, World, id, level};
 
 impl World {
     /// Plans to raise the highest token of a resource by `step`, as for a holder that is gone. With zero, it only
-    /// finishes a want that has no users.
+    /// finishes a pending change that has no users.
     pub fn lift(&self, state: &State, resource: usize, step: u128) -> Option<Transaction> {
         let view = state.store.resources[resource].view(NOBODY);
         let highest = match (view.want, view.mark) {
@@ -41,7 +42,7 @@ impl World {
         })
     }
 
-    /// Deletes the uses and the resets of a gate that has settled.
+    /// Deletes the usage records and the resets of a gate that has settled.
     pub fn clear_up(&self, state: &mut State, gate: usize) {
         for resource in &mut state.store.resources {
             resource.users[gate] = false;

@@ -13,7 +13,7 @@ const TICK: Duration = Duration::from_secs(1);
 pub const WAIT: u8 = 2;
 
 impl World {
-    /// Whether others may clear the gate's uses.
+    /// Whether others may clear the gate's usage records.
     pub fn is_settled(&self, gate: &Gate) -> bool {
         let wait = match self.mutant {
             Some(Mutant::NoWaitAfterRetiring) => 0,
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// Whether another gate has a reason to look for this gate's sessions.
+    /// Whether another gate has a reason to probe for this gate's sessions.
     pub fn may_probe(&self, gate: &Gate) -> bool {
         let is_retired = gate.retired_for.is_some() || self.breaks(Mutant::ProofBeforeRetiring);
         self.needs_proof && is_retired && !gate.has_proof

@@ -13,7 +13,7 @@ use super::world::{State, World};
 /// A search ends with an error before it fills the memory.
 const STATES_MAX: usize = 20_000_000;
 
-/// A way from the first state to one that breaks a rule.
+/// A path from the first state to one that breaks a rule.
 #[derive(Debug)]
 pub struct Violation {
     pub rule: Rule,
@@ -30,7 +30,7 @@ pub struct Coverage {
 }
 
 struct Node {
-    /// The node before on a shortest way, and the action from there.
+    /// The node before on a shortest path, and the action from there.
     from: Option<(u32, Action)>,
     is_quiet: bool,
     is_tidy: bool,

@@ -1,5 +1,5 @@
-//! The shell around the seats of one gate, as in `src/marks/ledger/etcd/all`: it takes the keeper's commands, sends the
-//! plans to the store, and passes on the responses and the news of wants.
+//! The shell around the memberships of one gate, as in `src/marks/ledger/etcd/all`: it takes the keeper's commands,
+//! sends the plans to the store, and passes on the responses and the news of pending changes.
 
 use crate::decide::membership::{
     GateId, JoinPurpose, LocalChange, Membership, PendingChange, PlanContext, PlannedOp, PlannedStep,
@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    /// A plain leave reads only the want.
+    /// A plain leave reads only the pending change.
     fn view_after(&self, state: &State, gate: usize, part: &Part) -> ResourceView {
         let (place, view) = (
             &state.gates[gate].places[part.resource],
@@ -257,7 +257,8 @@ impl World {
     }
 }
 
-/// What a transaction has done with the offer of the gate's join. The resource had the revision `before` until then.
+/// What a transaction has done with the proposed token of the gate's join. The resource had the revision `before` until
+/// then.
 fn proposal_outcome(state: &State, gate: usize, resource: usize, before: Revision) -> ProposalOutcome {
     let has_proposal = state.gates[gate].places[resource]
         .membership

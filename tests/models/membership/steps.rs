@@ -42,16 +42,16 @@ pub enum Action {
     Retry(usize, usize),
     /// A slow announcement reaches the gate's queue of commands.
     Announce(usize),
-    /// A gate hears of the present want.
+    /// A gate hears of the present pending change.
     Hear(usize, usize),
-    /// The want has gone that a seat waits for.
+    /// A membership waits for a pending change that has gone.
     HearOfEnd(usize, usize),
-    /// With the index among the resource's old wants.
+    /// With the index among the resource's old pending changes.
     HearOld(usize, usize, usize),
     LeaveIdle(usize, usize),
     /// Another gate deletes the keys of this one.
     ClearUp(usize),
-    /// Some gate finishes the want of this resource, which has no users.
+    /// Some gate finishes the pending change of this resource, which has no users.
     FinishAbandonedChange(usize),
     /// Some gate plans to shut out the holder of this resource, without joining it.
     PlanLift(usize),

@@ -1,4 +1,4 @@
-//! The store: it carries out the acts of a transaction, and keeps a gate's transactions in their order.
+//! The store: it carries out the operations of a transaction, and keeps a gate's transactions in their order.
 
 use crate::decide::membership::{MarkLevel, PlannedOp, ResourceView, TxnCondition};
 use fencegate::base::Token;

@@ -1,4 +1,4 @@
-//! Shows people the way to a broken rule: each step, with what it has changed.
+//! Shows people the path to a broken rule: each step, with what it has changed.
 
 use fencegate::base::Token;
 

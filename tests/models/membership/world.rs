@@ -33,9 +33,9 @@ pub struct World {
     pub faults: Faults,
     /// No time bounds a write, so only proof settles it.
     pub needs_proof: bool,
-    /// With `needs_proof`: the gates can't look for sessions by themselves, so time ends their doubts.
+    /// With `needs_proof`: the gates can't probe for sessions by themselves, so time ends their doubts.
     pub has_no_user: bool,
-    /// A run that has recorded no uses may write until the first tick.
+    /// A run that has written no usage records may write until the first tick.
     pub is_held: bool,
     /// Other steps come between a transaction and its response.
     pub has_slow_responses: bool,
@@ -45,7 +45,7 @@ pub struct World {
     pub has_early_cleanup: bool,
     /// The first marks are from the other mode, so the store can't compare a token with them.
     pub has_old_marks: bool,
-    /// A seat that waits reads the store again only when its want has gone.
+    /// A membership that waits reads the store again only when its pending change has gone.
     pub never_polls: bool,
     /// A fence at rest keeps its machine, as it does while a session is open there, or after a refusal.
     pub keeps_idle_machines: bool,
@@ -74,7 +74,7 @@ pub struct Request {
     /// By resource.
     pub claims: [Option<Claim>; 2],
     pub is_write: bool,
-    /// A lock service has to confirm its token before a raise. Until then, its join has no offer.
+    /// A lock service has to confirm its token before a raise. Until then, its join has no proposed token.
     pub needs_confirmation: bool,
     pub max_step: Option<u64>,
     /// Too many requests wait already.
@@ -105,7 +105,7 @@ pub struct Faults {
     pub lost_responses: u8,
     /// A transaction gets no response. It lands at once, late or never.
     pub store_failures: u8,
-    /// A gate hears of a want that has gone.
+    /// A gate hears of a pending change that has gone.
     pub old_news: u8,
     /// A request stops waiting.
     pub give_ups: u8,
@@ -153,7 +153,7 @@ pub struct Resource {
     pub users: [bool; 3],
     /// Each resource counts by itself, so that the order among resources makes no new states.
     pub revision: Revision,
-    /// The wants that have gone, while news of them can still come.
+    /// The pending changes that have gone, while news of them can still come.
     pub old_pending_changes: Vec<(PendingChange, Revision)>,
     /// For the checks: the last mark, also if it was forgotten.
     pub last: Rank,
@@ -247,7 +247,7 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// A fence that is away, and remembers this mark.
+    /// An unjoined fence that remembers this mark.
     pub fn unjoined(mark: Option<Token>) -> Fence {
         let fast_path = FastPath::new(mark);
         assert!(!fast_path.leave() && fast_path.leave());
@@ -265,7 +265,7 @@ impl Fence {
     }
 }
 
-// Without the door's generation. A request here commits in the step that admits it, so it never meets another one.
+// Without the fast path's generation. A request here commits in the step that admits it, so it never meets another one.
 impl Hash for Fence {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (&self.machine, self.fast_path.committed(), self.is_unjoined()).hash(hasher);
@@ -305,7 +305,7 @@ pub struct Part {
 pub struct Response {
     /// Each with its resource.
     pub views: Vec<(usize, ResourceView)>,
-    /// By resource: what the transaction has done with the offer of a join.
+    /// By resource: what the transaction has done with the proposed token of a join.
     pub proposals: [ProposalOutcome; 2],
     pub floor: Option<Token>,
     pub asked_at: Moment,
@@ -377,7 +377,7 @@ pub struct Order {
     pub ordered_for: Option<Rank>,
     pub highest_seen: Option<Token>,
     pub resets_before: u8,
-    /// The gate had given up its use for a raise, so it knows the mark only by its token.
+    /// The gate had given up its usage record for a raise, so it knows the mark only by its token.
     pub knows_only_the_token: bool,
 }
 

@@ -73,7 +73,7 @@ pub fn three_holders() -> World {
     }
 }
 
-/// The same world, with `confirm`, so that no first join raises a mark or writes a want.
+/// The same world, with `confirm`, so that no first join raises a mark or writes a pending change.
 pub fn with_confirmation(mut world: World) -> World {
     for request in &mut world.requests {
         request.needs_confirmation = true;
@@ -236,7 +236,7 @@ pub fn forgetting() -> World {
     }
 }
 
-/// The gates follow a run that has recorded no uses. Announcements come late.
+/// The gates follow a run that has written no usage records. Announcements come late.
 pub fn held() -> World {
     World {
         is_held: true,

@@ -22,7 +22,7 @@ pub const F3: &str = "F3";
 pub const F4: &str = "F4";
 /// Only the owner sends fenced requests. If its lease ends early, it may go on for the rest of that lease.
 pub const F5: &str = "F5";
-/// An owner never mistakes its own mark for the mark of another program. It would end its tenure without
+/// An owner never mistakes its own mark for the mark of another program. It would end its term without
 /// need.
 pub const OWN_MARKS_ARE_RECOGNISED: &str = "an owner recognises its own marks";
 /// The token of a forwarded request is in the store.

@@ -133,7 +133,7 @@ fn reset_across_owners() -> World {
     }
 }
 
-/// Instances stop or crash, and start again. Some answers get lost, and each instance has another
+/// Instances stop or crash, and start again. Some responses get lost, and each instance has another
 /// `settle_after`.
 fn ends() -> World {
     World {

@@ -15,12 +15,12 @@ pub enum Mutant {
     CommitsWithoutOwnership,
     /// The ownership isn't checked for reads.
     ReadsWithoutOwnership,
-    /// Connections aren't reset when the ownership lapses, but only when the store says that the tenure is
+    /// Connections aren't reset when the ownership expires, but only when the store says that the term is
     /// over.
     ResetsOnlyWhenToldByStore,
-    /// Writes whose connections were reset after a lapse don't count as in doubt.
+    /// Writes whose connections were reset after an expiry don't count as in doubt.
     ExpiryLeavesNoDoubt,
-    /// After a lapse, an owner renews its lease, but never serves again.
+    /// After an expiry, an owner renews its lease, but never serves again.
     NeverRegains,
     /// The process may be paused between the check at the commit point and the system call.
     PausedAfterTheCheck,

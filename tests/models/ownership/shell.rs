@@ -120,7 +120,7 @@ impl World {
         self.perform(state, instance, effects);
     }
 
-    /// The ownership has lapsed, so this instance resets all connections.
+    /// The ownership has expired, so this instance resets all connections.
     pub fn reset_connections(&self, state: &mut State, instance: usize) {
         for request in 0..state.flights.len() {
             match state.flights[request].phase {
@@ -179,7 +179,7 @@ impl World {
     }
 }
 
-/// The tenure as this instance sees it. The instance must believe that it is the owner.
+/// The term as this instance sees it. The instance must believe that it is the owner.
 pub fn owned(state: &mut State, instance: usize) -> &mut Term {
     match &mut state.instances[instance].role {
         super::world::Role::Owner(term) => term,

@@ -342,7 +342,7 @@ impl World {
         }
     }
 
-    /// An instance notices a lapse in the same tick, unless it is paused. An instance that needs longer
+    /// An instance notices an expiry in the same tick, unless it is paused. An instance that needs longer
     /// counts as paused. After the last fault, time passes only when no other action is left.
     fn time_may_pass(&self, state: &State, after_last_fault: bool, actions: &[Action]) -> bool {
         let waits_to_see = |at: usize| !state.instances[at].paused && self.has_expired(state, at);

@@ -142,7 +142,7 @@ impl World {
 // ---- staying the owner
 
 impl World {
-    /// Whether the ownership has lapsed and the instance hasn't noticed it yet.
+    /// Whether the ownership has expired and the instance hasn't noticed it yet.
     pub fn has_expired(&self, state: &State, instance: usize) -> bool {
         let now = self.clock(state, instance);
         let term = state.instances[instance].term();
@@ -168,7 +168,7 @@ impl World {
         }
     }
 
-    /// A renewal with its response. If the lease is gone, the tenure ends.
+    /// A renewal with its response. If the lease is gone, the term ends.
     pub fn renew(&self, state: &mut State, instance: usize) {
         if !self.send_renewal(state, instance) {
             return self.lose_term(state, instance);
@@ -211,7 +211,7 @@ impl World {
     }
 }
 
-// ---- answers and timeouts
+// ---- responses and timeouts
 
 impl World {
     /// The response to this instance's transaction arrives.
@@ -361,7 +361,7 @@ impl World {
         state.instances[instance] = Instance::standby();
     }
 
-    /// The tenure is over for this instance. It resets all connections, and waits for no responses.
+    /// The term is over for this instance. It resets all connections, and waits for no responses.
     pub fn end_term(&self, state: &mut State, instance: usize) {
         for request in 0..state.flights.len() {
             if state.flights[request].phase.at() == Some(instance) {

@@ -74,7 +74,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Whether these faults can end a tenure.
+    /// Whether these faults can end a term.
     pub fn ends_terms(&self) -> bool {
         self.pauses + self.crashes + self.shutdowns + self.early_lease_ends > 0
     }
@@ -343,7 +343,7 @@ pub struct Candidate {
     pub mark: Option<(Rank, Revision)>,
 }
 
-/// One tenure as its instance sees it, with the only fence.
+/// One term as its instance sees it, with the only fence.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Term {
     pub since: Revision,

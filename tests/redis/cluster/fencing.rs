@@ -80,7 +80,7 @@ fn a_slot_that_moves_keeps_its_fence() {
     }
     assert_eq!(target.ask("SET orders:{b} x"), all.moved(0));
 
-    // The gate's own questions don't use ASKING up, and a refused command does.
+    // The gate's own queries don't use ASKING up, and a refused command does.
     target.send_all(&[
         "ASKING",
         "BLPOP orders:{b} 0.01",
