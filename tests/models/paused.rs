@@ -6,13 +6,13 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use self::kill_deadline::{GRACE, KillTime};
+use self::kill_deadline::{KILL_GRACE, KillDeadline};
 use crate::base::Moment;
 
 #[path = "../../src/decide/owner/kill_deadline.rs"]
 mod kill_deadline;
 
-const TICK: Duration = GRACE;
+const TICK: Duration = KILL_GRACE;
 const LEASE: Duration = TICK.saturating_mul(2);
 const END: Duration = TICK.saturating_mul(8);
 
@@ -59,7 +59,7 @@ struct State {
     now: Moment,
     valid_until: Option<Moment>,
     is_over: bool,
-    timer: KillTime,
+    timer: KillDeadline,
     /// The kernel's timer.
     kills_at: Option<Moment>,
     steps: Vec<Step>,
@@ -197,7 +197,7 @@ impl Model {
     fn write_off(&self, state: &mut State, lease: Duration) {
         let at = match self.is(Mutant::OthersDoNotWaitForTheGrace) {
             true => state.now.plus(lease),
-            false => state.now.plus(lease + GRACE),
+            false => state.now.plus(lease + KILL_GRACE),
         };
         state.written_off_at = Some(state.written_off_at.map_or(at, |before| before.min(at)));
     }
