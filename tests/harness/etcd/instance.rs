@@ -117,7 +117,7 @@ impl Instance {
         }
     }
 
-    /// Waits until the instance has lost the ownership, and returns the reason. The lease may lapse before.
+    /// Waits until the instance has lost the ownership, and returns the reason. The lease may expire first.
     #[track_caller]
     pub fn ended(&mut self) -> String {
         loop {
@@ -130,7 +130,7 @@ impl Instance {
     }
 
     #[track_caller]
-    pub fn ended_or_expired(&mut self) {
+    pub fn assert_ended_or_expired(&mut self) {
         match self.next() {
             Some(OwnershipEvent::Ended(_) | OwnershipEvent::Lapsed) => {}
             other => panic!("{} instead of `Ended` or `Lapsed`", shown(other.as_ref())),

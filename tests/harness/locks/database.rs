@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{PASSWORD, Service, as_nobody, create_postgres, folder, postgres_program, ran, usual_postgres};
+use super::{
+    PASSWORD, Service, as_nobody, assert_runs, create_postgres, folder, postgres_program, usual_postgres,
+};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::{Pki, wait_until};
 use crate::harness::poll::wait_for_start;
@@ -185,7 +187,7 @@ impl Database {
         wait_until(question, || {
             let is_there = self.try_sql(question).is_ok_and(|said| said == response);
             if !is_there {
-                // Each question is a process and a login.
+                // Each query is a process and a login.
                 std::thread::sleep(std::time::Duration::from_millis(200));
             }
             is_there
@@ -203,8 +205,8 @@ impl Database {
         let folder = folder();
         let source = format!("host=127.0.0.1 port={link} user=postgres password={PASSWORD}");
         let mut copy = as_nobody(&postgres_program("pg_basebackup"));
-        ran(copy
-            .args([
+        assert_runs(
+            copy.args([
                 "-R",
                 "--no-sync",
                 "--no-manifest",
@@ -214,7 +216,8 @@ impl Database {
                 &source,
                 "-D",
             ])
-            .arg(folder.path().join("data")));
+            .arg(folder.path().join("data")),
+        );
         Database::ready(
             Kind::Postgres,
             Service::run_postgres(usual_postgres(), folder, port, &[]),

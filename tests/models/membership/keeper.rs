@@ -19,7 +19,7 @@ use crate::decide::resource::{
 
 /// The clock stands still, except for a few steps of [`CachedMark::TTL`]. So equal states stay equal.
 const START: Moment = Moment(1_000_000_000);
-/// When a doubt or a hold ends. Only the event that ends it comes at this moment.
+/// When a doubt ends or a `not_before` is reached. Only the event that ends it comes at this moment.
 pub const NEXT_TICK: Moment = Moment(1_000_000_000_000);
 pub const NEVER: Moment = Moment(u64::MAX);
 
@@ -33,7 +33,7 @@ impl State {
     }
 }
 
-/// The model has no renames and no brief uses. Its lost sessions hold a change at the seat; see `lost.rs`.
+/// The model has no renames and no eager release. Its lost sessions block a change in the membership; see `lost.rs`.
 #[derive(Clone, Copy)]
 pub struct ModelContext {
     is_shared: bool,
@@ -75,7 +75,7 @@ impl ResourceContext for ModelContext {
 
 impl World {
     pub fn context(&self, state: &State, gate: usize) -> ModelContext {
-        // With several gates, the seat waits for the run before.
+        // With several gates, the membership waits for the run before.
         let is_held = self.is_alone && state.store.is_held && !self.breaks(Mutant::IgnoresTheHold);
         ModelContext {
             is_shared: !self.is_alone,
@@ -126,11 +126,14 @@ impl World {
 
     fn falsify(&self, reply: &mut JoinReply, request: &JoinRequest<()>) {
         match self.mutant {
-            Some(Mutant::RefusesOnlyWithAUse) => reply.asked_at = Moment(0),
+            Some(Mutant::RefusesOnlyWithAUsageRecord) => reply.asked_at = Moment(0),
             Some(Mutant::KeepsACachedMark) => reply.asked_at = reply.asked_at.plus(Duration::from_secs(60)),
-            Some(Mutant::DropsItsOwnWant) => {
-                let own_want = request.purpose.proposed_token.map(PendingChange::Raise);
-                reply.join_result.want.take_if(|want| Some(*want) == own_want);
+            Some(Mutant::DropsItsOwnPendingChange) => {
+                let own_change = request.purpose.proposed_token.map(PendingChange::Raise);
+                reply
+                    .join_result
+                    .want
+                    .take_if(|change| Some(*change) == own_change);
             }
             _ => {}
         }
@@ -149,7 +152,7 @@ impl World {
         self.handle(state, gate, resource, ResourceEvent::Durable(response));
     }
 
-    /// The timer of a doubt or of a hold runs out, if the machine has set it.
+    /// The timer of a doubt or of a `not_before` runs out, if the machine has set it.
     pub fn end_waits(&self, state: &mut State, gate: usize, resource: usize) {
         if std::mem::take(&mut state.fence(gate, resource).awaits_tick) {
             self.handle_at(state, gate, resource, ResourceEvent::Advance, NEXT_TICK);
@@ -167,7 +170,7 @@ impl World {
         let reset = self.resets[at];
         let format = TokenFormat::Integer;
         let fence = state.fence(reset.gate, reset.resource);
-        if fence.is_away() && !self.is_alone {
+        if fence.is_unjoined() && !self.is_alone {
             self.handle(
                 state,
                 reset.gate,
@@ -283,22 +286,22 @@ impl World {
         }
     }
 
-    /// The gate leaves a resource if that is idle, as `Table::leave` does.
+    /// The gate leaves a resource if that is idle, as `FenceTable::leave` does.
     pub fn leave_unused(&self, state: &mut State, gate: usize, resource: usize) {
         let is_pinned = self
             .requests_at(gate, resource)
             .any(|at| state.flights[at].phase == Phase::Waiting);
         let fence = state.fence(gate, resource);
-        let is_idle = fence.machine.is_idle() || self.breaks(Mutant::LeavesInDoubt) && !fence.is_away();
-        let was_away = fence.is_away();
+        let is_idle = fence.machine.is_idle() || self.breaks(Mutant::LeavesInDoubt) && !fence.is_unjoined();
+        let was_unjoined = fence.is_unjoined();
         if is_pinned || !is_idle || !(fence.fast_path.leave() || fence.fast_path.leave()) {
             return;
         }
         // A single gate keeps its marks in memory.
         if !self.is_alone || fence.fast_path.is_unmarked() {
-            *fence = Fence::away(None);
+            *fence = Fence::unjoined(None);
         }
-        if !was_away {
+        if !was_unjoined {
             state.gates[gate].commands.push((resource, Command::Leave));
         }
     }

@@ -1,4 +1,5 @@
-//! What gates do without a seat and outside their turn, as in `src/marks/ledger/etcd/all/unjoined.rs` and `retiring.rs`.
+//! What gates do without a membership and outside their turn, as in `src/marks/ledger/etcd/all/unjoined.rs` and
+//! `retiring.rs`.
 
 use crate::decide::membership::{PendingChange, PlannedOp, TxnCondition};
 use fencegate::base::Token;
@@ -8,7 +9,7 @@ use super::world::{NOBODY, Part, State, Transaction, World, id, level};
 
 impl World {
     /// Plans to raise the highest token of a resource by `step`, as for a holder that is gone. With zero, it only
-    /// finishes a want that has no users.
+    /// finishes a pending change that has no users.
     pub fn lift(&self, state: &State, resource: usize, step: u128) -> Option<Transaction> {
         let view = state.store.resources[resource].view(NOBODY);
         let highest = match (view.want, view.mark) {
@@ -18,7 +19,7 @@ impl World {
         let level = level(Token(highest.0 + step));
         let mut tests = vec![
             TxnCondition::MarkIs(view.mark.map(|mark| mark.1).unwrap_or_default()),
-            TxnCondition::WantIs(view.want.map(|want| want.1).unwrap_or_default()),
+            TxnCondition::WantIs(view.want.map(|change| change.1).unwrap_or_default()),
         ];
         let known = self.published(state);
         let then = if view.others.is_empty() && !state.store.is_held && !self.reach(known, resource) {
@@ -41,13 +42,13 @@ impl World {
         })
     }
 
-    /// Deletes the uses and the resets of a gate that has settled.
+    /// Deletes the usage records and the resets of a gate that has settled.
     pub fn clear_up(&self, state: &mut State, gate: usize) {
         for resource in &mut state.store.resources {
             resource.users[gate] = false;
             if !self.breaks(Mutant::ClearingUpLeavesResets) {
-                (resource.want)
-                    .take_if(|(want, _)| matches!(want, PendingChange::Reset(_, by) if *by == id(gate)));
+                (resource.pending_change)
+                    .take_if(|(change, _)| matches!(change, PendingChange::Reset(_, by) if *by == id(gate)));
             }
         }
     }
