@@ -274,14 +274,14 @@ impl MarksFile {
 
     fn poison_on_error(&self, result: io::Result<()>, call: &'static str) -> Result<(), MarksFileError> {
         result.map_err(|error| {
-            let lock_error = match call {
+            let file_error = match call {
                 // Not even a full disk is harmless here: it is not known which of the earlier writes have
                 // reached the disk.
                 "fsync" => MarksFileError::Broken(format!("fsync: {error}")),
                 _ => MarksFileError::from_write(call, &error),
             };
-            self.poison(&lock_error);
-            lock_error
+            self.poison(&file_error);
+            file_error
         })
     }
 }

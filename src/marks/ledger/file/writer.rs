@@ -355,25 +355,25 @@ impl FileWriter {
     /// Closes the database after a failure, until [`FileWriter::ensure_open`] opens it again.
     pub(super) fn close_after_failure(&mut self, unfinished: FailedCommit) -> LedgerError {
         let FailedCommit {
-            error: lock_error,
+            error: file_error,
             attempted,
         } = unfinished;
-        let error = lock_error.to_ledger_error();
-        let displaced = matches!(lock_error, MarksFileError::Displaced(_));
+        let error = file_error.to_ledger_error();
+        let displaced = matches!(file_error, MarksFileError::Displaced(_));
         if displaced {
-            log_displaced(&lock_error);
+            log_displaced(&file_error);
         } else if !self.shared.failing.swap(true, Ordering::Relaxed) {
-            tracing::warn!(file = %self.folder.marks().display(), trouble = %lock_error, "a commit failed; raises are refused until one succeeds");
+            tracing::warn!(file = %self.folder.marks().display(), trouble = %file_error, "a commit failed; raises are refused until one succeeds");
         }
         if let Some(store) = self.shared.take(error.clone()) {
-            store.abandon(&lock_error);
+            store.abandon(&file_error);
         }
         self.outage = Some(OutageState {
             known: [self.head]
                 .into_iter()
                 .chain(attempted.map(|head| *head))
                 .collect(),
-            needs_new_file: taints_file(&lock_error),
+            needs_new_file: taints_file(&file_error),
             displaced,
             retry_at: Instant::now(),
             pause: PAUSE_MIN,
@@ -406,26 +406,26 @@ impl FileWriter {
                 *self.shared.store.write() = Ok(store);
                 return Ok(());
             }
-            Err(lock_error @ (MarksFileError::Damaged(_) | MarksFileError::Version(_))) => {
+            Err(file_error @ (MarksFileError::Damaged(_) | MarksFileError::Version(_))) => {
                 tracing::error!(
                     file = %self.folder.marks().display(),
-                    trouble = %lock_error,
+                    trouble = %file_error,
                     "after a failed write the file of the marks does not hold what was acknowledged, so raises are refused from now \
                      on. Stop this gate; {RECOVERY_HINT}"
                 );
                 self.outage = None;
-                lock_error.to_ledger_error()
+                file_error.to_ledger_error()
             }
-            Err(lock_error) => {
-                let displaced = matches!(lock_error, MarksFileError::Displaced(_));
+            Err(file_error) => {
+                let displaced = matches!(file_error, MarksFileError::Displaced(_));
                 if displaced && !outage.displaced {
-                    log_displaced(&lock_error);
+                    log_displaced(&file_error);
                 }
                 outage.displaced = displaced;
-                outage.needs_new_file |= taints_file(&lock_error);
+                outage.needs_new_file |= taints_file(&file_error);
                 outage.retry_at = Instant::now() + outage.pause;
                 outage.pause = (outage.pause * 2).min(PAUSE_MAX);
-                lock_error.to_ledger_error()
+                file_error.to_ledger_error()
             }
         };
         *self.shared.store.write() = Err(error.clone());
