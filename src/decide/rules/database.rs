@@ -5,22 +5,23 @@ mod compare;
 mod fence_list;
 mod locks;
 mod sharing;
+mod source;
 mod transaction;
 mod uncompared;
 
 use std::ops::Deref;
 
 pub(crate) use self::locks::LoginLabel;
+pub use self::source::{LoginField, LoginSource};
 use super::fold::{fold, folded};
 use super::glob::fits;
 use super::index::{IndexField, IndexValue};
-use super::raw_token::only;
 use super::scratch::{InvalidClaims, RuleScratch};
 use super::template_syntax::{TemplatePiece, split};
 use super::verdict::{ExtractedClaim, FormerClaim, ObjectionKind, RequestClaims, RuleObjection, Verdict};
 use super::{
     ClientIdentity, ClientLocks, FormerRules, NameShape, RawFieldValue, RawToken, RuleTerms, ShapePart,
-    TokenPattern, UnmatchedPolicies, UnmatchedPolicy,
+    UnmatchedPolicies, UnmatchedPolicy,
 };
 use crate::base::{Reason, TokenFormat};
 #[doc(hidden)]
@@ -75,26 +76,6 @@ pub enum ResourceNaming {
     Template(String),
     /// By the client.
     Client(LoginSource),
-}
-
-/// Where a client sends a token or the name of a resource.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct LoginSource {
-    /// The part of the login.
-    pub field: LoginField,
-    /// Finds the text in a longer value.
-    pub pattern: Option<TokenPattern>,
-}
-
-/// A part of a login.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum LoginField {
-    /// A startup option of PostgreSQL, or a connection attribute of MySQL.
-    Setting(String),
-    /// The user's name.
-    User,
-    /// A TLV of the PROXY header.
-    Tlv(u8),
 }
 
 /// What a client has said about its session.
@@ -462,40 +443,6 @@ impl ResourceNaming {
             }
         }
         Ok(ResourceNaming::Template(text.to_owned()))
-    }
-}
-
-impl LoginSource {
-    fn find_value<'a>(&self, login: &'a DatabaseLogin) -> RawToken<'a> {
-        let found = match &self.field {
-            LoginField::User => RawToken::One(login.user.as_bytes().into()),
-            LoginField::Setting(name) => {
-                let named = login
-                    .settings
-                    .iter()
-                    .filter(|(other, _)| other.eq_ignore_ascii_case(name.as_bytes()));
-                only(named.map(|(_, value)| &value[..]))
-            }
-            LoginField::Tlv(kind) => only(
-                login
-                    .tlvs
-                    .iter()
-                    .filter(|(other, _)| other == kind)
-                    .map(|(_, value)| &value[..]),
-            ),
-        };
-        match (&self.pattern, found) {
-            (Some(pattern), RawToken::One(value)) => pattern.find_in(value),
-            (_, found) => found,
-        }
-    }
-
-    fn is_whole_setting(&self) -> bool {
-        matches!(self.field, LoginField::Setting(_)) && self.pattern.is_none()
-    }
-
-    fn is_tlv(&self) -> bool {
-        matches!(self.field, LoginField::Tlv(_))
     }
 }
 

@@ -22,6 +22,7 @@ mod offline;
 mod overlay;
 mod record;
 mod recovery_record;
+mod reopen;
 mod writer;
 
 use std::path::Path;

@@ -339,7 +339,7 @@ impl HostHistory {
 
     /// A sentence for each host that gives no response, and for each old primary.
     fn errors(&self, hosts: &[PolledHost]) -> Vec<String> {
-        let lock_error = |(at, host): (usize, &PolledHost)| match host.response()? {
+        let error_of = |(at, host): (usize, &PolledHost)| match host.response()? {
             Ok(_) => Some(format!(
                 "{} takes writes and is not used: {}",
                 host.url,
@@ -347,7 +347,7 @@ impl HostHistory {
             )),
             Err(error) => Some(error.of(&host.url)),
         };
-        hosts.iter().enumerate().filter_map(lock_error).collect()
+        hosts.iter().enumerate().filter_map(error_of).collect()
     }
 }
 

@@ -38,6 +38,7 @@ mod settling;
 mod unjoined;
 mod unpublished;
 mod values;
+mod wait_reason;
 mod writer;
 
 use std::rc::Rc;

@@ -7,9 +7,9 @@ use std::sync::mpsc::SyncSender;
 use etcd_client::Txn;
 
 use super::handle::WaitingChange;
-use super::memberships::why_waiting;
 use super::registration::Registration;
 use super::resource_txn::ResourceTxn;
+use super::wait_reason::why_waiting;
 use crate::decide::owner::Revision;
 
 /// Sends `reply` the first `limit` changes of resources whose names start with `prefix`. Sends nothing if etcd fails.

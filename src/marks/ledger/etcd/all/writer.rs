@@ -1,6 +1,8 @@
 //! Sends a gate's etcd transactions one at a time, with `store.active: all`. All work that is due shares a transaction:
 //! joins, leaves and changes of marks for many resources, the records of sessions, and the gate's own record.
 
+mod resign;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use std::time::{Duration, Instant};
 use etcd_client::{Txn, TxnOp, TxnOpResponse};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_local;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, sleep_until};
 
 use super::batch::TransactionBatch;
 use super::gate_record::OwnGateRecord;
@@ -22,9 +24,7 @@ use super::registration::Registration;
 use super::resource_txn::{self, ResourceTxn};
 use super::sequencer::{OperationResponses, RETIRED, SequencerError, TxnSequencer};
 use super::unpublished::UnpublishedSessions;
-use super::values::{
-    ALIVE, GATE, LostSessionValue, RegistrationState, TURN, delete_below, mark_of, revision_is,
-};
+use super::values::{LostSessionValue, TURN, mark_of, revision_is};
 use super::{leaves, lost, pending, unjoined};
 use crate::base::backoff::Backoff;
 use crate::decide::membership::PendingChange;
@@ -35,7 +35,7 @@ use crate::marks::ledger::etcd::cluster::keys_read;
 use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::jobs::{AgentJob, WaitingCaller, WriterExit, over, spawn_if_read};
 use crate::marks::ledger::etcd::pages::next_audit;
-use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX, json};
+use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX};
 
 pub(super) struct TransactionWriter {
     registration: Rc<Registration>,
@@ -465,57 +465,6 @@ impl TransactionWriter {
         self.lazy_at = now + self.retry.next();
         self.memberships.leaves.defer(self.lazy_at);
     }
-
-    /// Ends the registration, and records that in etcd. `clean` says that all writes have settled.
-    pub(super) async fn resign(&mut self, clean: bool) -> Result<(), LedgerError> {
-        let registration = Rc::clone(&self.registration);
-        // Stop sending first, because the other gates rely on that as soon as the transaction takes effect.
-        registration.term.end("the ledger was closed");
-        registration.group_state.declared.lock().1 = None;
-        registration.group_state.wait_reasons.lock().clear();
-        registration.group_state.gates.lock().clear();
-        let keys = &registration.cluster.keys;
-        let me = registration.id;
-        self.record
-            .extend_settle_after(registration.cluster.settings.settle_after.get());
-        let is_over = clean && !registration.group_state.keeps_sessions.load(Ordering::SeqCst);
-        let mut last = self.record.gate().with_state(if is_over {
-            RegistrationState::Stopped
-        } else {
-            RegistrationState::Ended
-        });
-        if clean {
-            // The other gates then wait only if they see a session alive.
-            last.settle_after_ms = 0;
-        }
-        let mut operations = vec![
-            TxnOp::put(keys.of_gate(GATE, me), json(&last), None),
-            TxnOp::delete(keys.of_gate(ALIVE, me), None),
-        ];
-        operations.extend(is_over.then(|| delete_below(keys.sessions_of(me))));
-        let send_until_done = async {
-            loop {
-                match self
-                    .sequencer
-                    .transact_last(&registration.cluster, operations.clone())
-                    .await
-                {
-                    Ok(_) | Err(SequencerError::Retired) => return Ok(()),
-                    Err(SequencerError::Failure(failure))
-                        if failure.is_cluster_wide() || matches!(failure, EtcdError::ForeignHistory(_)) =>
-                    {
-                        return Err(failure.to_ledger_error());
-                    }
-                    Err(SequencerError::Overtaken) => {}
-                    Err(SequencerError::Failure(_)) => sleep(self.retry.next()).await,
-                }
-            }
-        };
-        let late = || LedgerError::Away("the stop could not be recorded in time".to_owned());
-        timeout(RESIGN_MAX, send_until_done)
-            .await
-            .unwrap_or_else(|_| Err(late()))
-    }
 }
 
 fn is_due(moment: Option<Instant>) -> bool {
@@ -540,5 +489,3 @@ const ERASED_MIN: usize = 4;
 const LAZY_PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The longest time that a stop waits for an etcd that doesn't answer.
-const RESIGN_MAX: Duration = Duration::from_secs(5);
