@@ -6,6 +6,7 @@ pub(crate) mod backoff;
 pub mod buf;
 pub mod cert;
 pub mod clock;
+pub(crate) mod context;
 pub(crate) mod encoding;
 pub mod field;
 pub(crate) mod home;

@@ -59,6 +59,11 @@ pub(crate) enum StoreErrorKind {
     Other,
 }
 
+/// An error of the PostgreSQL library that is no response of the server. Its message includes the library's cause.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", text_of(.0))]
+struct PostgresClientError(tokio_postgres::Error);
+
 impl ClientError {
     /// Converts an error that occurred before the first request, so that nothing is in doubt.
     pub(crate) fn at_connect(error: io::Error) -> ClientError {
@@ -131,7 +136,7 @@ impl From<tokio_postgres::Error> for ClientError {
     fn from(error: tokio_postgres::Error) -> ClientError {
         use tokio_postgres::error::SqlState;
         let kind = match error.code() {
-            None => return ClientError::InDoubt(io::Error::other(text_of(&error))),
+            None => return ClientError::InDoubt(io::Error::other(PostgresClientError(error))),
             Some(&SqlState::INVALID_CATALOG_NAME) => StoreErrorKind::NoDatabase,
             Some(&SqlState::INSUFFICIENT_PRIVILEGE | &SqlState::INVALID_SCHEMA_NAME) => {
                 StoreErrorKind::Forbidden

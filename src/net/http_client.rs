@@ -1,7 +1,7 @@
 //! A small HTTP/1.1 client for fencegate's own requests, such as those to an admin address. It proxies nothing.
 
 use std::error::Error;
-use std::io;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -75,15 +75,26 @@ impl HttpClient {
     ) -> io::Result<Response<Bytes>> {
         let (head, body) = self.send(request).await?.into_parts();
         let body = Limited::new(body, bytes_max).collect().await;
-        let body = body.map_err(|error| with_cause(&*error))?;
+        let body = body.map_err(with_cause)?;
         Ok(Response::from_parts(head, body.to_bytes()))
     }
 }
 
-/// Adds the error's source to its text. hyper's own text is short, and lacks a cause such as a refused certificate.
-fn with_cause(error: impl Error) -> io::Error {
-    io::Error::other(match error.source() {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
-    })
+/// An error of hyper or of a response's body. Its message includes the error's source, because hyper's own text is
+/// short, and lacks a cause such as a refused certificate.
+#[derive(Debug, thiserror::Error)]
+struct HttpClientError(Box<dyn Error + Send + Sync>);
+
+impl fmt::Display for HttpClientError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let error = &self.0;
+        match error.source() {
+            Some(cause) => write!(f, "{error}: {cause}"),
+            None => write!(f, "{error}"),
+        }
+    }
+}
+
+fn with_cause(error: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {
+    io::Error::other(HttpClientError(error.into()))
 }

@@ -18,6 +18,7 @@ use tower::{BoxError, ServiceExt, service_fn};
 
 use super::{EtcdLogin, error_chain};
 use crate::base::ByteBuf;
+use crate::base::context::ContextError;
 use crate::clients::tls::ServiceTls;
 use crate::net::{AsyncIoAdapter, FailureSlot, NetStream, dial};
 
@@ -118,7 +119,7 @@ fn of_handshake(error: io::Error) -> io::Error {
     let hint = "if this member has no TLS, write etcd:// for a lock, and http:// for the marks";
     match error.kind() {
         kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
-            io::Error::new(kind, format!("{error} ({hint})"))
+            io::Error::new(kind, ContextError::hinted(error, format!(" ({hint})")))
         }
         _ => error,
     }

@@ -28,10 +28,7 @@ pub(super) async fn log_in(
     options: &Opts,
     requirement: TlsRequirement,
 ) -> Result<(Conn, ConnectionEnd), Error> {
-    let path = format!(
-        "\0fencegate-{:x}",
-        getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?
-    );
+    let path = format!("\0fencegate-{:x}", getrandom::u64().map_err(io::Error::other)?);
     let listener = UnixListener::bind(&path)?;
     let local = OptsBuilder::from_opts(options.clone())
         .ssl_opts(None::<SslOpts>)

@@ -10,6 +10,7 @@ use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use libc::{BPF_JEQ, BPF_JGE, BPF_JSET, c_long, c_ulong, seccomp_data, sock_filter};
 
 use super::CatchError;
+use crate::base::context::ContextError;
 
 type BpfProgram = Vec<sock_filter>;
 
@@ -123,10 +124,9 @@ pub(super) fn install(mut intercepted: InterceptedCalls) -> Result<OwnedFd, Catc
                 ).into());
             }
             _ => {
-                return Err(io::Error::other(format!(
-                    "the system refuses a seccomp filter with a listener: {error}"
-                ))
-                .into());
+                let refusal =
+                    ContextError::new("the system refuses a seccomp filter with a listener: ", error);
+                return Err(CatchError::Unsupported(refusal.into()));
             }
         }
     }

@@ -17,6 +17,7 @@ use rustix::thread::{CapabilitySet, capabilities};
 use socket2::Socket;
 
 use super::notifications::{SuspendedCall, SyscallReply, read_memory};
+use crate::base::context::ContextError;
 use crate::hold::processes::inspect;
 use crate::hold::system_calls::is_fatal;
 
@@ -55,9 +56,8 @@ impl JobSockets {
         let _has_ended = process::kill_process(pid(child)?, Signal::KILL);
         let _is_reaped = process::waitpid(Some(pid(child)?), WaitOptions::empty());
         read.map_err(|error| {
-            io::Error::other(format!(
-                "hold may not read addresses from the job's memory: {error}. It needs process_vm_readv, and a kernel.yama.ptrace_scope of 0 or 1"
-            ))
+            ContextError::new("hold may not read addresses from the job's memory: ", error)
+                .with_hint(". It needs process_vm_readv, and a kernel.yama.ptrace_scope of 0 or 1")
         })?;
         if fs::read_link("/proc/self").ok() != Some(std::process::id().to_string().into()) {
             return Err(io::Error::other(

@@ -12,6 +12,7 @@ use ipnet::IpNet;
 use super::edit::{ConfigEdit, EditKind, EditedList};
 use super::existing::{ExistingConfig, ExistingListener, RuleOwner};
 use super::{ConfigDraft, GateTls, InitOptions, Yaml};
+use crate::base::context::ContextError;
 
 impl ConfigDraft {
     /// Begins a draft that adds a job, or more stores of a job, to the `existing` configuration.
@@ -44,9 +45,10 @@ impl ConfigDraft {
         if let (None, Some(tls)) = (&draft.tls, tls) {
             let read = GateTls::read(&tls.cert_file, &tls.key_file, draft.ip);
             draft.tls = Some(read.map_err(|error| {
-                io::Error::other(format!(
-                    "the file's listeners have TLS, but {error}; name another with --tls-cert and --tls-key"
-                ))
+                let hint = "; name another with --tls-cert and --tls-key";
+                io::Error::from(
+                    ContextError::new("the file's listeners have TLS, but ", error).with_hint(hint),
+                )
             })?);
         }
         draft.is_known_job = is_known_job;

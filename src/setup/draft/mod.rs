@@ -33,6 +33,7 @@ use self::tls::GateTls;
 pub(crate) use self::unit::{UNIT_FILE, UNIT_LOG, UNIT_MARKS, UNIT_VARIABLES};
 pub(crate) use self::yaml::{Yaml, yaml};
 use super::guard::{RowPattern, TableName};
+use crate::base::context::ContextError;
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 
@@ -341,8 +342,7 @@ fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
         .and_then(|jobs| jobs.hosts().next())
         .map(source_address_for)
         .transpose();
-    let ip =
-        ip.map_err(|error| io::Error::other(format!("--jobs can't be reached from this host: {error}")))?;
+    let ip = ip.map_err(|error| ContextError::new("--jobs can't be reached from this host: ", error))?;
     let ip = ip.unwrap_or(Ipv4Addr::LOCALHOST.into());
     // A job on this host connects from the listener's own address.
     if jobs.is_empty() || jobs.iter().any(|jobs| jobs.addr().is_loopback()) {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use tokio::net::lookup_host;
 
+use crate::base::context::ContextError;
 use crate::base::encoding::text_of;
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
@@ -26,11 +27,11 @@ pub(super) async fn check_store(url: &Endpoint, name: &str) -> io::Result<()> {
         Ok(_) | Err(ReportQueryError::Refused(_)) => {
             Err(io::Error::other("this is a gate; name the store behind it"))
         }
-        Err(ReportQueryError::Unreachable { cause, .. }) => Err(io::Error::other(format!(
-            "the store at {} can't be reached: {cause}{}",
-            url.host(),
-            hint_for_tls(url, &cause)
-        ))),
+        Err(ReportQueryError::Unreachable { cause, .. }) => {
+            let context = format!("the store at {} can't be reached: ", url.host());
+            let hint = hint_for_tls(url, &cause);
+            Err(ContextError::new(context, cause).with_hint(hint).into())
+        }
         Err(ReportQueryError::NoGate | ReportQueryError::Closed) => Ok(()),
     }
 }
@@ -67,7 +68,7 @@ pub(super) async fn source_address_for_store(url: &Endpoint) -> io::Result<IpAdd
 
 /// Reads a secret from a file that the configuration names, in the same way as the gate does.
 pub(super) fn read_secret_file(path: &str) -> io::Result<String> {
-    let bytes = std::fs::read(path).map_err(|error| io::Error::other(format!("{path}: {error}")))?;
+    let bytes = std::fs::read(path).map_err(|error| ContextError::new(format!("{path}: "), error))?;
     let text = text_of(&bytes).ok_or_else(|| io::Error::other(format!("{path} has no text")))?;
     Ok(text.trim_ascii().to_owned())
 }

@@ -10,6 +10,7 @@ use hyper::Response;
 
 use super::TrialResponses;
 use super::drafting::check_store;
+use crate::base::context::ContextError;
 use crate::base::percent::encoded_path;
 use crate::clients::http::{HttpStoreLogin, OutgoingHead, field, is_of_s3, refusal_in, s3_code};
 use crate::clients::{ClientError, connect};
@@ -111,11 +112,14 @@ fn overlap_error(
     };
     match listener.has_url_of(url) {
         true => if_same,
-        false => io::Error::other(format!(
-            "this may be the site {}, which has the same address. If it has other data, give it a gate of its own, with -o and \
-             without --add. If it has the same, {if_same}",
-            listener.upstream["url"]
-        )),
+        false => {
+            let context = format!(
+                "this may be the site {}, which has the same address. If it has other data, give it a gate of its own, with -o and \
+                 without --add. If it has the same, ",
+                listener.upstream["url"]
+            );
+            ContextError::new(context, if_same).into()
+        }
     }
 }
 
@@ -159,7 +163,8 @@ impl<'u> HttpLocation<'u> {
     /// Inspects a store of an existing configuration without a login, because the job's login is unknown there.
     pub(super) async fn anonymous(url: &'u Endpoint) -> io::Result<HttpLocation<'u>> {
         let location = HttpLocation::without_login(url).await;
-        location.map_err(|error| io::Error::other(format!("{} can't be asked: {error}", url.address())))
+        location
+            .map_err(|error| ContextError::new(format!("{} can't be asked: ", url.address()), error).into())
     }
 
     async fn without_login(url: &'u Endpoint) -> io::Result<HttpLocation<'u>> {

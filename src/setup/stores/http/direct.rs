@@ -11,6 +11,7 @@ use hyper::Response;
 use super::account;
 use super::claims::UNKNOWN_REQUEST;
 use super::required_headers::{RequiredHeaders, is_denied, policy_in, policy_of};
+use crate::base::context::ContextError;
 use crate::base::percent::{encoded, encoded_path};
 use crate::clients::http::{HttpStoreLogin, OutgoingHead, PASSWORD, field, s3_code};
 use crate::clients::{ClientError, connect, with_step_timeout};
@@ -79,7 +80,9 @@ impl<'p> ProbeUpload<'p> {
         let fields = [("if-none-match", "*"), ("content-length", "0")];
         let fields = Vec::from_iter(fields.into_iter().chain(self.required_headers.fields("PUT")));
         let response = self.request("PUT", &self.path, &fields).await;
-        response.map_err(|error| io::Error::other(format!("{error}. Remove {} if it exists", self.path)))
+        response.map_err(|error| {
+            ContextError::hinted(error, format!(". Remove {} if it exists", self.path)).into()
+        })
     }
 
     /// If S3 has denied the plain PUT, retries it with the fields that a policy may require. Returns the first

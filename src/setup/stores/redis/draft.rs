@@ -10,6 +10,7 @@ use std::io;
 use super::lock_down;
 use super::scheme;
 use super::topology::{RIGHTS, RedisTopology, open};
+use crate::base::context::ContextError;
 use crate::clients::connect;
 use crate::clients::redis::PASSWORD;
 use crate::endpoint::Endpoint;
@@ -242,7 +243,7 @@ async fn checked_password(url: &Endpoint, topology: &RedisTopology) -> io::Resul
         _ => {}
     }
     let counted = server.command(&["COMMAND", "COUNT"]).await;
-    counted.map_err(|error| io::Error::other(format!("{error}{RIGHTS}")))?;
+    counted.map_err(|error| ContextError::hinted(error, RIGHTS))?;
     Ok(server.password)
 }
 

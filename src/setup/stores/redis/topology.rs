@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use super::client::RedisSetupClient;
 use super::scheme;
+use crate::base::context::ContextError;
 use crate::base::url::UrlHost;
 use crate::clients::connect;
 use crate::clients::redis::replies::{SentinelInstance, address, info_fields};
@@ -47,7 +48,7 @@ impl RedisTopology {
         let info = redis
             .command(&["INFO"])
             .await
-            .map_err(|error| io::Error::other(format!("{error}{RIGHTS}")))?;
+            .map_err(|error| ContextError::hinted(error, RIGHTS))?;
         let info_field = |names: &[&str]| {
             info_fields(info.as_str()?)
                 .find(|(name, _)| names.contains(name))
@@ -237,7 +238,7 @@ pub(super) async fn open(url: &Endpoint, address: &str) -> io::Result<RedisSetup
     let other = url_for_server(url, address)?;
     let stream = connect(&other)
         .await
-        .map_err(|error| io::Error::other(format!("{address} can't be reached: {error}")))?;
+        .map_err(|error| ContextError::new(format!("{address} can't be reached: "), error))?;
     Ok(RedisSetupClient::open(stream, url).await)
 }
 

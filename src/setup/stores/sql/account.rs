@@ -10,6 +10,7 @@
 use std::io;
 
 use super::{SessionRoute, SqlDriver, login_of};
+use crate::base::context::ContextError;
 use crate::clients::{ClientError, StoreErrorKind};
 use crate::endpoint::{Endpoint, UrlError};
 use crate::setup::draft::{self, ConfigDraft, LockSuggestion, RuleTarget, Yaml, yaml};
@@ -97,10 +98,9 @@ impl<'u> SqlAccount<'u> {
             }
         }
         outcome.map_err(|error| {
-            io::Error::other(format!(
-                "{error}. The server must take the job's login from this host, so check the user, its rights, and the password in \
-                 PGPASSWORD or MYSQL_PWD. If it insists on TLS, use a host name from its certificate, and add ?sslrootcert=FILE"
-            ))
+            let hint = ". The server must take the job's login from this host, so check the user, its rights, and the password in \
+                        PGPASSWORD or MYSQL_PWD. If it insists on TLS, use a host name from its certificate, and add ?sslrootcert=FILE";
+            ContextError::hinted(error, hint).into()
         })
     }
 
