@@ -38,6 +38,9 @@ pub(in crate::hold) enum CatchError {
     DirectUnresolved(AddressSet, #[source] io::Error),
     #[error("--catch can't work here: {0}. Use --via in its place")]
     Unsupported(#[from] io::Error),
+    /// The processor, the kernel or the container lacks something. The text says what.
+    #[error("--catch can't work here: {0}. Use --via in its place")]
+    MissingFeature(&'static str),
     #[error(
         "--catch can't work here: the system forbids the call {0}. Use --via in its place, or allow that call. \
         Under systemd, add the line SystemCallFilter={0} below the unit's other filters"

@@ -40,8 +40,8 @@ pub(super) struct InterceptedCalls {
     pub(super) peer_names: bool,
 }
 
-fn program(intercepted: InterceptedCalls) -> io::Result<BpfProgram> {
-    let (own, foreign) = ARCHITECTURE.ok_or_else(|| io::Error::other("it needs x86-64 or arm64"))?;
+fn program(intercepted: InterceptedCalls) -> Result<BpfProgram, CatchError> {
+    let (own, foreign) = ARCHITECTURE.ok_or(CatchError::MissingFeature("it needs x86-64 or arm64"))?;
     let allow = return_action(libc::SECCOMP_RET_ALLOW);
     let report = return_action(libc::SECCOMP_RET_USER_NOTIF);
     let fail = |code: i32| return_action(libc::SECCOMP_RET_ERRNO | code.cast_unsigned());
@@ -119,9 +119,9 @@ pub(super) fn install(mut intercepted: InterceptedCalls) -> Result<OwnedFd, Catc
             }
             Some(libc::EPERM | libc::EACCES | libc::ENOSYS) => return Err(CatchError::Forbidden("seccomp")),
             Some(libc::EBUSY) => {
-                return Err(io::Error::other(
+                return Err(CatchError::MissingFeature(
                     "a process can have only one seccomp listener, and an outer hold --catch or the container has it",
-                ).into());
+                ));
             }
             _ => {
                 let refusal =

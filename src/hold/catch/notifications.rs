@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use libc::c_long;
 
+use super::error::CatchError;
 use super::filter;
 use crate::hold::processes::inspect;
 
@@ -38,7 +39,7 @@ pub(super) enum SyscallReply {
 }
 
 impl SeccompListener {
-    pub(super) fn new(listener: OwnedFd) -> io::Result<SeccompListener> {
+    pub(super) fn new(listener: OwnedFd) -> Result<SeccompListener, CatchError> {
         const SYNC_WAKE_UP: libc::c_ulong = 1;
         // SAFETY: this request takes a number. With this flag, Linux 6.6 wakes `hold` on the core of the calling
         // thread.
@@ -56,7 +57,7 @@ impl SeccompListener {
             .add_descriptor(std::os::fd::AsFd::as_fd(&calls.0), true);
         match tried.map_err(|error| error.kind()) {
             Err(io::ErrorKind::NotFound) => Ok(calls),
-            _ => Err(io::Error::other("it needs Linux 5.9 or newer")),
+            _ => Err(CatchError::MissingFeature("it needs Linux 5.9 or newer")),
         }
     }
 
