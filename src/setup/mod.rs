@@ -9,6 +9,7 @@
 
 pub(crate) mod bypass;
 pub(crate) mod draft;
+mod error;
 pub(crate) mod guard;
 pub(crate) mod init;
 pub(crate) mod lock_down;

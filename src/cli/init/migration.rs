@@ -1,6 +1,7 @@
 //! `fencegate lock-down --migrate`: adds `upstream.referer_file` to the S3 listeners in a configuration from an
 //! earlier version. The present lock-down of S3 needs that secret, and `init` writes it into new configurations.
 
+use std::error::Error;
 use std::path::Path;
 
 use super::file::{self, NewFiles};
@@ -13,11 +14,9 @@ use crate::setup::lock_down;
 
 /// Edits the configuration. Nothing changes at a store, and a gate that reloads the file works as before.
 pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&ExistingListener]) -> Result<(), CliError> {
-    let stopped = |error| CliError::runtime(escape_controls(&format!("{error}. Nothing was written")));
     let before = OriginalConfig::read(path)?;
-    let draft = ExistingConfig::read(before.config.as_json())
-        .and_then(|existing| ConfigDraft::of_file(existing, path));
-    let mut draft = draft.map_err(stopped)?;
+    let existing = ExistingConfig::read(before.config.as_json()).map_err(stopped)?;
+    let mut draft = ConfigDraft::of_file(existing, path).map_err(stopped)?;
     for listener in listeners.iter().filter(|listener| listener.s3.is_object()) {
         lock_down::migrate(listener, &mut draft).await.map_err(stopped)?;
     }
@@ -39,4 +38,8 @@ pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&ExistingListener]
         path.display()
     );
     Ok(())
+}
+
+fn stopped(error: impl Error) -> CliError {
+    CliError::runtime(escape_controls(&format!("{error}. Nothing was written")))
 }

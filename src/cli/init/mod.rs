@@ -27,12 +27,14 @@ use super::loading::hint_for_unit;
 use super::store::id;
 use super::text::escape_controls;
 use crate::base::lock_down::LockDown;
-use crate::config::ConfigProblem;
+use crate::config::{ConfigError, ConfigProblem};
 use crate::endpoint::Endpoint;
 use crate::gate::GateConfig;
 use crate::protocols;
 use crate::setup::draft::existing::ExistingConfig;
-use crate::setup::draft::{ConfigDraft, InitOptions, RoleArgs, StartAction, UNIT_FILE, shell_quote};
+use crate::setup::draft::{
+    ConfigDraft, InitOptions, NewDraftError, RoleArgs, StartAction, UNIT_FILE, shell_quote,
+};
 use crate::setup::guard::{GuardNameError, NamedGuard, RowPattern, TableName};
 use crate::setup::init::{add_all, is_one_database, parse_store_url};
 
@@ -167,12 +169,13 @@ impl InitArgs {
         let stores = self.stores()?;
         let draft = match before {
             Some(before) => ExistingConfig::read(before.config.as_json())
+                .map_err(NewDraftError::Io)
                 .and_then(|existing| ConfigDraft::adding_to(existing, &self.output, self.init_options())),
             None => ConfigDraft::new(&self.output, self.init_options()),
         };
-        let mut draft = draft.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidInput => CliError::usage(error.to_string()),
-            _ => CliError::runtime(error.to_string()),
+        let mut draft = draft.map_err(|error| match error {
+            NewDraftError::TlsCert(_) => CliError::usage(error.to_string()),
+            NewDraftError::Input(_) | NewDraftError::Io(_) => CliError::runtime(error.to_string()),
         })?;
         let has_password = stores.iter().any(Endpoint::has_written_password);
         let added = add_all(&mut draft, stores).await;
@@ -231,8 +234,8 @@ impl InitArgs {
 impl OriginalConfig {
     fn read(path: &Path) -> Result<OriginalConfig, CliError> {
         let text = file::read(path)?;
-        let (config, warnings) =
-            parse(path, &text).map_err(|problems| CliError::usage(problems + &hint_for_unit(path)))?;
+        let (config, warnings) = parse(path, &text)
+            .map_err(|problems| CliError::usage(format!("{problems}{}", hint_for_unit(path))))?;
         Ok(OriginalConfig {
             text,
             config,
@@ -249,11 +252,10 @@ fn parse_new_config(path: &Path, text: &str) -> Result<(GateConfig, Vec<ConfigPr
     })
 }
 
-fn parse(path: &Path, text: &str) -> Result<(GateConfig, Vec<ConfigProblem>), String> {
-    let parsed = protocols::parse(&path.display().to_string(), text, &|name| {
+fn parse(path: &Path, text: &str) -> Result<(GateConfig, Vec<ConfigProblem>), ConfigError> {
+    protocols::parse(&path.display().to_string(), text, &|name| {
         std::env::var(name).ok()
-    });
-    parsed.map_err(|problems| problems.to_string())
+    })
 }
 
 fn refuse_repeated(guards: &[(TableName, RowPattern)]) -> Result<(), CliError> {

@@ -10,9 +10,11 @@ use std::path::Path;
 use ipnet::IpNet;
 
 use super::edit::{ConfigEdit, EditKind, EditedList};
+use super::error::NewDraftError;
 use super::existing::{ExistingConfig, ExistingListener, RuleOwner};
 use super::{ConfigDraft, GateTls, InitOptions, Yaml};
 use crate::base::context::ContextError;
+use crate::setup::error::SetupInputError;
 
 impl ConfigDraft {
     /// Begins a draft that adds a job, or more stores of a job, to the `existing` configuration.
@@ -20,17 +22,18 @@ impl ConfigDraft {
         existing: ExistingConfig,
         output: &Path,
         mut options: InitOptions,
-    ) -> io::Result<ConfigDraft> {
+    ) -> Result<ConfigDraft, NewDraftError> {
         let owner = options.owner();
         let own = existing
             .of_owner(&owner)
             .next()
             .filter(|_| owner != RuleOwner::Service);
         if let (None, RuleOwner::Unnamed, Some([first, ..])) = (own, &owner, existing.locks.as_deref()) {
-            return Err(io::Error::other(format!(
+            return Err(SetupInputError::new(format!(
                 "say with --name whose store this is: {} or another lock of the file, or a new one",
                 first.lock
-            )));
+            ))
+            .into());
         }
         let is_known_job = own.is_some();
         if let Some(allow) = own.and_then(|own| own.allow.as_ref()) {
@@ -58,7 +61,7 @@ impl ConfigDraft {
     }
 
     /// Begins a draft that adds no job, and only changes the existing listeners.
-    pub fn of_file(existing: ExistingConfig, file: &Path) -> io::Result<ConfigDraft> {
+    pub fn of_file(existing: ExistingConfig, file: &Path) -> Result<ConfigDraft, NewDraftError> {
         let mut draft = ConfigDraft::empty(file, InitOptions::default())?;
         draft.existing = existing;
         Ok(draft)
@@ -179,7 +182,7 @@ pub(crate) enum RulePosition {
 
 /// Replaces `jobs` with the networks that the file allows for this job, because a job has the same hosts at all its
 /// listeners. It is an error if `jobs` has a host outside these networks.
-fn inherit_hosts(jobs: &mut Vec<IpNet>, written: &[String]) -> io::Result<()> {
+fn inherit_hosts(jobs: &mut Vec<IpNet>, written: &[String]) -> Result<(), SetupInputError> {
     let network = |text: &String| {
         text.parse()
             .or(text.parse::<std::net::IpAddr>().map(IpNet::from))
@@ -190,7 +193,7 @@ fn inherit_hosts(jobs: &mut Vec<IpNet>, written: &[String]) -> io::Result<()> {
         .iter()
         .find(|new| !known.iter().any(|known| known.contains(*new)))
     {
-        return Err(io::Error::other(format!(
+        return Err(SetupInputError::new(format!(
             "the file has this job without the host {new}; leave out --jobs, and add the host to allow.cidr of the job's listeners"
         )));
     }

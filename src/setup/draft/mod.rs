@@ -5,6 +5,7 @@
 
 mod adding;
 mod edit;
+mod error;
 pub(crate) mod existing;
 mod resources;
 mod role;
@@ -23,6 +24,7 @@ use ipnet::IpNet;
 
 pub(crate) use self::adding::RulePosition;
 pub(crate) use self::edit::ConfigEdit;
+pub(crate) use self::error::NewDraftError;
 use self::existing::{ExistingConfig, RuleOwner};
 use self::resources::DraftResources;
 pub(crate) use self::resources::RuleTarget;
@@ -116,19 +118,18 @@ impl InitOptions {
 
 impl ConfigDraft {
     /// Begins the draft of a new configuration file.
-    pub fn new(output: &Path, options: InitOptions) -> io::Result<ConfigDraft> {
+    pub fn new(output: &Path, options: InitOptions) -> Result<ConfigDraft, NewDraftError> {
         let mut draft = ConfigDraft::empty(output, options)?;
         draft.admin = draft.admin()?;
         Ok(draft)
     }
 
-    fn empty(output: &Path, mut options: InitOptions) -> io::Result<ConfigDraft> {
+    fn empty(output: &Path, mut options: InitOptions) -> Result<ConfigDraft, NewDraftError> {
         let ip = address_for(&mut options.jobs)?;
         let tls = options
             .tls
             .as_ref()
             .map(|(cert, key)| GateTls::read(cert, key, ip));
-        let wrong = |error| io::Error::new(io::ErrorKind::InvalidInput, format!("--tls-cert: {error}"));
         Ok(ConfigDraft {
             file: absolute_path(output)?,
             stem: absolute_path(&output.with_extension(""))?,
@@ -136,7 +137,7 @@ impl ConfigDraft {
             marks_id: None,
             env_file: None,
             ip,
-            tls: tls.transpose().map_err(wrong)?,
+            tls: tls.transpose().map_err(NewDraftError::TlsCert)?,
             existing: ExistingConfig::default(),
             is_known_job: false,
             uses_role: false,

@@ -10,6 +10,7 @@ use super::drafting::source_address_for_store;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::{ExistingConfig, ExistingListener};
 use crate::setup::draft::{absolute_path, run_line};
+use crate::setup::error::SetupInputError;
 
 /// The options of `fencegate lock-down`.
 pub(crate) struct LockDownOptions {
@@ -41,7 +42,7 @@ impl LockDownOptions {
     }
 
     /// The listeners with these names. Without names, all listeners that have a rule which compares tokens.
-    pub(crate) fn listeners(&self, names: &[String]) -> io::Result<Vec<&ExistingListener>> {
+    pub(crate) fn listeners(&self, names: &[String]) -> Result<Vec<&ExistingListener>, SetupInputError> {
         let all = self.existing.listeners();
         if names.is_empty() {
             return Ok(all
@@ -52,7 +53,7 @@ impl LockDownOptions {
         let named = |name: &String| {
             all.iter().find(|one| one.name == *name).ok_or_else(|| {
                 let known: Vec<_> = all.iter().map(|one| &*one.name).collect();
-                io::Error::other(format!(
+                SetupInputError::new(format!(
                     "the file has no listener {name:?}, only {}",
                     known.join(", ")
                 ))

@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::ExistingListener;
+use crate::setup::error::SetupInputError;
 use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::location::HttpLocation;
 use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions, format_network};
@@ -119,7 +120,9 @@ impl ProtectedFolder {
 impl BlockedWriters {
     /// The job's users. `users` has an entry for each of its logins. A web server knows the user only with Basic
     /// authentication, so any other login is an error.
-    pub fn of_job<'u>(users: impl Iterator<Item = Option<&'u str>>) -> io::Result<BlockedWriters> {
+    pub fn of_job<'u>(
+        users: impl Iterator<Item = Option<&'u str>>,
+    ) -> Result<BlockedWriters, SetupInputError> {
         let is_plain = |user: &&str| {
             user.chars()
                 .all(|character| character.is_ascii_alphanumeric() || "-_.@+".contains(character))
@@ -129,7 +132,7 @@ impl BlockedWriters {
             Some(users) => Ok(BlockedWriters::Users(
                 users.into_iter().map(str::to_owned).collect(),
             )),
-            None => Err(io::Error::other(
+            None => Err(SetupInputError::new(
                 "a web server can close its folders to the job alone only if the job logs in by Basic, with a user of letters, \
                  digits and -_.@+. Leave out --lock-down account, or `lock_down: account` in the listener: then only the gate \
                  may write there",
@@ -180,12 +183,12 @@ impl WebServer {
         folders: &[ProtectedFolder],
         gates: &[IpNet],
         writers: &BlockedWriters,
-    ) -> io::Result<String> {
+    ) -> Result<String, SetupInputError> {
         if folders
             .iter()
             .any(|folder| folder.path.contains(['"', '\\', '$', '\n']))
         {
-            return Err(io::Error::other(
+            return Err(SetupInputError::new(
                 "a rule's path has a quote, a backslash or a dollar sign; write its lock-down by hand",
             ));
         }
@@ -216,9 +219,13 @@ impl WebServer {
 
 /// The lines for nginx. They can only refuse requests. `limit_except` is not used, because it would turn off other
 /// checks of the location, such as an `if`.
-fn in_nginx(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWriters) -> io::Result<String> {
+fn in_nginx(
+    folders: &[ProtectedFolder],
+    gates: &[IpNet],
+    writers: &BlockedWriters,
+) -> Result<String, SetupInputError> {
     if gates.iter().any(|gate| gate.prefix_len() < gate.max_prefix_len()) {
-        return Err(io::Error::other(
+        return Err(SetupInputError::new(
             "the lines for nginx take no network; give --gate single addresses, or write `lock_down: network` in the listener",
         ));
     }

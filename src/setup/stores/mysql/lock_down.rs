@@ -14,6 +14,7 @@ use super::server_info::{MysqlServerInfo, NO_LOGIN};
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::ExistingListener;
+use crate::setup::error::SetupInputError;
 use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions, format_network};
 use crate::setup::stores::sql::{SqlAccount, urls_of};
@@ -49,11 +50,11 @@ pub(super) async fn of_listener(
 }
 
 /// The host part of an account for these gates. MySQL allows only one host, or one IPv4 network.
-fn host_of(gates: &[IpNet]) -> io::Result<String> {
+fn host_of(gates: &[IpNet]) -> Result<String, SetupInputError> {
     match gates {
         [one] if one.prefix_len() == one.max_prefix_len() => Ok(format_network(one)),
         [IpNet::V4(network)] => Ok(format!("{}/{}", network.network(), network.netmask())),
-        _ => Err(io::Error::other(
+        _ => Err(SetupInputError::new(
             "an account has one host; give --gate one address, or one IPv4 network that has all gates and no job",
         )),
     }

@@ -1,11 +1,10 @@
 //! Recovers the accounts and databases of a PostgreSQL or MySQL listener from its rules. `fencegate lock-down` needs
 //! them, because it has only the configuration, and not the URLs that `init` got.
 
-use std::io;
-
 use super::existing_jobs::named_database;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::{ExistingListener, ExistingRule};
+use crate::setup::error::SetupInputError;
 
 /// A URL for each user and database in the listener's rules. A maintenance database in `of_tools` counts only if a
 /// resource is named after it. A rule without a database gets `fallback`, if there is one.
@@ -14,7 +13,7 @@ pub(in crate::setup::stores) fn urls_of(
     server: &Endpoint,
     of_tools: &[&str],
     fallback: Option<&str>,
-) -> io::Result<Vec<Endpoint>> {
+) -> Result<Vec<Endpoint>, SetupInputError> {
     let mut places = Vec::new();
     for rule in listener.fenced_rules() {
         let user = rule.condition("user").filter(|user| is_plain(user));
@@ -60,8 +59,8 @@ fn is_plain(name: &str) -> bool {
     !name.contains(['*', '{'])
 }
 
-fn missing_key_error(rule: &ExistingRule, key: &str) -> io::Error {
-    io::Error::other(format!(
+fn missing_key_error(rule: &ExistingRule, key: &str) -> SetupInputError {
+    SetupInputError::new(format!(
         "the rule {:?} names no single {key}; write `{key}: NAME` in its match, or `lock_down: network` in the listener",
         rule.name
     ))
