@@ -40,7 +40,7 @@ pub(super) fn print(text: &str) -> Result<(), CliError> {
     print_part(text).map(drop)
 }
 
-/// Like [`print`], for one part of a longer output. Returns `Break` if the reader has closed the pipe.
+/// Like [`print()`], for one part of a longer output. Returns `Break` if the reader has closed the pipe.
 pub(super) fn print_part(text: &str) -> Result<ControlFlow<()>, CliError> {
     match writeln!(std::io::stdout(), "{}", text.trim_end()) {
         Ok(()) => Ok(ControlFlow::Continue(())),

@@ -14,7 +14,7 @@ use crate::endpoint::lock_url::{LockUrl, LockUrlError, LockUrlForm};
 pub(crate) struct OpenedLock {
     pub(crate) lock: Box<dyn LockContender>,
     pub(crate) warnings: Vec<String>,
-    /// The name under which an [`LockObserver`] of the same service finds the holder. `None` for a barrier.
+    /// The name under which an [`LockObserver`](super::LockObserver) of the same service finds the holder. `None` for a barrier.
     pub(crate) name: Option<String>,
     /// The sort key for acquiring several locks. An election has none.
     pub(crate) rank: Option<LockRank>,
@@ -96,7 +96,7 @@ pub(crate) fn open_named(request: &LockRequest<'_>) -> Result<OpenedLock, OpenLo
     })
 }
 
-/// Creates the client of the election that a URL names. Also returns the name by which an [`LockObserver`] finds the leader.
+/// Creates the client of the election that a URL names. Also returns the name by which an [`LockObserver`](super::LockObserver) finds the leader.
 pub(crate) fn follow(
     request: &LockRequest<'_>,
     identity: IdentityPattern,

@@ -61,7 +61,7 @@ impl Membership {
     }
 }
 
-impl<D: DatabaseDialect> SqlHolder<'_, D> {
+impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     #[doc(hidden)]
     #[must_use]
     pub fn look(&self) -> Option<Refusal> {
@@ -123,7 +123,7 @@ impl<P: Protocol> Gate<P> {
     }
 }
 
-impl PendingAdmission<'_, '_> {
+impl<'k> PendingAdmission<'k, '_> {
     #[doc(hidden)]
     #[must_use]
     pub fn waits_for_the_store(&self) -> bool {
@@ -131,7 +131,7 @@ impl PendingAdmission<'_, '_> {
     }
 }
 
-impl Flight<'_> {
+impl<'k> Flight<'k> {
     #[doc(hidden)]
     #[must_use]
     pub fn lapse_waiter(&self) -> Option<ExpiryWaiter> {

@@ -2,7 +2,7 @@
 //! token to each request (`fields.rs`), and reports the gate's refusals, which decide the job's exit code.
 //!
 //! The client knows the store by the local port, and the store knows itself by the gate's name. `names.rs` translates
-//! URLs between the two, in the requests (`head.rs`) and in the responses (`answers.rs`). A signed request can't be
+//! URLs between the two, in the requests (`head.rs`) and in the responses (`responses.rs`). A signed request can't be
 //! translated (`signed.rs`).
 
 mod access;

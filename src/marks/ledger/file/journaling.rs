@@ -1,7 +1,7 @@
 //! How the file ledger's thread maintains the *journal*, which records the resources and sessions in use for the next
 //! start after a crash. The thread takes the queued events into each commit, and answers their callers.
 //!
-//! The next start trusts the journal only while the file's first page *declares* it complete: see [`MarksFile::declare`]. If
+//! The next start trusts the journal only while the file's first page *declares* it complete: see [`MarksFile::declare`](super::disk::MarksFile::declare). If
 //! a commit fails, the thread revokes the declaration, which needs no disk space. Then every resource waits after a
 //! crash, so requests can go on without a record. The next successful commit has all that was missed, and declares the
 //! journal again.

@@ -131,7 +131,7 @@ pub(crate) enum RelayAction<T> {
 
 /// The error for a statement that the gate has cancelled.
 pub(crate) struct CancelErrors {
-    /// See [`Conversation::is_aborted`].
+    /// See [`SqlConversation::is_aborted`].
     pub if_aborted: TransactionRefusal,
     pub otherwise: TransactionRefusal,
 }

@@ -1,7 +1,8 @@
 //! Shares probe results between the active gates, for sessions at the store whose response was lost.
 //!
 //! Any gate may probe whether such a session is still alive, and raises wait while it is. This task writes the gate's
-//! own results to the session's key in etcd, and applies those of the other gates. [`ProbeSync`] decides the direction.
+//! own results to the session's key in etcd, and applies those of the other gates.
+//! [`ProbeSync`](crate::decide::proof::ProbeSync) decides the direction.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
