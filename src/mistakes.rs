@@ -1,4 +1,5 @@
-//! Deliberate bugs in the protocol between gates. They test the chaos tests: `.ci/chaos --mistakes` must find each.
+//! Deliberate bugs in the protocol by which several gates share their resources. They test the chaos tests:
+//! `.ci/chaos --mistakes` must find each.
 //!
 //! Only a build with `--cfg fence_mistakes` has this file and its hooks. The environment variable
 //! `FENCEGATE_MISTAKE` selects one mistake.
@@ -7,19 +8,19 @@ use std::sync::LazyLock;
 
 /// The names of all mistakes. `tests/chaos/options.py` parses these lines.
 const NAMES: &[&str] = &[
-    // A mark changes although other gates use the resource.
+    // A resource's highest token changes although other gates use the resource.
     "raise-ignores-users",
     // A gate serves a resource, and the others don't know it.
     "join-records-no-use",
-    // A gate leaves or raises while the store still works on its writes.
+    // A gate gives a resource up, or accepts a higher token, while the store still works on its writes.
     "leave-without-draining",
-    // A gate leaves or raises while a write whose response was lost can still take effect.
+    // The same, while a write whose response was lost can still take effect.
     "leave-during-doubt",
-    // The other gates delete a gate's usage records as soon as they have retired it.
+    // The other gates delete a retired gate's records of the resources it uses at once, without a wait.
     "no-wait-after-retiring",
     // A gate keeps serving when it hasn't heard from etcd for `owner_ttl`.
     "no-renewal",
-    // An orphaned session counts as gone before any gate has ended it.
+    // A session that a gate has left behind at the store counts as gone before any gate has ended it.
     "proof-without-looking",
 ];
 

@@ -3,6 +3,9 @@
 //!
 //! The commands `hold` and `verify` query a gate for this report. It is JSON, and the two sides may have different
 //! versions. `wire/report.rs` says how each protocol carries it.
+//!
+//! A resource's *mark* is its highest stored token. *Proof* is the store's confirmation that an older holder's session
+//! has ended, so that its writes can no longer take effect.
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -29,7 +32,7 @@ pub(crate) struct GateReport {
     pub(crate) servers: Vec<String>,
     /// The listener's configuration has the key `s3`.
     pub(crate) knows_s3: bool,
-    /// The listener relies on the store to drop an upload that is cut.
+    /// The listener relies on the store to drop an upload that the gate breaks off.
     pub(crate) cuts_uploads: bool,
     /// Whether the gate could end the client's session at the store. It is only set if the query was about proof.
     pub(crate) proof: Option<ProofStatus>,
@@ -166,4 +169,5 @@ pub(crate) fn is_copied_user(access_key: &str) -> bool {
     id.is_some_and(|id| id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
+/// The prefix of an encoded report.
 const START: &str = "fencegate-report:";

@@ -1,5 +1,5 @@
-//! The atomics that the fences use. They come from the standard library, or from the model checker loom in a build
-//! with `--cfg fence_loom`.
+//! The atomics for the state of each resource (`decide/fence/`). They come from the standard library, or from the model
+//! checker loom in a build with `--cfg fence_loom`.
 //!
 //! The cfg has a name of its own, because `--cfg loom` would also change tokio.
 

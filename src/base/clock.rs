@@ -1,8 +1,8 @@
 //! The three clocks of the program. Decisions use the monotonic [`Clock`]. Leases use [`boot_now`], which also runs
 //! while the machine is suspended. Records for people use the wall clock, [`wall_ms`].
 //!
-//! The monotonic clock stops while the machine is suspended. That is safe for the wait after a crash and for
-//! a write that is in doubt: such a wait can only become longer.
+//! The monotonic clock stops while the machine is suspended. That is safe where the gate waits until an old write can
+//! no longer take effect, as after a crash or a lost response: such a wait can only become longer.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

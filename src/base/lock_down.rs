@@ -1,5 +1,6 @@
-//! The two kinds of lock-down. A lock-down closes the store to the job, so that the job's writes can only go
-//! through the gate. The configuration and the command `init` share this type, and so have the same words for it.
+//! The two kinds of lock-down. A lock-down blocks direct access to the store for the job (the user's program that
+//! writes under a lock), so that its writes can only go through the gate. The configuration and `fencegate init` share
+//! this type, and so have the same words for it.
 
 /// How a store is closed to the job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, serde::Deserialize)]

@@ -1,11 +1,12 @@
 //! All reasons for which the gate refuses a request or fails to answer it. Clients see the reason as a fixed word,
-//! such as `stale-token`, and a free text, the *detail*.
+//! such as `stale-token`, and a free text, the *detail*. Several reasons refer to a resource's *mark*, which is the
+//! highest token that the gate has stored for it.
 //!
 //! Match on [`Reason`] without a catch-all, so that a new reason gets its status, its metric and its reply in each
 //! protocol.
 
 /// The start of the detail of `stale-token` if the mark is above the tokens that its lock service issues now.
-/// `hold` and the admin page search for these words.
+/// `fencegate hold` and the admin page search for these words.
 pub(crate) const WENT_BACK: &str = "tokens went back in the lock service";
 /// The start of the detail of `upstream-failed` if the gate has stopped a statement for a temporary cause. `hold`
 /// searches for these words.
@@ -81,7 +82,7 @@ impl Reason {
         }
     }
 
-    /// Whether a healthy job can get this reason from a configured limit. Only the detail names that limit's key.
+    /// Whether a correct client can get this reason just by hitting a configured limit. Only the detail names the limit.
     pub(crate) fn may_be_a_limit(self) -> bool {
         matches!(
             self,

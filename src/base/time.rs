@@ -10,6 +10,7 @@ pub fn rfc3339(ms: u64) -> String {
         .to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
+/// The last millisecond of the year 9999.
 const MS_MAX: u64 = 253_402_300_799_999;
 
 #[cfg(test)]

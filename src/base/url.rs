@@ -147,7 +147,8 @@ impl UrlHost {
     }
 }
 
-/// Whether the text after `://` is like `HOST?password=a@b`, and not like `USER:a?b=c@HOST/PATH`.
+/// Whether the first `@` after a `?` belongs to the query, as in `HOST?password=a@b`. It may also end a login, as in
+/// `USER:a?b=c@HOST/PATH`. `text` is what follows `://`.
 fn has_at_in_query(text: &str) -> bool {
     let Some((head, query)) = text.split_once('?') else {
         return false;
@@ -178,8 +179,8 @@ pub(crate) fn has_secret_inside(text: &str) -> bool {
     ["password", "passwd", "pwd"].into_iter().any(is_marked)
 }
 
-/// Hides words in messages that may belong to a URL's password, although they are outside of its login. This is
-/// needed because the errors of servers and libraries repeat hosts, ports and names.
+/// Hides words in messages that may belong to a URL's password. In a malformed URL, pieces of the password can be
+/// parsed as a host, a port or a name, and the errors of servers and libraries repeat those parts.
 #[derive(Default)]
 pub(crate) struct UrlRedactor(Vec<String>);
 

@@ -1,5 +1,6 @@
-//! `fencegate bypass`: says whether a job could write to a store directly, past the gate. This file reads the
-//! arguments and prints the verdict for each server. `src/setup/bypass.rs` makes the attempt.
+//! `fencegate bypass`: says whether a job (the user's program that should write through the gate) could write to a
+//! store directly. This file reads the arguments and prints the verdict for each server. `src/setup/bypass.rs` makes
+//! the attempt.
 
 use std::fmt::Display;
 use std::process::ExitCode;

@@ -60,8 +60,8 @@ pub(super) fn run(arguments: &CheckArgs) -> Result<(), CliError> {
         )?;
     }
     if let Some(old) = &arguments.against {
-        // The older file may fail to load because it doesn't find its marks, and the newer file may be the fix for
-        // that.
+        // The older file may fail to load because its marks (the stored tokens) are not where it says. The newer file
+        // may be the fix for that.
         let before = super::load(old).map(|(before, _)| before);
         let before = before.or_else(|_| super::load_for_client(old))?;
         print(&format!("against {}:", old.display()))?;
@@ -72,8 +72,8 @@ pub(super) fn run(arguments: &CheckArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Returns the verdict to print. That root can load the configuration doesn't show that the gate can. So root
-/// loads it again as the user of the gate that runs with the file `in_use`.
+/// Returns the verdict to print. Root may be able to read files that the gate's user can't. So if this runs as root, it
+/// loads the configuration again, as the user of the gate that runs with the file `in_use`.
 fn check_as_gate_user(path: &Path, config: &GateConfig, in_use: &Path) -> Result<String, CliError> {
     // A pipe can't be read a second time.
     let text = path.is_file().then(|| text_of(&std::fs::read(path).ok()?));

@@ -1,5 +1,5 @@
 //! `fencegate explain`: says what the gate would do with a request. It runs the same code that judges real requests.
-//! It has no marks, so it only describes how the token would be compared.
+//! It doesn't know the marks (each resource's highest token), so it only describes how the token would be compared.
 
 use std::net::{IpAddr, SocketAddr};
 

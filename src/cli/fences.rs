@@ -1,5 +1,7 @@
-//! `fencegate fences`: shows the fences of a running gate and changes them, through its admin address. It
-//! asks before it lowers a mark, and before a change that looks like a typing error.
+//! `fencegate fences`: shows and changes the fences of a running gate, through its admin address. A *fence* is the
+//! gate's state for one resource. Its *mark* is the highest stored token, and writes with lower tokens are refused.
+//!
+//! The command asks for a confirmation before it lowers a mark, and before a change that looks like a typing error.
 
 mod change;
 mod floors;
@@ -92,6 +94,7 @@ pub(super) fn run(arguments: &FencesArgs) -> Result<(), CliError> {
     }
 }
 
+/// The client for the admin address, and whether to print its responses as JSON.
 struct AdminSession {
     client: AdminClient,
     json: bool,

@@ -50,8 +50,8 @@ impl GateUser {
         (user.uid != ROOT && capabilities & READS_ALL_FILES == 0).then_some(user)
     }
 
-    /// The owner of the marks' folder, or else the user of the packaged service if `path` is its configuration.
-    /// A service manager can give it further groups.
+    /// The owner of the folder in which the gate stores its tokens (the marks). Otherwise the user of the packaged
+    /// service, if `path` is its configuration. A service manager can give that user further groups.
     pub(super) fn of_files(path: &Path, config: &GateConfig) -> Option<GateUser> {
         let marks = match &config.store {
             LedgerConfig::File { path } => fs::metadata(path).ok(),

@@ -16,7 +16,7 @@ pub(super) fn load(path: &Path) -> Result<(GateConfig, Vec<ConfigProblem>), CliE
     protocols::load(path).map_err(|problems| load_error(path, &problems))
 }
 
-/// Loads a configuration for a command that opens neither the ledger nor the log.
+/// Loads a configuration for a command that opens neither the gate's stored tokens nor its log.
 pub(super) fn load_for_client(path: &Path) -> Result<GateConfig, CliError> {
     match config::load_for_client(path, protocols::PROTOCOLS) {
         Ok((config, _warnings)) => Ok(config),
@@ -56,7 +56,7 @@ pub(super) fn hint_for_unit(path: &Path) -> String {
     }
 }
 
-/// Whether a warning says that the marks may be in another folder than the user thinks.
+/// Whether a warning says that the gate's stored tokens may be in another folder than the user thinks.
 pub(super) fn is_about_the_folder(warning: &ConfigProblem) -> bool {
     warning.message.starts_with("store.path: ")
 }

@@ -1,6 +1,6 @@
-//! `fencegate lock-down`: prints the steps that close a configuration's stores to direct writes, so that jobs can
-//! write only through the gate. It can also print or run a step's script. `src/setup/lock_down.rs` builds the
-//! steps.
+//! `fencegate lock-down`: prints the steps that close a configuration's stores to direct writes, so that the user's
+//! programs can write only through the gate. It can also print or run a step's script. `src/setup/lock_down.rs` builds
+//! the steps.
 
 use std::process::Command;
 

@@ -56,8 +56,8 @@ pub(super) fn run(arguments: &ReloadArgs) -> Result<(), CliError> {
     outcome
 }
 
-/// The timeout of a reload. The gate scans all marks, which takes seconds for millions, and then waits for old
-/// writes.
+/// The timeout of a reload. The gate scans the stored tokens of all resources, which takes seconds for millions. Then
+/// it waits for old writes.
 const TIME_LIMIT: Duration = Duration::from_secs(60).saturating_add(OLD_WRITES_WAIT_MAX);
 
 /// The timeout for reading the gate's configuration. It is short, because only the summary needs that.

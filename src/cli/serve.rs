@@ -1,4 +1,7 @@
-//! `fencegate serve`: runs the gate until it is told to stop.
+//! `fencegate serve`: loads the configuration, starts the log, and runs the gate until it is told to stop.
+//!
+//! The gate stores its *marks* (each resource's highest token) in a folder or in etcd. With a wrong, empty folder it
+//! would accept stale tokens. So this file takes care that the person who starts it learns of such a folder.
 
 mod pid_one;
 
@@ -19,12 +22,14 @@ use crate::server::{self, OnPause, Source};
 /// Runs the gate that the configuration at `path` describes.
 pub(super) fn run(path: &Path) -> Result<ExitCode, CliError> {
     let (config, warnings) = super::load(path)?;
-    // `server::run` refuses this too, but it is a mistake in the configuration, and has that exit code.
+    // Refuse a folder without marks if there are marks beside the configuration. `server::run` does that too, but
+    // here it gets the exit code for a mistake in the configuration.
     if let Some(why) = server::missed_marks(&config.store, path) {
         return Err(CliError::usage(why));
     }
     let on_pause = OnPause::of(&config);
-    // This forks, so it must come before the log starts its thread.
+    // With `Die`, a timer kills a gate that was paused past its lease. That doesn't work for PID 1, so PID 1 forks.
+    // The fork must come before the log starts its thread.
     if on_pause == OnPause::Die {
         pid_one::fork_if_pid_one()
             .map_err(|error| CliError::runtime(format!("the gate's process can't be started: {error}")))?;
@@ -67,7 +72,7 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, CliError> {
 }
 
 /// Shows the warnings about the marks' folder even if the log hides warnings or goes to a file. A gate that starts
-/// with the wrong folder accepts old tokens, so the person who starts it must learn that the ledger is empty.
+/// with the wrong folder accepts old tokens, so the person who starts it must learn that the folder has no marks.
 fn warn_of_the_folder(config: &GateConfig, warnings: &[ConfigProblem]) {
     let LedgerConfig::File { path } = &config.store else {
         return;

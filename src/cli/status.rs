@@ -1,4 +1,5 @@
-//! `fencegate status`: prints the current holder of a job's locks, and how the job's last runs have ended.
+//! `fencegate status`: prints the current holder of a job's locks, and how the job's last runs have ended. A job is the
+//! user's command that `fencegate hold` runs under these locks.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! `fencegate store`: shows and moves the marks in the ledger (the configuration's `store`) while no gate runs on it.
+//! `fencegate store`: shows and moves a gate's *marks* (each resource's highest token) while no gate runs on them. They
+//! are in the *ledger*, a folder or a prefix in etcd, which the configuration's key `store` names.
+//!
+//! The ledger also holds the floors (the lowest accepted tokens of resources whose marks were forgotten), the audit
+//! trail of resets, and metadata lists. The command line calls these lists *memos*.
 //!
 //! `inspect` and `export` change nothing. `import` checks the complete export before it writes, and never lowers a
 //! mark.
@@ -293,7 +297,7 @@ fn import(
     ))
 }
 
-/// Describes the ledger's marker: whether the last run ended cleanly, and what that means for the next start.
+/// Describes the ledger's record of the last run: whether it ended cleanly, and what that means for the next start.
 fn marker_text(found: RunMarker) -> String {
     let settle_after = found.settle_after;
     if found.clean {

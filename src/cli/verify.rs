@@ -1,6 +1,8 @@
-//! `fencegate verify`: shows on the user's own store that a late write is refused. `src/setup/verify/` runs the
-//! checks. This file tells the user which marks they will raise, asks for a confirmation, and prints their
-//! results.
+//! `fencegate verify`: shows on the user's own store that a late write is refused. `src/setup/verify/` runs the checks.
+//!
+//! The checks use real tokens of the user's lock, so they raise the gate's *marks* (each resource's highest token).
+//! That can shut out the holders of another lock. So this file says which marks will rise, and asks for a confirmation
+//! if there is such a risk. Then it prints the results.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;

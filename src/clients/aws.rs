@@ -1,5 +1,5 @@
-//! Access keys for S3, and the SigV4 signatures of fencegate's own requests. "The job" is the user's program, whose AWS
-//! settings a command of fencegate shares.
+//! Access keys for S3, and the SigV4 signatures of fencegate's own requests. "The job" is the user's program. Commands
+//! such as `init` and `verify` use the same AWS settings as that program.
 //!
 //! `job.rs` finds the job's keys where the AWS tools do. `role.rs` keeps the temporary keys of a gate. Both fetch the
 //! keys of a role through `source.rs`.
@@ -104,6 +104,7 @@ impl S3Keys {
         self.credentials.session_token().is_some() || self.credentials.expiry().is_some()
     }
 
+    /// The same access key with a wrong secret, for a request that should be refused.
     pub fn with_wrong_secret(&self) -> S3Keys {
         let secret = format!("not-{}", self.secret_key());
         S3Keys {
@@ -165,7 +166,7 @@ impl S3Keys {
         fields: &[(&str, &str)],
         body: SignableBody<'_>,
     ) -> io::Result<Vec<(&'static str, String)>> {
-        // The store's refusal of expired keys would be mistaken for a lock-down.
+        // Fail here. If the store refused the expired keys, the caller would conclude that it is closed to the job.
         if self
             .credentials
             .expiry()

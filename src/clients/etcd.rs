@@ -1,5 +1,5 @@
-//! The etcd client code that the locks and the ledger share: the channel to one member, TLS, the login, and the
-//! interpretation of gRPC errors.
+//! The etcd client code that the locks share with the gate's storage of tokens: the channel to one member, TLS, the
+//! login, and the interpretation of gRPC errors.
 
 mod channel;
 mod login;

@@ -1,5 +1,5 @@
-//! Sends fencegate's own requests to an HTTP, WebDAV or S3 store, with the credentials of the user's job. The store's
-//! first refusal shows which kind of credentials it wants. No redirect is followed.
+//! Sends fencegate's own requests to an HTTP, WebDAV or S3 store, with the credentials of the job (the user's program).
+//! The store's first refusal shows which kind of credentials it wants. No redirect is followed.
 
 use std::io;
 

@@ -140,6 +140,7 @@ pub(crate) fn has_class(error: &Error, classes: &[&str]) -> bool {
 /// A stream whose TLS has begun already, if it has any.
 struct PostgresStream {
     stream: AsyncIoAdapter,
+    /// The certificate's hash for channel binding: see [`end_point`].
     end_point: Option<Vec<u8>>,
 }
 

@@ -1,8 +1,8 @@
 //! Reads the key `action` of a rule for HTTP or Redis. Besides `fence` and `deny`, it can be `pass`, which forwards
 //! the rule's requests without a token check.
 //!
-//! The enum [`RuleAction`] is released and can't get a new variant. So a rule with `action: pass` is stored as
-//! [`RuleAction::Fence`] without any fence.
+//! The enum [`RuleAction`] is public API, where a new variant would break callers. So a rule with `action: pass` is
+//! stored as [`RuleAction::Fence`], with no resource to check.
 
 use super::key::ValueKind;
 use super::reader::{ConfigItem, ConfigReader, KeyPlaces};
@@ -31,8 +31,8 @@ impl ValueKind for ActionOrPass {
 }
 
 impl ConfigReader {
-    /// Whether the rule that was just read with [`ActionOrPass`] has `action: pass`. Such a rule needs the key named by
-    /// `list` in its `match`; a problem is reported if that key is missing.
+    /// Whether the rule that was just read with [`ActionOrPass`] has `action: pass`. Such a rule must list the methods
+    /// or commands that it passes. `list` names that key of its `match`; a problem is reported if the key is missing.
     pub(crate) fn passes(&mut self, rule: &KeyPlaces, matches: &KeyPlaces, list: &str) -> bool {
         if !(self.last_rule_passes && rule.has("action")) {
             return false;
@@ -74,6 +74,7 @@ pub(crate) fn warn_of_hidden_rules<K, F, R: AnyRule>(
     }
 }
 
+/// The values of `action`. `None` stands for `pass`.
 const WORDS: [(&str, Option<RuleAction>); 3] = [
     ("fence", Some(RuleAction::Fence)),
     ("deny", Some(RuleAction::Deny)),

@@ -47,14 +47,15 @@ pub(crate) struct AllowedClient {
     pub(crate) name: String,
     pub(crate) is_read_only: bool,
     pub(crate) kind: LoginKind,
+    /// The last valid secrets from the files. Logins are compared with `account`, and never with these.
     files: FromFiles<ClientSecrets>,
-    /// `None` while the files can't be used. The old secret must not stay, because an operator may remove a file
-    /// to revoke it.
+    /// The secrets in force. `None` while the files can't be used: the old secret must not stay valid, because an
+    /// operator may remove a file to revoke it.
     account: ArcSwapOption<ClientSecrets>,
 }
 
-// The public `ConfigReader` contains clients, and callers may rely on its marker traits. An `ClientSecrets` is replaced in one
-// atomic step, so a panic never leaves one half changed.
+// The public `ConfigReader` contains clients, and callers may rely on its marker traits. The `ClientSecrets` are
+// replaced in one atomic step, so a panic never leaves them half changed.
 impl std::panic::RefUnwindSafe for AllowedClient {}
 
 /// The files that hold a client's secret, for each kind of login.

@@ -26,7 +26,8 @@ pub struct SecretFiles<'a>(&'a FileContents);
 pub const EXCLUDED_CLIENT: &str = "upstream.credentials.allow does not include this client";
 
 impl<L: Send + Sync + 'static> UpstreamCredentials<L> {
-    /// Reads the files. `places` belongs to the map that has their keys. `None` means that a problem was reported.
+    /// Reads the files, and builds the login from them with `make`. `files` pairs each key with its path, and `places`
+    /// has the positions of these keys in the configuration. `None` means that a problem was reported.
     pub fn load(
         reader: &mut ConfigReader,
         places: &KeyPlaces,

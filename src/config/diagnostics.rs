@@ -7,7 +7,7 @@ use super::problem::{ConfigProblem, FilePosition};
 #[derive(Debug, Default)]
 pub(super) struct Diagnostics<const MAX: usize> {
     kept: Vec<(FilePosition, String)>,
-    /// Whether there may be more than those that are kept.
+    /// Whether there may be more messages than `kept` has.
     is_truncated: bool,
 }
 

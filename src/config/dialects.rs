@@ -17,6 +17,7 @@ pub(super) fn lacks(protocol: &str, key: &str) -> bool {
     owner_of(protocol, key).is_some()
 }
 
+/// The other database's protocol, if only that protocol has this key.
 fn owner_of(protocol: &str, key: &str) -> Option<&'static str> {
     let found = KEYS
         .into_iter()

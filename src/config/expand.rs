@@ -33,7 +33,7 @@ pub(super) fn expand_value(node: &mut YamlNode, environment: EnvLookupFn<'_>, fo
     VariableExpander::new(environment, found).node(node);
 }
 
-/// The names of the variables in the value that these keys lead to.
+/// The names of the variables in one nested value. `keys` is the path to it, such as `["store", "path"]`.
 pub(super) fn variables_at(node: &YamlNode, keys: &[&str]) -> Vec<String> {
     match (&node.value, keys) {
         (YamlValue::Map(entries), [key, rest @ ..]) => {
@@ -142,6 +142,7 @@ fn closing_brace(inside: &str) -> Option<usize> {
     })
 }
 
+/// The value of one variable. `inside` is the text between `${` and `}`.
 fn variable(inside: &str, is_in_url: bool, environment: EnvLookupFn<'_>) -> Result<String, String> {
     let (name, default) = match inside.split_once(":-") {
         Some((name, default)) => (name, Some(default)),

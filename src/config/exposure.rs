@@ -1,7 +1,8 @@
 //! Warns of listeners that give a client more power than it would have at the store itself. For example, a client
-//! without a password could use the gate's login, or could shut out the lock holder with a high token.
+//! without a password could use the gate's login, or could shut out the lock holder with a high fencing token.
 //!
-//! These checks run after all listeners are read. Each warning includes the configuration lines that fix it.
+//! These checks run after all listeners are read. Each warning includes the configuration lines that fix it. The gate
+//! "lends" its login, certificate or address if the store takes any client for the gate because of it.
 
 use serde_json::Value as Json;
 
@@ -129,6 +130,7 @@ impl ExaminedListener<'_> {
         ))
     }
 
+    /// The fencing rules of a MySQL listener that match one database and name a resource.
     fn rules_by_database(&self) -> impl Iterator<Item = &Json> {
         let rules = self
             .fencing_rules()
@@ -166,6 +168,7 @@ impl ExaminedListener<'_> {
         matches!(self.listener.protocol, "postgres" | "mysql")
     }
 
+    /// The `clients` entry that a warning suggests for this listener.
     fn line_for_clients(&self) -> String {
         let is_s3 = self.keys["errors"] == "s3" || self.keys["upstream"]["credentials"].get("s3").is_some();
         let login = match self.listener.protocol {

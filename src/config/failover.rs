@@ -1,8 +1,10 @@
-//! Warns of a `drain_timeout` that is too short for a failover, if several gates share their marks in etcd.
+//! Warns of a `drain_timeout` that is too short for a failover. It applies if several gates share their marks (each
+//! resource's highest token) in etcd.
 //!
-//! After a gate has failed, a new lock holder has to wait until that gate's writes have settled. A request that
-//! waits longer than its rule's `drain_timeout` is refused. The check assumes that the other gates have the same
-//! configuration. `docs/several-gates.md` lists the waits.
+//! After a gate has failed, a new lock holder has to wait until none of that gate's writes can still take effect. The
+//! wait can be shorter with proof (`upstream.proof`), where the store confirms that the failed gate's sessions are
+//! gone. A request that waits longer than its rule's `drain_timeout` is refused. The check assumes that the other
+//! gates have the same configuration. `docs/several-gates.md` lists the waits.
 
 use std::collections::HashMap;
 use std::time::Duration;

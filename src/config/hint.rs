@@ -53,7 +53,7 @@ fn of_another_protocol(protocols: &KnownProtocols, what: &'static str, name: &st
     (!words.is_empty()).then(|| format!("; it is for protocol: {words}, and this listener's is {own}"))
 }
 
-/// Whether this map or a nested one is called `what` and has the key `name`. `here` is what this map is called.
+/// Whether this map or a nested one is called `what` and has the key `name`. This map is called `here`, and has `keys`.
 fn has_like(here: &str, keys: &[KeyDefinition], what: &str, name: &str) -> bool {
     let is_below = |key: &KeyDefinition| {
         nested_section(&key.shape).is_some_and(|(called, inner)| has_like(called, &inner, what, name))

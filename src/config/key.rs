@@ -138,11 +138,11 @@ pub trait ConfigSection: Sized {
 /// }
 /// ```
 ///
-/// With `= "limits" => Other {`, the section needs a method `fn check(self, &mut Reader) -> Option<Other>`.
+/// With `= "limits" => Other {`, the section needs a method `fn check(self, &mut ConfigReader) -> Option<Other>`.
 /// It checks whether the keys fit together, and makes the value that the program gets.
 ///
-/// With `= "limits" + Added {`, the map also has the keys of the section `Added`, and the struct has no field for them. That
-/// section needs a method `fn add_to(self, &mut Reader)`.
+/// With `= "limits" + Added {`, the map also has the keys of the section `Added`, and the struct has no field for them.
+/// That section needs a method `fn add_to(self, &mut ConfigReader)`.
 #[macro_export]
 macro_rules! section {
     ($(#[doc = $about:literal])+ $vis:vis struct $name:ident = $what:literal { $($keys:tt)+ }) => {

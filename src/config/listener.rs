@@ -55,7 +55,7 @@ pub struct CheckedListener<S> {
     pub settings: S,
     /// The number of its rules.
     pub rules: usize,
-    /// The fences of its rules, each with its position in the file.
+    /// A summary of each fence of its rules, with the position in the file. A fence is a resource and its token.
     pub fences: Vec<(FilePosition, FenceSummary)>,
 }
 
@@ -82,7 +82,7 @@ pub struct ListenerConfig {
     pub(crate) added: AddedSettings,
     /// The role with which the gate logs in to S3. The server renews its keys.
     pub(crate) role: Option<Arc<AwsRole>>,
-    /// The warnings about its whole configuration, for the admin address.
+    /// The warnings about the whole configuration, and not only about this listener. The admin address shows them.
     pub(crate) all_warnings: OnceLock<Arc<[String]>>,
     /// The key values that a reload compares. They are set before the listener serves.
     pub(crate) reload_keys: OnceLock<ReloadKeys>,
@@ -134,9 +134,9 @@ impl UpstreamConfig {
         }
     }
 
-    /// Whether the sessions that survive a reload from `earlier` are connected to the server that this upstream
-    /// leads to. That also holds if either URL names several servers, because sessions at any other server are
-    /// reset then.
+    /// Whether the sessions that stay open through a reload are at the server that this upstream leads to. `earlier`
+    /// is the upstream before the reload. The answer is also yes if either URL names several servers, because the gate
+    /// then resets the sessions at any other server.
     pub(crate) fn takes_sessions_of(&self, earlier: &UpstreamConfig) -> bool {
         self.url == earlier.url || self.url.has_several_servers() || earlier.url.has_several_servers()
     }
@@ -284,8 +284,8 @@ impl ListenerKeys {
     }
 }
 
-/// Returns `settle_after`, or its default `response_timeout`. It warns if `settle_after` is the shorter of the two.
-/// `places` belongs to the map that has both keys.
+/// The effective `settle_after`: how long a write whose response was lost may still take effect. Its default is
+/// `response_timeout`, and a shorter value gets a warning. `places` has the positions of both keys.
 pub fn settle_after(
     reader: &mut ConfigReader,
     places: &KeyPlaces,

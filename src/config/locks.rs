@@ -1,6 +1,9 @@
 //! Reads the list `locks`. Each entry says which lock guards which resources, so that a token counts only for the
-//! resources of its own lock. An entry with a `url` also names a lock service, which the gate can watch (`watch`) and
-//! can query before a raise (`confirm`).
+//! resources of its own lock.
+//!
+//! An entry with a `url` also names a lock service, which the gate can use for the marks (each resource's highest
+//! token). With `watch`, the gate raises a mark as soon as its holder has lost the lock. With `confirm`, the gate asks
+//! the service before it lets a new token raise a mark.
 
 use std::sync::Arc;
 
@@ -160,6 +163,7 @@ impl LockServiceKeys {
         Some(url)
     }
 
+    /// Warns if `lock` or `resource` is written as a glob pattern, or `lock` as a URL. Both are taken literally.
     fn warn_of_other_syntax(&self, reader: &mut ConfigReader) {
         for (key, text) in [("lock", &self.lock), ("resource", &self.resource)] {
             let warning = if text.replace("{*", "{").contains('*') {

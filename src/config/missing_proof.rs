@@ -1,8 +1,8 @@
-//! Warns of a database listener at which the gate can't get proof, although holders at another backend need it. *Proof*
-//! is the store's confirmation that an old session is gone, so that its writes have settled.
+//! Warns of a database listener that lacks `upstream.username`, if that can delay lock holders at another backend.
 //!
-//! After a gate's crash, a new holder waits for every session that could write its resource, at any backend. The
-//! holder's own login can check only its own backend. For the others the gate needs `upstream.username`.
+//! After a gate's crash, a new holder waits for every old session that could still write its resource, at any backend.
+//! The wait ends early with *proof*, which is the store's confirmation that such a session is gone. With the holder's
+//! own login, the gate can ask only the holder's backend. To ask the other backends, it needs `upstream.username`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,7 +14,7 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
     let shown: HashMap<_, _> = reader.shown.iter().map(|(key, value)| (&**key, value)).collect();
     let is = |key, word: &str| shown.get(key).is_some_and(|value| *value == word);
     if is("store.kind", "memory") || is("store.kind", "etcd") && !is("store.active", "all") {
-        // With these ledgers, proof doesn't shorten the wait after a crash.
+        // If the marks are kept in these ways, proof doesn't shorten the wait after a crash.
         return;
     }
     let mut with_proof = Vec::new();
@@ -46,6 +46,7 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
     }
 }
 
+/// The fences of the listener's rules that enforce, without those that only observe.
 pub(super) fn enforced<S>(one: &CheckedListener<S>) -> impl Iterator<Item = &FenceSummary> {
     let fences = one.fences.iter().map(|(_, fence)| fence);
     fences.filter(|fence| fence.mode == RuleMode::Enforce)

@@ -6,7 +6,8 @@
 //!
 //! `tree.rs` parses the text into nodes that know their position, `expand.rs` replaces environment variables, and
 //! `reader.rs` walks through the tree. Then each section checks whether its keys fit together. This module reads the
-//! files that a configuration names, but it never opens a socket or the ledger.
+//! files that a configuration names. It never opens a socket, nor the ledger, where the gate stores each resource's
+//! highest token (its mark).
 
 mod access;
 mod action;
@@ -145,7 +146,8 @@ pub struct Config<S> {
 }
 
 impl<S> Config<S> {
-    /// The largest `settle_after` of all listeners. After a crash of this process, raises have to wait this long.
+    /// The largest `settle_after` of all listeners: how long a write can take effect after its response was lost.
+    /// After a crash of this process, new lock holders have to wait this long.
     #[must_use]
     pub fn settle_after_max(&self) -> Duration {
         settle_after_max(&self.listeners)
@@ -167,7 +169,7 @@ impl<S> Config<S> {
         self.added()?.marks_id.as_deref()
     }
 
-    /// The top-level settings that have no field here. Each listener has a copy, so the first one's is used.
+    /// The top-level settings that have no field here. Each listener has a copy, and this is the first listener's.
     fn added(&self) -> Option<&AddedSettings> {
         self.listeners.first().map(|one| &one.listener.added)
     }

@@ -1,7 +1,8 @@
 //! Reads a listener's key `mode`. With `mode: observe`, the listener forwards the requests that it would otherwise
 //! refuse, so that an operator can try rules out. This file also has the checks and warnings that go with that mode.
 //!
-//! The key is read apart from the protocol's own keys, because their public types can't get new fields.
+//! The key is read apart from the protocol's own keys. Their structs are public API, where a new field would break
+//! callers.
 
 use super::key::{ConfigSection, ValueKind};
 use super::kinds::{Choice, List, MaybeEmpty};
@@ -75,7 +76,7 @@ pub(super) fn mode_of_rule(reader: &mut ConfigReader, rule: &KeyPlaces, mode: Ru
 }
 
 /// Refuses the gate's own secrets for the store at a listener that observes, because every request would get the
-/// gate's rights. `upstream` belongs to the listener's map `upstream`.
+/// gate's rights. `upstream` has the positions of the keys under the listener's `upstream`.
 pub(super) fn refuse_gate_credentials(
     reader: &mut ConfigReader,
     listener: &KeyPlaces,

@@ -19,7 +19,7 @@ pub(crate) enum OwnPassword {
     Fixed(Secret),
 }
 
-// Released public types contain this one, and must keep these traits. A password is only ever replaced as a whole.
+// Public types contain an `OwnPassword`, and must keep these traits. A password is only ever replaced as a whole.
 impl UnwindSafe for OwnPassword {}
 impl RefUnwindSafe for OwnPassword {}
 

@@ -1,5 +1,8 @@
 //! The top-level keys of the configuration, which apply to the whole process and not to one listener: the format's
 //! version, the admin address, the log, memory limits, reloads and graceful shutdown.
+//!
+//! The comments inside `section!` are the manual's text. There, a "holder" is a client that holds a lock, and a write
+//! is "in doubt" if its response was lost. Such a write may still take effect until `settle_after` has passed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The key `upstream.proof_covers`.
 //!
-//! *Proof* is the store's confirmation that a session is gone, so that its writes have settled. A module or an
-//! extension of the server may go on working after its session has ended, and then the confirmation proves nothing.
-//! In this key the operator lists the modules and extensions whose writes end with their session.
+//! *Proof* is the store's confirmation that a session is gone, so that none of its writes can still take effect. A
+//! module or an extension of the server may go on working after its session has ended, and then the confirmation
+//! proves nothing. In this key the operator lists the modules and extensions whose writes end with their session.
 
 use std::sync::Arc;
 
@@ -35,4 +35,5 @@ impl ProofCoverage {
     }
 }
 
+/// The most modules or extensions that one message names.
 const NAMED_MAX: usize = 8;

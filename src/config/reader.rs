@@ -85,6 +85,7 @@ pub struct KeyPlaces {
     what: &'static str,
     /// The position of the map's own key, or of the map itself if it is an entry of a list.
     pub at: FilePosition,
+    /// Each key that the user wrote, with its position and the position of its value.
     keys: Arc<[(Arc<str>, FilePosition, FilePosition)]>,
 }
 
@@ -166,8 +167,8 @@ pub struct ConfigReader {
     pub(super) file: PathBuf,
     /// The value of `HOME`.
     pub(super) home: Option<OsString>,
-    /// Whether a command reads the configuration that opens neither the ledger nor the log. Such a command may have
-    /// another home folder and another working folder than the gate.
+    /// Whether the configuration is read for a command that opens neither the stored marks nor the log. Such a command
+    /// may have another home folder and another working folder than the gate.
     pub(super) is_for_client: bool,
 }
 

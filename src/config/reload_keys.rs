@@ -1,7 +1,7 @@
 //! Sorts a listener's keys by what a change of their values means for the connections that are open during a reload.
 //!
-//! A key that is in none of the lists below belongs to the connection itself, so a change of it closes the open
-//! connections. A new key is therefore safe by default. An entry of a list also covers the keys nested below it.
+//! If a key is in none of the lists below, a change of its value closes the open connections. A new key is therefore
+//! safe by default. An entry of a list also covers the keys nested below it.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -86,10 +86,13 @@ const OF_SETTLING: [&str; 5] = [
 /// The values of one listener's keys, grouped by what their change means at a reload.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReloadKeys {
+    /// The values whose change closes open connections, each as `key: value`.
     pub(crate) of_connection: BTreeSet<String>,
+    /// The values of the keys in [`OF_REQUESTS`], each as `key: value`.
     pub(crate) of_requests: BTreeSet<String>,
+    /// The values of the keys in [`OF_SETTLING`], in the same order.
     pub(crate) of_settling: [Option<Value>; OF_SETTLING.len()],
-    /// The other keys of each rule, such as the token's place and format.
+    /// For each rule, its values that are not in [`COMPARED_ELSEWHERE`], such as the token's place and format.
     pub(crate) of_rules: BTreeSet<BTreeSet<String>>,
     /// A hash of all the listener's values.
     pub(crate) digest: u64,
@@ -135,6 +138,7 @@ fn leaves<'v>(key: &str, value: &'v Value) -> Vec<(String, &'v Value)> {
     }
 }
 
+/// Whether `key` is one of the `entries`, or is nested below one.
 fn is_among(key: &str, entries: &[&str]) -> bool {
     let mut rests = entries.iter().filter_map(|entry| key.strip_prefix(entry));
     rests.any(|rest| rest.is_empty() || rest.starts_with('.'))

@@ -1,5 +1,6 @@
-//! The keys by which the gate gets temporary S3 credentials for an IAM role: `web_identity` (from STS) and
-//! `credential_process` (from a program). Reading the configuration neither contacts STS nor runs the program.
+//! The keys by which the gate gets temporary S3 credentials for an IAM role: `web_identity` (from STS, the Security
+//! Token Service of AWS) and `credential_process` (from a program). Reading the configuration neither contacts STS nor
+//! runs the program.
 
 use std::time::Duration;
 

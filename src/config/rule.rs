@@ -1,7 +1,8 @@
 //! The keys that the rules of all protocols have, and the checks between the rules of one listener.
 //!
-//! A rule matches some requests, and says where their resource and their token are found. Each protocol reads its own
-//! keys for that, and then calls [`build_rules`].
+//! A rule matches some requests, and says where their resource and their token are found. One such pair of resource
+//! and token is a *fence* of the rule. The gate compares the token with the resource's *mark*, its highest token so
+//! far. Each protocol reads its own keys for the match and the fences, and then calls [`build_rules`].
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -285,7 +286,8 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
 }
 
 /// The keys of each fence of a rule. A rule has either `resource` and `token` for one fence, or a list `fences`. A
-/// rule with `action: deny` has no fence. `None` means that a problem was reported.
+/// rule with `action: deny` has no fence. `several` is the value of `fences`, and `one` builds the keys of a single
+/// fence. `None` means that a problem was reported.
 pub fn fences_of<R, T, F: ConfigSection>(
     reader: &mut ConfigReader,
     (places, action): (&KeyPlaces, RuleAction),
@@ -339,7 +341,7 @@ pub(super) fn refuse_keys_of_fences(reader: &mut ConfigReader, places: &KeyPlace
     }
 }
 
-/// A warning about a name in a certificate that is a whole subject, or has the syntax of another tool.
+/// Warns if `client_cert` is a whole subject such as `CN=a,O=b` and not one name, or has another tool's pattern syntax.
 fn warning_about_certificate(pattern: &CertPattern) -> Option<String> {
     let text = pattern.as_str();
     let starts_attribute = |at: &usize| {

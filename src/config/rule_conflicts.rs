@@ -1,5 +1,6 @@
 //! Checks the rules of all listeners against each other, after all listeners are read. If two rules can name the same
-//! resource, that resource has only one mark. So both rules need the same token format and the same mode.
+//! resource, that resource still has only one mark (its highest token so far). So both rules need the same token format
+//! and the same mode. A rule's *fence* is its pattern for the resource, together with the settings of the token.
 
 use std::collections::HashMap;
 
@@ -10,8 +11,8 @@ use crate::decide::rules::{FenceIndex, FenceSummary, NamePattern};
 /// A fence of a rule, with its position in the configuration file.
 type PlacedFence = (FilePosition, FenceSummary);
 
-/// Reports fences that can name the same resource, but differ in token format, mode or `fold_case`. Each fence is
-/// compared with the first overlapping fence of each other combination of these three.
+/// Reports fences that can name the same resource, but differ in token format, mode or `fold_case`. The fences are
+/// grouped by these three settings. Each fence is compared with the first overlapping fence of every other group.
 pub(super) fn check_rule_conflicts(reader: &mut ConfigReader, placed_fences: &[&PlacedFence]) {
     check_floors(reader, placed_fences);
     let sort = |(_, fence): &PlacedFence| (fence.format, fence.mode, fence.fold_case);

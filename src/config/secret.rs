@@ -23,6 +23,7 @@ scalars! {
         => |reader, item, path| random_in(&reader.file(item, File::parse(path)?)?);
 }
 
+/// Reads a secret that will also stand in an access policy. It must be long enough, and only letters and digits.
 fn random_in(path: &Path) -> Result<Secret, String> {
     let secret = read_secret(path)?;
     // In an access policy, other characters than letters and digits can have a special meaning.
@@ -109,6 +110,7 @@ pub(super) fn read_bounded(path: &Path, name: &dyn Display, bytes_max: u64) -> R
 }
 
 const FILE_BYTES_MAX: u64 = 4096;
+/// A shorter secret counts as guessable.
 const SAFE_BYTES_MIN: usize = 16;
 
 /// Reports a file that can't be read.

@@ -1,8 +1,9 @@
 //! Parses `upstream.url` for Redis, PostgreSQL and MySQL. The URL names one server, or several servers of which one is
 //! the primary. It has the same syntax as in applications, but no login, because the gate shows it in many places.
 //!
-//! A single server is always normalized to `tcp://HOST:PORT`. Reloads, other gates and the ledger's records of old
-//! sessions identify the server by that text.
+//! A single server is always normalized to `tcp://HOST:PORT`. Reloads, other gates and the gate's stored records of old
+//! sessions identify the server by that text. For several servers, the parsed URL has the port 0, and its `host` holds
+//! the whole list.
 
 use std::net::IpAddr;
 
@@ -225,7 +226,7 @@ fn several(
     Ok(UpstreamUrl { scheme, target })
 }
 
-/// The options that name the Sentinels' master.
+/// The names of the options that give the Sentinels' master, separated by spaces.
 const MASTER: &str = "sentinelmasterid mastername servicename master";
 /// The scheme of Sentinels and servers that speak TLS.
 pub(super) const SENTINELS_WITH_TLS: &str = "rediss+sentinel";

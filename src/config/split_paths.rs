@@ -1,5 +1,6 @@
 //! Warns of unsafe rules that `fencegate init` generated in versions 0.7.0 and 0.8.0. These rules give each path of an
-//! HTTP store its own resource. If two paths reach the same data, a late write can land.
+//! HTTP store its own resource. If two paths reach the same data, a former lock holder's late write can land through
+//! one path after the new holder has written through the other.
 //!
 //! A configuration doesn't say which product its store is, so the check recognises these rules by their names. If the
 //! paths really are separate, the user silences the warning by renaming the rule `move`. That changes no resource.
@@ -45,8 +46,8 @@ impl<'c> SplitPathCheck<'c> {
     }
 }
 
-/// The resources that `init` generated, from all rules for a folder that has a rule `move`. All rules count, so that
-/// correcting only some of them doesn't end the warning.
+/// The resources that `init` generated. They are taken from all rules for a folder that has the rules `move` and `job`.
+/// All rules count, so that correcting only some of them doesn't end the warning.
 fn resources_of_init(listener: &Json) -> impl Iterator<Item = &str> {
     let rules = || entries(&listener["rules"]);
     let folders = |name| -> HashSet<&str> {

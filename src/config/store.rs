@@ -1,5 +1,5 @@
 //! Reads the keys under `store`. Despite its name, this section is not about the user's store. It configures the
-//! *ledger*, where the gate keeps its marks: in a folder, in etcd, or in memory.
+//! *ledger*, where the gate keeps its *marks* (each resource's highest token): in a folder, in etcd, or in memory.
 
 use std::collections::HashSet;
 use std::path::PathBuf;

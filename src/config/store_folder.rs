@@ -1,5 +1,6 @@
-//! Resolves `store.path`, the folder of the marks. A gate that opens the wrong folder starts without its marks and
-//! accepts stale tokens. So this module searches for marks that the path may miss.
+//! Resolves `store.path`: the folder of the *ledger*, in which the gate keeps its *marks* (each resource's highest
+//! token). A gate that opens the wrong folder starts without its marks and accepts stale tokens. So this module
+//! searches for marks that the path may miss.
 //!
 //! `~/marks` is in the home folder. But version 0.1.0 took `~` literally, and made a folder of that name in its
 //! working folder:
@@ -11,8 +12,8 @@
 //! | in another `~` nearby, or in several places | an error, with the command that merges them |
 //! | not found | a new ledger in the home folder, with a warning |
 //!
-//! A path such as `$DATA/marks` is used literally, and a warning names the marks there. If the mistake was in the
-//! path's first component, the corrected path gets a warning too, until the marks are moved.
+//! A path such as `$DATA/marks` is used literally, with a warning that says whether marks are there. If the user then
+//! corrects the path's first component, the new path gets a warning too, until the marks are moved.
 //!
 //! A relative path begins at the working folder. If it misses marks that lie beside the configuration file,
 //! `fencegate check` warns, and a gate refuses to create a new ledger.
@@ -28,7 +29,8 @@ use super::paths::warning_about;
 use super::reader::{ConfigReader, KeyPlaces};
 use crate::base::home;
 
-/// Chooses the folder of the marks. `places` belongs to the map `store`. `None` means that a problem was reported.
+/// Chooses the folder of the marks. `written` is the value of `store.path`, and `places` has the positions of the keys
+/// under `store`. `None` means that a problem was reported.
 pub(super) fn choose(reader: &mut ConfigReader, places: &KeyPlaces, written: PathBuf) -> Option<PathBuf> {
     if reader.is_for_client {
         return Some(written);
@@ -137,7 +139,8 @@ fn warning_about_new_store(whole: &Path) -> Option<String> {
     })
 }
 
-/// Finds ledgers below the working folder whose paths begin with a name like `$DATA` or `~`, and end as `folder` does.
+/// Finds ledgers that a misspelled path has left in the working folder. For the folder `/data/marks`, an example is
+/// `./$DATA/marks`: it begins with a name like `$DATA` or `~`, and ends as `folder` does.
 fn misspelled(folder: &Path) -> Vec<PathBuf> {
     let parts: Vec<_> = folder.iter().skip(1).collect();
     let entries = fs::read_dir(".").into_iter().flatten().take(ENTRIES_MAX);

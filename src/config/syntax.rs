@@ -84,7 +84,7 @@ fn wrong_colon(text: &str, number: usize) -> Option<String> {
 /// Explains what is wrong with the indentation of the line with this number. `None` if it is right.
 fn wrong_indentation(text: &str, number: usize) -> Option<String> {
     let mut levels: Vec<IndentLevel> = Vec::new();
-    // Whether the line before has a key without a value. Then this line may have more spaces.
+    // Whether the previous line has a key without a value. Then this line may be indented further.
     let mut opens = true;
     for (index, line) in text.lines().enumerate().take(number) {
         let content = line.trim_start_matches(' ');
@@ -119,6 +119,7 @@ fn wrong_indentation(text: &str, number: usize) -> Option<String> {
     None
 }
 
+/// Explains why a line that is indented by `spaces` fits none of the open `levels`. `None` if it fits.
 fn misplaced(levels: &[IndentLevel], spaces: usize, is_list: bool) -> Option<String> {
     if let Some(level) = levels.iter().find(|level| level.spaces == spaces) {
         let inner = levels.iter().find(|inner| inner.spaces > spaces);

@@ -77,8 +77,8 @@ impl ClientTlsKeys {
         None
     }
 
-    /// Loads the files for the server at `host`. `above` belongs to the enclosing map, which has the server's URL. With
-    /// `waives_name`, the certificate may be for any name. `None` means that a problem was reported.
+    /// Loads the files for the server at `host`. `above` has the positions of the enclosing map, where the server's URL
+    /// stands. With `waives_name`, the certificate may be for any name. `None` means that a problem was reported.
     fn load(
         &self,
         reader: &mut ConfigReader,
@@ -121,8 +121,8 @@ impl ClientTlsKeys {
 }
 
 /// Loads the TLS settings for the backend at `url`. `https://` always has TLS. `tcp://` has it if the URL's options ask
-/// for it, or if the key `tls` is there. `above` belongs to the map that has `url` and `tls`. The outer `None` means
-/// that a problem was reported.
+/// for it, or if the key `tls` is there. `above` has the positions of the map with `url` and `tls`. The outer `None`
+/// means that a problem was reported.
 #[allow(clippy::option_option)]
 pub(super) fn load_upstream_tls(
     reader: &mut ConfigReader,
@@ -199,6 +199,7 @@ impl ClientTlsKeys {
         })
     }
 
+    /// The keys of an empty map, as in `tls: {}`.
     pub(super) fn none(above: &KeyPlaces) -> ClientTlsKeys {
         ClientTlsKeys {
             places: above.clone(),
@@ -211,8 +212,8 @@ impl ClientTlsKeys {
 }
 
 impl UrlTls {
-    /// Merges the URL's TLS options with the `written` keys under `tls`. `None` without TLS. `above` has `url` and
-    /// `tls`.
+    /// Merges the URL's TLS options with the keys that are `written` under `tls`. `None` if TLS is off. `above` has the
+    /// positions of the map with `url` and `tls`.
     fn keys(
         self,
         reader: &mut ConfigReader,
@@ -273,6 +274,7 @@ impl UrlTls {
     }
 }
 
+/// Unwraps `loaded`. An error is reported at the key that names the faulty file.
 pub(super) fn report_file_error<T>(
     reader: &mut ConfigReader,
     places: &KeyPlaces,

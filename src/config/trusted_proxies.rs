@@ -17,6 +17,7 @@ pub(crate) struct TrustedProxies {
 }
 
 impl TrustedProxies {
+    /// Whether the whole network `hosts` lies inside one trusted network.
     pub(super) fn contains(&self, hosts: &IpNet) -> bool {
         self.networks.iter().any(|network| network.contains(hosts))
     }
@@ -27,9 +28,9 @@ impl TrustedProxies {
         ip != forwarded_for::UNKNOWN_CLIENT && self.networks.iter().any(|network| network.contains(&ip))
     }
 
-    /// The client of a request that has come from `source`. It is the last address in the chain that is not a trusted
-    /// proxy, or else the first address. A trusted proxy has written that entry, whereas the client may have forged the
-    /// entries before it.
+    /// The client of a request whose connection comes from `source`. This follows `X-Forwarded-For` backwards from
+    /// `source`, and stops at the first address that is not a trusted proxy, or at the start of the list. A trusted
+    /// proxy has written that entry, whereas the client may have forged the entries before it.
     pub(crate) fn client(&self, source: IpAddr, fields: &[Header<'_>]) -> IpAddr {
         let mut earlier = forwarded_for::nearest_first(fields);
         let mut client = source;

@@ -10,6 +10,7 @@ pub(super) const DURATION: &str = r" *([Pp][Tt])?([0-9]*\.?[0-9]+ *([NnUuµμMm]
 /// The pattern for a size in the JSON Schema.
 pub(super) const SIZE: &str = r" *[0-9]*\.?[0-9]+ *([Bb][A-Za-z]*|[KkMmGg][Ii][Bb]?)? *";
 
+/// One millisecond. These constants count nanoseconds.
 const MS: u128 = 1_000_000;
 const SECOND: u128 = 1000 * MS;
 const MINUTE: u128 = 60 * SECOND;
@@ -99,7 +100,8 @@ pub(super) fn size(text: &str) -> Result<(usize, String), String> {
     Ok((usize::try_from(bytes).map_err(|_| wrong())?, clean))
 }
 
-/// Whether two shown values of this key mean the same, as `2m` and `120s` do.
+/// Whether two values of this key mean the same, as `2m` and `120s` do. The key's last word tells whether it is a
+/// duration or a size.
 pub(crate) fn means_the_same(key: &str, a: Option<&Json>, b: Option<&Json>) -> bool {
     let amount = |value: Option<&Json>| {
         let value = value?;

@@ -113,7 +113,7 @@ fn read(
     Ok(UpstreamUrl { scheme, target })
 }
 
-/// The listener's protocol for this scheme, whether it has TLS, and its usual port or 0.
+/// For the URL's scheme: the protocol of a listener, whether the scheme implies TLS, and its usual port (or 0).
 pub(super) fn scheme_of(parts: &UrlParts<'_>) -> Option<(&'static str, bool, u16)> {
     let family = parts.family();
     let (_, protocol, has_tls, port) = SCHEMES

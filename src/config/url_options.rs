@@ -31,7 +31,7 @@ impl UrlTls {
     }
 }
 
-/// Each key under `tls`, and the options that stand for it.
+/// Each key under `tls`, and the names of the URL options that stand for it, separated by spaces.
 pub(super) const FILES: [(&str, &str); 3] = [
     ("ca_file", "sslrootcert sslca sslcacerts sslcafile serversslcert"),
     ("cert_file", "sslcert sslcertfile"),

@@ -115,6 +115,7 @@ pub(super) fn clean_duration<S: ScalarKind>(
     S::parse(text)
 }
 
+/// Parses the size of a head, and records its canonical spelling. The other `clean_` functions do so for their kinds.
 fn clean_size(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<usize, String> {
     reader.set_canonical_spelling(item, units::size(text)?.1);
     head_size(text)
@@ -189,7 +190,7 @@ fn count(text: &str) -> Result<usize, String> {
     }
 }
 
-/// The words that YAML 1.1 has for `true` or `false`. Any other word has only itself.
+/// All words that YAML 1.1 has for `true` or for `false`. For any other word, the list has only that word.
 pub(super) fn synonyms(word: &str) -> Vec<&str> {
     match word {
         "true" => vec!["true", "yes", "on"],

@@ -7,16 +7,16 @@ use crate::scalars;
 /// The behaviour that differs between the versions of the configuration. The default is that of version 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct VersionBehaviour {
-    /// No later version exists.
+    /// Whether this is the latest version.
     pub is_latest: bool,
     /// An HTTP store may take an hour for its response. Meanwhile the gate checks whether the store's host has
     /// died, and whether a reading client has left.
     pub awaits_long_requests: bool,
-    /// With the marks in etcd, the kernel kills a `fencegate serve` that is paused past its lease.
+    /// If the gate keeps its tokens in etcd, the kernel kills a `fencegate serve` that is paused past its etcd lease.
     pub dies_when_paused: bool,
     /// If the store is down or the gate stops, a client of Redis or MySQL sees a lost connection, and no error reply.
     pub disconnects_in_outages: bool,
-    /// A stop waits for transactions and for the sessions of present holders, for nearly all of `shutdown_timeout`.
+    /// A stop waits for transactions and for the sessions of current lock holders, for nearly all of `shutdown_timeout`.
     pub stop_waits_for_sessions: bool,
     /// With `active: all`, SQL work that names no resource goes on without etcd.
     pub serves_unfenced_without_etcd: bool,

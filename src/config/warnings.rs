@@ -1,6 +1,6 @@
 //! Lints for patterns and rules that are valid, but probably don't match what their author means. Examples are a rule
-//! that earlier rules shadow, and a capture in the syntax of another tool. The protocols call these while they read
-//! their rules.
+//! that earlier rules shadow, and a capture that is written as `$name` or `:name` in place of `{name}`. The protocols
+//! call these lints while they read their rules.
 
 use super::key::{ScalarKind, ValueKind};
 use super::reader::{ConfigItem, ConfigReader, KeyPlaces};
@@ -62,7 +62,7 @@ impl ConfigReader {
 }
 
 /// Warns of a rule whose writes all match earlier rules. `shadow` gets a rule and some of the earlier rules that
-/// overlap with it, and returns those that together take its writes.
+/// overlap with it. It returns the earlier rules that together match all writes of that rule.
 pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
     reader: &mut ConfigReader,
     read: &[ParsedRule<K, F>],
@@ -103,8 +103,8 @@ pub(crate) fn nearest<'w>(word: &str, known: impl Iterator<Item = &'w str>) -> O
     (distance <= (known.len().max(word.len()) / 3).clamp(1, 2)).then_some(known)
 }
 
-/// A warning if a resource's name refers to a capture in the syntax of another tool. All requests would share
-/// this one name.
+/// Warns if a resource's name refers to a capture in the syntax of another tool, such as `$1`. That is fixed text
+/// here, so all requests would share one resource.
 pub(crate) fn warning_about_resource<'c>(
     text: &str,
     captures: impl Iterator<Item = &'c str>,

@@ -13,7 +13,7 @@ use crate::net::{ClientTls, ClientTlsFiles, NetStream, TlsSession, WatchedFiles}
 
 pub(super) enum EndpointConnector {
     Checking(ClientTls),
-    /// Accepts any certificate. The configuration from the start is the fallback while the files can't be used.
+    /// Accepts any certificate. The TLS configuration that was loaded first is used while the files can't be.
     Trusting(ClientTlsFiles, Arc<ClientConfig>, ServerName<'static>),
 }
 
@@ -41,7 +41,7 @@ impl EndpointConnector {
         Ok(EndpointConnector::Checking(tls.map_err(UrlError::TlsFile)?))
     }
 
-    /// Does the handshake. It reads the files again, because a job can outlast its certificate.
+    /// Does the handshake. It reads the files again, because the process can run for longer than a certificate is valid.
     pub(super) async fn upgrade(&self, stream: NetStream) -> io::Result<NetStream> {
         match self {
             EndpointConnector::Checking(tls) => {

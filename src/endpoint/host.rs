@@ -1,5 +1,6 @@
 //! One host of a parsed URL: its address and its TLS settings. This file connects to that host, which is a gate or a
-//! store. It also writes the host back as a URL for an inner `hold`, one that runs inside another `hold`'s job.
+//! store. It also writes the host back as a URL for an *inner* `hold`: a `fencegate hold` that the command of another
+//! `hold` has started.
 
 use std::io;
 use std::net::IpAddr;

@@ -1,6 +1,6 @@
-//! Extracts the addresses of the hosts from a URL. `hold` gives its job a URL that points to a local port, where it adds
-//! the token. But many drivers also take an address from an option, and would then bypass that port. So each such option
-//! is either used and removed, or refused.
+//! Extracts the addresses of the hosts from a URL. `hold` gives its job (the user's command) a URL that points to a
+//! local port, where it adds the token. But many drivers also take an address from an option, and would then bypass
+//! that port. So each such option is either used and removed, or refused.
 
 use std::env;
 use std::net::IpAddr;

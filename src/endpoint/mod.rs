@@ -1,7 +1,8 @@
 //! Parses the URL of a gate or a store, as an application writes it, into an [`Endpoint`]: hosts, login, TLS and path.
 //!
-//! `hold` connects to that URL itself, and gives its job a URL that points to a *local port*, where it adds the token.
-//! If the job runs another `hold`, the first is the *outer* and the second the *inner* one.
+//! `fencegate hold` runs the user's command, the *job*, under a lock. It connects to that URL itself, and gives the job
+//! a URL that points to a *local port*, where it adds the token. If the job runs another `hold`, the first is the
+//! *outer* and the second the *inner* one.
 //!
 //! `query.rs` reads the options, and `hosts.rs` finds the addresses. [`EndpointHost`] connects to one of them.
 
@@ -116,6 +117,7 @@ impl Endpoint {
         self.behind(&variable(GATES).unwrap_or_default())
     }
 
+    /// Replaces each host that is a local port in `gates` with the gate behind it. `gates` is the value of [`GATES`].
     fn behind(self, gates: &str) -> Result<Endpoint, UrlError> {
         let mut url = self;
         for host in std::mem::take(&mut url.hosts) {

@@ -1,5 +1,7 @@
-//! The path and the options of a URL while it is parsed. `hold` removes the options that it handles itself, and its job
-//! gets the others exactly as they are written. A parameter `names` is a list of normalized names, separated by spaces.
+//! The path and the options of a URL while it is parsed. `hold` removes the options that it handles itself. The user's
+//! command gets the others exactly as they are written.
+//!
+//! A parameter `names` is a list of normalized option names, separated by spaces.
 
 use super::options::{UrlOption, UrlOptions};
 use super::tls_options::parse_option;

@@ -1,5 +1,6 @@
-//! Writes new URLs from the parsed URL of the user's job: for `upstream.url` in a generated configuration, for the job's
-//! connection to the gate, and for commands that fencegate prints. None of them contains a password.
+//! Writes new URLs from the parsed URL that the job (the user's program) has for its store: for `upstream.url` in a
+//! generated configuration, for the job's connection to the gate, and for commands that fencegate prints. None of them
+//! contains a password.
 
 use std::borrow::Borrow;
 

@@ -1,5 +1,5 @@
-//! Parses the URL of a store, which may have several hosts. The command `bypass` reads such a URL by slightly other rules
-//! than `hold`, `init` and `verify` do. The tests in `tests/released/urls/` pin both sets of rules.
+//! Parses the URL of a store, which may have several hosts. The command `bypass` reads such a URL by slightly different
+//! rules than `hold`, `init` and `verify` do. The tests in `tests/released/urls/` pin both sets of rules.
 
 use super::options::UrlOption;
 use super::query::UrlQuery;

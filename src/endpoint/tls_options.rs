@@ -1,6 +1,6 @@
 //! Parses the TLS options in the URL of Redis or of a database, in the spellings of the usual drivers. `hold` has to
-//! add the token to its job's traffic. So it makes the TLS connection instead of the job's driver, and follows these
-//! options itself.
+//! add the token to the traffic of its job (the user's command). So it makes the TLS connection instead of the job's
+//! driver, and follows these options itself.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ pub(super) struct UrlTlsOptions {
     pub(super) pair: Option<(PathBuf, PathBuf)>,
     /// The option to add to the job's URL, so that its driver doesn't insist on TLS to the local port.
     pub(super) switch_off: Option<String>,
-    /// These settings as options for an inner `hold`, spelled so that older versions read them too.
+    /// These settings as URL options for a `hold` that the job starts, spelled so that older versions read them too.
     pub(super) query: Vec<UrlOption>,
 }
 
@@ -118,7 +118,7 @@ impl UrlTlsOptions {
         }
     }
 
-    /// Sets the field of this name by the rule in [`waives_name`]. `given` are all options of a database's URL.
+    /// Sets the field `waives_name` by the rule in [`waives_name`]. `given` are all options of a database's URL.
     pub(super) fn waive_name(&mut self, given: UrlOptions, is_postgres: bool) {
         let mut all = from_environment(is_postgres);
         all.0.extend(given.0);
@@ -270,6 +270,7 @@ fn from_environment(is_read: bool) -> UrlOptions {
     UrlOptions(names.filter_map(read).collect())
 }
 
+/// The options about TLS that [`UrlTlsOptions::is_for_tls`] can't recognise by their prefix.
 const OTHER_NAMES: &str =
     "usessl requiressl serversslcert skipverify trustservercertificate verifyservercertificate";
 /// The two options that [`waives_name`] reads: that of node-postgres, and that of MySQL's drivers for Python.

@@ -1,5 +1,5 @@
 //! Derives variants of a parsed URL, with another login, path or TLS setting, for fencegate's own connections. The URL
-//! that the user's job gets stays as it is written.
+//! that fencegate passes on to the user's own program stays as it is written.
 
 use std::path::PathBuf;
 
@@ -23,8 +23,8 @@ impl Endpoint {
         url
     }
 
-    /// Two variants of a URL that only prefers TLS: with a checked certificate, and without TLS. `None` for other
-    /// URLs.
+    /// For a URL whose TLS mode is `prefer`, two variants: one with a checked certificate, and one without TLS. `None`
+    /// for other URLs.
     pub(crate) fn with_and_without_tls(&self) -> Option<[Result<Endpoint, UrlError>; 2]> {
         let off = UrlTlsOptions::off(self.protocol == UrlProtocol::Postgres);
         (self.hosts[0].tls_mode == DatabaseTlsMode::Prefer)
@@ -49,7 +49,8 @@ impl Endpoint {
         })
     }
 
-    /// The same URL with verified TLS, as the key `upstream.tls` gives it with this `ca_file`.
+    /// The same URL with verified TLS, as the key `upstream.tls` gives it. `authority` is that key's `ca_file`. With
+    /// `waives_name`, the certificate need not name the host.
     pub(crate) fn with_checked_tls(
         &self,
         authority: Option<PathBuf>,

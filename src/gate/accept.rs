@@ -1,5 +1,5 @@
-//! The first steps on a new client connection, before its protocol begins: reading the PROXY header of a trusted
-//! proxy, and the TLS handshake. Both have a timeout. The connection counts as idle meanwhile, so a graceful
+//! The first steps on a new client connection, before its protocol begins: reading the PROXY protocol header of a
+//! trusted proxy, and the TLS handshake. Both have a timeout. The connection counts as idle meanwhile, so a graceful
 //! shutdown doesn't wait for it.
 
 use std::net::{IpAddr, SocketAddr};

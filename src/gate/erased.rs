@@ -1,10 +1,10 @@
-//! Type-erased views of a listener's settings, of its gate, and of its part on each core.
+//! Type-erased views of a listener's settings, of its gate, and of its part on each core (worker thread).
 //!
 //! [`Gate`](super::Gate) is generic over its protocol, but the server keeps listeners of all protocols in one list.
 //! It uses them through these traits, which `typed.rs` implements for every [`Protocol`].
 //!
-//! Many methods serve a *rename*: a reload after which the rules give a request another resource name. The gate
-//! then also fences under the earlier name, because an old holder's mark is stored there.
+//! Many methods serve a *rename*: a reload after which the rules give a request another resource name. The gate then
+//! also checks tokens under the earlier name, because the resource's highest token so far is stored under that name.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -81,7 +81,8 @@ pub trait AnySettings: Debug + Send + Sync {
         None
     }
 
-    /// The fences whose names differ from those of `before`. With `None`, all earlier rules are compared.
+    /// The pairs of an earlier and a present fence (a rule's entry that names a resource) that may give one request
+    /// different names. The earlier fences are those of `before`, or with `None` those of all earlier rules.
     #[doc(hidden)]
     fn renamed_fences(&self, _before: Option<&dyn AnySettings>) -> Vec<FenceRename> {
         Vec::new()
@@ -206,8 +207,8 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn prove<'a>(&'a self, _orphans: &'a [Arc<OrphanedSession>]) -> ProofFuture<'a> {
         Box::pin(std::future::ready(Vec::new()))
     }
-    /// Is called on a gate that a reload has replaced or removed. Ends its sessions that could bypass the rules of
-    /// `others`, and returns their number. `latest` is the current gate of its listener, if there is one.
+    /// Is called on a gate that a reload has replaced or removed. Ends this gate's sessions that could bypass the rules
+    /// of the gates `others`, and returns their number. `latest` is the current gate of its listener, if there is one.
     fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _others: &[&dyn AnyGate]) -> usize {
         0
     }
@@ -221,8 +222,8 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn end_stranded_sessions(&self, _latest: &dyn AnyGate) -> usize {
         0
     }
-    /// Whether a write may still be under way that began under this gate's rules, although the gates last passed to
-    /// [`AnyGate::end_outdated_sessions`] have stricter ones.
+    /// Whether a write may still be under way that this gate's rules let through, but that stricter rules could have
+    /// stopped. The stricter rules are those of the gates last passed to [`AnyGate::end_outdated_sessions`].
     #[doc(hidden)]
     fn has_overruled_work(&self) -> bool {
         false

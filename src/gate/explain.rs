@@ -75,8 +75,8 @@ impl ExplainOutput {
         }
     }
 
-    /// Adds the verdict on a request or a session that matches `rule`. `passes` is the text to show if it goes through
-    /// without a comparison.
+    /// Adds the line that says whether a request or a session under `rule` passes, is refused, or has its token
+    /// compared. `claims` is what the rules have found in it. `passes` is the text for a pass without a comparison.
     pub(crate) fn add_verdict(
         &mut self,
         unit: VerdictUnit,

@@ -1,7 +1,7 @@
 //! Authenticates clients by a listener's `allow` (addresses) and `clients` (logins).
 //!
-//! This check runs before the admission, so the token of an unknown client can't raise a mark. A protocol only
-//! extracts the login from its request, and writes the refusal in its own format.
+//! This check runs before any token is compared, so an unknown client can't lock others out with a high token. A
+//! protocol only extracts the login from its request, and writes the refusal in its own format.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -49,6 +49,7 @@ impl<P: Protocol> Gate<P> {
         Err(failure)
     }
 
+    /// The kinds of logins that at least one of the listener's `clients` has.
     pub(crate) fn login_kinds(&self) -> Vec<LoginKind> {
         let mut kinds = vec![LoginKind::S3, LoginKind::Password, LoginKind::Bearer];
         kinds.retain(|kind| {

@@ -7,7 +7,8 @@
 //! and a request ends under the gate that it began with. A session that can't move to the new gate stays under the
 //! old one, unless it could bypass the new settings (`sessions.rs`, `successors.rs`).
 //!
-//! A *core* is a worker thread with its own runtime. The *keeper* is the object that holds the fences and marks.
+//! A *core* is a worker thread with its own runtime. The *keeper* holds each resource's state, including its *mark*
+//! (its highest token). The *owner* is an instance that may admit writes, which matters if several share the marks.
 
 mod accept;
 pub mod admission;
@@ -206,7 +207,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     }
 
     /// Ends these orphaned sessions at the gate's servers, and returns one finding for each, in the same order. An
-    /// orphaned session awaits proof: the store's confirmation that it is gone, and that its writes have settled.
+    /// orphaned session awaits proof: the store's confirmation that it is gone, so that no write of it can still land.
     ///
     /// The call need not wait for a session to end, because it is repeated while one is alive. It runs on a thread that
     /// serves no clients, and is dropped after `PROOF_MAX`.
@@ -406,8 +407,8 @@ impl<P: Protocol> Gate<P> {
         &self.decisions(None).upstream_failures
     }
 
-    /// Warns if fenced writes took longer than `settle_after`. The store has worked on `writes` of them for the time
-    /// `took`, and could not give proof for them.
+    /// Warns if fenced writes took longer than `settle_after`, the time after which the gate assumes that a write can
+    /// no longer take effect. The store has worked on `writes` of them for the time `took`, and could not give proof.
     #[inline]
     pub(crate) fn check_duration(&self, writes: u64, took: Duration, client: IpAddr) {
         let settle_after = self.listener.upstream.settle_after;

@@ -1,7 +1,7 @@
 //! Refuses a connection from an address that the listener's `allow` doesn't include. The client gets an error in
 //! its own protocol ([`Protocol::refuse_host`]), so that its user sees the reason and not just a closed connection.
 //!
-//! The response depends only on the client's address and its first bytes. No rule, mark or store is involved, and
+//! The response depends only on the client's address and its first bytes. No rule, token or store is involved, and
 //! no TLS handshake is made. The time, the bytes and the number of these connections are bounded.
 
 use std::future::{Future, ready};
@@ -79,8 +79,8 @@ impl RefusedHost {
         }
     }
 
-    /// Refuses a client of an unknown protocol. It gets a response only if its first line is our preface and names a
-    /// destination. Each other client would mistake a response for the store's.
+    /// Refuses a client of an unknown protocol. It gets a response only if its first line is fencegate's own `FENCE`
+    /// line (the preface), and names a destination. Any other client would mistake a response for the store's.
     pub(crate) async fn respond_to_preface(self) -> io::Result<()> {
         self.respond(|host, start| {
             let (_, extras) = preface::parse_with_extras(start, START_BYTES).ok()?;

@@ -82,8 +82,9 @@ impl ListenerPhase {
         }
     }
 
-    /// The grace period of sessions when the process stops. It is half of `shutdown_timeout`, or less if necessary: a
-    /// session that is cut can stay in doubt for `settle_after`, and that time should fit into the rest.
+    /// The grace period of sessions when the process stops. It is half of `shutdown_timeout`, or less if necessary.
+    /// After the gate has ended a session, its writes may still take effect for `settle_after`. That time should fit
+    /// into the rest of `shutdown_timeout`.
     pub(crate) fn session_grace_period(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
         match shutdown_timeout.saturating_sub(settle_after) {
             Duration::ZERO => shutdown_timeout / 2,

@@ -1,5 +1,6 @@
-//! Builds the report that `fencegate hold` and `fencegate verify` request from a gate: would a given write be
-//! fenced, under which resources and locks, and what would it wait for? `wire/report.rs` has the format.
+//! Builds the report that a gate gives to `fencegate hold` (which runs a job under a lock) and to `fencegate verify`.
+//! They describe a write, and the report says whether it would be fenced, under which resources and locks, and what it
+//! would wait for. `wire/report.rs` has the format.
 //!
 //! The report comes from the *claims* that the rules find in the write (its resources). No token is compared.
 
@@ -33,8 +34,9 @@ pub(crate) fn fencing(claims: &RequestClaims) -> FencingStatus {
     }
 }
 
-/// Tells whether the gate can get proof that sessions are gone. `finding` is the result of a test on the requesting
-/// client's own session. `works` is the text for a success, and `rights` is the hint for missing rights.
+/// Says whether the gate can get *proof*: the store's confirmation that a session is gone. `finding` is the result of a
+/// test on the requesting client's own session. `works` is the text for a success, and `rights` is the hint for
+/// missing rights.
 pub(crate) fn proof_of(finding: Option<ProbeFinding>, works: &str, rights: &str) -> ProofStatus {
     match finding {
         Some(ProbeFinding::Gone) => ProofStatus::Works(works.into()),
@@ -65,7 +67,7 @@ impl<P: Protocol> Gate<P> {
                 && !rules.former().guards.is_required_for(claim.resource),
         };
         let guards = &rules.former().guards;
-        // A query has no token and names no lock. The faults that follow from this say nothing about the write.
+        // A request for a report has no token and names no lock. Refusals for that reason say nothing about the write.
         let is_caused_by_query = |fault| match fault {
             ObjectionKind::WrongLock => guards.requires_names(),
             other => matches!(other, ObjectionKind::Missing | ObjectionKind::Malformed(_)),

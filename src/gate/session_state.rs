@@ -1,6 +1,6 @@
 //! Tracks a listener's sessions for the graceful shutdown: who each client is, which token it holds, and whether
 //! its session is idle and so could be closed without harm. `server/session_wait.rs` decides from this how long to
-//! wait. No fence depends on these flags, and the shutdown polls them repeatedly, so they need no memory ordering.
+//! wait. Fencing doesn't depend on these flags, and the shutdown keeps polling them, so they need no memory ordering.
 //!
 //! A Redis transaction that waits for its client counts as a session that is never idle. An HTTP request with a
 //! token counts as a lock holder's session, and so does a Redis connection under `stop_waits_for_sessions`.
@@ -34,9 +34,9 @@ pub(crate) struct TrackedSession(Arc<SessionState>);
 #[derive(Debug, Default)]
 pub(crate) struct SessionState {
     listener: Arc<str>,
-    /// How long the session's writes can stay in doubt if it is cut.
+    /// How long the session's writes may still take effect after the gate has ended the session.
     pub(crate) settle_after: Duration,
-    /// `None` until the client has sent its login or preface.
+    /// `None` until the client has sent its login or, on a raw TCP listener, its first line.
     client: Mutex<Option<SessionClient>>,
     is_idle: AtomicBool,
     /// The session has been idle at some moment since [`SessionState::watch_transaction`].

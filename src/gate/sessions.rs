@@ -4,8 +4,8 @@
 //! Such a session is *outdated* if it could write something that the new rules would stop. The reload flags these
 //! sessions here, and each of them then ends in the way of its protocol.
 //!
-//! A session is *loose* while the store runs commands for it that no fence covers. If the rules get stricter, the
-//! session ends or fences those commands, and the reload waits for that.
+//! A session is *loose* while the store runs commands for it whose tokens were not checked. If the rules get stricter,
+//! the session ends or fences those commands, and the reload waits for that.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -22,7 +22,9 @@ use crate::decide::rules::ClientAllowlist;
 /// The open sessions of a gate whose settings have the type `S`.
 pub(crate) struct OpenSessions<S> {
     list: Mutex<SessionList<S>>,
+    /// Counts the writes of protocols without sessions: see [`OpenWrite`].
     writes: PerThread<AtomicUsize>,
+    /// Whether `list` has any changes. It can be read without the mutex.
     has_changes: AtomicBool,
     /// The latest rules are stricter than this gate's, whether or not its sessions move to them.
     is_overruled: AtomicBool,
@@ -61,6 +63,7 @@ struct SessionList<S> {
 #[derive(Default)]
 struct SessionFlags {
     is_outdated: AtomicBool,
+    /// The session has stored its waker in `task`.
     is_watched: AtomicBool,
     is_loose: AtomicBool,
     /// See [`OpenSession::set_current`].
@@ -123,7 +126,7 @@ impl<S> OpenSessions<S> {
         self.is_overruled.load(Ordering::Relaxed)
     }
 
-    /// Whether a write may be under way that the latest rules would put under other fences.
+    /// Whether a write may be under way that began under this gate's rules, although the latest rules are stricter.
     pub(super) fn has_overruled_work(&self) -> bool {
         let works = |(flags, _): &(Arc<SessionFlags>, ObeysCheck<S>)| {
             flags.is_outdated.load(Ordering::Relaxed) || !flags.is_current.load(Ordering::Acquire)

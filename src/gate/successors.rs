@@ -1,8 +1,10 @@
 //! Compares a gate with the gate of an earlier configuration, for the connections that outlive a reload.
 //!
 //! The comparison decides which of those connections may go on. Besides the rules, it covers `allow`, TLS and the
-//! other keys that affect a session. A gate also remembers its *successors*, the later gates for the same data,
-//! because their settings can lengthen the time for which its writes stay in doubt.
+//! other configuration keys that affect a session.
+//!
+//! A gate also remembers its *successors*, the later gates for the same data. If the response to a write is lost, the
+//! write is *in doubt*: it may still take effect. A successor's settings can make that state last longer.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,7 +34,7 @@ impl<P: Protocol> Gate<P> {
     }
 
     /// The settings of this gate that the sessions of `earlier` must not bypass. With `follow`, those sessions move to
-    /// this gate and compare the other keys themselves, so only stricter rules are listed.
+    /// this gate and compare the other settings themselves, so only stricter rules are listed.
     pub(super) fn changes_from(&self, earlier: &Gate<P>, follow: bool) -> Vec<StricterSetting<P::Settings>> {
         let mut changes = Vec::new();
         let is_stricter = P::rules(&self.settings).is_stricter_than(P::rules(&earlier.settings));
@@ -61,11 +63,13 @@ impl<P: Protocol> Gate<P> {
         self.keys().of_rules.is_subset(&earlier.keys().of_rules)
     }
 
+    /// Like [`Gate::accepts_like`]. It is also false if only this gate speaks TLS to the backend.
     fn connects_like(&self, earlier: &Gate<P>) -> bool {
         let lacks_tls = self.listener.upstream.tls.is_some() && earlier.listener.upstream.tls.is_none();
         !lacks_tls && self.accepts_like(earlier)
     }
 
+    /// Whether both gates have the same settings for client connections, and `earlier` has TLS if this gate has.
     fn accepts_like(&self, earlier: &Gate<P>) -> bool {
         let lacks_tls = self.listener.tls.is_some() && earlier.listener.tls.is_none();
         !lacks_tls && self.keys().of_connection == earlier.keys().of_connection
@@ -75,8 +79,8 @@ impl<P: Protocol> Gate<P> {
         self.listener.reload_keys.get_or_init(ReloadKeys::default)
     }
 
-    /// Remembers a later gate, unless writes settle in the same way under a successor that is known already. Earlier
-    /// successors are kept, because a write may have begun while any of them was the latest.
+    /// Remembers a later gate, unless a known successor has the same settings for writes in doubt. Earlier successors
+    /// are kept, because a write may have begun while any of them was the latest.
     pub(super) fn add_successor(&self, later: &Gate<P>) {
         let known = self.successors.load();
         let mut keys = known.iter().filter_map(|known| known.listener.reload_keys.get());

@@ -13,7 +13,7 @@ use crate::observe::events::RefusalDetails;
 use crate::observe::recent::traffic::{ListenerTraffic, RequestSubject, ShapedText, TrafficRecorder};
 
 /// Returns the record for a new gate. The record of the replaced gate is kept, unless the reload has changed the
-/// listener or the locks. Its counts would then no longer say what enforcing does.
+/// listener or the locks. After such a change, the old counts no longer say what enforcing would do.
 pub(super) fn record_for<P: Protocol>(
     listener: &ListenerConfig,
     rules: &P::Rules,
@@ -51,8 +51,8 @@ impl<P: Protocol> Gate<P> {
         self.record_start_of_report();
     }
 
-    /// Flags the open sessions as older than the report. If the rules see a session only when it begins, the new report
-    /// doesn't cover them.
+    /// Flags the open sessions as older than the report of `fencegate traffic`. If the rules see a session only when it
+    /// begins, the new report doesn't cover these sessions.
     fn record_start_of_report(&self) {
         if P::JUDGES_SESSIONS_ONCE {
             for session in self.phase.sessions.open() {

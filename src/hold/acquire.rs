@@ -1,7 +1,8 @@
-//! Acquires one lock for `hold`, with retries while its service is unreachable, and releases locks.
+//! Acquires one lock for `fencegate hold`, before it starts the job (the user's command). It retries while the lock's
+//! service is unreachable. This file also releases locks.
 //!
-//! It also explains a failure. "Another process has the lock" (exit code 75) is kept apart from a failure of the
-//! service, because users often ignore the former.
+//! A failure gets an explanation for the user. "Another process has the lock" (exit code 75) is kept apart from a
+//! failure of the service, because users often ignore that exit code.
 
 use std::future::pending;
 use std::time::Duration;
@@ -259,6 +260,7 @@ pub(super) async fn wait_for_others(
 /// For this long after it has seen another holder, `hold` retries if the service refuses it, as in a certificate
 /// renewal.
 const CERT_RENEWAL_MAX: Duration = Duration::from_secs(60);
+/// How long an unavailable service is retried with `--try`, and for a release.
 const RETRY_FOR: Duration = Duration::from_secs(3);
 /// A release may need a new connection with TLS and a login: four round trips, of a second each to a distant service.
 const RELEASE_MAX: Duration = Duration::from_secs(6);

@@ -1,10 +1,10 @@
-//! `hold --catch`: redirects the job's connections for certain addresses to local ports of `hold`, which add the token
-//! and forward to a gate. So the job can keep the store's own addresses. This guards against mistakes, and not against
-//! a job that tries to get past it.
+//! `fencegate hold` runs the user's command (the job) under a lock. With `--catch`, it redirects the job's connections
+//! for certain addresses to local ports of `hold`, which add the lock's token and forward to a gate. So the job can
+//! keep the store's own addresses. This guards against mistakes, and not against a job that tries to get past it.
 //!
-//! A seccomp filter (`filter.rs`) suspends each `connect` of the job, and the kernel reports it (`notifications.rs`). A thread
-//! (`supervisor.rs`) looks the address up (`table.rs`). If the address is caught, the thread connects the job's own
-//! socket (`sockets.rs`) to a local port. All other calls continue unchanged, unless `--direct` refuses them
+//! A seccomp filter (`filter.rs`) suspends each `connect` of the job, and the kernel reports it (`notifications.rs`). A
+//! thread (`supervisor.rs`) looks the address up (`table.rs`). If the address is caught, the thread connects the job's
+//! own socket (`sockets.rs`) to a local port. All other calls continue unchanged, unless `--direct` refuses them
 //! (`direct.rs`). For a redirected socket, `getpeername` returns the caught address (`peer_name.rs`).
 
 mod direct;
@@ -50,8 +50,10 @@ pub(super) struct CatchSpec {
 /// A process inherits the filter of the thread that starts it, so one dedicated thread of `hold` has the filter. That
 /// thread ends when this value is dropped, and the kernel then kills the command.
 pub(super) struct CatchRuntime {
+    /// Passes the command to the thread that has the filter. `children` returns the started process.
     commands: Sender<Command>,
     children: Receiver<io::Result<Child>>,
+    /// Passes the local ports to the thread that serves the intercepted calls.
     ports: Sender<CaughtPorts>,
     findings: CatchFindings,
 }
@@ -142,7 +144,7 @@ impl CatchRuntime {
         self.ports.send(ports).map_err(|_| ended())?;
         self.commands.send(command).map_err(|_| ended())?;
         let child = self.children.recv().map_err(|_| ended())?;
-        // Raise the limit of open files, because each node needs a port, and each connection two sockets. This
+        // Raise the limit of open files: each caught server needs a port, and each connection two sockets. This
         // comes after the start, so that the command inherits the lower limit.
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum;

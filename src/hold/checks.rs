@@ -1,5 +1,6 @@
-//! The checks of `hold`'s options, with one function for each option. They need no connection. The reader of a job's
-//! file (`fencegate hold -f`) calls them one by one, so that it can report each problem at its own line.
+//! The checks of the options of `fencegate hold`, with one function for each option. They need no connection. With
+//! `-f`, the options come from a file, whose reader calls these functions one by one to report each problem at its own
+//! line.
 
 use super::catch::{CatchSpec, DirectAddresses};
 use super::claim::ResourceClaim;

@@ -1,7 +1,8 @@
-//! `hold --claim`: raises the mark of a resource before the command starts, so that older holders are shut out.
+//! `fencegate hold --claim`: presents the lock's new token to a gate before the command starts. The gate raises the
+//! resource's mark (its highest token), and so refuses older holders even before the command's first write.
 //!
 //! The claim is a HEAD request with the field `Fencegate-Claim`, or a first line in plain TCP. The gate doesn't forward
-//! it, but answers it itself once the older writes have settled.
+//! it, but answers it itself once the older writes have settled, which means that they can no longer take effect.
 
 use std::borrow::Cow;
 use std::pin::pin;
@@ -33,8 +34,11 @@ pub(super) struct ResourceClaim {
 }
 
 enum ClaimOutcome {
+    /// The resource is claimed.
     Made,
+    /// The resource's rule has `mode: observe`, so the gate refuses no older holder.
     Observed,
+    /// No rule covers the URL, or the response is not from a gate.
     Unfenced,
     Refused(GateRefusal),
     /// The gate has refused the login, with this detail.

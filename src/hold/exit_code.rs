@@ -1,8 +1,9 @@
-//! Decides the exit code of `hold` after the job has ended.
+//! Decides the exit code of `fencegate hold` after the job (the user's command) has ended.
 //!
-//! The local ports have recorded what became of the job's writes. This file sends the gates any queries that the
-//! verdict (`verdict/`) still needs, and prints its warnings. Exit code 0 becomes 76 if a write was refused, or under
-//! `--strict` if success can't be shown.
+//! The job's writes went through local proxy ports of `hold`, which have recorded what became of them. From that
+//! record, `verdict/` judges whether the writes have reached the store. This file sends the gates any queries that
+//! `verdict/` still needs, and prints its warnings. Exit code 0 becomes 76 if a write was refused, or under `--strict`
+//! if success can't be shown.
 
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ pub(super) async fn judge(
     {
         review.record_refused_connection(why);
     }
-    // If no gate answers in time, a failed write keeps counting as not repeated.
+    // The queries can show that the job has repeated a failed write. Without an answer in time, it counts as failed.
     let _late = timeout(SEARCH_MAX, run_queries(&mut review, plan)).await;
     if code != 0 {
         // Add a message only if `hold` has seen a cause. A job that has failed for its own reasons has reported
@@ -69,6 +70,7 @@ pub(super) async fn judge(
     }
 }
 
+/// Answers each query of the review. A route is one `--via` or `--catch`.
 async fn run_queries(review: &mut JobReview, plan: &HoldPlan<'_>) {
     let gates: Vec<_> = plan.gates().map(|(_, gate)| gate.for_each_host()).collect();
     let outage = GateOutage::default();

@@ -1,5 +1,6 @@
-//! Warns before the job starts if a lock is kept in the same Redis database that the job writes to. A `FLUSHDB` of the
-//! job would delete the lock. To find that out, `hold` asks each Redis gate which servers it leads to.
+//! Before `fencegate hold` starts its job (the user's command), warns if a lock is kept in the same Redis database that
+//! the job writes to. A `FLUSHDB` of the job would delete the lock. To find that out, `hold` asks each Redis gate which
+//! servers it leads to.
 
 use tokio::time::timeout;
 

@@ -1,8 +1,8 @@
-//! `hold --follow`: for a command that runs its own leader election. `hold` acquires no lock, and only observes the
-//! election.
+//! `fencegate hold --follow`: for a command that runs its own leader election. `hold` acquires no lock, and only
+//! observes the election.
 //!
-//! The command starts without a token. When it becomes the leader, the local ports begin to add the token of that
-//! term. When the term ends, `hold` terminates the command.
+//! The command starts without a fencing token. When it becomes the leader, its *term* begins, and the local proxy ports
+//! of `hold` add that term's token to its requests. When the term ends, `hold` terminates the command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,8 +82,8 @@ async fn run(
     ))
 }
 
-/// Reads the election's state before the command starts. Without that, no later record could be attributed to the
-/// command.
+/// Reads the election's state before the command starts. Without that, `hold` could not tell which later changes come
+/// from the command.
 async fn begin(election: &mut dyn ElectionFollower, wait: Option<Duration>) -> Result<(), HoldError> {
     let mut last = LockError::Away("no answer".into());
     let trying = async {
@@ -106,8 +106,8 @@ async fn begin(election: &mut dyn ElectionFollower, wait: Option<Duration>) -> R
     }
 }
 
-/// Keeps querying the election for the requests that wait at the local ports, and begins the term when the command
-/// leads. Returns the reason when the command can no longer have a token.
+/// Follows the election, and begins the term when the command leads. It also queries the election whenever a request
+/// waits for a token at a local port. Returns the reason when the command can no longer have a token.
 async fn track_election(followed: &mut FollowedElection, term: &HolderTerm, options: &HoldOptions) -> String {
     let FollowedElection { election, name } = followed;
     let mut last_leader = None;

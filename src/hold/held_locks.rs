@@ -1,4 +1,4 @@
-//! Acquires and releases all locks of a job together.
+//! Acquires and releases all locks of one `fencegate hold` together.
 //!
 //! The locks are acquired one after the other in a fixed order, and the earlier ones are renewed during the wait for
 //! the next. If one is lost meanwhile, `hold` releases all of them and starts again.
@@ -19,6 +19,7 @@ use crate::base::clock::boot_now;
 pub(super) struct HeldLocks {
     pub(super) locks: Vec<PreparedLock>,
     pub(super) leases: Vec<SharedLease>,
+    /// The name and the token of each lock.
     pub(super) held: Vec<HeldLock>,
 }
 
@@ -95,7 +96,7 @@ impl HeldLocks {
         if stop.is_some_and(|stop| stop.keeps_lock) {
             return outcome;
         }
-        // After a refusal, a single lock is probably lost too.
+        // Exit code 76 may come from a gate's refusal. If there is only one lock, it is then probably lost.
         let is_only_one_lost = locks.len() == 1 && stop.is_some_and(|stop| stop.exit_code == LOST);
         let lost = stop.and_then(|stop| stop.lost);
         if !release_all(locks, |index| is_only_one_lost || lost == Some(index)).await {

@@ -1,9 +1,10 @@
-//! Starts, signals and waits for the *job*: the command that `hold` runs under the lock, and every process that it
-//! has started.
+//! Starts, signals and waits for the *job*: the command that `fencegate hold` runs under the lock, and every process
+//! that the command has started.
 //!
 //! The command gets a process group of its own. At a terminal it stays in the group of `hold`, so that Ctrl-C, Ctrl-Z,
-//! prompts and pipelines work as without a lock. `job_processes.rs` finds the job's processes and signals them. `reaper.rs`
-//! keeps them apart from children that `hold` has inherited, and `kill_on_exit.rs` has them killed when `hold` dies.
+//! prompts and pipelines work as without a lock. `job_processes.rs` finds the job's processes and signals them.
+//! `reaper.rs` keeps them apart from children that `hold` has inherited, and `kill_on_exit.rs` has them killed when
+//! `hold` dies.
 
 mod job_processes;
 mod kill_on_exit;
@@ -46,6 +47,7 @@ pub(super) struct RunningJob {
     got_term_or_int: bool,
     /// The message that `hold` still waits for processes that the command has left behind.
     leftover_notice: DelayedNotice,
+    /// The message that a process has outlived KILL.
     survivor_notice: DelayedNotice,
     terminal: Option<ControllingTerminal>,
     /// Receives a signal when a child process has ended.
@@ -57,6 +59,7 @@ pub(super) struct RunningJob {
 /// How `hold` treats the processes that outlive the command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LeftoverPolicy {
+    /// `hold` waits for them, and keeps the lock meanwhile.
     KeepsLock,
     /// If the command has failed, `hold` doesn't wait for them. They could keep the leadership of a crashed service for
     /// ever.
@@ -170,7 +173,7 @@ impl RunningJob {
         job_processes::resume();
     }
 
-    /// The id of a running process that has left the job's sessions, if there is one.
+    /// The id of a running process that has left the job's sessions (see setsid(2)), if there is one.
     pub(super) fn daemon(&self) -> Option<i32> {
         self.processes.daemon()
     }
@@ -376,5 +379,6 @@ fn code_of(status: ExitStatus) -> u8 {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a parent such as sudo has to pass TERM on, before it gets KILL.
 const SIGNAL_RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 const KILL_INTERVAL: Duration = Duration::from_millis(50);

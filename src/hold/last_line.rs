@@ -1,5 +1,5 @@
-//! Builds the last line that `hold` prints after a failed run. That line may be all that an operator reads, as in a
-//! mail from cron. So it has the time, the lock and the token before the cause.
+//! Builds the last line that `fencegate hold` prints after a failed run. That line may be all that an operator reads,
+//! as in a mail from cron. So it has the time, the lock and the token before the cause.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ pub(super) async fn add_other_holders(error: &mut HoldError, locks: &mut [Prepar
 }
 
 async fn other_holder(prepared: &mut PreparedLock, own: &HeldLock) -> Option<String> {
-    // The command of an `exec:` only knows whether this machine leads.
+    // The command behind an `exec:` lock only knows whether this machine leads, and not who else does.
     if prepared.is_command() {
         return None;
     }

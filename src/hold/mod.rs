@@ -1,13 +1,14 @@
 //! `fencegate hold`: runs a command while it holds a distributed lock, and adds the lock's token to every write of the
 //! command. The command needs no change. The *job* is the command with all processes that it starts.
 //!
-//! 1. [`hold`] acquires the locks one after the other (`prepared_locks.rs`, `held_locks.rs`, `acquire.rs`), and renews them from
-//!    then on (`renewal.rs`).
+//! 1. [`hold`] acquires the locks one after the other (`prepared_locks.rs`, `held_locks.rs`, `acquire.rs`), and renews
+//!    them from then on (`renewal.rs`).
 //! 2. It opens local proxy ports, which add the token and forward to a gate (`via.rs`). Each `--via` or `--catch` is
 //!    one such *route*.
-//! 3. It makes the claims (`claim.rs`) and runs the command (`running.rs`, `job.rs`).
+//! 3. With `--claim`, it presents the token to a gate in advance (`claim.rs`). Then it runs the command (`running.rs`,
+//!    `job.rs`).
 //! 4. If a lock is lost, it closes the ports first, and then terminates the command. If the command exits by itself,
-//!    `verdict/` decides whether its exit code 0 stays.
+//!    `verdict/` checks that its writes have reached the store, and so decides whether an exit code 0 stays.
 //!
 //! `recording.rs` records the run in the lock service, and `status.rs` reads that record. With `--follow`, `hold`
 //! acquires no lock, and observes the command's own election (`follow.rs`, `term.rs`).
@@ -261,6 +262,7 @@ impl HoldError {
         HoldError::new(FAILED, message)
     }
 
+    /// Adds the token that `hold` has in this term.
     fn during(self, term: &HolderTerm) -> HoldError {
         HoldError {
             token: term.presented().map(|presented| presented.shown().to_owned()),

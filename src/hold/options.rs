@@ -1,4 +1,4 @@
-//! The options of `fencegate hold`, from the command line or from a job's file. Nothing is checked yet.
+//! The options of `fencegate hold`, from the command line or from the file given with `-f`. Nothing is checked yet.
 
 use std::ffi::OsString;
 use std::time::Duration;

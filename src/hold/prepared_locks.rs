@@ -1,6 +1,6 @@
-//! Turns the lock options of `hold` (`--lock`, `--name`, `--lock-name`) into clients of the lock services, without
-//! connecting yet. It also decides the name under which each lock is presented to the gate, and sorts the locks into
-//! the order in which they are acquired.
+//! Turns the lock options of `fencegate hold` (`--lock`, `--name`, `--lock-name`) into clients of the lock services,
+//! without connecting yet. It also decides the name that is sent to the gate with each lock's token, and sorts the
+//! locks into the order in which they are acquired.
 
 use std::collections::HashSet;
 
@@ -20,6 +20,7 @@ pub(super) struct PreparedLock {
     /// For messages: `the lock`, and its name if there are several.
     pub(super) shown: String,
     pub(super) spec: LockSpec,
+    /// The sort key for the order of acquisition. `None` for an `exec:` lock.
     rank: Option<LockRank>,
 }
 

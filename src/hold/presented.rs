@@ -1,5 +1,6 @@
-//! The values that `hold` adds to the job's requests for the gate: the token, the name of its lock, and a description
-//! of the holder. With several locks, a list of names and tokens replaces the first two.
+//! The values that `fencegate hold` adds for the gate to the requests of its job (the user's command): the fencing
+//! token, the name of its lock, and a description of the holder. With several locks, a list of names and tokens
+//! replaces the first two.
 //!
 //! The texts are the same in every protocol. They have no white space, quote or backslash, so no protocol has to
 //! escape them.

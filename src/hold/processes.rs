@@ -1,5 +1,5 @@
-//! Reads process information from `/proc`; see proc(5). `hold` uses it to list the descendants of the job that it runs,
-//! so that it can signal them and wait for all of them.
+//! Reads process information from `/proc`; see proc(5). `fencegate hold` uses it to list the processes of its job (the
+//! user's command and its descendants), so that it can signal them and wait for all of them.
 
 use std::collections::HashSet;
 use std::fs::{self, DirEntry, File};

@@ -1,5 +1,6 @@
-//! Handles proxy variables such as `http_proxy` in the job's environment. A request that goes to such a proxy bypasses
-//! `hold`, and so gets no token. For `--via`, this adds 127.0.0.1 to `no_proxy`. For `--catch`, it warns.
+//! Handles proxy variables such as `http_proxy` in the environment of the command that `fencegate hold` runs. Its
+//! requests get their fencing token at local ports of `hold`. A request that goes to such a proxy bypasses these ports,
+//! and so gets no token. For `--via`, this file adds 127.0.0.1 to `no_proxy`. For `--catch`, it warns.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;

@@ -1,5 +1,5 @@
-//! Records the start and the end of a run in the service of each lock, so that `fencegate status` can show them. This
-//! is best effort: a run never fails because its record could not be written.
+//! Records the start and the end of a run of `fencegate hold` in the service of each lock, so that `fencegate status`
+//! can show them. This is best effort: a run never fails because its record could not be written.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -105,6 +105,7 @@ fn time_left(locks: &HeldLocks) -> Duration {
 
 /// The timeout for one record. The first one needs six round trips.
 const RECORD_MAX: Duration = Duration::from_secs(3);
+/// The longest time for all tries to record the end.
 const END_MAX: Duration = Duration::from_secs(15);
 /// The timeout after a lost lock. It is short, because the service is often unreachable then.
 const AFTER_LOSS_MAX: Duration = Duration::from_secs(1);

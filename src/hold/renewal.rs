@@ -1,4 +1,4 @@
-//! Renews the locks of `hold`, and detects when one is lost.
+//! Renews the locks of `fencegate hold`, and detects when one is lost.
 //!
 //! Each lock is renewed from the moment of its acquisition: while `hold` waits for the next lock, while the command
 //! runs, and for the rest of `--at-least` after it.
@@ -110,6 +110,7 @@ impl<'a> LockRenewals<'a> {
     }
 }
 
+/// Renews one lock until that is no longer possible, and returns the reason.
 async fn renew(lock: &mut dyn LockContender, shared: &Cell<Lease>) -> LockError {
     let mut lease = shared.get();
     let late = LockError::Away(lease.timeout_message().into());

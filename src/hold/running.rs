@@ -1,6 +1,7 @@
-//! The main sequence of `hold` under locks: acquire them, open the local ports that add the token, make the claims, run
-//! the command, and release the locks. If a lock is lost, the ports are closed before the command is terminated, so
-//! that it can't write any more.
+//! The main sequence of `fencegate hold` under locks: acquire them, open the local proxy ports that add the token to
+//! the command's requests, run the command, and release the locks. With `--claim`, the token is presented to the gate
+//! before the command starts. If a lock is lost, the ports are closed before the command is terminated, so that it
+//! can't write any more. The *job* is the command with all processes that it starts.
 
 use std::process::Command;
 use std::sync::Arc;

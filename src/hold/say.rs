@@ -94,4 +94,5 @@ pub(super) fn finish() {
 }
 
 const LINES_MAX: usize = 64;
+/// How long [`finish`] waits.
 const LAST_LINES_MAX: Duration = Duration::from_millis(500);

@@ -1,4 +1,5 @@
-//! Receives the signals that would terminate or suspend `hold`.
+//! Receives the signals that would terminate or suspend `fencegate hold`, which runs a job (the user's command) under a
+//! lock.
 //!
 //! No signal may have its default effect directly, because the job would run on while nothing renews its lock. So the
 //! signals are blocked, and read from a signalfd(2). The caller then passes them on to the job.
@@ -24,6 +25,7 @@ pub(super) struct SignalStream {
     file: AsyncFd<File>,
     /// The last signal that asked `hold` to end, and when it came. This detects duplicates.
     last: Option<(i32, Instant)>,
+    /// Tells whether a signal went to the whole process group. It is set only if the job is in that group.
     witness: Option<GroupSignalWitness>,
     was_group_interrupted: bool,
 }
@@ -210,6 +212,7 @@ fn set_of(numbers: impl IntoIterator<Item = i32>) -> libc::sigset_t {
 }
 
 const DUPLICATE_WINDOW: Duration = Duration::from_millis(100);
+/// After this time without a signal, the signals that only the witness has got are dropped.
 const STRAY_AFTER: Duration = Duration::from_millis(500);
 const STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
 /// Signals that concern only `hold` itself, and neither terminate nor suspend it.

@@ -1,5 +1,5 @@
-//! Reads the status of a job's locks from their services, for `fencegate status`. It also describes a lock's holder for
-//! the messages of `hold`.
+//! For `fencegate status`: reads the status of the locks under which `fencegate hold` runs a job (the user's command).
+//! It also describes a lock's holder for the messages of `hold`.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The checks of `hold --strict` that query the gates: whether each gate enforces a fence for the job's writes.
+//! The checks of `fencegate hold --strict` that query the gates: would each gate refuse the writes of the job (the
+//! user's command) if its token were stale? A *route* is one `--via` or `--catch`, and leads to one or more gates.
 //!
 //! They run before the job, and again after it for SQL and plain TCP. All other evidence comes from the responses to
 //! the job's own requests (`verdict/`).
@@ -12,6 +13,7 @@ use crate::report::WritingRead;
 
 /// What the gates of one route report about the job's protection. The texts are for the user.
 enum ProtectionStatus {
+    /// The value lists the HTTP read methods that the gates count as writes.
     Protected(Vec<WritingRead>),
     /// At least one gate can't protect the job.
     Unprotected(String),

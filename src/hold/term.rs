@@ -1,4 +1,5 @@
-//! The job's *term*: the period in which it has its token. The local ports get the token for each request from here.
+//! The *term* of the job that `fencegate hold` runs (the user's command): the period in which it has its fencing token.
+//! The local proxy ports of `hold` get the token for each request from here.
 //!
 //! Under a lock, the token is known from the start. Under `--follow` it comes when the command wins its own election,
 //! and never changes after that.

@@ -1,5 +1,6 @@
-//! Checks whether a gate forwards to a given server. A gate's report has an id for each of its upstream servers. The
-//! gate may know a server under another name or address, so several spellings are tried.
+//! Checks whether a gate forwards to a given server. When it is queried, a gate describes itself in a [`GateReport`],
+//! which has an id for each of its upstream servers. The gate may know a server under another name or address, so
+//! several spellings are tried.
 
 use std::net::{SocketAddr, UdpSocket};
 

@@ -1,6 +1,6 @@
-//! The parts of `hold` that `fencegate verify` reuses. That command tests a job's setup with two real tokens, an older
-//! and a newer one. This file lists the gates that the job's options name, and acquires the real lock twice to get the
-//! tokens.
+//! The parts of `hold` that `fencegate verify` reuses. A job is the user's command that `hold` runs under a lock.
+//! `verify` tests a job's setup with two real tokens, an older and a newer one. This file lists the gates that the
+//! job's options name, and acquires the real lock twice to get the tokens.
 
 use std::io;
 use std::sync::Arc;
@@ -69,12 +69,14 @@ impl VerifyPlan<'_> {
         )
     }
 
+    /// The gates of `--claim`.
     pub(crate) fn claims(&self) -> impl Iterator<Item = &Endpoint> {
         self.plan.claims.iter().map(|claim| &claim.gate)
     }
 
-    /// Acquires the lock twice, and runs `work` with both tokens during the second time. `work` must poll the
-    /// future that it gets. That future renews the lock, and completes at a signal or when the lock is lost.
+    /// Acquires the lock, releases it, and acquires it again. Then it runs `work` with the older and the newer token.
+    /// `work` must poll the future that it gets. That future renews the lock, and completes at a signal or when the
+    /// lock is lost.
     pub(crate) async fn with_two_tokens(
         &self,
         work: impl AsyncFnOnce([HolderTokens; 2], LocalBoxFuture<'_, ()>),

@@ -1,6 +1,9 @@
-//! The local proxy ports of `hold`. The job connects to such a port on 127.0.0.1. The port adds the token to each
-//! request, in the form that the protocol needs, and forwards it to a gate. Only processes of the job or of the same
-//! user can use the ports. Each `--via` or `--catch` is one *route*, with one or more ports.
+//! The local proxy ports of `fencegate hold`, which runs the user's command (the *job*) under a lock. The job connects
+//! to such a port on 127.0.0.1. The port adds the lock's token to each request, in the form that the protocol needs,
+//! and forwards it to a gate. Only processes of the job or of the same user can use the ports.
+//!
+//! `--via` gives the job a port's URL in a variable. `--catch` redirects the job's connections to the store's own
+//! address. Each `--via` or `--catch` is one *route*, with one or more ports.
 //!
 //! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the responses.
 //! These files decide nothing about the exit code. They report events to the [`JobJudge`] through `session.rs` and
@@ -94,15 +97,18 @@ pub(super) struct LocalPorts {
     term: Arc<HolderTerm>,
 }
 
+/// One listening port on 127.0.0.1, and the gate to which it forwards.
 struct LocalPort {
     id: PortId,
     /// The variable of `--via`, or the label of `--catch`.
     variable: String,
     gate: Endpoint,
+    /// The job's token. Under `--follow` there is none until the job leads its election.
     term: Arc<HolderTerm>,
     /// The header field for the token, in HTTP.
     header: String,
     client_filter: Arc<ClientFilter>,
+    /// Whether `--strict` or `--exact` is set.
     is_strict: bool,
     reporter: Arc<EventReporter>,
     /// The warnings that were shown. The ports of a cluster's nodes share them.
@@ -112,8 +118,8 @@ struct LocalPort {
     signed: http::SignedRequests,
     nodes: Arc<NodePorts>,
     purpose: PortPurpose,
-    /// False if the client chooses among several ports. `hold` then doesn't wait for a restart, so that it can try
-    /// the next.
+    /// False if the client chooses among several ports. `hold` then doesn't wait for this gate's restart, so that the
+    /// client can try the next port.
     is_only_gate: bool,
     outage: GateOutage,
     fallbacks: TlsFallbacks,
@@ -142,7 +148,8 @@ pub(super) struct CaughtAddress {
     pub(super) destination: PrefaceDestination,
     /// The host's only address of the other IP version. The gate may know the host only by that one.
     pub(super) fallback: Option<SocketAddr>,
-    /// The port at which `hold` checks whether the host's server is alive.
+    /// The TCP port at which `hold` checks whether the host's server is alive. It may differ from the caught port,
+    /// which may be open for one connection only, as in FTP.
     pub(super) lasting_port: u16,
 }
 
@@ -176,7 +183,8 @@ impl ViaSpec {
 }
 
 impl LocalPorts {
-    /// Records which HTTP read methods the gates count as writes, each entry with the index of its route.
+    /// Records the HTTP requests that the gates count as writes although their method usually reads. Each entry has
+    /// the index of its route.
     pub(super) fn expect_writes(&self, reads: &[(usize, WritingRead)]) {
         for (route, read) in reads {
             self.reporter.writing_reads.add(*route, read.clone());

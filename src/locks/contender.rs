@@ -1,5 +1,6 @@
-//! Extends the public [`Lock`] with the methods that only `fencegate hold` needs: why a client is still waiting,
-//! which process holds the lock, and the record of the job's earlier runs.
+//! Extends the public [`Lock`] with the methods that only `fencegate hold` needs, which runs a user's command (the job)
+//! under a lock. They tell why a client is still waiting and which process holds the lock, and they store a record of
+//! the job's earlier runs.
 
 use futures_util::future::LocalBoxFuture;
 

@@ -1,5 +1,5 @@
-//! The interface for `fencegate hold --follow`. There the job takes part in a leader election by itself, and `hold`
-//! only reads the election to learn the job's fencing token.
+//! The interface for `fencegate hold --follow`. There the user's process, which `hold` starts, takes part in a leader
+//! election by itself. `hold` only reads the election, to learn that process's fencing token.
 //!
 //! The followed process gets only one token, that of its first term as leader. So an [`ElectionFollower`] has to see each
 //! term that began after [`ElectionFollower::begin`], or report that it may have missed one.

@@ -1,9 +1,9 @@
-//! Decides whether the process that `hold --follow` runs is the leader, in an election that is a queue (etcd and
-//! ZooKeeper). The caller feeds in the queue's changes, which may have gaps. This file does no I/O.
+//! Decides whether the user's process under `fencegate hold --follow` is the leader, in an election that is a queue
+//! (etcd and ZooKeeper). The caller feeds in the queue's changes, which may have gaps. This file does no I/O.
 //!
 //! Contenders join at the end and may leave from any position. The oldest contender leads. So a deleted entry has
-//! never led if an older entry is still there. Without that proof it may have led. If it may also have belonged to
-//! the process, the process gets no token any more, because only its first term may have one.
+//! never led if an older entry is still there. Otherwise it may have led. If such an entry may have belonged to the
+//! process, the process gets no fencing token any more, because only its first term as leader may have one.
 
 use super::{Candidacy, IdentityPattern, LockToken};
 
@@ -13,7 +13,8 @@ pub(super) struct ElectionEntry {
     /// The sort key of the queue. A later entry has a higher position.
     pub(super) position: u64,
     pub(super) name: String,
-    /// The id of the client library's algorithm that made the entry. A contender may ignore entries of other recipes.
+    /// The id of the *recipe* that made the entry: the election algorithm of a client library. A contender may ignore
+    /// entries of other recipes.
     pub(super) recipe: usize,
     /// The token of this entry. `None` if the entry could not be read, for example because it was deleted too soon.
     pub(super) token: Option<u64>,

@@ -1,5 +1,5 @@
 //! The lock `exec:COMMAND`, for a leadership that another program manages: a Raft term, Kafka's epochs, or the epoch
-//! of HDFS's NameNode. There is nothing to acquire, so this client only runs the command to read the token.
+//! of HDFS's NameNode. There is nothing to acquire, so this client only runs the command to read the fencing token.
 //!
 //! The command prints the token while this machine leads. It exits with 75 if it can't tell which machine leads, and
 //! fails with another code if this machine doesn't lead.

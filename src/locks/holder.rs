@@ -9,7 +9,7 @@ use super::LockToken;
 use crate::base::clock::wall_ms;
 use crate::base::time::rfc3339;
 
-/// The present holder of a lock. All details may be missing if the holder is another program than `hold`.
+/// The present holder of a lock. All details may be missing if the holder is not a `fencegate hold`.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct LockHolder {
     pub(crate) token: Option<LockToken>,
@@ -88,7 +88,8 @@ pub(super) fn host_and_pid() -> String {
     format!("{host} {pid}")
 }
 
-/// The value `HOST PID TIME` for this holder's key, if the service stores no times. [`LockHolder::from_key_value`] parses it.
+/// The value `HOST PID TIME` that this process stores in its lock key, at a service that records no times itself.
+/// [`LockHolder::from_key_value`] parses it.
 pub(super) fn own_key_value() -> String {
     format!("{} {}", host_and_pid(), rfc3339(wall_ms()))
 }

@@ -1,5 +1,5 @@
-//! Computes the deadlines of a lock's lease: when `hold` renews it, and when the job has to end. All work must be
-//! over before another client can acquire the lock.
+//! Computes the deadlines of a lock's lease for `fencegate hold`: when it renews the lease, and when its job (the
+//! user's command) has to end. The job must be over before another client can acquire the lock.
 //!
 //! The holder counts the ttl from the moment at which it *sent* the latest successful renewal, because the service
 //! can't have begun to count earlier. All moments are on the clock that goes on while the machine is suspended.
@@ -16,13 +16,14 @@ pub struct Lease {
     grace: Duration,
     /// The time from one renewal to the next.
     renewal_interval: Duration,
+    /// When the latest successful renewal was sent.
     asked_at: Moment,
-    /// Set only for an `exec:` lock.
+    /// Set only for an `exec:` lock, where a command of the user stands in for the lock service.
     command: Option<CommandTtl>,
 }
 
 /// The range of the ttl of an `exec:` lock. No service counts this ttl: it only limits how long the job goes on without
-/// a response from the command. So it grows with the command's run time, unless the user has chosen it.
+/// a response from the lock's command. So it grows with that command's run time, unless the user has chosen the ttl.
 #[derive(Clone, Copy, Debug)]
 struct CommandTtl {
     least: Duration,
@@ -41,8 +42,8 @@ pub enum LeaseAction {
 }
 
 impl Lease {
-    /// A lease of `ttl`. `grace` is the time between telling the work to end and killing it, a third of the
-    /// ttl if left out.
+    /// A lease of `ttl`. `grace` is the time between telling the job to end and killing it. The default is a third of
+    /// the ttl.
     ///
     /// # Errors
     /// `ttl` is out of range, or `grace` is too long for it.
@@ -125,13 +126,13 @@ impl Lease {
         }
     }
 
-    /// When the holder tells the work to end, unless the lease is renewed before.
+    /// When the holder tells the job to end, unless the lease is renewed before.
     #[must_use]
     pub fn end_at(&self) -> Moment {
         self.asked_at.plus(self.ttl - self.margin() - self.grace)
     }
 
-    /// When all of the work must have ended.
+    /// When all processes of the job must have ended.
     #[must_use]
     pub fn kill_at(&self) -> Moment {
         self.asked_at.plus(self.ttl - self.margin())

@@ -1,11 +1,11 @@
 //! Clients of lock services. `fencegate hold` uses a [`Lock`] to acquire a lock, renew its lease and release it.
-//! A gate uses an [`LockObserver`] to read which fencing token the present holder has.
+//! A gate uses a [`LockObserver`] to read which fencing token the present holder has.
 //!
 //! A holder gets its token from the transaction that acquires the lock, and never reads it again. A later read
 //! could return the token of its successor.
 //!
-//! To add a service, write a module with a [`LockClient`], an [`LockObserver`] and a [`ServiceDescriptor`], and list it in
-//! [`SERVICES`].
+//! To add a service, write a module with a [`LockClient`], a [`LockObserver`] and a [`ServiceDescriptor`], and list it
+//! in [`SERVICES`].
 
 mod barrier;
 mod consul;
@@ -95,8 +95,8 @@ pub trait Lock {
     /// Releases the lock, or leaves its queue.
     fn release(&mut self) -> BoxFuture<'_, ()>;
 
-    /// Waits until all parties of a barrier have released it. A plain lock has only one holder, so the call
-    /// returns at once for it.
+    /// Waits until all parties of a barrier (see [`open_barrier`]) have released it. A plain lock has only one holder,
+    /// so the call returns at once for it.
     fn released_by_all(&mut self) -> BoxFuture<'_, ()>;
 
     /// The token of the present holder. `None` if the lock is free, or if its holder has no token.
@@ -270,12 +270,14 @@ struct ServiceDescriptor {
     example: &'static str,
     /// Where a warning tells the user to put the password, so that other users of the machine can't read it.
     password_hint: &'static str,
+    /// The constructor of the service's usual lock.
     open: OpenLockFn,
     /// The constructor for `--lease`. Only services whose usual lock is tied to a connection have one.
     open_lease: Option<OpenLockFn>,
     observe: OpenObserverFn,
     /// The format of the service's tokens.
     format: TokenFormat,
+    /// The constructor for `--follow`, if the service has elections that `hold` can follow.
     follow: Option<OpenElectionFn>,
     open_barrier: Option<OpenBarrierFn>,
 }

@@ -1,5 +1,5 @@
-//! Normalizes the names of locks, so that `hold` and a gate agree on them. Also defines the order in which `hold`
-//! acquires several locks. This file does no I/O.
+//! Normalizes the names of locks, so that `fencegate hold` (which acquires a lock) and a gate (which checks its tokens)
+//! agree on them. Also defines the order in which `hold` acquires several locks. This file does no I/O.
 //!
 //! The order must never change. Two versions of `hold` that acquire the same locks in different orders could deadlock.
 

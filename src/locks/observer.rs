@@ -1,5 +1,5 @@
-//! The read-only interface to a lock service, which never acquires a lock. A gate uses it to confirm that a token
-//! belongs to the present holder (`confirm`), and to learn when a lock changes hands (`watch`).
+//! The read-only interface to a lock service, which never acquires a lock. A gate uses it for two of its settings: to
+//! confirm that a token belongs to the present holder (`confirm`), and to learn when a lock changes hands (`watch`).
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ pub trait LockObserver {
         false
     }
 
-    /// An upper bound for all marks, if the service has one counter for all locks. No correct mark is above this token,
-    /// and no later holder gets a lower token.
+    /// An upper bound for all of the gate's marks (each resource's highest token), if the service has one counter for
+    /// all locks. No correct mark is above this token, and no later holder gets a lower token.
     fn ceiling<'a>(&'a mut self, _prefix: &'a str) -> BoxFuture<'a, Option<Token>> {
         Box::pin(async { Ok(None) })
     }

@@ -14,7 +14,8 @@ use crate::endpoint::lock_url::{LockUrl, LockUrlError, LockUrlForm};
 pub(crate) struct OpenedLock {
     pub(crate) lock: Box<dyn LockContender>,
     pub(crate) warnings: Vec<String>,
-    /// The name under which an [`LockObserver`](super::LockObserver) of the same service finds the holder. `None` for a barrier.
+    /// The name under which a [`LockObserver`](super::LockObserver) of the same service finds the holder.
+    /// `None` for a barrier.
     pub(crate) name: Option<String>,
     /// The sort key for acquiring several locks. An election has none.
     pub(crate) rank: Option<LockRank>,
@@ -28,7 +29,7 @@ pub(crate) struct LockRequest<'a> {
     pub(crate) is_in_arguments: bool,
     /// The value of `--name`. If it is given, the URL names only the service.
     pub(crate) name: Option<&'a str>,
-    /// The number of parties of a barrier. `None` for a lock.
+    /// The number of parties of a barrier, which start together and share one token. `None` for a lock.
     pub(crate) parties: Option<usize>,
     /// `--lease`: a lock in a database is a row that expires, and not a session lock. Other services ignore this.
     pub(crate) wants_lease: bool,
@@ -96,7 +97,8 @@ pub(crate) fn open_named(request: &LockRequest<'_>) -> Result<OpenedLock, OpenLo
     })
 }
 
-/// Creates the client of the election that a URL names. Also returns the name by which an [`LockObserver`](super::LockObserver) finds the leader.
+/// Creates the client of the election that a URL names. Also returns the name by which a
+/// [`LockObserver`](super::LockObserver) finds the leader.
 pub(crate) fn follow(
     request: &LockRequest<'_>,
     identity: IdentityPattern,
@@ -128,6 +130,7 @@ impl ServiceDescriptor {
         Ok(url)
     }
 
+    /// The lock's name as a gate looks it up. `None` if the name may contain a secret.
     fn name_for_gate(&self, text: &str, url: &LockUrl) -> Option<String> {
         // In a malformed URL, a part of the password can end up in the lock's name.
         let is_in_path = self.form == LockUrlForm::Name && !url.has_separate_name;

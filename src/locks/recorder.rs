@@ -1,5 +1,5 @@
-//! Records this process's run of the job at the lock service: token, host, times and exit code. The stored record
-//! is read once, and is written at the start and at the end of the run.
+//! Records at the lock service that this `fencegate hold` has run its job (the user's command): token, host, times and
+//! exit code. The stored record is read once, and is written at the start and at the end of the run.
 
 use super::holder::HolderProcess;
 use super::runs::{JobRun, JobRunEnd, RunHistoryRecord, RunsError};
@@ -15,7 +15,8 @@ pub(crate) struct RunRecorder {
 }
 
 impl RunRecorder {
-    /// Creates the recorder of a run that begins now. `None` if the token is a pair: such services keep no record.
+    /// Creates the recorder of a run that begins now. `None` if the token is a pair such as `3.7`: services with such
+    /// tokens keep no record.
     pub(crate) fn new(token: LockToken) -> Option<RunRecorder> {
         Some(RunRecorder {
             token: token.as_integer()?,

@@ -1,5 +1,6 @@
-//! The record of the recent runs of a lock's job: one JSON text that PostgreSQL, MySQL or Redis stores beside the lock.
-//! The service keeps the text of the writer with the highest token, so a stale holder's late write changes nothing.
+//! The record of the recent runs of a job, which is the user's command that `fencegate hold` runs under a lock. The
+//! record is one JSON text that PostgreSQL, MySQL or Redis stores beside the lock. The service keeps the text of the
+//! writer with the highest token, so a stale holder's late write changes nothing.
 //!
 //! All times are on the server's clock. The record contains nothing of the job's command.
 
@@ -14,6 +15,7 @@ pub(super) struct RunHistoryRecord {
     /// The newest run, which may still be going on.
     pub(super) latest: Option<JobRun>,
     pub(super) previous: Option<JobRun>,
+    /// The newest run with the exit code 0.
     pub(super) success: Option<JobRun>,
 }
 
@@ -62,6 +64,7 @@ impl StoredRuns {
 }
 
 impl RunHistoryRecord {
+    /// Records a new run, or replaces the latest run if that has the same token.
     pub(super) fn add(&mut self, run: JobRun) {
         if run.end.is_some_and(|end| end.exit_code == 0) {
             self.success = Some(run.clone());

@@ -1,5 +1,6 @@
-//! Reads the status of a lock without changing it. It combines the present holder with the record of the job's runs,
-//! which the service stores beside the lock.
+//! Reads the status of a lock without changing it: the present holder, and the last runs of the job, which is the
+//! user's command that `fencegate hold` runs under this lock. The service stores the record of these runs beside the
+//! lock.
 
 use std::time::Duration;
 
@@ -67,7 +68,7 @@ impl RunHistory {
         }
     }
 
-    /// Whether this holder's job has ended, so that it only keeps the lock, as with `--at-least`.
+    /// Whether this holder's job has ended already, and the holder merely keeps the lock, as with `hold --at-least`.
     pub(crate) fn has_ended(&self, holder: &LockHolder) -> bool {
         self.last_run
             .as_ref()

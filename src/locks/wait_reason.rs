@@ -1,7 +1,8 @@
-//! Tracks why a client has not acquired its lock yet, so that `hold` can report the right cause when it gives up.
+//! Tracks why a client has not acquired its lock yet, so that `fencegate hold` can report the right cause when it gives
+//! up.
 //!
 //! A lock can be free and still impossible to acquire, for example while its table is blocked. `hold` must not report
-//! that as "busy": no machine would run the job, and no operator would be alerted.
+//! that as "busy": no machine would run the user's command, and no operator would be alerted.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Runs a *helper command*: a program of the user whose output fencegate needs, such as a leader's token or a
 //! role's keys.
 //!
-//! `hold` reaps and signals the processes of its job. A helper is never a part of that job, so this module tracks
-//! which child processes are helpers.
+//! `fencegate hold` runs another command of the user, the *job*, under a lock. It reaps and signals all processes of
+//! that job. A helper is never a part of the job, so this module tracks which child processes are helpers.
 
 use std::io;
 use std::pin::pin;
@@ -18,8 +18,7 @@ use tokio::time::timeout;
 /// The process ids of the helpers that run now. Only this module waits for these child processes.
 static HELPER_PIDS: Mutex<Vec<u32>> = Mutex::new(Vec::new());
 
-/// The process id of the running helper, or 0 if none runs. If there are several, it is that of the one that was
-/// started last.
+/// The process id of the running helper, or 0 if none runs. Of several helpers, it names the newest.
 #[must_use]
 pub fn helper_pid() -> u32 {
     HELPER_PIDS.lock().last().copied().unwrap_or(0)
@@ -105,4 +104,5 @@ fn unblock_signals() {
     }
 }
 
+/// How long the output is still read after the helper has exited.
 const OUTPUT_WITHIN: Duration = Duration::from_millis(100);

@@ -1,7 +1,7 @@
 //! Adapts a [`NetStream`] to tokio's `AsyncRead` and `AsyncWrite`, for libraries such as hyper.
 //!
 //! It must not carry clients' requests to a backend. Written bytes may wait here for the next flush, so the gate
-//! could not tell when a write reaches its commit point.
+//! could not tell when the last byte of a write leaves, after which the write may take effect.
 
 use std::io;
 use std::pin::Pin;

@@ -61,6 +61,7 @@ impl HttpClient {
             .map_err(|error| self.cause_of(error))
     }
 
+    /// The TLS failure that lies behind hyper's error, if one was recorded. Otherwise that error itself.
     fn cause_of(&self, error: hyper::Error) -> io::Error {
         self.failure
             .get()

@@ -65,7 +65,7 @@ pub struct NetStream {
 }
 
 /// How long a waiting client still counts as present after it has half-closed its connection. That is long enough for
-/// a new holder's first write.
+/// the gate to admit the first write of a new lock holder.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -148,7 +148,8 @@ impl NetStream {
         Ok(&buf.filled()[..len])
     }
 
-    /// Writes all of `bytes`. It must not carry a fenced request, because it never checks whether a flight was cut.
+    /// Writes all of `bytes`. It must not carry a fenced request: between its system calls, it never checks whether
+    /// the gate has aborted the request for a newer token.
     ///
     /// # Errors
     /// Those of the socket.
@@ -319,8 +320,8 @@ impl NetStream {
         }
     }
 
-    /// Limits the length of a write, so that the peer can read only the bytes that [`NetStream::try_write`] reports
-    /// as taken.
+    /// Limits the length of a write to one TLS record. Of a longer write, the peer could read the first records
+    /// although [`NetStream::try_write`] has reported no byte as taken.
     #[inline]
     pub(crate) fn exact_len(&self, len: usize) -> usize {
         match &self.io {

@@ -7,8 +7,8 @@
 //!   from the last bytes that the peer has acknowledged.
 //! - The peer's progress shows only in steps. Linux opens a full window when a sixteenth of its buffer is free, which
 //!   can be 2 MiB. `curl --limit-rate` reads 1.6 MB and then sleeps, and many HTTP/2 clients ask for more when half
-//!   of their window is read. Between two steps, such a client looks as if it had stopped. No step is larger than
-//!   all the bytes that the client has taken, so it gets the time to read that many.
+//!   of their window is read. Between two steps, such a client looks as if it had stopped. A step can't be larger than
+//!   the total that the client has acknowledged so far, so the timeout grows with that total.
 
 use std::time::{Duration, Instant};
 
@@ -40,8 +40,8 @@ impl SlowReader {
         self.0.as_ref().map_or(own, |seen| own.max(seen.deadline))
     }
 
-    /// Whether a store has taken bytes within `timeout`. Unlike a client, it gets no extra time to empty its buffers,
-    /// because a new holder may be waiting for it.
+    /// Whether a store has taken bytes within `timeout`. Unlike a client, a store gets no extra time to empty its
+    /// buffers, because a new lock holder may be waiting for the write to end.
     pub(crate) fn store_reads(&mut self, info: Option<TcpInfo>, timeout: Duration) -> bool {
         info.is_some_and(|info| self.extend(&info, None, timeout))
     }

@@ -1,8 +1,8 @@
 //! Zero-copy forwarding between two plain TCP sockets, with splice(2) through a kernel pipe. The bytes of a long
 //! stream are then never copied into this process.
 //!
-//! Only [`SplicePipe::pour`] sends the bytes in the pipe. Dropping the pipe discards them, so a write can still be
-//! cut.
+//! Only [`SplicePipe::pour`] sends the bytes in the pipe. Dropping the pipe discards them, so the gate can still abort
+//! a write whose token has become stale.
 
 use std::cell::RefCell;
 use std::io;
@@ -15,7 +15,7 @@ use tokio::io::Interest;
 
 use super::{NetStream, ReceiveWindow, StreamTransport};
 
-/// The size of a pipe. A larger one would hardly be faster, and a cut would throw more bytes away.
+/// The size of a pipe. A larger one would hardly be faster, and an aborted write would throw more bytes away.
 const PIPE_BYTES: usize = 256 * 1024;
 
 /// How many pipes there may be at once. Other streams use buffers. This is half of what the kernel gives

@@ -17,7 +17,9 @@ pub(crate) struct TcpInfo {
     pub unsent: u32,
     /// How many probes in a row have got no response.
     pub probes: u8,
+    /// The time since data was last sent.
     pub since_sent: Duration,
+    /// The time since the last acknowledgement arrived.
     pub since_acknowledged: Duration,
     /// The peer's receive window, which begins after the acknowledged bytes. `None` before Linux 5.4.
     pub window: Option<u32>,
@@ -26,7 +28,8 @@ pub(crate) struct TcpInfo {
 impl TcpInfo {
     pub(crate) fn of(socket: BorrowedFd<'_>) -> io::Result<TcpInfo> {
         const TCP_CLOSE: u8 = 7;
-        // The `libc` crate has only the oldest members. The kernel adds members at the end, and moves none.
+        // The `libc` crate has only the oldest members. The kernel adds members at the end, and moves none. So the
+        // indices below are fixed offsets into `struct tcp_info` of `linux/tcp.h`, in words of four bytes.
         let mut words = [0u32; 58];
         let mut len = size_of_val(&words) as libc::socklen_t;
         let fd = socket.as_raw_fd();

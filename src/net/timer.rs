@@ -14,7 +14,7 @@ use tokio::time::Sleep;
 pub struct DeadlineTimer {
     /// It is created on first use, because many connections never need it.
     sleep: Option<Pin<Box<Sleep>>>,
-    /// The addresses that identify the waker in `sleep`. No other waker can have them while `sleep` holds that one.
+    /// The data and vtable addresses of the waker that `sleep` holds. Meanwhile no other waker can have these addresses.
     wakes: Option<(usize, usize)>,
 }
 

@@ -1,8 +1,9 @@
 //! A TLS connection over a TCP socket. rustls implements the protocol, and this file moves its bytes.
 //!
-//! The gate must know when the last byte of a write can reach the backend: that is the write's *commit point*. So
-//! when [`TlsSession::try_write`] reports bytes as taken, the kernel has all of their records. A write can then
-//! commit before the system call that could carry the record with its last byte (S5).
+//! The gate compares a write's token once more just before its last byte can reach the backend. That is the write's
+//! *commit point* (S5 in `contributing/design.md`). So when [`TlsSession::try_write`] reports bytes as taken, the
+//! kernel has all of their records. The caller can then compare the token before each system call that could carry
+//! the record with the last byte.
 //!
 //! The peer can't decrypt a partial record. But it can read the first records of a write that was taken only in part.
 
@@ -38,7 +39,7 @@ pub struct TlsSession {
     /// How many decrypted bytes rustls has ready.
     plaintext_len: usize,
     /// Whether the peer has sent `close_notify`. Without it, the end of the socket is an error: a response may be
-    /// incomplete, so its write is in doubt.
+    /// incomplete, so the outcome of its write is unknown.
     ended: bool,
     /// Ciphertext that the socket has not taken yet. While it has records with the caller's data, further output
     /// stays in rustls. So those records have been sent completely exactly when this is empty.
@@ -163,7 +164,7 @@ impl TlsSession {
             self.sealed <= bytes.len(),
             "a write begins with what the last one began with"
         );
-        // Make only one system call, because the caller must check before each one whether its flight was cut.
+        // Make only one system call. Before each one, the caller must check that the gate has not aborted its request.
         self.send_once(window)?;
         Ok(if self.out.is_empty() {
             std::mem::take(&mut self.sealed)
@@ -317,7 +318,7 @@ impl TlsSession {
     }
 
     /// Sends the responses of the TLS protocol itself, such as alerts. They wait if records with the caller's data
-    /// are queued before them. Only the caller may send those records, because it must check its flight first.
+    /// are queued before them. Only the caller may send those records, because its request may have been aborted.
     fn send_tls_responses(&mut self) -> io::Result<()> {
         if self.sealed > 0 || (self.out.is_empty() && !self.tls.wants_write()) {
             return Ok(());

@@ -1,9 +1,9 @@
 //! Limits each write to the free space in the peer's TCP receive window, so that no stale bytes wait in the kernel.
 //!
-//! The kernel keeps sending queued bytes while this process is paused, so a write could reach the store late. Only
-//! `TCP_USER_TIMEOUT` bounds that delay. But that timeout also ends a healthy connection whose peer keeps its
-//! receive window closed. If no byte ever waits for the window, the timeout ends only a connection whose peer
-//! acknowledges nothing.
+//! The kernel keeps sending queued bytes while this process is paused, so a write could reach the store after a new
+//! lock holder has begun. Only `TCP_USER_TIMEOUT` bounds that delay. But that timeout also ends a healthy connection
+//! whose peer keeps its receive window closed. If no byte ever waits for the window, the timeout ends only a connection
+//! whose peer acknowledges nothing.
 
 use std::io;
 use std::os::fd::AsFd;

@@ -1,5 +1,5 @@
-//! The live stream of a gate's events: raises, resets, refusals, writes in doubt and changes of ownership. Clients
-//! subscribe to it at the admin address. The metrics count the same things.
+//! The live stream of a gate's events: changes of a resource's highest token, refusals, writes whose response was lost,
+//! and changes between active and standby. Clients subscribe at the admin address. The metrics count the same things.
 //!
 //! Events are only built while there is a subscriber, and for [`LINGER`] after the last one has left, so that a
 //! client that reconnects has missed nothing. All subscribers read one ring buffer of [`KEPT_MAX`] events at their own
@@ -61,7 +61,7 @@ struct EventRing {
     next: u64,
     /// The latest events, without a gap.
     kept: VecDeque<(Arc<GateEvent>, EventRemarks)>,
-    /// Every event from this number on was counted. Some of the earlier events may be missing in the count.
+    /// From this number on, every event got a number of its own. Before it, some events may have gone uncounted.
     counted_from: u64,
     followers: usize,
     next_follower: u64,
@@ -71,7 +71,7 @@ struct EventRing {
     waiting: Vec<(u64, Waker)>,
     /// The refusals of the present second.
     refusals: RateWindow,
-    /// The latest change of ownership and its time, for new subscribers.
+    /// The latest change between active and standby, with its time, for new subscribers.
     ownership: Option<(u64, GateEventKind)>,
 }
 
@@ -116,8 +116,8 @@ impl EventBus {
         }
     }
 
-    /// Publishes a refusal. Beyond [`REFUSALS_PER_SECOND_MAX`], subscribers only learn the number. A failure of the
-    /// backend is no refusal.
+    /// Publishes a refusal. Beyond [`REFUSALS_PER_SECOND_MAX`], subscribers only learn how many were left out. A
+    /// failure of the backend is no refusal.
     pub(super) fn refusal(&self, refusal: RefusalDetails<'_>, remarks: &EventRemarks) {
         if !self.wanted() || RequestDecision::of(refusal.reason).is_none() {
             return;

@@ -1,5 +1,5 @@
-//! The metrics of `forget_after`, which deletes old marks. A *floor* takes their place: the lowest token that is
-//! accepted for the resources whose marks were deleted.
+//! The metrics of `forget_after`, which deletes the marks (highest tokens) of resources that are no longer used. A
+//! *floor* takes their place: the lowest token that is accepted for the resources whose marks were deleted.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;

@@ -1,5 +1,6 @@
 //! The health of the configured lock services, for the metrics, the log and the status. It tracks whether each service
-//! answers, and whether its tokens *went back*: they are below the marks now, for example after a restore.
+//! answers, and whether its tokens *went back*. That happens, for example, after a restore: the service then issues
+//! tokens below the marks, which are the highest tokens that the gate has stored.
 
 use std::collections::BTreeMap;
 

@@ -119,7 +119,7 @@ const DECISIONS: [(RequestDecision, &str); 8] = [
 #[derive(Clone, Debug)]
 pub struct DecisionCounters {
     counts: RuleCounts,
-    /// The listener's warnings. It uses only those in its last set of counters.
+    /// The listener's warnings. A listener has several sets of counters, and uses this field only in the last one.
     pub(crate) warnings: Arc<ListenerWarnings>,
     /// The failures of the store. All rules of a listener share these counters.
     pub(crate) upstream_failures: UpstreamFailures,
@@ -193,18 +193,18 @@ pub struct Metrics {
     rules: RuleCounters,
     uncompared_writes: Family<MetricLabels<1>, RequestCounter>,
     slow_writes: Family<MetricLabels<1>, RequestCounter>,
-    /// When a gate last began with these marks while they were empty, in seconds since 1970.
+    /// When a gate last started while no token was stored at all, in seconds since 1970.
     pub(crate) empty_start: Gauge,
     failed_logins: Family<MetricLabels<2>, RequestCounter>,
     in_flight: Gauge,
     in_doubt: Gauge,
     fences: Gauge,
     observed: Gauge,
-    /// The time from the arrival of a higher token until its mark is durable and open.
+    /// The time from the arrival of a higher token until it is stored durably and may write.
     pub drain_seconds: DurationHistogram,
-    /// The time of one commit of the ledger, whatever the number of marks in it.
+    /// The time of one durable write of marks (the resources' highest tokens), however many marks it has.
     pub commit_seconds: DurationHistogram,
-    /// The time from the commit point to the end of the backend's response.
+    /// The time from sending a write's last byte to the end of the backend's response.
     pub upstream_seconds: DurationHistogram,
     /// The metrics of TLS.
     pub tls: TlsMetrics,
@@ -216,9 +216,10 @@ pub struct Metrics {
     upstream_health: UpstreamHealth,
     /// The event stream, for its subscribers.
     pub events: EventBus,
-    /// The latest refusals and hand-overs.
+    /// The latest refusals, and the latest changes of marks.
     pub recent: RecentActivity,
     pub(crate) forgetting: ForgettingMetrics,
+    /// What stores have answered when the gate asked whether an old session is gone.
     findings: Family<MetricLabels<1>, Counter>,
     refusals: Mutex<RefusalLogLimiter>,
     raises: Mutex<RaiseLogLimiter>,
@@ -234,9 +235,9 @@ pub struct GaugeLevels {
     pub in_flight: i64,
     /// Writes whose response is lost.
     pub in_doubt: i64,
-    /// Fences in memory.
+    /// Resources whose state is in memory.
     pub fences: i64,
-    /// Resources that rules in observe mode have marks of.
+    /// Resources that have a mark from a rule in observe mode.
     pub observed: i64,
     /// Whether this instance may let fenced requests through.
     pub owner: bool,
@@ -368,7 +369,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a new result of a probe for an old session.
+    /// Counts a new answer of a store to the question whether an old session is gone.
     pub(crate) fn count_finding(&self, finding: &ProbeFinding) {
         self.findings_of(finding.label()).inc();
     }

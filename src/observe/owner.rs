@@ -1,5 +1,5 @@
-//! The metrics for instances that share their marks in etcd: whether this instance is the *owner* (it may admit
-//! writes), how often that has changed, the states of the other gates, and etcd's size.
+//! The metrics for instances that share their marks (each resource's highest token) in etcd: whether this instance is
+//! the *owner* (it may admit writes), how often that has changed, the states of the other gates, and etcd's size.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

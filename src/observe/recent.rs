@@ -1,6 +1,9 @@
-//! The latest refusals and *hand-overs* (changes of a mark), for an operator who investigates an incident. Unlike
-//! events, they are kept even while nobody subscribes: in memory only, and in bounded numbers. No decision depends on
-//! them. `recent/traffic/` counts the same refusals by kind, together with the observed and unmatched requests.
+//! The latest refusals and *hand-overs*, for an operator who investigates an incident. A hand-over is a change of a
+//! resource's mark (its highest token): a *raise* to a higher token, or an operator's reset.
+//!
+//! Unlike events, these records are kept even while nobody subscribes: in memory only, and in bounded numbers. No
+//! decision depends on them. `recent/traffic/` counts the same refusals by kind, together with the observed and
+//! unmatched requests.
 //!
 //! A reader holds a lock only to copy pointers. It searches and sorts after that, so requests don't wait for
 //! a search.
@@ -46,7 +49,7 @@ pub(crate) struct TimelineWithRaisers {
     pub(crate) raisers: Arc<Vec<RaiserInfo>>,
 }
 
-/// The refusals of one client with the same statement, rule, reason, resource and token.
+/// The refusals of one client with the same rule, reason, resource and token, and the same description of itself.
 #[derive(Clone, Debug)]
 pub struct RepeatedRefusal {
     /// Stays the same while the process runs.
@@ -149,7 +152,7 @@ impl RecentActivity {
             example: RefusalExample::of(refusal),
         };
         let (kept, kept_remarks) = refusals.touch(id, share, || (new(), EventRemarks::default()));
-        // Keep the latest remarks, because the advice about a raise by a read ends when that reader writes.
+        // Keep the latest remarks. The advice that a mere read has raised the mark ends when that reader writes.
         kept_remarks.clone_from(remarks);
         kept.count += 1;
         kept.last_ms = kept.last_ms.max(now_ms);
@@ -190,7 +193,8 @@ impl RecentActivity {
         cause: HandOverCause,
         raiser: RaiserInfo,
     ) {
-        // First marks have their own share, so that a flood of new names doesn't evict the real hand-overs.
+        // A resource's first mark counts towards a separate share of the `FairMap`, so that a flood of new names
+        // doesn't evict the real hand-overs.
         let share = ShareId(self.hasher.hash_one((cause.client(), before.is_some())));
         let key = self.hasher.hash_one(resource);
         let hand_over = HandOver {

@@ -1,5 +1,7 @@
 //! The messages of the log lines that `fencegate fences history` reads. Logs are kept for a long time: if a
 //! text here changes, add the earlier one to `cli/fences/history/legacy.rs`.
+//!
+//! A *mark* is a resource's highest stored token. The *owner* is the instance that may admit writes.
 
 #[doc(hidden)]
 pub use crate::released::names::observe::record::*;
@@ -25,7 +27,7 @@ pub const OBSERVED_AGAIN: &str = "observed: would be refused again and again";
 pub const RESPONSE_LOST: &str = "the store's answer is lost";
 /// The process has started.
 pub const READY: &str = "ready";
-/// The process ends, and all writes are settled.
+/// The process ends, and none of its writes can still take effect.
 pub const STOPPED: &str = "stopped cleanly";
 /// A new configuration is in use.
 pub const RELOADED: &str = "the configuration was read again: new requests use it";
@@ -33,7 +35,7 @@ pub const RELOADED: &str = "the configuration was read again: new requests use i
 pub const NOT_RELOADED: &str = "the new configuration is refused: the earlier one stays in use";
 /// A term of ownership begins.
 pub const ELECTED: &str = "this instance is the owner now";
-/// A term of ownership begins with the wait after a crash.
+/// A term of ownership begins after a crash, so higher tokens wait until the old writes can no longer take effect.
 pub const ELECTED_AFTER_CRASH: &str = "this instance is the owner now; the owner before did not stop cleanly: raises wait until its last writes can no longer take effect";
 /// The lease was not renewed in time.
 pub const LEASE_EXPIRED: &str =

@@ -1,4 +1,5 @@
-//! Reports refusals and raises: in the log, in the recent activity, and as events.
+//! Reports refusals and raises: in the log, in the recent activity, and as events. A *raise* is the change of a
+//! resource's mark (its highest stored token) to a higher token.
 //!
 //! The log is rate-limited, so that a client can't fill it. The first refusals of a client are written in full. The
 //! others are counted, and every [`WINDOW`] the log gives their number for each resource. Raises are only summed up

@@ -1,6 +1,8 @@
-//! A client's *statement*: who it says it is, and which lock its token comes from. The name of its login is kept with
-//! that. Logs and events show statements, so that an operator can see who has shut out whom. The gate can't check a
-//! statement, so no fence depends on it.
+//! A client's *statement*: who it says it is, and which lock its token comes from. (It is no SQL statement.) The name
+//! of the client's login is kept with it. The gate can't check a statement, so no decision depends on it.
+//!
+//! Logs and events show statements, so that an operator can see who has shut out whom. The *raiser* is the client whose
+//! token has raised the mark, which is the resource's highest token. Clients with lower tokens are refused from then on.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -172,7 +174,7 @@ pub(crate) struct EventRemarks {
     pub(crate) raiser: Option<Arc<ClientStatement>>,
     /// For a stale token: the gate at which the mark was raised, if the gates share their marks.
     pub(crate) raiser_gate: Option<Arc<str>>,
-    /// For a raise: a read has made it. For a refusal: a read has shut out this write, and the reader may hold
+    /// For a raise: the request was a read. For a refusal: a read has shut out this write, and the reader may hold
     /// another lock.
     pub(crate) by_read: bool,
 }

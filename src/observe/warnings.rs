@@ -1,6 +1,7 @@
 //! Warnings about requests that pass although something is wrong with them, such as a write whose token no rule
-//! compares, or a write that takes longer than `settle_after`. They are logged at a limited rate, and kept for the
-//! status. Each configuration of a listener has its own warnings, so a reload clears them.
+//! compares. Another example is a write that takes longer than `settle_after`, which the gate assumes to be the limit.
+//! The warnings are logged at a limited rate, and kept for the status. Each configuration of a listener has its own
+//! warnings, so a reload clears them.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -42,7 +43,8 @@ pub(crate) struct ListenerWarning {
     logged: Instant,
 }
 
-/// A write whose token no fence compares. Only some such writes are examined, because that checks all rules.
+/// A write that has a token, but no rule that compares it. It holds the nearest rule only if the write was sampled,
+/// because that search checks all rules.
 #[derive(Debug)]
 pub(crate) struct UncomparedWrite(Option<Box<NearMiss>>);
 
@@ -95,7 +97,8 @@ impl ListenerWarnings {
         }
     }
 
-    /// Warns of a token that has raised a mark, and that a floor would refuse later.
+    /// Warns of an accepted token that is suspiciously lower than those of other locks. `forget_after` assumes that
+    /// tokens grow across all locks, so such a token would be refused once old marks are forgotten.
     pub(crate) fn unordered_token(&self, subject: String, client: IpAddr) {
         self.warn(UNORDERED, NearMiss::without_rule(subject), client);
     }
@@ -142,8 +145,8 @@ impl ListenerWarnings {
         }
     }
 
-    /// Stores a warning, and returns whether it should be logged. Writes that are far from every rule must not hide one
-    /// that misses a rule by a letter, so the two are stored apart.
+    /// Stores a warning, and returns whether it should be logged. A write that misses a rule by one letter is stored
+    /// apart from writes that are far from every rule, so that those can't hide it.
     fn keep(&self, new: &ListenerWarning) -> bool {
         let mut kept = self.kept.lock();
         let is_alike = |old: &ListenerWarning| {
@@ -169,6 +172,7 @@ const KEPT_MAX: usize = 8;
 /// A warning is logged at most once in this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
+/// Each of these warnings has a kind, a message and advice.
 const UNCOMPARED: [&str; 3] = [
     "uncompared-token",
     "a write with a token passed without a fence",

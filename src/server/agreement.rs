@@ -1,12 +1,13 @@
 //! Decides whether this gate can run beside another active one (`store.active: all`). Each gate publishes a
 //! *declaration* of its rules in etcd, and this module compares two of them.
 //!
-//! If both gates enforce tokens for a request, they must have a name for its resource in common. Otherwise a new
-//! holder at one gate would not shut out an old holder at the other. An *objection* is a difference that keeps this
-//! gate from serving, or from reloading.
+//! Rules derive the name of a resource from a request. If both gates enforce tokens for a request, they must derive at
+//! least one common name. Otherwise a new lock holder at one gate would not shut out an old holder at the other. An
+//! *objection* is a difference that keeps this gate from serving, or from reloading.
 //!
-//! Two lists of rules are compared in the same way as in a reload. So a reload that renames resources always keeps
-//! the earlier names with which its gate still agrees with the others. The key `s3` counts as a part of the rules.
+//! After a reload that renames resources, a gate also fences under the *earlier names*. Two lists of rules are compared
+//! here in the same way as in that reload. So the gate always keeps the earlier names that it needs to agree with the
+//! others. The key `s3` counts as a part of the rules.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -104,9 +105,10 @@ pub(super) struct ConflictingFence {
 
 /// The rules that this gate runs, or is about to.
 pub(super) struct RulesProposal {
-    /// This gate's declaration. Only its first state is compared. A second state just supplies lists of rules that other
-    /// gates may have left out of their declarations.
+    /// This gate's declaration. During a reload it has two states of the listeners, and only the first is compared. The
+    /// second just supplies lists of rules that other gates may have left out of their declarations.
     own: GateDeclaration,
+    /// A parser of rules for each protocol that this gate has a listener of.
     readers: HashMap<&'static str, SettingsParser>,
     occasion: AgreementOccasion,
 }
@@ -217,12 +219,14 @@ fn versions(listener: &DeclaredListener, beside: &DeclaredListener) -> Vec<Rules
 /// The comparison with one other gate.
 struct GateComparison<'c> {
     proposal: &'c RulesProposal,
+    /// The lists of rules by their digests: those that this gate has declared, and those of the other gate.
     lists: [&'c BTreeMap<String, DeclaredRules>; 2],
     /// A cache of the rules that have been parsed so far.
     read: RefCell<HashMap<RulesVersion, Rc<dyn AnySettings>>>,
 }
 
 impl GateComparison<'_> {
+    /// Objects if a resource's tokens are pairs at one gate, and single numbers at the other.
     fn check_kinds(
         &self,
         own: &[DeclaredListener],
@@ -282,7 +286,7 @@ impl GateComparison<'_> {
                 if !are_counterparts && its.upstream != mine.upstream || self.share_names(mine, its)? {
                     continue;
                 }
-                // If one configuration has both ways of naming by itself, then the difference is intended.
+                // If one gate's own listeners already name resources in both ways, the difference is intended.
                 let is_meant = !are_counterparts
                     && (self.differ(its_counterpart, its)?
                         || self.differ(counterpart(its, theirs, own), mine)?);
@@ -295,8 +299,8 @@ impl GateComparison<'_> {
     }
 
     /// Whether the other listener keeps earlier names that this gate would lack at its start. A holder from before the
-    /// rename is known only under those names. A starting gate reads them from the stored metadata list, unless the other
-    /// gate doesn't save that list, or the rules may be too large for it.
+    /// rename is known only under those names. A starting gate normally reads them from etcd (`naming_entries.rs`). They
+    /// are missing there if the other gate's version doesn't save them, and may be missing if the rules are too large.
     fn lacks_names_of(&self, mine: &DeclaredListener, its: &DeclaredListener) -> bool {
         let are_stored =
             its.reading.is_some() && its.earlier.iter().all(|digest| self.list(its, digest).is_ok());
@@ -310,6 +314,7 @@ impl GateComparison<'_> {
             || self.keeps_names_of(other, one))
     }
 
+    /// Whether one of the earlier lists of rules of `keeper` names resources as the present rules of `other` do.
     fn keeps_names_of(&self, keeper: &DeclaredListener, other: &DeclaredListener) -> bool {
         (1..=keeper.earlier.len()).any(|at| self.renaming((keeper, at), other) == Ok(RenameEffect::Same))
     }
@@ -340,6 +345,7 @@ impl GateComparison<'_> {
         renaming.ok_or(AgreementError::Unreadable)
     }
 
+    /// Parses this version of a listener's rules, or takes it from the cache.
     fn settings(
         &self,
         listener: &DeclaredListener,
@@ -370,8 +376,9 @@ impl GateComparison<'_> {
     }
 }
 
-/// Objects if the gates have different locks for a resource, because the tokens of both locks would be compared with
-/// one mark. A reload only warns of this. No gate can serve both locks, so no gate could be the first to change.
+/// Objects if the gates have different locks for a resource, because the tokens of two locks would then be compared
+/// with each other. A reload only warns of this. No gate can serve both locks, so an objection would keep the first
+/// gate from changing its lock.
 fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), AgreementError> {
     let entries = |listeners: &[DeclaredListener]| -> Vec<LockNames> {
         let reading = listeners.first().and_then(|listener| listener.reading.as_ref());
@@ -381,7 +388,8 @@ fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<
             .collect()
     };
     let conflict = |one: &LockNames, other: &LockNames| {
-        // The templates serve as sample names. The narrower one stands for the resources that both entries guard.
+        // Each resource template is tried as a sample name. The narrower template stands for the resources that
+        // both entries guard.
         let mut samples = [one, other].into_iter().map(|names| names.shape.as_str());
         one.shape.overlaps(&other.shape, false)
             && !samples.any(|sample| one.lock_of(sample) == other.lock_of(sample))
@@ -425,6 +433,7 @@ fn other_names(
     }
 }
 
+/// The warning about a gate whose declaration lacks the keys to compare.
 pub(super) const UNKNOWN: &str = "an active gate of version 0.6.0 or older doesn't publish its s3, paths and locks, so \
     they can't be compared; keep them the same at all gates until it is upgraded";
 

@@ -1,5 +1,5 @@
-//! Picks up changed certificates and secrets without a reload. About once a second, it reads the files of TLS, of
-//! the gate's own logins, and of the logins in `clients`.
+//! Lets a running gate pick up changed certificates and secrets without a reload. About once a second, it reads the TLS
+//! files, the files with the gate's own logins, and the login files of the clients under the key `clients`.
 //!
 //! A changed file is used if it is valid. An invalid file is logged, and the old contents stay in use. The exception
 //! is a client's file: that client is refused until the file is corrected.
@@ -24,6 +24,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub struct SecretFileWatcher {
     tls: Vec<CertificateFiles>,
     credentials: Vec<CredentialFiles>,
+    /// The listeners that check their clients' logins.
     with_clients: Vec<Arc<ListenerConfig>>,
 }
 
@@ -31,6 +32,7 @@ pub struct SecretFileWatcher {
 struct CredentialFiles {
     listener: Arc<str>,
     watched: Arc<dyn WatchedFiles>,
+    /// 1 if the files' present contents are in use, and 0 if they were refused.
     in_use: Gauge,
 }
 

@@ -42,11 +42,12 @@ pub enum CoreMessage {
     },
     /// Close idle connections at once, and the others after their present request.
     Close,
-    /// Reset idle connections to the backends, because this instance is no longer the owner.
+    /// Reset idle connections to the backends, because this instance may no longer admit writes.
     OwnershipLost,
     /// Reply, to show that this core still works.
     Ping(oneshot::Sender<()>),
-    /// Drop this value. That tells the sender that this core is between two polls of its tasks.
+    /// Drop this value. The drop tells the sender that no task of this core is in the middle of a poll
+    /// (see `kill_timer.rs`).
     Release(Arc<dyn Any + Send + Sync>),
     /// End all connections now, and the core with them.
     Abort,
@@ -61,6 +62,7 @@ struct WorkerCore {
     sender: mpsc::UnboundedSender<CoreMessage>,
     /// The number of open connections on this core.
     connections: AtomicUsize,
+    /// Gets a permit when the thread has dropped its runtime.
     ended: tokio::sync::Semaphore,
 }
 
@@ -134,7 +136,7 @@ impl WorkerCores {
             .sum()
     }
 
-    /// Waits until every core has ended. Each flight is then settled or in doubt.
+    /// Waits until every core has ended. Each admitted request is then finished, or known to have lost its response.
     pub async fn join(&self) {
         for core in self.0.iter() {
             core.ended
@@ -166,6 +168,7 @@ struct LocalListener {
 const LAST_CLIENTS_MAX: Duration = Duration::from_secs(10);
 
 impl LocalListener {
+    /// Whether the listener was removed, has no clients, and can get no more.
     fn is_over(&self) -> bool {
         self.clients == 0 && self.left_at.is_some_and(|at| at.elapsed() > LAST_CLIENTS_MAX)
     }

@@ -2,8 +2,9 @@
 //! of its tokens. With `store.active: all`, each gate publishes it in etcd as JSON. The other gates compare it with
 //! their own (`agreement.rs`), because a fence only works if all gates use the same resource names.
 //!
-//! A declaration has each listener's name, port, backend and [`RequestParsing`], and the keys in [`RULE_KEYS`] of each rule.
-//! These hold no password and no file's content.
+//! A declaration has each listener's name, port, backend and [`RequestParsing`], and the keys in [`RULE_KEYS`] of each
+//! rule. These hold no password and no file's content. After a reload that renames resources, a listener also fences
+//! under the names from its *earlier rules*, so those rules are declared too.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use crate::gate::GateConfig;
 /// The declaration of one gate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct GateDeclaration {
+    /// The version of the JSON format: [`FORMAT`].
     format: u64,
     /// The listeners. During a reload there are two states: those before it, and those after it.
     pub(super) states: Vec<Vec<DeclaredListener>>,
@@ -75,7 +77,9 @@ pub(super) struct DeclaredRules {
 struct DeclaredResource {
     resource: String,
     parts: Vec<DeclaredNamePart>,
+    /// Whether the case of letters in the name is ignored.
     fold_case: bool,
+    /// Whether the tokens are pairs, and not single numbers.
     pairs: bool,
 }
 
@@ -88,7 +92,7 @@ enum DeclaredNamePart {
 }
 
 impl GateDeclaration {
-    /// The declaration of a configuration. Its rules must have taken over the earlier names already. `shown` is the
+    /// The declaration of a configuration. Its listeners must have inherited their earlier rules already. `shown` is the
     /// configuration as JSON.
     pub(super) fn of(config: &GateConfig, shown: &Value) -> GateDeclaration {
         let mut lists = BTreeMap::new();
@@ -184,8 +188,8 @@ pub(super) fn locks_of(config: &GateConfig, shown: &Value) -> Vec<[String; 2]> {
         .flatten()
         .filter_map(|entry| {
             let resource = entry["resource"].as_str()?;
-            // A resource's template matches itself as a name. So this gives the lock's template, in the service's
-            // plain spelling.
+            // The resource's template is passed as if it were a name, and it matches itself. So the result is the
+            // template of the lock's name, as the lock service spells it.
             Some([
                 resource.to_owned(),
                 config.listeners.first()?.settings.lock_of(resource)?,
@@ -213,7 +217,7 @@ fn other_keys(
         ("safe_methods", json!(methods)),
         ("format: hex", json!(hex)),
     ];
-    // The gates should agree on this, because the oldest gate forgets marks for all of them.
+    // The gates should agree on `forget_after`, because the oldest gate deletes unused marks for all of them.
     let durations: BTreeSet<_> = configured
         .fences
         .iter()
@@ -381,6 +385,7 @@ pub(super) fn digest_of(text: &str) -> String {
 }
 
 const FORMAT: u64 = 1;
+/// The keys of a rule that decide which requests it fences, and under which names.
 const RULE_KEYS: [&str; 9] = [
     "match",
     "safe_methods",

@@ -1,6 +1,6 @@
-//! Lets commands find a running gate on the same machine. Each gate publishes a *discovery record*: the path of its
-//! configuration file, and how to reach its admin address. Commands with `-c FILE` read the record, because the file
-//! may have changed since the gate has started.
+//! Lets the commands of the CLI find a running gate on the same machine. Each gate publishes a *discovery record*: the
+//! path of its configuration file, and how to reach its admin address. A command with `-c FILE` takes the address from
+//! this record, because FILE may have changed since the gate has started.
 //!
 //! The record is a file in memory (`memfd_create(2)`) that the gate keeps open. Others read it through `/proc/PID/fd`.
 //! So it needs no folder, it ends with the process, and the kernel shows it only to the gate's user and to root.

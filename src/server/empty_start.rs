@@ -1,8 +1,8 @@
-//! Warns the operator if there were no marks when a gate began to serve. That is normal at a first start. But it
-//! looks the same after the marks were lost, and then old tokens pass.
+//! Warns the operator if a gate begins to serve without any *marks* (the stored highest token of each resource). That
+//! is normal at a first start. But it looks the same after the marks were lost, and then old tokens pass.
 //!
-//! Every start with empty marks warns, so a start that fails doesn't use the warning up. The time is saved in a
-//! metadata list beside the marks, for later starts and for the other gates.
+//! Every start with empty marks warns, so the warning is repeated if that start fails. The time of the start is saved
+//! in the metadata beside the marks, for later starts and for the other gates.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ struct EmptyStart {
     at_ms: u64,
 }
 
-/// The last user of these marks before this run.
+/// Who has used these marks before this run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum PreviousRun {
     Gate,
@@ -27,8 +27,8 @@ pub(super) enum PreviousRun {
 }
 
 impl PreviousRun {
-    /// Returns the log message for a keeper whose raises have to wait at the start. After a loss of the marks, it also
-    /// makes the keeper's refusals name that cause.
+    /// Returns the log message that explains why higher tokens have to wait after this start. If the marks were lost,
+    /// it also tells `keeper`, so that its refusals name that cause.
     pub(super) fn explain_wait(self, keeper: &Keeper, after_crash: &'static str) -> &'static str {
         match self {
             PreviousRun::Gate => after_crash,
@@ -50,7 +50,8 @@ pub(super) fn detect(
     // No guarantee depends on this list, so a full disk or a damaged list doesn't stop a start.
     let earlier: Option<EmptyStart> = metadata_lists.read(MetadataList::Start).unwrap_or_default().pop();
     let is_empty = ledger.floors().is_empty() && ledger.scan("", None, 1)?.is_empty();
-    // Versions that wrote no id didn't record their starts either. So without an id, a missing entry proves nothing.
+    // The versions that gave the marks no id didn't record their starts either. So a missing record proves
+    // something only if the marks have an id.
     let has_id = || {
         metadata_lists
             .read::<MarksId>(MetadataList::Id)

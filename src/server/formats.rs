@@ -1,7 +1,7 @@
 //! Keeps a start or a reload from changing a resource's token format between `integer` and `hex`.
 //!
-//! Both formats give numbers that can be compared, but the same text has two values. After a change to `hex`, an old
-//! holder's token `33` would count as 51, and would pass the mark 34.
+//! Both formats give numbers that can be compared, but the same text has two values. Suppose that a resource's highest
+//! token (its *mark*) is 34. After a change to `hex`, an old holder's token `33` would count as 51, and would pass.
 
 use crate::base::TokenFormat;
 use crate::decide::rules::{FenceIndex, FenceSummary, RuleMode};
@@ -21,8 +21,9 @@ pub(super) struct FormatChangeError {
     after: TokenFormat,
 }
 
-/// Checks the present fences against the earlier ones, which come with the latest first. The search stops at an
-/// earlier fence with the same template and format, so changes from before that one don't count.
+/// Compares each fence (a rule's resource template with its token format) in `present` with those in `earlier`, where
+/// the latest comes first. The search stops at an earlier fence with the same template and format, so changes from
+/// before that fence don't count.
 pub(super) fn check_formats(
     earlier: impl Iterator<Item = FenceSummary>,
     present: impl Iterator<Item = FenceSummary>,

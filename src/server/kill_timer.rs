@@ -19,14 +19,15 @@ use crate::base::clock::boot_now;
 use crate::decide::owner::KillDeadline;
 use crate::marks::ledger::etcd::ValidityWatchdog;
 
-/// The kill timer for one term of ownership.
+/// The kill timer for one term: one period in which this instance holds the lease and may send writes.
 #[derive(Debug)]
 pub(super) struct KillTimer {
     timer: Arc<KernelTimer>,
     cores: WorkerCores,
 }
 
-/// All cores get a reference to one such value for each stop. The stop is confirmed when the last core has dropped it.
+/// Each time the gate stops sending, all cores get a reference to one such value. The stop is confirmed when the last
+/// core has dropped its reference.
 #[derive(Debug)]
 struct StopConfirmation(Arc<KernelTimer>);
 

@@ -1,8 +1,10 @@
-//! Opens and closes the *ledger*: the durable storage of the marks, in a folder, in etcd or in memory. The
-//! configuration calls it `store`. Opening is the first step of a start, and closing is the last step of a stop.
+//! Opens and closes the *ledger*: the durable storage of the marks (each resource's highest token), in a folder, in
+//! etcd or in memory. The configuration calls it `store`. Opening is the first step of a gate's start, and closing is
+//! the last step of its stop.
 //!
-//! Opening also creates the *keeper*, which holds the fences. Closing records whether all writes were settled. If they
-//! were not, or if the process crashed, raises have to wait after the next start.
+//! Opening also creates the *keeper*, which holds the state of all resources in memory. Closing records whether all
+//! writes were *settled*: whether none of them can still take effect. If they were not, or if the process crashed,
+//! *raises* (changes of a mark to a higher token) have to wait after the next start.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,9 +30,9 @@ use crate::observe::{Metrics, ProgressLine, instance, record};
 
 /// An open ledger.
 pub struct OpenedLedger {
-    /// Holds the keeper. With etcd, that is a placeholder until this instance becomes the owner.
+    /// Holds the keeper. With etcd, it is a placeholder until this instance becomes the owner, which may admit writes.
     pub current_keeper: Arc<CurrentKeeper>,
-    /// With etcd: the agent that manages the ownership, and its events.
+    /// With etcd: the agent, which acquires and renews this instance's lease, and the agent's events.
     pub shared: Option<(Arc<EtcdAgent>, UnboundedReceiver<OwnershipEvent>)>,
     /// How long the next run has to wait after a crash of this one.
     pub settle_after: SettleAfter,

@@ -1,5 +1,6 @@
-//! The running listeners: their sockets, and the gates behind them. The start, each reload and the stop change them
-//! through [`ListenerSet`].
+//! The running listeners: their sockets, and the gates behind them. A *gate* here is the object that handles one
+//! listener's requests under one configuration. The start, each reload and the stop change the listeners through
+//! [`ListenerSet`].
 //!
 //! A reload gives each listener a new gate. If an address stays the same, its socket is kept, so that no client finds
 //! a closed port. The replaced gates are *retired*: they are tracked while sessions still run under them.
@@ -35,8 +36,9 @@ pub struct ListenerSet {
     left_out: Vec<Weak<ListenerPhase>>,
     /// Gates that a reload has replaced or removed, and that may still have sessions.
     retired: Vec<RetiredGate>,
-    /// The gates of `open`, in the form in which they find each other.
+    /// The gates of `open`. Each gate gets this list, so that it can find the gates of the other listeners.
     siblings: Arc<SiblingGates>,
+    /// The next unused [`ListenerId`].
     next: usize,
 }
 
@@ -168,8 +170,8 @@ impl ListenerSet {
         self.retired.iter().filter_map(end).sum()
     }
 
-    /// Returns a function that tells whether a write may be under way that the present rules would put under
-    /// other fences.
+    /// Returns a function that tells whether a retired gate may still have a write under way that the present rules
+    /// would assign to other resources.
     pub fn overruled_work(&self) -> impl Fn() -> bool + Send + use<> {
         let gates: Vec<_> = self
             .retired
@@ -184,8 +186,8 @@ impl ListenerSet {
         }
     }
 
-    /// Waits until the stores run no more commands that earlier rules let pass and the present ones would fence. Returns
-    /// a warning if that takes longer than `timeout`.
+    /// Waits for the *loose* sessions: those in which a store still runs a command that earlier rules let pass, and that
+    /// the present rules would fence. Returns a warning if that takes longer than `timeout`.
     pub async fn wait_for_loose_sessions(&self, timeout: Duration) -> Option<String> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -316,7 +318,7 @@ impl ListenerSet {
         self.phases().for_each(|phase| phase.shorten_grace());
     }
 
-    /// Undoes the drain while a long stop serves all clients, or begins it again.
+    /// Switches the drain off or on. It is off while a stop waits for long work and serves all clients (`overtime.rs`).
     pub fn set_draining(&self, is_draining: bool) {
         for open in &self.open {
             open.phase.set_draining(is_draining);

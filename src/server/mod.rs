@@ -1,20 +1,20 @@
-//! The process around the gates: start, reload and stop.
+//! The process of `fencegate serve` around the gates (one for each listener): start, reload and stop.
 //!
-//! The start has these steps. The ledger, which stores the marks, comes first, so that a crash after the first
-//! request is always noticed.
+//! The start has these steps. The *ledger*, which stores the marks (each resource's highest token), comes first, so
+//! that a crash after the first request is always noticed.
 //!
 //! 1. Open the ledger, flag it as in use, and read the marks.
-//! 2. Start the keeper, which holds the fences, and the cores, which are the worker threads.
-//! 3. Fetch the keys of roles, open the listeners, and report "ready".
+//! 2. Start the keeper, which holds the state of all resources, and the cores, which are the worker threads.
+//! 3. Fetch the temporary keys for the stores (`roles.rs`), open the listeners, and report "ready".
 //!
 //! The stop has these steps. Those after `drain_delay` take at most `shutdown_timeout` together.
 //!
 //! 1. Report "not ready", close each connection after its response, and wait for `drain_delay`. If another active
 //!    gate serves, take no connection after that.
-//! 2. With `version: 2`, wait for sessions.
-//! 3. Go on serving while long writes are in flight or in doubt.
+//! 2. If the configuration has `version: 2`, wait for the clients' sessions (`session_wait.rs`).
+//! 3. Go on serving while long writes are in flight, or *in doubt*: their response was lost, and they may still land.
 //! 4. Close the listeners and the idle connections, and wait for requests in flight or in doubt.
-//! 5. Close the ledger, and record there whether all writes were settled.
+//! 5. Close the ledger, and record there whether all writes were *settled*: whether none of them can still land.
 
 mod accept;
 pub mod admin;
@@ -88,7 +88,7 @@ pub struct Source {
 pub(crate) enum OnPause {
     /// The process goes on, and still sends what it was just about to send.
     GoOn,
-    /// The kernel kills the process. That doesn't work for process 1.
+    /// The kernel kills the process (`kill_timer.rs`). That doesn't work for the process with PID 1.
     Die,
 }
 
@@ -101,7 +101,7 @@ impl OnPause {
         }
     }
 
-    /// How long after the end of its ownership a write of this process may still take effect.
+    /// How long a write of this process may still take effect after the process has lost the right to admit writes.
     fn settle_after(self, config: &GateConfig) -> Duration {
         match self {
             OnPause::GoOn => config.settle_after_max(),
@@ -177,7 +177,8 @@ pub(crate) fn run_with(
     task::runtime()?.block_on(serve(on_pause, config, source, log))
 }
 
-/// Why a gate with the configuration `file` must not begin with empty marks. `None` if it may.
+/// An error text if the marks' folder has no marks, while there are some beside the configuration `file`. The gate
+/// must not start then, because it would begin with empty marks.
 pub(crate) fn missed_marks(store: &LedgerConfig, file: &Path) -> Option<String> {
     let LedgerConfig::File { path: folder } = store else {
         return None;
@@ -220,8 +221,8 @@ async fn serve(
     Ok(())
 }
 
-/// Waits until the wait after a crash is over. Then it saves this run's `settle_after` in the ledger, in place of the
-/// crashed run's.
+/// Waits until the writes of a crashed run can no longer take effect. Then it replaces that run's `settle_after` (how
+/// long a lost write may still land) in the ledger with this run's.
 async fn end_crash_wait(keeper: Arc<Keeper>, settle_after: SettleAfter) {
     if keeper.recovery_wait_left().is_zero() {
         return;

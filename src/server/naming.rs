@@ -1,9 +1,12 @@
-//! Keeps this gate's resource names consistent with those of earlier runs and of other gates. If the names differed,
-//! an old holder could find a resource without a mark, and pass.
+//! Keeps this gate's resource names consistent with those of earlier runs and of other gates. Each resource's highest
+//! token (its *mark*) is stored under its name. If the names differed, an old lock holder could find no mark, and pass.
 //!
-//! [`NamingSync`] reads and saves the metadata list `names`, which has the rules that gates have used (`naming_entries.rs`). If all
-//! gates are active, it also publishes this gate's rules for the others (`rollout.rs`). It runs at the start, in each
-//! reload, and when a term of ownership begins. Its methods block on the disk or on etcd.
+//! [`NamingSync`] reads and saves the list `names`, which is stored beside the marks and has the rules that gates have
+//! used (`naming_entries.rs`). To *recall* or *take over* stored names means to fence under them too. If all gates are
+//! active, [`NamingSync`] also publishes this gate's rules for the others (`rollout.rs`).
+//!
+//! It runs at the start, in each reload, and when a *term* begins: a period in which this gate holds its lease in etcd
+//! and may admit writes. Its methods block on the disk or on etcd.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,6 +32,7 @@ use crate::server::admin::{EffectiveConfig, ReloadError};
 /// began during a reload could serve under rules that were compared neither with the marks nor with the other gates.
 pub(super) struct NamingSync {
     current_keeper: Arc<CurrentKeeper>,
+    /// Puts the names that this gate fences into its recovery record, which others read after its crash.
     proof: Arc<ProofCoordinator>,
     config: Arc<GateConfig>,
     effective: Arc<EffectiveConfig>,
@@ -38,6 +42,7 @@ pub(super) struct NamingSync {
     saved: Vec<NamingEntry>,
     /// `Some` if a save is still due. The value says whether that save has to forget the old names.
     unsaved: Option<bool>,
+    /// Whether [`NamingSync::recall`] has succeeded once, so that the gate could serve.
     has_served: bool,
     /// During a reload: for each listener, the patterns of the names that it has taken from the stored list.
     recalled: Vec<Vec<String>>,
@@ -86,7 +91,7 @@ impl NamingSync {
     pub(super) fn recall(&mut self, ledger: &dyn Ledger) -> Result<(), RecallError> {
         let stored = self.current_keeper.metadata_lists().read(MetadataList::Names)?;
         match self.names().check_formats(&stored) {
-            // A gate that has served only warns: an operator may be changing the format at one gate after the other.
+            // A gate that has served before only warns: an operator may be changing the format gate by gate.
             Err(other) if self.has_served => tracing::warn!("{other}"),
             checked => checked?,
         }
@@ -123,7 +128,7 @@ impl NamingSync {
         };
         let keeper = self.current_keeper.get();
         let mut ask_other_gates = || {
-            // A standby searches for other spellings when its term begins.
+            // A standby skips this search (`spellings.rs`), and makes it when its term begins.
             if keeper.is_owner() {
                 let spellings = load_spellings(after, keeper.ledger());
                 spellings.map_err(|error| ReloadError(format!("{UNSEARCHED}: {error}")))?;
@@ -231,9 +236,9 @@ impl NamingSync {
         }
     }
 
-    /// Searches the marks again for other spellings of ids (`spellings.rs`). Another active gate may still have rules in
-    /// which the id has no type, and create such marks. Returns the time of the next search, which is chosen so that
-    /// searching takes only a small share of etcd's time.
+    /// Searches the marks again for other spellings of typed ids (`spellings.rs`). Another active gate may still have
+    /// rules in which the id has no type, and create such marks. Returns the time of the next search, which is chosen so
+    /// that searching takes only a small share of etcd's time.
     fn search_again(&mut self) -> Instant {
         let keeper = self.current_keeper.get();
         let start = Instant::now();
@@ -245,9 +250,9 @@ impl NamingSync {
         Instant::now() + start.elapsed() * SEARCH_PAUSE_FACTOR
     }
 
-    /// Makes the first declaration. Rules that have served before continue their rename, with the stored names. Other
-    /// rules may be a mistake, so they must agree with the running gates without those. Returns false if etcd doesn't
-    /// answer.
+    /// Publishes this gate's rules for the first time. If these rules have served before, they take over the stored
+    /// names first, and so continue a rename. Other rules may be a mistake, so they must agree with the running gates
+    /// without the stored names. Returns false if etcd doesn't answer.
     fn declare_first(&mut self) -> bool {
         if self.rollout.is_none() {
             return true;
@@ -319,6 +324,9 @@ pub(super) fn etcd_retry() -> Backoff {
 }
 
 const UNSEARCHED: &str = "the marks can't be searched for other spellings of the ids that have a type now";
+/// The pause after a search for spellings is this many times as long as the search was.
 const SEARCH_PAUSE_FACTOR: u32 = 20;
+/// How often [`NamingSync::maintain`] looks for work.
 const PERIOD: Duration = Duration::from_secs(2);
+/// The longest pause between two attempts to save the names.
 const PAUSE_MAX: Duration = Duration::from_secs(20);

@@ -1,9 +1,9 @@
-//! Remembers the rules under which gates have named resources. They are stored beside the marks, in the metadata
-//! list `names`. This module decides which entries apply to a listener, and which can be removed.
+//! Remembers the rules under which gates have named resources. The rules are stored beside the marks (each resource's
+//! highest token), in the list `names`. This module decides which entries apply to a listener, and which can be removed.
 //!
-//! If new rules rename a resource, its mark still stands under the old name, and an old holder would pass under the
-//! new one. So a gate takes over the stored rules and fences under their names too. It does that when it begins to
-//! serve, and when a reload changes its rules.
+//! If new rules rename a resource, its mark still stands under the old name, and an old lock holder would pass under
+//! the new one. So a gate *takes over* the stored rules: it checks tokens under their names too. It does that when it
+//! begins to serve, and when a reload changes its rules.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -24,7 +24,7 @@ pub(super) struct NamingEntry {
     description: RulesDescription,
     /// The resources and the locks of the configuration.
     locks: Vec<[String; 2]>,
-    /// True for earlier rules: a gate has other names now, and fences under these too.
+    /// True for earlier rules that still count: a gate has other rules now, but also fences under the names of these.
     in_effect: bool,
 }
 
@@ -163,12 +163,14 @@ impl<'c> NamingEntries<'c> {
             .collect()
     }
 
+    /// Whether the entry's rules are among the present or earlier rules of the listener with index `at`.
     fn has(&self, at: usize, entry: &NamingEntry) -> bool {
         self.own[at]
             .iter()
             .any(|own| own.description == entry.description)
     }
 
+    /// Whether the listener with index `at` has the entry's rules, or gives resources the same names as they do.
     fn has_names_of(&self, at: usize, entry: &NamingEntry) -> bool {
         let configured = &self.listeners[at];
         let renaming = || configured.settings.renaming(&*entry.settings(configured)?);
@@ -177,6 +179,7 @@ impl<'c> NamingEntries<'c> {
 }
 
 impl NamingEntry {
+    /// Parses the entry's rules with the protocol of `successor`. `None` if this version can't read them.
     fn settings(&self, successor: &ConfiguredListener) -> Option<Box<dyn AnySettings>> {
         let RulesDescription { list, s3 } = &self.description;
         let settings = successor.settings.reader()(&list.configuration(s3.as_deref()))?;
@@ -185,6 +188,7 @@ impl NamingEntry {
     }
 }
 
+/// The size limit of the stored entries that are not this gate's own. Entries with `in_effect` are kept beyond it.
 const SPARE_BYTES_MAX: usize = 256 << 10;
 const UNREADABLE: &str = "this version can't read earlier rules of this listener. If they gave resources other names, an \
     old holder can pass: run the version that had them. If not, run `fencegate reload --forget-old-names`";

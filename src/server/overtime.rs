@@ -1,7 +1,8 @@
 //! The *overtime* of a graceful shutdown: while long work keeps this process alive, it goes on serving all clients.
 //!
-//! No other instance can take over while this one has writes in flight or in doubt. If the listeners closed first,
-//! one long upload or one lost response would stop all resources. If another active gate serves, there is no overtime.
+//! No other instance can take over while this one has writes in flight, or *in doubt*: their response was lost, and
+//! they may still take effect. If the listeners closed first, one long upload or one lost response would stop the
+//! writes to all resources. If another active gate serves, there is no overtime.
 //!
 //! The overtime runs in rounds. Each round waits for the work that was under way at its beginning. The overtime ends
 //! after a short round, because then the listeners can close without a long pause.
@@ -21,8 +22,8 @@ pub struct StopOvertime {
     until: Instant,
     /// Sessions are waited for only until this moment.
     sessions_until: Instant,
-    /// Whether to wait for other requests too, such as a download. They delay the next instance unless that instance can
-    /// take over from a running process.
+    /// Whether to wait for requests other than writes too, such as a download. Such a request delays the next instance,
+    /// unless the instances share their state in etcd: then the next one takes over while this process still runs.
     waits_for_requests: bool,
     round_began: Instant,
     /// The end of the wait for this round.
@@ -66,11 +67,12 @@ impl StopOvertime {
             false => self.next_round(keeper, now),
         };
         let settles_in = keeper.doubts.settles_in();
-        // A doubt that outlasts the deadline makes the stop unclean in any case.
+        // A write that stays in doubt past the deadline makes the stop unclean in any case, so don't wait for it.
         let awaits_doubt = !settles_in.is_zero() && now + settles_in < self.deadline;
         now < self.until && (wants_round || awaits_doubt)
     }
 
+    /// Whether work that began before the present round is still under way, and is worth waiting for.
     fn has_earlier_work(&self, keeper: &Keeper, now: Instant) -> bool {
         keeper.work.has_earlier(&[WorkKind::Write])
             || now < self.sessions_until

@@ -1,8 +1,9 @@
-//! Reacts to changes of ownership, if the marks are shared in etcd. Only an *owner* may admit writes.
+//! Reacts to changes of ownership, if several instances share their marks (each resource's highest token) in etcd.
+//! An instance is an *owner* while it holds its lease there, and only an owner may admit writes.
 //!
-//! Each time this instance becomes the owner, a *term* begins, with a new keeper that holds the fences. When the term
-//! ends, its requests in flight end too. The task runs until the end of the process, even while a stop waits for
-//! requests in flight.
+//! Each time this instance becomes an owner, a *term* begins. Each term gets a new [`Keeper`], which holds the state of
+//! all resources in memory and starts from the stored marks. When the term ends, its requests in flight end too. The
+//! task runs until the end of the process, even while a stop waits for requests in flight.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -31,18 +32,20 @@ use crate::server::admin::EffectiveConfig;
 /// The parts of the process that the beginning and the end of a term use or change.
 pub struct OwnershipFollower {
     pub current_keeper: Arc<CurrentKeeper>,
+    /// Tells each new keeper which resources can be written at which backend, and then installs it.
     pub proof: Arc<ProofCoordinator>,
     pub cores: WorkerCores,
     pub metrics: Arc<Metrics>,
     /// The present configuration: its rules must be able to read the stored marks.
     pub effective: Arc<ArcSwap<EffectiveConfig>>,
-    /// How long the next owner has to wait after a crash of this instance.
+    /// How long a write of this instance may still take effect after a crash. The next owner has to wait that long.
     pub settle_after: SettleAfter,
     pub on_pause: OnPause,
     /// The configuration's `store`. It becomes `None` once a term has found out whether the marks are empty.
     pub unexamined: Option<LedgerConfig>,
+    /// Keeps the names of resources consistent with those of other gates and of earlier runs.
     pub naming: Arc<Mutex<NamingSync>>,
-    /// The task that ends the wait after a crash. Replacing the set aborts it.
+    /// The task that notices when the wait for a crashed owner's writes is over. Replacing the set aborts it.
     pub crash_wait: JoinSet<()>,
 }
 
@@ -111,8 +114,8 @@ impl OwnershipFollower {
         PreviousRun::Gate
     }
 
-    /// Takes over the resource names that other gates have used. The returned guard keeps reloads out. `None` if the term
-    /// ends before etcd answers.
+    /// Makes this gate also check tokens under the resource names that other gates' rules have used. The returned guard
+    /// keeps reloads out. `None` if the term ends before etcd answers.
     async fn recall_names(
         &self,
         ledger: &Arc<EtcdLedger>,
@@ -133,6 +136,8 @@ impl OwnershipFollower {
         Ok(None)
     }
 
+    /// Begins a term: checks that the stored marks fit the rules, and installs a new keeper. `found` says whether the
+    /// earlier owner has stopped cleanly. If it hasn't, higher tokens wait until its writes can no longer take effect.
     fn begin(
         &mut self,
         ledger: Arc<EtcdLedger>,
@@ -187,6 +192,7 @@ impl OwnershipFollower {
         Ok(())
     }
 
+    /// Ends a term: replaces the keeper with one that admits no writes.
     fn end(&mut self, why: &str) {
         tracing::warn!(why, "{}", record::STANDBY);
         self.report_change(OwnershipChange::Ended, why);

@@ -1,5 +1,7 @@
 //! The checks of a reload: whether a running gate can take a new configuration, and what the operator should be
 //! warned of. `running.rs` calls them and applies the configuration. [`compare`] makes a dry run from two files.
+//! Most checks make sure that an old lock holder can't pass under the new rules. For that, new tokens must stay
+//! comparable with the *marks*, which are the stored highest tokens of the resources.
 //!
 //! This file also logs the result of a reload, and watches the file for `reload_on_change`.
 
@@ -125,7 +127,7 @@ pub fn compare(before: &GateConfig, after: &GateConfig) -> Vec<String> {
     lines
 }
 
-/// A resource whose id has a type now, and had none before.
+/// Finds a resource whose name has a typed id (such as `int`) under the new rules, and had none under the earlier ones.
 fn gets_a_type<'c>(
     configured: &'c ConfiguredListener,
     earlier: impl Iterator<Item = &'c ConfiguredListener> + Clone,
@@ -180,7 +182,8 @@ fn weakened_rules(before: &GateConfig, after: &GateConfig) -> BTreeSet<String> {
         .collect()
 }
 
-/// Refuses a new kind of token for a resource, because lock holders with the old kind may still be under way.
+/// Refuses to change a resource's tokens between pairs and single numbers, because lock holders with the old kind may
+/// still be running.
 pub fn check_kinds(before: &GateConfig, after: &TokenKinds) -> Result<(), ReloadError> {
     for old in before.fences().filter(|fence| fence.mode == RuleMode::Enforce) {
         if let Some(new) = after.conflicting_fence(&old) {
@@ -231,7 +234,8 @@ pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadErro
     }
 }
 
-/// Saves a larger `settle_after` in the ledger, before the first request that may need it. It blocks on the ledger.
+/// Saves a larger `settle_after` (how long a lost write may still take effect) beside the marks, before the first
+/// request that may need it. It blocks on the disk or on etcd.
 pub fn grow_settle_after(
     keeper: &Keeper,
     largest: &SettleAfter,
@@ -248,7 +252,8 @@ pub fn grow_settle_after(
         )));
     }
     match keeper.record_settle_after(settle_after) {
-        // A standby saves the value with its next term. A term that has only expired may resume without saving it.
+        // A standby saves the value when it next becomes the owner. An owner whose lease has only expired may
+        // resume without saving it.
         Ok(()) | Err(LedgerError::NotOwner) => {
             largest.grow(settle_after);
             Ok(())
@@ -259,6 +264,7 @@ pub fn grow_settle_after(
     }
 }
 
+/// The warning for a reload that renames resources while writes of a crashed gate may still take effect.
 pub const WRITES_OF_A_CRASH: &str = "a gate has not stopped cleanly, and its writes under the old names of resources may \
     still take effect. If this reload merges resources, let their holders wait for settle_after";
 

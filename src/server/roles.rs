@@ -57,8 +57,8 @@ impl RoleRenewals {
         try_join_all(roles_of(config).map(prepare)).await.map(drop)
     }
 
-    /// Adapts the tasks to a new configuration. A source that stays is queried at once, so that an operator can reload to
-    /// replace keys that the store has revoked.
+    /// Adapts the tasks to a new configuration. If a role keeps its source, that source is queried at once. So an
+    /// operator can reload to replace keys that the store has revoked.
     pub(super) fn replace(&mut self, config: &GateConfig, metrics: &Metrics) {
         self.0
             .retain(|running| roles_of(config).any(|(listener, role)| running.is_for(listener, role)));

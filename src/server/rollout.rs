@@ -1,5 +1,6 @@
-//! Publishes this gate's *declaration* in etcd, if all gates are active. A declaration has the rules that decide the
-//! names of resources. Publishing fails if another active gate's declaration conflicts with it (`agreement.rs`).
+//! Publishes this gate's *declaration* in etcd, if several gates serve at once (`store.active: all`). A declaration has
+//! the rules that decide the names of resources. Publishing fails if another active gate's declaration conflicts with
+//! it (`agreement.rs`).
 //!
 //! A reload declares twice. Before it changes anything, it declares the old and the new rules together, and this
 //! fails if another gate doesn't agree with the new ones. Afterwards it declares the new rules alone. So other gates
@@ -19,7 +20,9 @@ use crate::server::admin::ReloadError;
 
 /// The state of this gate's declaration.
 pub(super) struct DeclarationPublisher {
+    /// This gate's connection to the other gates, through etcd.
     agent: Arc<EtcdAgent>,
+    /// The declaration of the rules that this gate runs.
     running: GateDeclaration,
     /// False if the declaration in etcd may have more rules than `running`.
     is_declared: bool,
@@ -61,8 +64,8 @@ impl DeclarationPublisher {
         self.is_declared = self.agent.declare(self.running.text(), objection).is_ok();
     }
 
-    /// Warns once of each active gate of an older version. If such a gate starts after this one, no comparison here would
-    /// see it.
+    /// Warns once of each active gate of an older version. This is a separate check, because the comparison of
+    /// declarations doesn't see such a gate if it starts after this one.
     pub(super) fn warn_of_older_gates(&mut self) {
         let members = self.agent.gates().into_iter().flatten();
         let older = members.filter(|gate| {

@@ -1,8 +1,9 @@
-//! The main loop of a gate's process. [`RunningServer`] owns all its parts: it starts them once the ledger is open, applies
-//! each reload to them, and shuts them down. The order of the steps matters in all three, and `mod.rs` gives an
-//! overview of the start and the stop.
+//! The main loop of `fencegate serve`. [`RunningServer`] owns all parts of the process. It starts them once the ledger
+//! (the durable storage of each resource's highest token) is open, applies each reload to them, and shuts them down.
+//! The order of the steps matters in all three, and `mod.rs` gives an overview of the start and the stop.
 //!
-//! A reload first does everything that can fail, and only then replaces the listeners' gates.
+//! A reload first does everything that can fail. Only then does it replace each listener's *gate*, the object that
+//! handles the listener's requests.
 
 use std::panic;
 use std::sync::Arc;
@@ -48,24 +49,30 @@ const FILES_MIN: u64 = 1024;
 
 /// The parts of the running process.
 pub struct RunningServer {
+    /// Holds the state of all resources.
     current_keeper: Arc<CurrentKeeper>,
     metrics: Arc<Metrics>,
     log: LogHandle,
     systemd: SystemdNotifier,
     cores: WorkerCores,
     listeners: ListenerSet,
+    /// Asks the stores whether old sessions are gone.
     proof: Arc<ProofCoordinator>,
+    /// Follows the lock services of the configuration.
     watcher: LockWatcher,
     config: Arc<GateConfig>,
     source: Source,
+    /// How long a lost write of this process may still take effect.
     settle_after: SettleAfter,
     on_pause: OnPause,
+    /// The configuration in use, as the admin address shows it.
     effective: Arc<ArcSwap<EffectiveConfig>>,
     gates: Arc<ArcSwap<ListenerGates>>,
     reloads: mpsc::Receiver<ReloadRequest>,
+    /// Keeps the names of resources consistent with those of other gates and of earlier runs.
     naming: Arc<Mutex<NamingSync>>,
     ready: Arc<AtomicBool>,
-    /// The task that follows the ownership, if the marks are in etcd. It runs until the very end of the stop.
+    /// With etcd: the task that reacts when this instance gains or loses its lease. It runs until the very end of the stop.
     ownership_follower: Option<JoinHandle<ServerError>>,
     /// Background tasks that the stop aborts.
     tasks: JoinSet<()>,
@@ -73,6 +80,7 @@ pub struct RunningServer {
     roles: RoleRenewals,
     probes: JoinSet<()>,
     own_logins: OwnLoginChecks,
+    /// The signal that stops the admin address, and its task.
     admin: (oneshot::Sender<()>, JoinHandle<()>),
 }
 
@@ -114,7 +122,8 @@ impl RunningServer {
         let discovery_record = DiscoveryRecord::publish(&source.path, &config.admin).inspect_err(|error| {
             tracing::warn!(%error, "commands with -c FILE will find this gate only while the file is valid");
         });
-        // The watcher starts before the listeners open, so that no request raises a mark without its lock's confirmation.
+        // The watcher starts before the listeners open, so that no higher token is accepted without its lock's
+        // confirmation.
         let watcher = LockWatcher::new(&config.locks, &current_keeper, &metrics)?;
         watcher.start();
         let roles = RoleRenewals::start(&config, &metrics).await;

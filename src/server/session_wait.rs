@@ -1,10 +1,11 @@
-//! Decides which sessions a graceful shutdown waits for with `version: 2`, and for how long.
+//! Decides which client sessions a graceful shutdown waits for, and for how long. This wait exists only if the
+//! configuration has `version: 2`.
 //!
 //! The shutdown waits for the lock holders that are present when it begins, until none of them has a session or a
-//! request left. A job may open its next session before it closes the last, so a holder's later sessions count too.
+//! request left. A holder may open its next session before it closes the last, so its later sessions count too.
 //!
-//! It also waits for one transaction of each other session. A busy connection pool is never idle as a whole. So after
-//! this wait, each session is closed as soon as it is idle.
+//! For every other session, it waits only until one transaction has ended, because a busy connection pool is never
+//! idle as a whole. After this wait, each session is closed as soon as it is idle.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -80,8 +81,8 @@ impl<'a> SessionWait<'a> {
         true
     }
 
-    /// Returns a session to wait for. Each step checks the sessions only once. With two checks, a session that ends
-    /// between them would hide its holder's next session.
+    /// Returns a session to wait for. Each step below checks the sessions only once. If a step checked twice, a session
+    /// could end between the checks, and its holder's next session would be missed.
     fn next(&mut self, listeners: &ListenerSet) -> Option<Arc<SessionState>> {
         let found = self.awaited().next().cloned();
         found.or_else(|| self.follow_holders(listeners)).or_else(|| {
@@ -182,8 +183,8 @@ impl AwaitedSession {
     }
 }
 
-/// How long the stop waits for sessions. A session that is cut can stay in doubt for `settle_after`, and that time
-/// should fit into `shutdown_timeout` too.
+/// How long the stop waits for sessions. If a session is closed by force, its last write may still take effect for
+/// `settle_after`, and that time should fit into `shutdown_timeout` too.
 fn wait_timeout(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
     match shutdown_timeout.saturating_sub(settle_after) {
         Duration::ZERO => shutdown_timeout / 2,
@@ -194,6 +195,7 @@ fn wait_timeout(shutdown_timeout: Duration, settle_after: Duration) -> Duration 
 /// The time for closing the sessions.
 const CLOSING: Duration = Duration::from_secs(2);
 const NEWCOMERS_MAX: Duration = Duration::from_secs(2);
+/// How many sessions the log lists at most.
 const NAMED_MAX: usize = 20;
 
 #[cfg(test)]

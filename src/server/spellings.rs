@@ -1,4 +1,5 @@
-//! Finds the marks that an id has under other spellings, when a changed rule gives that id a type such as `int`.
+//! Finds the marks (the stored highest tokens) that a resource has under other spellings of its id. That is needed when
+//! a changed rule gives the id in a resource's name a type such as `int`.
 //!
 //! After such a *rename*, a request is also fenced under the name that the earlier rules give that same request. But
 //! this is not enough: the mark of order 7 may be stored as `order/007`, while the request says `7`. So the stored
@@ -13,8 +14,8 @@ use crate::marks::ledger::{Ledger, LedgerError};
 /// Gives each listener the other spellings of its resources. It reads the ledger only during such a rename.
 pub(super) fn load_spellings(config: &GateConfig, ledger: &dyn Ledger) -> Result<(), LedgerError> {
     let confirming = config.locks.iter().filter(|service| service.confirm);
-    // Skip resources with `confirm`. Their lock service refuses each old token anyway, and it would refuse the present
-    // token for the lock of another spelling.
+    // Skip resources whose tokens are confirmed with the lock service (`confirm`). The service refuses each old token
+    // anyway, and it would refuse the present token for the lock of another spelling.
     let is_confirmed = |name: &str| confirming.clone().any(|service| service.names.guard(name));
     for one in &config.listeners {
         let renames = one.settings.renamed_fences(None).into_iter();

@@ -1,8 +1,9 @@
 //! The waits of a graceful shutdown, from the signal until all work has ended. Another signal cuts the wait short.
 //!
-//! The stop waits for `drain_delay`, and with `version: 2` for sessions (`session_wait.rs`). It may go on serving while
-//! long writes last (`overtime.rs`). Then it closes the listeners, and waits until no write is in flight or in doubt.
-//! If a write is left, the stop is unclean, and the next run treats it as a crash.
+//! The stop waits for `drain_delay`, and for sessions if the configuration has `version: 2` (`session_wait.rs`). It may
+//! go on serving while long writes last (the *overtime*, in `overtime.rs`). Then it closes the listeners, and waits
+//! until no write is in flight or *in doubt*: a write is in doubt if its response was lost and it may still take
+//! effect. If a write is left, the stop is unclean, and the next run treats it as a crash.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ pub struct GracefulStop<'a> {
     pub config: &'a GateConfig,
     pub current_keeper: &'a CurrentKeeper,
     pub cores: &'a WorkerCores,
+    /// Tells whether a store is about to confirm that an old session is gone, which would end a doubt early.
     pub proof: &'a ProofCoordinator,
     pub ready: &'a AtomicBool,
     pub listeners: &'a mut ListenerSet,
@@ -125,8 +127,8 @@ impl<'a> GracefulStop<'a> {
 
     /// Closes the listeners, and waits until all work has ended, or until the deadline.
     async fn finish_work(&mut self, sessions: Option<SessionWait<'_>>, deadline: Instant) {
-        // There is no overtime if another gate serves, because then no client waits for a hand-over. There is also none
-        // for a gate that has its own marks and no `drain_delay`.
+        // There is no overtime if another gate serves, because then no client has to wait for the next instance. There
+        // is also none for a gate that shares no state through etcd and has no `drain_delay`.
         let has_overtime = self.is_planned
             && !self.does_another_gate_serve()
             && (self.closer.is_shared() || !self.config.drain_delay.is_zero())
@@ -146,6 +148,8 @@ impl<'a> GracefulStop<'a> {
         self.wait_until_settled(has_overtime, deadline).await;
     }
 
+    /// Waits until no connection is open and no write can still take effect, or until the deadline. Before the deadline,
+    /// it *seals* the keeper, so that no further write sends its last byte to the store.
     async fn wait_until_settled(&mut self, has_overtime: bool, deadline: Instant) {
         let seal_at = has_overtime.then(|| Instant::now() + LAST_WRITES);
         // The backend needs a moment to finish with an upload that is cut.
@@ -205,7 +209,7 @@ impl<'a> GracefulStop<'a> {
 
 /// How often a stop checks the work under way.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long writes may take to reach their commit point after the overtime. Sessions end before that.
+/// How long writes may take to send their last byte after the overtime. Sessions end before that.
 const LAST_WRITES: Duration = ListenerPhase::SHORT_GRACE.saturating_add(Duration::from_millis(250));
 /// How often the log lists the sessions that a stop waits for.
 const LOG_EVERY: Duration = Duration::from_secs(60);

@@ -1,8 +1,8 @@
 //! Matches the listeners of a new configuration with those of the old one, for a reload.
 //!
 //! A new listener *replaces* at most one old listener, and keeps its connections. It can have further *predecessors*:
-//! old listeners whose clients may come to it now. It goes on fencing under the resource names of all of them,
-//! because the marks of old holders are stored under those names.
+//! old listeners whose clients may come to it now. It goes on checking tokens under the resource names of all its
+//! predecessors, because the highest tokens so far are stored under those names.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -16,8 +16,8 @@ use crate::gate::AnySettings;
 pub type ConfiguredListener = CheckedListener<Box<dyn AnySettings>>;
 
 /// The index of the old listener in `before` that `listener` replaces. `all` are the new listeners. The match is the
-/// old listener with the same name. If there is none, it is the one at the same address, unless its name is still
-/// in use.
+/// old listener with the same name. If there is none, it is the old listener at the same address, unless a new
+/// listener has that listener's name.
 pub fn replaced_by<'l>(
     listener: &ListenerConfig,
     all: &[ConfiguredListener],

@@ -1,7 +1,7 @@
 //! Summarizes in one line how two configurations differ, for the output of a reload or of its dry run.
 //!
-//! A few changed keys are simply listed. With more, entries of lists are matched by their names, because one new entry
-//! changes the index in the keys of all later ones.
+//! A few changed keys are simply listed. If there are more, the entries of lists are matched by their names. Otherwise
+//! one new entry would make all later ones look changed, because their keys contain an index.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -142,4 +142,5 @@ fn listed(names: &[String]) -> String {
     }
 }
 
+/// How many keys or names a list in the summary shows at most.
 const NAMES_MAX: usize = 6;

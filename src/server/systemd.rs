@@ -57,8 +57,8 @@ impl SystemdNotifier {
         .await;
     }
 
-    /// Feeds the watchdog and renews the status, but only while every worker thread answers. The ledger and the backends
-    /// aren't checked, because a restart would not bring them back.
+    /// Feeds the watchdog and renews the status, but only while every worker thread answers. The storage of the tokens and
+    /// the backends aren't checked, because a restart would not bring them back.
     pub async fn heartbeat(self, cores: WorkerCores, current_keeper: Arc<CurrentKeeper>) {
         if self.0.is_none() {
             return;

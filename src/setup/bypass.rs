@@ -1,5 +1,5 @@
-//! `fencegate bypass`: finds out whether a job could write to the store directly, past the gate. `verify` runs the
-//! same check.
+//! `fencegate bypass`: finds out whether a job (the user's program that writes under a lock) could write to the store
+//! directly, past the gate. `fencegate verify` runs the same check.
 //!
 //! The check tries a harmless write, which never changes existing data. The store counts as closed only if it
 //! clearly refuses that write.
@@ -10,8 +10,8 @@ use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, UrlError};
 use crate::locks::random_id;
 
-/// The check for a path at which no write is harmless. It only connects, so only an unreachable server is known to
-/// be closed.
+/// The check for a path at which no write is harmless. It only tries to connect. So it can report the store as closed
+/// only if the server is unreachable.
 pub(super) async fn without_write(server: &Endpoint, job: JobHints<'_>) -> BypassVerdict {
     let name = String::new();
     let verdict = BypassProbe { server, name, job }.unreachable().await;

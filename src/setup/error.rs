@@ -1,4 +1,4 @@
-//! The error of a setup step that does no input or output, and that can't work with the user's input.
+//! The error for user input that a setup command, such as `init`, can't work with. It involves no I/O.
 
 use std::io;
 
@@ -13,7 +13,7 @@ impl SetupInputError {
     }
 }
 
-/// For a caller that also connects to a store, and whose errors are only shown.
+/// For callers that return `io::Error` because they also connect to a store. Their errors are only shown to the user.
 impl From<SetupInputError> for io::Error {
     fn from(error: SetupInputError) -> io::Error {
         io::Error::other(error)

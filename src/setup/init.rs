@@ -1,6 +1,6 @@
-//! The main loop of `fencegate init`: checks the URLs of the job's stores, groups them by server, and lets the
-//! code for each kind of store add its listeners to the [`ConfigDraft`] of the configuration. It only reads from the
-//! stores.
+//! The main loop of `fencegate init`, which writes a configuration for the stores of a job (the user's program). It
+//! checks the stores' URLs, and groups them by server. Then the code for each kind of store adds its listeners to the
+//! [`ConfigDraft`], the configuration that is being built. It only reads from the stores.
 //!
 //! No client may get more rights through the drafted gate than it has at the store. If `init` can't show that, it
 //! stops.
@@ -41,7 +41,7 @@ pub(crate) struct DraftError {
     cause: io::Error,
 }
 
-/// The URLs of one server. They share a listener, because `--catch` can send an address to only one listener.
+/// The URLs of one server. They share a listener, because `hold --catch` can redirect an address to only one listener.
 struct ServerUrls {
     addresses: Vec<SocketAddr>,
     stores: Vec<Endpoint>,

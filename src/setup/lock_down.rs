@@ -1,5 +1,6 @@
-//! `fencegate lock-down`: builds the steps that close a listener's store to direct writes, so that the job can write
-//! only through the gate. With `--undo`, the steps open the store again. This code only reads from the stores.
+//! `fencegate lock-down`: builds the steps that close a listener's store to direct writes, so that the job (the user's
+//! program) can write only through the gate. With `--undo`, the steps open the store again. This code only reads from
+//! the stores.
 
 use std::io;
 

@@ -1,5 +1,6 @@
-//! A *probe* of `fencegate bypass`: one attempt to write directly at a store's server, past the gate. This file
-//! has the probe's inputs and its verdict. The code for each kind of store makes the write.
+//! A *probe* of `fencegate bypass`: one attempt to write directly at a store's server, past the gate, as the job (the
+//! user's program) could. This file has the probe's inputs and its verdict. The code for each kind of store makes the
+//! write.
 
 use std::io::{self, ErrorKind};
 
@@ -8,7 +9,7 @@ use tokio::net::{TcpStream, lookup_host};
 use crate::clients::{ClientError, with_step_timeout};
 use crate::endpoint::Endpoint;
 
-/// The result of a probe, with its reason. Of two results, the later variant counts.
+/// The result of a probe, with its reason. If two results are combined, the variant that is listed later wins.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum BypassVerdict {
     Unreachable(String),

@@ -40,7 +40,8 @@ pub(crate) enum FenceExtent {
     Below,
     /// A rule fences exactly this path, and writes below it pass. That is a mistake if the path is a folder.
     Unclear,
-    /// Only exactly this path is fenced. It has real data, so `verify` sends claims and writes nothing.
+    /// Only exactly this path is fenced. It has real data, so `verify` writes nothing. It sends requests that the gate
+    /// judges like writes, but doesn't forward.
     Exact,
 }
 
@@ -76,7 +77,7 @@ impl VerifyTarget {
         })
     }
 
-    /// All resources whose marks `verify` can raise here, at any of the gates.
+    /// All resources whose highest token `verify` can raise here, at any of the gates.
     pub(crate) fn resources(&self) -> Vec<&ReportedResource> {
         let reports = self.gates.iter().flat_map(|gate| gate.reports.iter().flatten());
         let mut all: Vec<_> = reports.flat_map(|report| &report.resources).collect();

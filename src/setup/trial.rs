@@ -1,7 +1,7 @@
-//! The trial of `fencegate init`, before it writes the configuration. It reads from each store through a gate, by
-//! the URL that `init` is about to print, and compares the result with that of a direct read.
+//! The *trial*: the test that `fencegate init` makes before it writes the configuration. It reads from each store through
+//! a gate, by the URL that `init` is about to print, and compares the result with that of a direct read.
 //!
-//! That gate runs only for the trial, and keeps its marks in memory.
+//! That gate runs only for the trial, and stores no token on disk.
 
 use std::io;
 

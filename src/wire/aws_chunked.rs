@@ -1,5 +1,5 @@
-//! Rewrites the body of an S3 upload with signed chunks (`aws-chunked`), without the signatures. They are made with the
-//! client's key, so the store would refuse them once the gate signs the request with its own. The input is:
+//! Rewrites the body of an S3 upload with signed chunks (`aws-chunked`), and removes the signatures. They are made with
+//! the client's key, so the store would refuse them once the gate signs the request with its own key. The input is:
 //!
 //! ```text
 //! 5;chunk-signature=… CRLF hello CRLF     any number of these
@@ -39,8 +39,8 @@ const CHECKSUMS: &[(&str, usize)] = &[
 
 /// Reads one body and writes the new one. It keeps at most one line, whatever the chunks' sizes.
 ///
-/// The payload's last byte is written only by [`AwsChunkedRewriter::finish`], because a store could take the upload for
-/// whole as soon as it has that byte.
+/// The payload's last byte is written only by [`AwsChunkedRewriter::finish`], because a store could treat the upload
+/// as complete as soon as it has that byte.
 #[derive(Clone, Debug)]
 pub struct AwsChunkedRewriter {
     state: AwsChunkedState,

@@ -1,6 +1,6 @@
 //! The interface through which a gate follows a PostgreSQL or MySQL session after the login. The gate has to know where
-//! each message ends, and whether the server is still working on one, because a new holder must wait for that work.
-//! Messages are forwarded in *pieces*, so a large message needs no large buffer.
+//! each message ends, and whether the server is still working on one, because a new lock holder must wait for that
+//! work. Messages are forwarded in *pieces*, so a large message needs no large buffer.
 
 use super::MalformedError;
 use crate::base::Reason;
@@ -92,8 +92,9 @@ pub trait SqlConversation: Clone + Send + Sync {
     fn error(&self, reason: Reason, text: &str) -> Option<Vec<u8>>;
 }
 
-/// Whether an error with this SQLSTATE can come while the server waits for another server: after a request to cancel, a
-/// timeout or a broken connection. The listed classes are about the statement, its data or its transaction.
+/// Whether an error with this SQLSTATE may have interrupted the server while it waited for another server: after a
+/// request to cancel, a timeout or a broken connection. The listed codes and classes can't mean that, because they are
+/// about the statement, its data or its transaction.
 pub(super) fn interrupts(sqlstate: &[u8]) -> bool {
     let mut verdicts = "0A 21 22 23 250 25P01 25P02 26 34 3B 3D 3F 40001 40P01 42 44 45 55P03 P0".split(' ');
     !verdicts.any(|start| sqlstate.starts_with(start.as_bytes()))

@@ -123,7 +123,7 @@ impl DeleteXmlState {
 }
 
 fn check_declaration(declaration: &BytesDecl<'_>) -> Result<(), MalformedError> {
-    // A store that looks for `<Key>` with an expression would find it here too.
+    // A store that searches for `<Key>` with a regular expression would also find it inside the declaration.
     if declaration.iter().any(|byte| b"<>".contains(byte)) {
         return Err(NOT_PLAIN);
     }

@@ -4,7 +4,7 @@
 //!
 //! - `TO IP:PORT` asks for that node.
 //! - `ONLY IP:PORT` does the same, for a client that has no other address for this listener.
-//! - `TO -` only claims the resource: the gate compares the token, and waits for older sessions.
+//! - `TO -` opens no session, and only *claims* the resource: the gate checks the token, and waits for older sessions.
 //! - `TO ?` is a report query: it asks whether a write would be fenced (see `report.rs`).
 
 use std::fmt;
@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::base::addresses::canonical;
 
-/// The address that a job has connected to.
+/// The address that a job has connected to. The job is the user's command, which `fencegate hold` runs under a lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PrefaceDestination {
     pub(crate) address: SocketAddr,
@@ -21,6 +21,7 @@ pub(crate) struct PrefaceDestination {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+/// The line with which the gate responds to a preface that has a destination.
 pub(crate) enum PrefaceResponse {
     /// The session has begun at the requested address, or the claim has succeeded.
     Connected,

@@ -11,8 +11,8 @@ pub(crate) const FIELD: &str = "x-forwarded-for";
 pub(crate) const UNKNOWN_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// The addresses in all `X-Forwarded-For` fields, from the last to the first. An entry that is empty or not an
-/// address gives [`UNKNOWN_CLIENT`]. If it were skipped, the entry before it would take its place, which the client
-/// may have forged.
+/// address gives [`UNKNOWN_CLIENT`]. If such an entry were skipped, the entry before it would take its place, and the
+/// client may have forged that entry.
 pub(crate) fn nearest_first(fields: &[Header<'_>]) -> impl Iterator<Item = IpAddr> {
     let lines = fields
         .iter()

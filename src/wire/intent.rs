@@ -1,6 +1,6 @@
-//! Guesses from the keywords of an SQL text whether it writes. Only the exit code of `hold --strict` depends on the
-//! result, and never a fence. A statement that is not known to be harmless counts as a write. A text that can't be
-//! read reliably counts as a possible write.
+//! Guesses from the keywords of an SQL text whether it writes. `fencegate hold`, which runs a user's command under a
+//! lock, needs this for the exit code of `--strict`. The guess never decides whether a write is admitted. A statement
+//! that is not known to be harmless counts as a write. A text that can't be read reliably counts as a possible write.
 
 use memchr::memmem;
 
@@ -23,7 +23,7 @@ pub(crate) struct SqlText<'t> {
     pub(crate) is_whole: bool,
 }
 
-/// What an SQL text does. For several statements, the greatest value counts.
+/// What an SQL text does. For several statements, the variant that comes last in this list wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum SqlIntent {
     /// It is empty, or only ends something, as `COMMIT` does.
@@ -75,7 +75,7 @@ impl<'t> SqlText<'t> {
         }
     }
 
-    /// The first keyword in capitals, as `INSERT`. The rest may be secret.
+    /// The first keyword in capitals, such as `INSERT`. Only this word is returned, because the rest may be secret.
     pub(crate) fn verb(self) -> Option<String> {
         let first = self
             .lexemes(self.dialect.usual_settings())
@@ -86,7 +86,7 @@ impl<'t> SqlText<'t> {
             .then(|| String::from_utf8_lossy(&first.text).to_ascii_uppercase())
     }
 
-    /// The number of MySQL's `?`.
+    /// The number of `?` placeholders in a MySQL statement.
     pub(crate) fn parameters(self) -> usize {
         let all = self.lexemes(self.dialect.usual_settings());
         all.filter(|item| item.kind == LexemeKind::Parameter).count()
@@ -97,7 +97,7 @@ impl<'t> SqlText<'t> {
     /// it.
     fn writes_with_other_settings(self) -> bool {
         let has = |sign| memchr::memchr(sign, self.text).is_some();
-        // In some encodings, the second byte of a character can look like one of these two.
+        // In some encodings, the second byte of a character can look like a backslash or a backtick.
         let depends_on_settings = has(b'\\') || has(b'`') && !self.text.is_ascii();
         depends_on_settings
             && LexerSettings::all().any(|settings| self.read(settings).intent >= SqlIntent::Unknown)
@@ -324,12 +324,12 @@ const OF_THE_SERVER: [&str; 6] = [
     "slave",
     "group_replication",
 ];
-/// Keywords, and common functions that change no data.
+/// Words that are harmless before a `(`: keywords, and common functions that change no data.
 const BEFORE_BRACKET: &str = "select from join on using where and or not in any all exists as by over filter union values \
     when then else distinct explain cast char varchar numeric decimal array count sum min max avg coalesce nullif lower upper \
     length concat round extract now version database user current_schema current_database current_setting set_config \
     string_agg array_agg group_concat generate_series last_insert_id connection_id sleep";
-/// The starts of PostgreSQL's own functions that send a message or change something durable.
+/// The name prefixes of PostgreSQL's built-in functions that send a message or change something durable.
 const PG_WRITES: [&str; 9] = [
     "pg_notify",
     "pg_logical_",

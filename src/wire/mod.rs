@@ -27,7 +27,7 @@ pub(crate) mod steps;
 #[doc(hidden)]
 pub use crate::released::names::wire::*;
 
-/// What is wrong with the bytes of a connection. More bytes would not help.
+/// Says how the bytes of a connection break the protocol. Waiting for more bytes would not help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct MalformedError(pub &'static str);

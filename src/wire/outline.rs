@@ -8,7 +8,7 @@ use super::steps::{LexemeKind, SqlLexeme};
 
 /// The start of a text with `?` for each literal. `next` is a lexer: each call consumes and returns one lexeme.
 pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<SqlLexeme>) -> String {
-    // Behind a backslash, the session's settings decide where a string ends.
+    // The outline stops at a backslash, because after it the session's settings decide where a string ends.
     let len = memchr::memchr(b'\\', sql).unwrap_or(sql.len());
     let text = [&sql[..len], b"\n;"].concat();
     let mut rest = &text[..];
@@ -67,7 +67,8 @@ fn lexeme(item: &SqlLexeme, taken: &[u8]) -> String {
     }
 }
 
-/// The starts of the statements that a session has prepared last, each with its name or number.
+/// The first bytes of the statements that a session has prepared most recently, each with its name or id. They are
+/// kept so that the refusal of an execution can show its statement.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PreparedTexts(VecDeque<(Vec<u8>, Vec<u8>)>);
 
@@ -79,7 +80,7 @@ impl PreparedTexts {
         name.clone_into(&mut key);
         sql[..sql.len().min(TEXT_BYTES_MAX)].clone_into(&mut text);
         if let Some(last) = text.get_mut(TEXT_BYTES_MAX - 1) {
-            // `outline` stops there, and shows that something is missing.
+            // `outline` stops at a backslash, and appends "..." to show that something is missing.
             *last = b'\\';
         }
         self.0.push_back((key, text));

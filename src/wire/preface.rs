@@ -1,7 +1,7 @@
 //! Parses the *preface*: the line with which a client of a raw TCP listener presents its token, before its own
-//! protocol begins. It is `FENCE resource token\n`, or `FENCE resource\n` if the client holds no token. After the
-//! token may follow `LOCK name`, `TOKENS list` and `HOLDER text`, and at the end a destination (see
-//! `destination.rs`). The result is the same however the bytes are split.
+//! protocol begins. It is `FENCE resource token\n`, or `FENCE resource\n` if the client holds no token. The token may
+//! be followed by the labels `LOCK name`, `TOKENS list` and `HOLDER text` (see `base/labels.rs`), and at the end by a
+//! destination (see `destination.rs`). The result is the same however the bytes are split.
 //!
 //! There is one space between the words, and none around them. So a resource whose name has a space or a
 //! control character can't be named here. The line may also end with `\r\n`. Bytes that begin in another way
@@ -48,14 +48,14 @@ pub fn parse(bytes: &[u8], max: usize) -> Result<PrefaceStatus<'_>, MalformedErr
     }
 }
 
-/// What a line says behind its token.
+/// The optional parts of a preface, which follow the token.
 #[derive(Default)]
 pub(crate) struct PrefaceExtras {
     pub(crate) labels: TokenLabels,
     pub(crate) destination: Option<PrefaceDestination>,
 }
 
-/// [`parse`], and what the line says behind its token.
+/// Like [`parse`], and also returns the optional parts that follow the token.
 pub(crate) fn parse_with_extras(
     bytes: &[u8],
     max: usize,

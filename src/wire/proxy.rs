@@ -2,9 +2,9 @@
 //! connection. It has the client's address and, in version 2, further type-length-value fields (TLVs). The result
 //! is the same however the bytes are split.
 //!
-//! The reader is strict, because the header carries the token. Reserved values, lengths that run past their
-//! bounds and wrong checksums are malformed, and a wrong byte is refused as soon as it has come. A header
-//! that is longer than allowed is refused by its length alone.
+//! The parser is strict, because the header can carry the fencing token. It refuses reserved values, lengths that run
+//! past their bounds and wrong checksums, and it refuses a wrong byte as soon as that byte arrives. If a header
+//! announces more than the allowed length, it is refused before the rest arrives.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 

@@ -1,7 +1,8 @@
-//! Parses a gate's refusal on the client's side, as in `hold` and `verify`. A refusal is `REASON: DETAIL`. The
-//! reason is for programs, and the detail is for people.
+//! Parses the text with which a gate refuses a request. The gate's own clients need this: the commands `fencegate hold`
+//! and `fencegate verify`. A refusal is `REASON: DETAIL`. The reason is for programs, and the detail is for people.
 //!
-//! Released gates also report four facts only as fixed phrases in the detail. No other file parses these phrases.
+//! Four facts have no reason code, and released gates report them only as fixed phrases in the detail. The methods
+//! `cause_first`, `is_interruption`, `is_gone_back` and `names_a_rule` look for these phrases. No other file does.
 
 use std::fmt;
 
@@ -58,8 +59,8 @@ impl GateRefusal {
             .map(GateRefusal::read)
     }
 
-    /// If a database session has ended for some cause and has also lost responses, returns the refusal with that
-    /// cause first.
+    /// If a database session has lost responses, the gate reports that first, and then why the session ended. This
+    /// returns the refusal with the two parts swapped, so that the cause becomes its reason.
     pub(crate) fn cause_first(&self) -> GateRefusal {
         match self.text.split_once("; the session ended with ") {
             Some((lost, cause)) if self.reason == Some(Reason::UpstreamFailed) => {
@@ -135,7 +136,8 @@ impl fmt::Display for GateRefusal {
     }
 }
 
-/// The reason for a host outside a listener's `allow`. It is not a [`Reason`], because that public enum can't grow.
+/// The reason with which a listener refuses a host that is not in its `allow`. It is not a [`Reason`], because a new
+/// variant would break the users of that public enum.
 pub(crate) const OTHER_HOST: &str = "host-not-allowed";
 
 const REASONS: [Reason; 19] = [

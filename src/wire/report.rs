@@ -1,9 +1,11 @@
-//! The names and values by which a gate tells `hold` and `verify` whether their writes are really fenced. A wrong
-//! rule could otherwise let them pass unprotected, and no error would show it. There are two mechanisms:
+//! The names and values by which a gate tells its own clients, `fencegate hold` and `fencegate verify`, whether their
+//! writes are really *fenced*: refused if their token is stale. A wrong rule could otherwise let the writes pass
+//! unprotected, and no error would show it. There are two mechanisms:
 //!
 //! - A client that names its lock's holder gets a status, [`FencingStatus`], with its ordinary responses.
-//! - A *report query* describes a write, and gets a report (`src/report.rs`). It has no token, so it raises no
-//!   mark, not even at an older gate that doesn't know such queries. On the wire it is called a "question".
+//! - A *report query* describes a write without sending it. The gate answers with a report of how it would treat that
+//!   write (`src/report.rs`). The query has no token, so it can't change a resource's highest token, not even at an
+//!   older gate that doesn't know such queries. On the wire it is called a "question".
 //!
 //! | | [`FencingStatus`] | report query | report |
 //! | --- | --- | --- | --- |
@@ -13,16 +15,16 @@
 //! | MySQL | the end of the login's OK | a connection attribute, and `mysql/report_query.rs` | the login's error |
 //! | TCP | the response to `TO` | `FENCE resource - TO ?` | the response |
 
-/// Whether a fence would stop a stale holder's write.
+/// Whether the gate would stop this write if its token were stale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FencingStatus {
-    /// A fence would stop it, or the request is not a write.
+    /// The gate would stop it, or the request is not a write.
     Ok,
     /// The request's rule has `action: pass`, so it needs no fence. This says nothing about other requests.
     Exempt,
     Unmatched,
     Observed,
-    /// The rule looks for the token in another place, and lets writes without one pass.
+    /// The rule looks for the token in another place, and lets writes without a token pass.
     Unread,
 }
 
@@ -48,7 +50,7 @@ impl FencingStatus {
         all.into_iter().find(|known| known.word().as_bytes() == word)
     }
 
-    /// Why the write passes without a fence, with a hint.
+    /// Why the write passes unchecked, and how to correct that. `None` if nothing needs correcting.
     pub(crate) fn gap(self) -> Option<&'static str> {
         match self {
             FencingStatus::Ok | FencingStatus::Exempt => None,
@@ -110,10 +112,11 @@ pub(crate) const FENCING_PARAMETER: &[u8] = b"fencegate.fencing\0";
 pub(crate) const QUESTION_OPTION: &str = "fencing.question";
 /// MySQL's connection attribute for a report query.
 pub(crate) const QUESTION_ATTRIBUTE: &str = "fencing_question";
-/// The value of that option or attribute that asks whether this login's writes are fenced. It needs no password. In
-/// MySQL the user's name follows here, because a failed login under that name could lock the account.
+/// The value of [`QUESTION_OPTION`] or [`QUESTION_ATTRIBUTE`] that asks whether this login's writes are fenced. It
+/// needs no password. In MySQL the user's name is appended to this value, because a failed login under that name could
+/// lock the account.
 pub(crate) const WRITE: &str = "write:";
-/// The value of that option or attribute that asks whether the gate can end this session.
+/// The value that asks whether the gate can end this session at the store, to prove that its writes are over.
 pub(crate) const PROOF: &str = "proof";
-/// The value with which a login of MySQL asks for [`FencingStatus`].
+/// The value with which a MySQL login asks for a [`FencingStatus`].
 pub(crate) const FENCING: &str = "fencing";

@@ -23,13 +23,13 @@ impl ReservedNames {
         begins_with(name, PREFIX) || self.others().any(|other| other.eq_ignore_ascii_case(name))
     }
 
-    /// Whether more text behind `start` could make one of the names.
+    /// Whether `start` is a prefix of a reserved name, so that appended text could complete that name.
     pub(super) fn may_begin_with(&self, start: &[u8]) -> bool {
         let mut all = self.others().chain([PREFIX]);
         !start.is_empty() && all.any(|name| begins_with(name, start))
     }
 
-    /// Whether a text contains one of the names, or the word that most of them begin with.
+    /// Whether a text contains a reserved name, or is just the word `fencegate`.
     pub(super) fn is_in(&self, text: &[u8]) -> bool {
         let mut all = self.others().chain([PREFIX]);
         text.eq_ignore_ascii_case(b"fencegate") || all.any(|name| contains(text, name))
@@ -43,7 +43,7 @@ impl ReservedNames {
 /// How the server finds the end of a string.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct StringSyntax {
-    /// In a plain string, a backslash takes the next byte with it.
+    /// In a plain string, a backslash escapes the next byte.
     pub has_escapes: bool,
     pub encoding: ClientEncoding,
 }
@@ -54,7 +54,7 @@ pub(crate) enum ClientEncoding {
     /// A byte below 128 is always an ASCII character, as in UTF-8.
     #[default]
     Ascii,
-    /// A byte from 129 on begins a pair, whose second byte can look like a backslash. Big5 and GBK are examples.
+    /// A byte above 128 begins a two-byte character, whose second byte can look like a backslash, as in Big5 and GBK.
     Pairs,
     /// Like `Pairs`, but some of these bytes are characters of their own.
     ShiftJis,
@@ -70,7 +70,8 @@ impl ClientEncoding {
         }
     }
 
-    /// The byte as a lexer has to see it: the second byte of a pair never looks like ASCII.
+    /// The byte as a lexer has to see it. The second byte of a two-byte character is changed so that it never looks
+    /// like ASCII. `is_in_pair` carries the state from one byte to the next.
     #[inline]
     pub(super) fn unmask(self, byte: u8, is_in_pair: &mut bool) -> u8 {
         if self == ClientEncoding::Ascii {

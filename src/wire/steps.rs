@@ -22,20 +22,21 @@ pub(crate) enum MessageSteps {
     Detaches,
 }
 
-/// What a statement does. A statement that leaves no trace has no step, and some have two.
+/// What a statement does. A statement without any effect, such as `SHOW`, has no step. Some statements have several.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum SqlStep {
     Begin,
     Commit,
-    /// It commits an open transaction before it does what it says.
+    /// It first commits any open transaction, as MySQL's `BEGIN` does.
     ImplicitCommit,
     Rollback,
     /// It changes something in the session that a rollback would undo, and no data.
     Setting,
     /// It changes no data, but the transaction takes its snapshot.
     Read,
-    /// A statement that the rule lists as harmless. It counts as `Read` while the rule has this entry, and else as
-    /// `Work`, because a prepared statement can outlast a reload.
+    /// It matches this entry in the rule's list of harmless statements. It counts as `Read` while the rule has the
+    /// entry, and otherwise as `Work`. The entry is kept because a prepared statement can outlast a reload of the
+    /// rules.
     Listed(Arc<[SqlLexeme]>),
     /// It gives a setting or a variable a value.
     Sets(SetOperation),
@@ -43,12 +44,12 @@ pub(crate) enum SqlStep {
     Work,
 }
 
-/// A value for a setting or a variable.
+/// An assignment to a setting or a variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SetOperation {
     pub name: SqlOperand,
     pub value: SqlOperand,
-    /// Whether the value is meant for the transaction only: a truth value.
+    /// A boolean: whether the value lasts only until the end of the transaction.
     pub is_local: SqlOperand,
 }
 
@@ -112,14 +113,14 @@ pub(crate) enum LexemeKind {
     Name,
     Text,
     Number,
-    /// The text has its digits, if it has any.
+    /// A placeholder: `$1` or `?`. The text has its digits, if it has any.
     Parameter,
     /// MySQL's `@name`.
     Variable,
     Sign,
     /// A string of which only the start is kept.
     LongText,
-    /// Its value is not known exactly.
+    /// A lexeme whose text is not known exactly, because it was truncated or has an unusual escape.
     Odd,
 }
 
@@ -197,8 +198,8 @@ pub(super) fn each_statement(
     None
 }
 
-/// Replaces each *marker* in a text by spaces. A marker is a few words in the statement that sets a token. A server
-/// refuses them, so a client that bypasses the gate gets an error.
+/// Replaces each *marker* in a text by spaces. A marker is a few words that a client adds to the statement that sets
+/// its token. A server refuses these words, so the client gets an error if it bypasses the gate.
 ///
 /// `marker_len` gets the lexemes, starting one before a possible marker, and returns how many belong to the marker.
 /// `work_len` returns the length of a text from its first [`SqlStep::Work`] on. That part must not be changed.

@@ -1,8 +1,8 @@
-//! Finds the admin address and its token for a command that got `-c FILE`, or no address at all.
+//! Finds a gate's admin address and its bearer token, for a command that got `-c FILE` or no address at all.
 //!
-//! Each running gate publishes a [`DiscoveryRecord`] with its configuration's path and its admin address. `-c FILE` means the
-//! gate that was started with this file. The file's text is used only if there is no such gate, or if there are
-//! several.
+//! Each running gate publishes a [`DiscoveryRecord`] with its configuration's path and its admin address. `-c FILE`
+//! means the gate that was started with this file. The file's text is used only if there is no such gate, or if there
+//! are several.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ pub(super) struct AdminAddress {
     pub(super) token: Option<Secret>,
 }
 
+/// The gate that `-c FILE` means. `has_own_token` says whether the user has given `--token-file`.
 pub(super) fn gate_for_config(file: &Path, has_own_token: bool) -> Result<AdminAddress, CliError> {
     let records = usable_records(has_own_token);
     let started = started_with(file, &records);

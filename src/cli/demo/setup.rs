@@ -47,8 +47,8 @@ impl DemoLock {
         self.token
     }
 
-    /// Makes the lease last for `time` from now. Returns `false` if the lock has been acquired again. Until then a
-    /// late renewal is safe, and on a busy machine the demo needs that.
+    /// Makes the lease last for `time` from now. Returns `false` if the lock has been acquired again. Before that, even
+    /// an expired lease can be renewed safely. The demo needs this on a busy machine.
     pub fn renew(&mut self, token: u64, time: Duration) -> bool {
         let is_held = self.token == token;
         if is_held {

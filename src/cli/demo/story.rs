@@ -52,6 +52,7 @@ pub const WITH_GATE: [StoryAct; 2] = [
     },
 ];
 
+/// The balance with which each account is opened.
 const OPENING: i64 = 100;
 /// The bookings of the workers A and B.
 const A: Booking = ("A", 10);
@@ -61,8 +62,8 @@ const CORRECT_BALANCE: i64 = OPENING + A.1 + B.1;
 /// Two old bookings that add up to nothing. Many of them make an upload of some 300 kB.
 const OLDER: &str = "older-booking +5\nits-reversal -5\n";
 const OLDER_PAIRS: usize = 9_000;
-/// The time limit for B's write. It is below the gate's `settle_after`, so within it B can't have waited for a write
-/// in doubt.
+/// The time limit for B's write. If the gate had to wait for A's write to end, that would take its `settle_after`.
+/// This limit is lower, so it shows that B has not waited.
 const AT_ONCE_MS: u128 = 1500;
 
 /// Plays the acts.

@@ -1,5 +1,6 @@
-//! The arguments of `fencegate fences raise` and `reset`, and the preview that the operator confirms. Only the gate
-//! decides whether it accepts the token. The checks here just catch typing errors.
+//! The arguments of `fencegate fences raise` and `reset`, and the preview that the operator confirms. Both commands set
+//! a resource's mark (its highest stored token), but only a reset can lower it. Only the gate decides whether it
+//! accepts the token. The checks here just catch typing errors.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -123,8 +124,8 @@ fn highest(fence: &Value) -> Result<Option<(TokenFormat, Token)>, CliError> {
     read.map(Some).ok_or_else(not_a_gate_error)
 }
 
-/// How much higher the new token is. A pair can make a large step with either of its halves, so the larger
-/// step counts.
+/// How much higher the new token is. A token of the format `pair` has an epoch and a counter. Either can make a large
+/// step, so the larger step counts.
 fn step(old: Token, new: Token) -> u64 {
     if new <= old {
         return 0;

@@ -1,5 +1,6 @@
-//! `fencegate fences floors` and `reset-floor`: list and reset the floors of a running gate. A *floor* is the lowest
-//! accepted token for the resources of one pattern whose marks the gate has forgotten.
+//! `fencegate fences floors` and `reset-floor`: list and reset the floors of a running gate. A gate may forget the mark
+//! (the highest token) of an unused resource. A *floor* then takes the mark's place: it is the lowest token that the
+//! gate accepts for the forgotten resources of one name pattern.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! `fencegate fences history`: reconstructs from log files which client held a resource, and when. It needs no
-//! running gate.
+//! `fencegate fences history`: reconstructs from log files which client held a resource, and when. The log has a line
+//! for each *raise*, when a new holder's higher token replaced the old one. The command needs no running gate.
 
 mod event;
 mod legacy;
@@ -155,7 +155,7 @@ impl ParsedLogFile {
         }
     }
 
-    /// Records a gap after the lines that were read so far.
+    /// Records a gap, where the log may lack a raise, after the lines that were read so far.
     fn record_gap(&mut self, why: String) {
         self.events.extend(
             self.span

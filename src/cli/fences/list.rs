@@ -1,5 +1,5 @@
-//! `fencegate fences list`. It prints each page before it asks for the next one, so its memory doesn't grow
-//! with the number of marks (`benches/peers/run list`).
+//! `fencegate fences list`: prints a running gate's fences, which are its states of the resources. It prints each page
+//! before it asks for the next one, so its memory doesn't grow with their number (`benches/peers/run list` measures it).
 
 use super::{AdminSession, FENCES, array};
 use crate::base::percent::encoded;

@@ -1,6 +1,8 @@
-//! `fencegate fences reset-service`: lowers all marks and floors of one lock service, after that service was
-//! restored or replaced and its tokens went back. It lists the gate's plan, asks for a confirmation, and resets in
-//! batches.
+//! `fencegate fences reset-service`: for a lock service that was restored or replaced, so that its tokens went back.
+//! The gate would refuse the new, lower tokens. So this lowers the service's marks (each resource's highest token) and
+//! floors (the lowest accepted tokens for resources whose marks were forgotten).
+//!
+//! It lists the gate's plan, asks for a confirmation, and resets in batches.
 
 use std::time::Duration;
 
@@ -97,6 +99,7 @@ pub(super) fn reset(arguments: &ResetServiceArgs, session: &AdminSession) -> Res
     }
 }
 
+/// Each kind of row in the plan, with the text for a row that can't be lowered.
 const KINDS: [(&str, &str); 2] = [
     (
         "mark",

@@ -1,5 +1,6 @@
-//! Two checks of `fencegate init --add`, which adds a job to an existing configuration: whether the new job could
-//! share a mark with another job, and whether a running gate needs a reload or a restart.
+//! Two checks of `fencegate init --add`, which adds a job (a command with its lock and its stores) to an existing
+//! configuration. One finds out whether the new job could share a mark (a resource's highest token) with another job.
+//! The other finds out whether a running gate needs a reload or a restart.
 
 use std::path::Path;
 use std::time::Duration;

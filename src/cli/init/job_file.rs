@@ -1,5 +1,5 @@
-//! Writes the *job's file* for `fencegate init --service`, into the working folder. That file has the job's lock, its
-//! `via` entries and its command, and `fencegate hold -f` reads it.
+//! Writes the *job's file* for `fencegate init --service`, into the working folder. A job is the user's command that
+//! `fencegate hold -f FILE` runs under a lock. The file names the lock, the gates (`via`) and the command.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -9,7 +9,8 @@ use crate::cli::error::CliError;
 use crate::config::read_env_file;
 use crate::setup::draft::ConfigDraft;
 
-/// Writes the file, which has no secret. It goes to the folder's owner, who may have called `init` through `sudo`.
+/// Writes the file, which has no secret. The folder's owner becomes its owner, because that user may have called
+/// `init` through `sudo`.
 pub(super) fn write(draft: &mut ConfigDraft, files: &mut NewFiles) -> Result<(), CliError> {
     if !draft.has_job_file() {
         return Ok(());

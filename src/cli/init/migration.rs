@@ -1,5 +1,6 @@
 //! `fencegate lock-down --migrate`: adds `upstream.referer_file` to the S3 listeners in a configuration from an
-//! earlier version. The present lock-down of S3 needs that secret, and `init` writes it into new configurations.
+//! earlier version. `init` writes that secret into new configurations. `lock-down` needs it to close S3 to writes that
+//! don't come through the gate.
 
 use std::error::Error;
 use std::path::Path;

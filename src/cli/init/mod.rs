@@ -1,7 +1,9 @@
-//! `fencegate init`: writes or extends a configuration for the stores of a job, and prints the next steps.
+//! `fencegate init`: writes or extends a gate's configuration for the stores of a job, and prints the next steps. A job
+//! is the user's command that `fencegate hold` runs under a lock.
 //!
 //! `src/setup/` inspects the stores and builds a *draft* of the configuration. This module reads the arguments,
-//! tests the draft with a temporary gate, and writes the files.
+//! tests the draft with a temporary gate, and writes the files. With `--strict` or `--service` it also creates the
+//! folder of the marks, in which the gate stores each resource's highest token.
 
 mod adding;
 mod file;

@@ -19,14 +19,14 @@ pub(super) enum SecretAccess {
     Like { uid: u32, group: Option<u32> },
 }
 
-/// Chooses the readers of a new secret for the existing `config` in `path`. The gate must be able to read it. A
-/// user who can't read the earlier secrets must not.
+/// Chooses the readers of a new secret for the existing `config` in `path`. The gate must be able to read the secret.
+/// A user who can't read the earlier secrets must not be able to read this one.
 ///
 /// The secret goes to the gate's user, if the files show which user that is. Otherwise it gets the owner of the most
 /// private earlier secret, or that of the configuration. It is never readable for all users.
 pub(super) fn secret_access(path: &Path, config: &GateConfig) -> SecretAccess {
     let earlier: Vec<&Path> = secret_files(config).collect();
-    // The marks may belong to a user who has never run the gate.
+    // The user is inferred from the owner of the gate's data folder, who may never have run the gate.
     let is_trusted = |user: &GateUser| {
         is_packaged(path)
             || earlier.is_empty()

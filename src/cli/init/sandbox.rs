@@ -11,8 +11,8 @@ use crate::endpoint::variable_os;
 use crate::gate::GateConfig;
 use crate::setup::draft::{ConfigDraft, RoleArgs, UNIT_VARIABLES, shell_quote};
 
-/// Refuses a file that the unit could not read, if only `after` names it. `init` doesn't copy such a file, because a
-/// copy of a certificate would miss each renewal.
+/// Refuses a file that the configuration `after` newly names, if the unit could not read it. `init` doesn't copy such a
+/// file, because a copy of a certificate would miss each renewal.
 pub(super) fn refuse_files(
     user: &GateUser,
     before: Option<&GateConfig>,

@@ -1,6 +1,7 @@
-//! Runs a temporary gate with which `fencegate init` tests a new configuration before it writes the file.
+//! Runs a temporary gate with which `fencegate init` tests a new configuration before it writes the file. In this
+//! *trial*, a read through each new listener must give the same result as a direct read at the store.
 //!
-//! That gate has the new listeners on other ports, accepts only this host, and keeps its marks in memory. So it
+//! That gate has the new listeners on other ports, accepts only this host, and keeps all tokens in memory. So it
 //! doesn't disturb a gate that runs with the same file.
 
 use std::collections::BTreeMap;
@@ -144,8 +145,8 @@ fn for_this_host(mut listener: Value, bind: SocketAddr) -> Value {
             map.remove(key);
         }
     }
-    // If the gate has its own S3 user from an earlier lock-down, use the job's keys. That user lacks the rights for a
-    // new bucket, and this draft's lock-down removes it.
+    // An earlier `fencegate lock-down` may have given the gate its own S3 user. Use the job's keys instead. That user
+    // lacks the rights for a new bucket, and the lock-down for the new configuration removes it.
     let of_job = listener.pointer("/clients/0/s3").cloned().unwrap_or_default();
     let has_secret = listener.pointer("/upstream/referer_file").is_some();
     if let Some(own) = listener.pointer_mut("/upstream/credentials/s3")

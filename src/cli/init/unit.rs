@@ -1,6 +1,6 @@
 //! The part of `fencegate init --service` that prepares this machine for the systemd unit
-//! (`packaging/fencegate.service`). It creates the folders, the marks and the configuration with the right owners. It
-//! never starts or stops the unit.
+//! (`packaging/fencegate.service`). With the right owners, it creates the folders, the configuration, and the marks
+//! (the files in which the gate stores each resource's highest token). It never starts or stops the unit.
 
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -63,8 +63,8 @@ impl SystemdUnit {
 
     /// Creates the unit's folders, and adds to the draft the notes that the user needs about the unit.
     pub(super) fn prepare(&self, draft: &mut ConfigDraft, files: &mut NewFiles) -> Result<(), CliError> {
-        // Stop if `sudo` may have dropped the passwords. The gate would check less, and a second run can't replace
-        // its file.
+        // Stop if `sudo` may have dropped the passwords. Without them the gate would check less, and a second `init`
+        // can't replace the configuration.
         if let Some(store) = draft
             .steps
             .without_password
@@ -138,7 +138,8 @@ impl SystemdUnit {
         })
     }
 
-    /// Creates the marks, and then the configuration. That comes last, because a replaced example can't be restored.
+    /// Creates the marks, and then the configuration. The configuration comes last, because it may replace the
+    /// package's example, which can't be restored.
     pub(super) fn install(
         &self,
         files: &mut NewFiles,

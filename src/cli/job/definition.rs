@@ -1,5 +1,6 @@
-//! The definition of a job's options, for `hold`, `verify` and `status`. Each field is both a flag and a key of
-//! the job's file (`-f FILE`). Its doc comment is the flag's help, and the key's entry in the reference.
+//! The options of a job, which is the user's command that `fencegate hold` runs under a lock. `verify` and `status`
+//! take them too. Each field is both a flag and a key of the job's file (`-f FILE`). Its doc comment is the flag's
+//! help, and the key's entry in the reference.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

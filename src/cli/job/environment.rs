@@ -1,5 +1,6 @@
-//! Applies a job's `env_file` and the folder of its file to this process. The lock clients and the job's command then
-//! find their variables and relative paths as usual. The process must have only one thread at that time.
+//! Prepares this process for a job, which is the user's command that `fencegate hold` runs under a lock. It sets the
+//! variables of the job's `env_file`, and enters the folder of the job's file (`-f FILE`). The lock clients and the
+//! command then find their variables and relative paths as usual. The process must have only one thread at that time.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,6 @@
-//! Merges a job's file (`-f FILE`) with the flags on the command line. A flag overrides the key of the same name.
-//! This also adds the defaults that apply only with a file, such as `strict`.
+//! Merges a job's file (`-f FILE`) with the flags on the command line. That file holds the options of `fencegate hold`
+//! and the command to run. A flag overrides the key of the same name. This also adds the defaults that apply only with
+//! a file, such as `strict`.
 
 use std::path::Path;
 
@@ -55,6 +56,7 @@ fn with_flags<V: JobCommand>(file: &mut JobFile, flags: &[JobSetting]) -> Vec<Jo
     settings
 }
 
+/// Reads one key. `set_later` names the variables that `hold` sets only when it starts the command.
 fn read(file: &mut JobFile, key: &'static JobKey, set_later: &[&str]) -> Vec<JobSetting> {
     let name = &key.name;
     let values = match key.shape() {

@@ -1,5 +1,5 @@
-//! The keys of a job's file (`-f FILE`), and their reference table. Both are derived from the flags of
-//! [`JobDefinition`].
+//! The keys of a job's file (`-f FILE`), which holds the options of `fencegate hold` and the command to run. The keys
+//! and their reference table are derived from the flags of [`JobDefinition`].
 
 use std::sync::LazyLock;
 
@@ -27,7 +27,7 @@ pub(super) static KEYS: LazyLock<Vec<JobKey>> = LazyLock::new(|| {
 pub(super) struct JobKey {
     pub(super) name: String,
     flag: Arg,
-    /// The names of the keys that this key excludes. Of two such keys, only one lists the other.
+    /// The names of the keys that this key excludes. A conflict is listed at only one of its two keys.
     conflicts: Vec<String>,
 }
 

@@ -1,5 +1,5 @@
-//! Builds the list of a job's locks from its settings. Each `--name` and `--lock-name` belongs to the `--lock`
-//! before it, and several names after one URL are several locks.
+//! Builds the list of the locks under which `fencegate hold` runs a command, from the flags and the keys of `-f FILE`.
+//! Each `--name` and `--lock-name` belongs to the `--lock` before it. Several names after one URL are several locks.
 
 use super::setting::JobSetting;
 use crate::hold::LockSpec;

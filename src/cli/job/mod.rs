@@ -1,5 +1,5 @@
-//! The options of a job, for the commands that take them: `hold`, `verify` and `status`. They come from flags,
-//! from the job's file (`-f FILE`), or from both.
+//! The options of a job, which is the user's command that `fencegate hold` runs under a lock. `verify` and `status`
+//! take them too. They come from flags, from the job's file (`-f FILE`), or from both.
 //!
 //! A flag and a key of the file both become a [`JobSetting`]. `file.rs` merges the two sources. Only the merged settings
 //! must be complete, so clap parses them a second time, with all requirements of the definition (`definition.rs`).

@@ -1,5 +1,5 @@
-//! Checks a job's file for errors that clap or `hold` would find later. Here each error can be reported with its
-//! line in the file.
+//! Checks a job's file (`-f FILE`, with the options of `fencegate hold`) for errors that clap or `hold` would find
+//! later. Here each error can be reported with its line in the file.
 
 use std::error::Error as _;
 

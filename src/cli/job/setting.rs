@@ -1,5 +1,5 @@
-//! A *setting* of a job: one value of a flag, or of a key in the job's file. This file also finds the settings that
-//! exclude each other.
+//! A *setting* is one value of a flag of `fencegate hold`, or of the same key in the job's file (`-f FILE`). This file
+//! also finds the settings that exclude each other.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;

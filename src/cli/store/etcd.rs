@@ -1,5 +1,6 @@
-//! Access to a ledger in etcd for `fencegate store`. A read needs no ownership. An import first becomes the
-//! *owner*, the only instance that may change the marks, so that no gate runs meanwhile.
+//! Access to a ledger in etcd for `fencegate store`. The ledger is the prefix under which the gates keep their marks
+//! (each resource's highest token). A read needs no ownership. An import first becomes the *owner*, the only instance
+//! that may change the marks, so that no gate runs meanwhile.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -61,7 +62,7 @@ pub(super) fn read(settings: &EtcdLedgerSettings) -> Result<Option<LedgerDump>, 
 }
 
 /// Imports as the owner of the prefix, so that no gate runs meanwhile, and gives up the ownership at the end. This
-/// switches a prefix with `store.active: all` back to a single owner. The next gate switches it again.
+/// switches a prefix with `store.active: all` back to a single owner. The next gate that starts switches it to `all`.
 pub(super) fn import(
     settings: &EtcdLedgerSettings,
     imported: &LedgerSnapshot,
@@ -72,7 +73,8 @@ pub(super) fn import(
     if let Some(owner) = dump.as_ref().and_then(|dump| dump.owner.as_ref()) {
         return Err(owned_error(owner));
     }
-    // Check the export before becoming the owner, so that a refused import leaves the ledger's marker unchanged.
+    // Check the export before becoming the owner. So a refused import leaves the marker unchanged, which records
+    // whether the last owner has stopped cleanly.
     let existing = dump.map(|dump| dump.snapshot).unwrap_or_default();
     let marker = ImportPlan::new(&existing, imported)?.marker;
     let settings = EtcdLedgerSettings {
@@ -85,7 +87,8 @@ pub(super) fn import(
     let agent = EtcdAgent::start(settings, Arc::new(|_| ()), sender)?;
     let (ledger, existing) = wait_for_ownership(&agent, events)?;
     let plan = ImportPlan::new(&existing, imported)?;
-    // The floors come last. A repeated import would otherwise lift the missing marks to them.
+    // The floors come last. A floor is the lowest accepted token for resources without a mark. If the floors came
+    // first and the import failed, a repeated import would lift the marks that are still missing to them.
     let written = write(&ledger, &plan.changes).and_then(|()| match plan.floors.is_empty() {
         true => Ok(()),
         false => change_floors_blocking(&*ledger, FloorChange::raising(plan.floors.clone())),

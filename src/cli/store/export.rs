@@ -1,6 +1,8 @@
-//! Writes and reads the file of `fencegate store export` and `import`. `contributing/marks.md` describes the
-//! format: one JSON object in each line. The last line has the counts and a checksum. An unknown or wrong line is
-//! refused.
+//! Writes and reads the file of `fencegate store export` and `import`. It has a gate's marks (each resource's highest
+//! token), its floors (the lowest accepted tokens of resources whose marks were forgotten), its metadata and its resets.
+//!
+//! `contributing/marks.md` describes the format: one JSON object in each line. The last line has the counts and a
+//! checksum. An unknown or wrong line is refused.
 //!
 //! Editors and shells change the encoding, the line ends, and the white space around lines. The checksum is
 //! computed over the lines as fencegate writes them, so it survives such changes and still covers every character
@@ -30,7 +32,7 @@ use crate::observe::ProgressLine;
 /// A complete export.
 #[derive(Debug)]
 pub(super) struct LedgerExport {
-    /// The kind of ledger that the export comes from.
+    /// Where the marks were stored: `file` or `etcd`.
     pub(super) kind: String,
     /// The time of the export, for people.
     pub(super) at: String,

@@ -1,5 +1,6 @@
-//! Gives the marks their id, for `store identify`, `store create`, `init --strict` and an import. A gate with
-//! `store.id` starts only on marks with that id, so it notices lost or wrong marks. An id never changes.
+//! Gives a gate's marks (the stored highest tokens of its resources) one id for the whole set. `store identify`,
+//! `store create`, `init --strict` and an import use this. A gate with `store.id` starts only on marks with that id, so
+//! it notices lost or wrong marks. An id never changes.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, lchown};

@@ -1,5 +1,5 @@
-//! The ledger that `fencegate store` works on, in a folder or in etcd, with the operations that differ between the
-//! two.
+//! The *ledger* that `fencegate store` works on: the place where a gate stores its marks (each resource's highest
+//! token). It is a folder or a prefix in etcd, and this file has the operations that differ between the two.
 
 use std::fmt;
 use std::path::PathBuf;

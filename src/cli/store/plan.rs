@@ -1,5 +1,6 @@
-//! Works out what `fencegate store import` will change in a ledger, before anything is written. Marks and floors
-//! only go up. (A *floor* is the lowest token for the resources whose marks were forgotten.)
+//! Works out what `fencegate store import` will change, before anything is written. It merges an export into the
+//! *ledger*, where a gate stores its marks (each resource's highest token). Marks and floors only go up. A *floor* is
+//! the lowest accepted token for the resources whose marks were forgotten.
 
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ pub(super) struct ImportPlan {
     raised: Vec<String>,
     /// A line for each mark that is higher in the ledger than in the export.
     higher: Vec<String>,
+    /// How many marks the ledger lacks, and how many it has with the same token.
     new: usize,
     same: usize,
     resets_added: usize,
@@ -143,8 +145,8 @@ impl ImportPlan {
     }
 }
 
-/// Lifts a mark that only one side has to the other side's floor, if that is higher. The other side may have
-/// forgotten a higher mark of this resource, and its floor would no longer apply once there is a mark.
+/// Lifts a mark that only one side (the ledger or the export) has to the other side's floor, if that is higher. The
+/// other side may have forgotten a higher mark of this resource. Its floor would no longer apply once there is a mark.
 fn lifted(name: &str, mark: &Mark, floors: &Floors) -> Option<Mark> {
     let token = floors.floor_for(name, mark.format)?.mark.token;
     (token > mark.token).then_some(Mark { token, ..*mark })

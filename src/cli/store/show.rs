@@ -1,4 +1,5 @@
-//! The output of `fencegate store inspect`: a ledger's content as JSON, and the text that is made from that JSON.
+//! The output of `fencegate store inspect`, as JSON and as a text that is made from that JSON. It shows the content of
+//! a *ledger*, where a gate stores its marks (each resource's highest token).
 
 use serde_json::{Value, json};
 

@@ -24,8 +24,10 @@ pub(super) struct PatternDraft {
 /// How much a pattern matches. If two patterns can match the same request, the narrower one has the lower value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct PatternWidth {
+    /// The pattern ends with a wildcard.
     takes_rest: bool,
     ids: usize,
+    /// The length of its literal text. More text makes a pattern narrower.
     fixed_bytes: Reverse<usize>,
 }
 

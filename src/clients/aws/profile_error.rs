@@ -1,4 +1,5 @@
-//! The errors in the AWS variables and files from which a job gets its S3 keys. Each message says how to fix the error.
+//! The errors in the AWS variables and files from which the job (the user's program) gets its S3 keys. Each message
+//! says how to fix the error.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;

@@ -61,8 +61,8 @@ impl AwsRole {
         Ok(self.state().load().valid(now, 1)?.clone())
     }
 
-    /// Checks that a request may raise a mark. The margin is larger than that of [`AwsRole::keys`], because the raise
-    /// takes time.
+    /// Checks that the keys last long enough for a request with a new, higher token. The margin is larger than that of
+    /// [`AwsRole::keys`], because the gate takes time to switch to that token.
     pub fn check(&self, now: SystemTime) -> Result<(), NoKeysError> {
         self.state().load().valid(now, 2).map(drop)
     }
@@ -122,6 +122,7 @@ impl AwsRole {
 }
 
 impl RoleState {
+    /// The cached keys, if they last for `margins` times their margin.
     fn valid(&self, now: SystemTime, margins: u32) -> Result<&Credentials, NoKeysError> {
         let lasts = |cached: &&CachedKeys| {
             cached

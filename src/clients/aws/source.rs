@@ -1,5 +1,6 @@
 //! Fetches the temporary keys of an AWS role, from STS or from a `credential_process`. Nothing is cached here: `role.rs`
-//! caches a gate's keys, and `job.rs` a job's. No error shows a key, a token, or a command's arguments or output.
+//! caches a gate's keys, and `job.rs` those of the user's program (the job). No error shows a key, a token, or a
+//! command's arguments or output.
 
 use std::fmt;
 use std::io;

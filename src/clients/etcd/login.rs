@@ -1,7 +1,8 @@
 //! Logs in at one etcd member, and adds the resulting auth token to each request. This is not a fencing token.
 //!
-//! Each login costs etcd a password hash, even if its client has given up. So retried logins can keep a slow etcd busy for
-//! ever. Therefore all requests share one attempt, that attempt outlives them, and its token outlives the connection.
+//! Each login costs etcd a password hash, even if its client has given up. So retried logins can keep a slow etcd busy
+//! for ever. Therefore all requests share one login attempt. That attempt goes on if the requests give up, and its token
+//! is kept across reconnections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -228,6 +229,7 @@ async fn authenticate(
 /// How often one request may log in again.
 const LOGINS_MAX: u8 = 5;
 const ATTEMPT_MAX: Duration = Duration::from_secs(15);
+/// A token whose requests get no response for this long is replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

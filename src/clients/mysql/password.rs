@@ -20,4 +20,5 @@ pub(crate) fn mixed(bytes: &[u8], nonce: &[u8]) -> Vec<u8> {
     pairs.map(|(byte, other)| byte ^ other).collect()
 }
 
+/// The smallest RSA key that is accepted: 2048 bits.
 pub(crate) const KEY_BYTES: usize = 256;

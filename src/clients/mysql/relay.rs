@@ -119,6 +119,7 @@ struct PasswordCheck {
     /// How many sequence numbers the relay has used for its own packets, which the library doesn't see.
     shift: u8,
     nonce: Vec<u8>,
+    /// The connection to the server has TLS or is a Unix socket, so the password needs no encryption.
     takes_clear_text: bool,
     has_switched: bool,
 }

@@ -78,6 +78,7 @@ impl RedisClientConnection {
 #[derive(Default)]
 pub(crate) struct ReplyDecoder {
     replies: ReplyParser,
+    /// How many bytes of the reply have been parsed.
     read: usize,
 }
 

@@ -1,4 +1,5 @@
-//! Checks the key `command` of a job's file (`fencegate hold -f`), before environment variables are replaced in it.
+//! Checks the key `command` in the file of `fencegate hold -f`, which names the program that `hold` runs under a lock.
+//! The check runs before environment variables are replaced in the value.
 //! `hold` starts the command without a shell, so this module refuses syntax that only a shell would understand.
 
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Parses a job's file of environment variables: `NAME=VALUE` lines, as people write them for sh, systemd and docker.
+//! Parses a file of environment variables for the job, which is the user's command that `fencegate hold` runs under a
+//! lock. The file has `NAME=VALUE` lines, as people write them for sh, systemd and docker.
 //!
 //! The parser runs no command and replaces no variable, and it refuses a value that would need either. Its errors
 //! never quote a line, because the line may hold a secret.

@@ -1,9 +1,10 @@
-//! Reads a job's file, which holds the options of `fencegate hold -f` and `fencegate verify -f`. It has the same YAML,
-//! environment variables and spellings as a gate's configuration.
+//! Reads a job's file, which holds the options of `fencegate hold -f` and `fencegate verify -f`. The job is the user's
+//! command that `hold` runs under a lock. The file has the same syntax as a gate's configuration: YAML, with
+//! environment variables in its values.
 //!
-//! The caller knows the keys, and reads each with the method for its shape. Variables are replaced only then, so an
-//! unset variable in an unused key is no error. No problem quotes a text that may be a URL or a word of the command,
-//! because these can hold secrets.
+//! The caller knows the keys, and reads each with the [`JobFile`] method for its type of value. Variables are replaced
+//! only then, so an unset variable in an unused key is no error. No error message quotes a text that may be a URL or a
+//! word of the command, because these can hold secrets.
 
 mod command;
 mod env_file;
@@ -91,6 +92,7 @@ impl JobFile {
         self.read(key, |reader, item| Flag::read(reader, item)?.then_some(item.at))
     }
 
+    /// Reads a value that must be one of `words`.
     pub(crate) fn word(&mut self, key: &str, words: &[String]) -> Option<PlacedValue<String>> {
         let words: Vec<_> = words.iter().map(|word| (word.as_str(), word)).collect();
         self.read(key, |reader, item| {
@@ -99,6 +101,7 @@ impl JobFile {
         })
     }
 
+    /// Reads a single text.
     pub(crate) fn one(&mut self, key: &str) -> Option<PlacedValue<String>> {
         self.read(key, WithPlace::<Text>::read)
     }
@@ -218,6 +221,7 @@ fn top_entries(
     Some(map.entries.into())
 }
 
+/// Replaces `-` by `_` in the known keys, and reports a key that the file has in two spellings.
 fn respell_keys(reader: &mut ConfigReader, entries: &mut [YamlEntry], names: &[&str]) {
     for name in names {
         let mut spellings = entries
@@ -292,4 +296,5 @@ fn problems_of(path: &Path, found: ErrorDiagnostics) -> ConfigError {
     ConfigError(found.in_order(&path.display().to_string(), "problems"))
 }
 
+/// What error messages call the file.
 const WHAT: &str = "the job's file";

@@ -1,20 +1,24 @@
-//! The slow path of one fence: its state during a raise or an operator's reset, and while writes are in doubt.
-//! The caller holds the fence's lock. Most requests never get here, and only use the atomics of the fast path, [`FastPath`].
+//! The slow path of a *fence*, the state of one resource. It handles a *raise* (a change to a higher token), an
+//! operator's reset, and writes whose response was lost. The caller holds the fence's lock. Most requests never get
+//! here, and only use the atomics of [`FastPath`].
 //!
-//! A *flight* is an admitted request. It *commits* just before its last byte goes to the store. If the response is
-//! then lost, the flight is *in doubt* for a time. A raise has four steps (`contributing/design.md` lists S1 to S16):
+//! The *mark* is the highest token that the *ledger* (a file or etcd) has stored durably. A *flight* is an admitted
+//! request. It *commits* just before its last byte goes to the store, and has *settled* once it has taken effect or no
+//! longer can. If its response is lost, it is *in doubt* for a time. A raise has four steps:
 //!
 //! 1. It shuts the fast path, so that lower tokens are refused (S3).
 //! 2. It waits until the older flights have settled (S4). An uncommitted flight can't commit now, and is not awaited.
 //! 3. It has the ledger make the new mark durable (S2). That must not begin before the parameter `not_before`.
 //! 4. It opens the fast path for the new token.
+//!
+//! `contributing/design.md` defines the codes S1 to S16, and `decide/fence/mod.rs` defines F1 to F4.
 
 use smallvec::SmallVec;
 
 use super::{Claim, FastPath};
 use crate::base::{Moment, Token};
 
-/// The result of comparing a claim with the highest token seen.
+/// The result of comparing a claim (a request's token, or its lack of one) with the highest token seen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClaimComparison {
     /// Lower than the highest token seen.
@@ -40,7 +44,7 @@ pub enum FenceStep {
     /// A raise or a reset waits for older flights, for the end of doubts, or for the end of the wait after a
     /// crash.
     Draining,
-    /// The ledger was asked to make this mark durable.
+    /// The ledger was asked to make this mark durable. This commit is the ledger's, and not that of a flight.
     Committing(PersistRequest),
     /// The ledger has failed to make the mark durable.
     Unstored {
@@ -213,7 +217,7 @@ impl FenceCore {
         if self.step == FenceStep::Open {
             self.step = FenceStep::Draining;
         }
-        // Flights that have not committed are cut now, so they must wake.
+        // Flights that have not committed can't go on now. They must wake to notice that.
         FenceEffects {
             wake: true,
             ..self.advance(fast_path, now, not_before)
@@ -282,7 +286,8 @@ impl FenceCore {
     }
 
     /// Takes the response of a ledger that has finished the change. If other gates share the ledger, `mark` can differ
-    /// from the requested one, and this gate may have left the resource.
+    /// from the requested one. `is_joined` says whether the ledger still records that this gate uses the resource.
+    /// Without that record, the fast path admits nothing.
     pub fn conclude(
         &mut self,
         fast_path: &FastPath,
@@ -336,7 +341,7 @@ impl FenceCore {
         fast_path.open(mark, is_joined);
     }
 
-    /// Ends the doubt that would last until `until`, because there is proof that its flight has settled.
+    /// Ends the doubt that would last until `until`, because the store has confirmed that the flight's session is gone.
     pub fn prove(
         &mut self,
         fast_path: &FastPath,

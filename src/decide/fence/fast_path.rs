@@ -1,9 +1,10 @@
-//! The lock-free fast path of one fence: which token may write now, and how many writes are under way with it.
-//! It consists of three atomics, and nearly every request needs nothing else.
+//! The lock-free fast path of a *fence*, the state of one resource. It says which token may write now, and how many
+//! writes are under way with it. It consists of three atomics, and nearly every request needs nothing else.
 //!
-//! A *flight* is an admitted request. It *commits* just before its last byte goes to the store, and is counted from
-//! then until it *settles*. A raise *shuts* the fast path, waits for the count to reach zero, and *opens* it for the
-//! new token. This file never decides to open or to shut. [`super::FenceCore`] does that, under the fence's lock.
+//! The *mark* is the resource's highest durable token. A *flight* is an admitted request. It *commits* just before its
+//! last byte goes to the store, and is counted from then until it *settles*, usually with the store's response. A
+//! *raise* to a higher token *shuts* the fast path, waits for the count to reach zero, and *opens* it for the new token.
+//! This file never decides to open or to shut. [`super::FenceCore`] (the *core*) does that, under the fence's lock.
 //!
 //! Numbers such as S15 name the rules in `contributing/design.md`.
 
@@ -39,19 +40,21 @@ impl Generation {
 const SHUT: u64 = 1 << 63;
 /// Set until the resource gets its first mark.
 const UNMARKED: u64 = 1 << 62;
-/// Set while no known holder has the highest token. The flag doesn't affect [`FastPath::commit`].
+/// Set while no known lock holder has the highest token, as when the gate has raised the mark itself to shut out a
+/// former holder. The flag doesn't affect [`FastPath::commit`].
 const VACANT: u64 = 1 << 61;
 /// Set by [`FastPath::mark_idle`], and cleared by the next use.
 const IDLE: u64 = 1 << 60;
 /// Set by [`FastPath::leave`], and cleared by the next use.
 const UNUSED: u64 = 1 << 59;
-/// Set while the gate has not *joined*: the ledger has no record that it uses the resource. No flight can commit then.
+/// Set while the gate has not *joined* the resource. Where several gates are active, each must record its use of a
+/// resource in their shared storage. No flight can commit before that.
 const UNJOINED: u64 = 1 << 58;
 /// One step of the generation, a number of 26 bits that changes each time the fast path opens.
 const GENERATION: u64 = 1 << 32;
 const GENERATION_MASK: u64 = (UNJOINED - 1) & !(GENERATION - 1);
-/// Set if the gate will leave the resource right after its requests (eager release). Each request then has to pin
-/// the fence, so that the gate knows when the last one has ended.
+/// Set if the gate will leave the resource (undo its join) right after its requests. Each request then has to pin
+/// the fence, which counts it as a user in the table, so that the gate knows when the last request has ended.
 const EAGER_RELEASE: u64 = 1 << 31;
 /// The number of committed flights: 31 bits, far more than there can be sockets.
 const COUNT_MASK: u64 = EAGER_RELEASE - 1;

@@ -1,5 +1,6 @@
-//! The fence of one resource: which requests it lets through, which it refuses, and which have to wait for a
-//! raise.
+//! The fence of one resource: which requests it lets through, which it refuses, and which have to wait. It compares
+//! each request's *claim* (its token, or its lack of one) with the highest token seen. A higher token starts a *raise*,
+//! which waits for older writes. Then the *ledger* (a file or etcd) stores the token as the resource's new *mark*.
 //!
 //! This is a pure state machine: time comes in as `now`, and what the caller has to do goes out as
 //! [`FenceEffects`]. It does no I/O. The models in `tests/` explore these very functions.
@@ -13,10 +14,11 @@
 //!
 //! `contributing/design.md` lists the rules S1 to S16. The model, the tests and the debug checks name these invariants:
 //! - **F1** no write below the mark is forwarded;
-//! - **F2** a mark never falls, except by an audited reset, and is forgotten only under a floor (`keeper/floors.rs`);
+//! - **F2** a mark never falls, except by an audited reset. It is forgotten only if a *floor*, a lowest token for the
+//!   resources without marks, takes its place (`marks/keeper/floors.rs`);
 //! - **F3** no request is admitted while an older flight has not settled;
 //! - **F4** when the ledger holds a mark, all flights with lower tokens have settled;
-//! - **F5** only the owner of the fences forwards writes (`keeper/` checks this at the commit point).
+//! - **F5** only the instance that owns the fences forwards writes (`marks/keeper/` checks this when a flight commits).
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
@@ -50,7 +52,7 @@ pub struct LockedFence<'a> {
 /// The result of [`arrive`]. `index` says which of the request's fences it is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ArrivalDecision {
-    /// The request may go on to its commit point.
+    /// The request may be sent to the store. It must still commit before its last byte.
     Admitted,
     /// The fence has seen a higher token. Nothing was raised.
     Stale {

@@ -1,8 +1,9 @@
-//! Builds the transaction with which one of several active gates *joins* a resource: the gate writes a usage record
-//! to the shared ledger, and reads the mark. The transaction depends on the request that has caused the join.
+//! Builds the transaction with which one of several active gates *joins* a resource, before it admits requests there.
+//! The gate writes a *usage record* to the shared ledger (etcd), so that the other gates wait for its writes. It also
+//! reads the resource's *mark*, its highest token. The transaction depends on the request that has caused the join.
 //!
-//! A gate that only refuses a request must leave no usage record. If it crashed, the next holder would wait for it.
-//! So the first attempt writes the record only if the transaction's conditions show that the token passes. If they
+//! A gate that only refuses a request must leave no usage record. If it crashed, the next lock holder would wait for
+//! it. So the first attempt writes the record only if the transaction's conditions show that the token passes. If they
 //! can't show that, the gate compares the token with the mark in the response, and tries again if the token passes.
 
 use super::{MarkLevel, PendingChange, PlanContext, PlannedOp, TxnCondition};
@@ -38,7 +39,8 @@ impl JoinPurpose {
         proposed_token: None,
     };
 
-    /// Whether `highest` refuses the request. `highest` is the mark, or the floor of a resource without a mark.
+    /// Whether `highest` refuses the request. `highest` is the mark. For a resource without a mark it is the floor, the
+    /// lowest token that is accepted where marks may have been forgotten.
     pub(crate) fn is_refused_by(&self, highest: Option<Token>) -> bool {
         highest.is_some_and(|highest| self.refusal(0, highest).is_some())
     }
@@ -86,8 +88,8 @@ impl JoinPurpose {
         )]
     }
 
-    /// The branches for a proposed token that is higher than the mark. The token becomes the mark, or a pending
-    /// change if the raise has to wait for another gate.
+    /// The branches for a proposed token that is higher than the mark. The token becomes the mark at once, or is stored
+    /// as a pending change if another gate must first finish its writes.
     fn raise_branches(&self, context: &PlanContext<'_>) -> Vec<TxnBranch> {
         let Some(level) = self.proposed_token else {
             return Vec::new();

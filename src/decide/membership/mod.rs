@@ -1,5 +1,5 @@
-//! The protocol by which several active gates share the marks (`active: all`). The marks are in a shared ledger
-//! (etcd). This module only plans transactions, and never talks to the ledger.
+//! The protocol by which several active gates (`active: all`) share the *marks*, each resource's highest token. The
+//! marks are in a shared *ledger* (etcd). This module only plans transactions, and never talks to the ledger.
 //!
 //! A gate *joins* a resource before it admits any request there: it writes a *usage record* to the ledger, and reads
 //! the mark. A mark changes only while no other gate uses its resource. So a gate that has joined needs no further
@@ -89,7 +89,7 @@ pub struct PlanContext<'a> {
     pub me: GateId,
     /// The resource's floor: its lowest valid token if it has no mark, because marks can be forgotten.
     pub floor: Option<Token>,
-    /// No mark may change, because an earlier run without usage records may still write to any resource.
+    /// Whether all changes of marks must wait. An earlier run that kept no usage records may still write anywhere.
     pub is_held: bool,
     /// Whether a gate is known to be retired.
     pub is_retired: &'a dyn Fn(GateId) -> bool,

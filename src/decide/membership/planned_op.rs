@@ -1,8 +1,10 @@
-//! The conditions and operations of a transaction on one resource in the shared ledger, where all gates are active.
+//! The conditions and operations of a transaction on one resource. Several active gates use such transactions to
+//! share the resource's *mark*, its highest token, in the *ledger* (etcd).
 //!
-//! [`Membership`](super::Membership) plans such transactions. They are plain data, so that both the etcd ledger and the model in
-//! `tests/` can run them. For each resource, the ledger has the mark, a *usage record* for each gate that serves the
-//! resource, and at most one *pending change*: a raise or a reset that waits for those gates to leave.
+//! [`Membership`](super::Membership) plans the transactions. They are plain data, so that both etcd and the model in
+//! `tests/` can run them. Besides the mark, the ledger has a *usage record* for each gate that serves the resource. It
+//! also has at most one *pending change* (`Want` in the names below). That is a new mark, from a higher token or an
+//! operator's reset, which waits until those gates have finished their writes and deleted their records.
 
 use super::{GateId, MarkLevel, PendingChange};
 use crate::base::{Token, TokenFormat};
@@ -14,14 +16,15 @@ use crate::decide::owner::Revision;
 pub enum TxnCondition {
     /// The mark has this revision.
     MarkIs(Revision),
-    /// There is a mark of this kind of format, at or above the first token and below the second. The condition may
-    /// also fail if the ledger can't compare the mark.
+    /// There is a mark, at or above the first token and below the second, whose format is comparable with this one.
+    /// The condition may also fail if the ledger can't compare the mark.
     MarkBetween(TokenFormat, Token, Token),
     /// The pending change has this revision.
     WantIs(Revision),
     /// No other gate uses the resource.
     NoOthers,
-    /// The floors are still those that [`super::PlanContext::floor`] was taken from.
+    /// No floor has changed since [`super::PlanContext::floor`] was read. A floor is the lowest valid token of the
+    /// resources without a mark, whose marks may have been forgotten.
     FloorsAreKnown,
 }
 
@@ -36,7 +39,7 @@ pub enum PlannedOp {
     Unuse,
     /// Deletes the usage record of a gate that has ended.
     Clear(GateId),
-    /// Writes the mark.
+    /// Writes the mark: its token, its format, and whether a known holder has that token.
     Mark(MarkLevel),
     /// Adds this gate's reset to the audit trail. The whole transaction fails if that is not possible.
     Audit,

@@ -1,7 +1,8 @@
-//! The precondition of an operator's reset: the mark is still the one that the reset was ordered for.
+//! The precondition of a *reset*, with which an operator sets a resource's mark (its highest token). The mark must
+//! still be the one that the reset was ordered for.
 //!
 //! A reset first waits for older writes. If all gates are active, another gate can change the mark meanwhile. The
-//! reset must not undo that change, so [`ResetPrecondition::after`] checks each new view of the shared ledger.
+//! reset must not undo that change, so [`ResetPrecondition::after`] checks each new view of the resource in etcd.
 
 use super::ResourceView;
 use crate::base::Token;

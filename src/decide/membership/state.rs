@@ -1,8 +1,10 @@
-//! The state machine of one gate's membership in one resource, where all gates are active and share a ledger.
+//! The state machine of one gate's membership in one resource. It is used where several gates are active, and share the
+//! resource's *mark* (its highest token) in a *ledger* (etcd).
 //!
-//! A gate *joins* a resource by writing a usage record, and *leaves* by deleting it. A raise or a reset is stored as
-//! a *pending change* until all other gates have left. The gate's fence sets a goal, such as to join or to finish a
-//! change. [`Membership::plan`] then gives the next transaction, and [`Membership::see`] takes the ledger's response.
+//! A gate *joins* a resource by writing a usage record, and *leaves* by deleting it. A new mark, from a higher token (a
+//! *raise*) or an operator's reset, is stored as a *pending change* until all other gates have *drained* (finished
+//! their older writes) and left. The *fence*, this gate's own state of the resource, sets a goal, such as to join.
+//! [`Membership::plan`] then gives the next transaction, and [`Membership::see`] takes the ledger's response.
 //!
 //! A plan is based on the latest [`ResourceView`] of the ledger, which may be outdated. So each write has conditions for all
 //! facts that it relies on, and each response brings a new view.
@@ -21,7 +23,7 @@ pub enum LocalChange {
     Reset(MarkLevel),
 }
 
-/// An [`LocalChange`] change as the fence requests it. A reset also names the mark that it expects.
+/// A [`LocalChange`] as the fence requests it. A reset also names the mark that it expects.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum RequestedChange {
     Raise(MarkLevel),
@@ -82,6 +84,7 @@ enum MembershipGoal {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Membership {
     goal: MembershipGoal,
+    /// The change that began at this gate, if there is one.
     own: Option<LocalChange>,
     /// The ledger was seen to have `own`, or a higher token, as its pending change. When that change is gone, `own` is
     /// done.
@@ -209,6 +212,7 @@ impl Membership {
         self.is_view_outdated = true;
     }
 
+    /// Makes this the gate's own change, unless it has the same one, a higher raise, or a reset that outranks a raise.
     fn adopt(&mut self, own: LocalChange) {
         let is_newer = match (self.own, own) {
             (Some(LocalChange::Raise(old)), LocalChange::Raise(new)) => old.token < new.token,
@@ -239,7 +243,7 @@ impl Membership {
     }
 
     /// The operation that finishes another gate's raise while this gate leaves. No gate watches usage records, so the
-    /// other gate would not notice a plain leave.
+    /// other gate would not notice if this one only deleted its record.
     fn hand_over_op(&self, context: &PlanContext<'_>) -> Option<PlannedOp> {
         let is_awaited = self.own.is_none() && matches!(self.view.want, Some((PendingChange::Raise(_), _)));
         let finish = self.finish_ops(context).filter(|_| is_awaited)?;
@@ -341,6 +345,7 @@ impl Membership {
         ))
     }
 
+    /// Whether this gate has a reset of its own that was not dropped.
     fn has_reset_to_come(&self) -> bool {
         matches!(self.own, Some(LocalChange::Reset(_))) && !self.has_dropped_reset()
     }
@@ -358,6 +363,7 @@ impl Membership {
         raises.then_some(own)
     }
 
+    /// The conditions under which the ledger still has the mark and the pending change of the view.
     fn view_unchanged(&self) -> Vec<TxnCondition> {
         let ResourceView {
             mark, want: pending, ..

@@ -1,16 +1,16 @@
 //! Computes when the kernel has to kill a gate, so that a paused gate sends no write after its lease has ended
 //! (S16 in `contributing/design.md`).
 //!
-//! A thread checks that the gate owns the marks, and then sends. It may be paused in between, for any time. So a
-//! kill timer is set before the gate may send. When the gate stops sending, each thread has to *confirm* that it is
-//! not between those two steps. Only then is the timer disarmed.
+//! A thread checks that the gate is the *owner* (it holds the lease in etcd, and so may admit writes), and then sends.
+//! The thread may be paused in between, for any time. So a kill timer is set before the gate may send. When the gate
+//! stops sending, each thread has to *confirm* that it is not between those two steps. Only then is the timer disarmed.
 
 use std::time::Duration;
 
 use crate::base::Moment;
 
-/// How long a running gate may take to confirm a stop. The gate adds this time to the `settle_after` that it records,
-/// so the other gates wait for it too.
+/// How long a running gate may take to confirm a stop. The gate adds this time to the `settle_after` that it records
+/// (how long its writes may still take effect), so the other gates wait for it too.
 pub(crate) const KILL_GRACE: Duration = Duration::from_secs(2);
 
 /// The state of the kill timer during one term, that is, one period of ownership.
@@ -34,8 +34,8 @@ impl KillDeadline {
         self.may_send = true;
     }
 
-    /// Call this once each further check of the ownership fails. Afterwards the gate may tell the other gates not to
-    /// wait for the rest of its lease.
+    /// Call this when the gate stops sending, after it has made every further check of the ownership fail. Afterwards
+    /// the gate may tell the other gates not to wait for the rest of its lease.
     pub(crate) fn stop(&mut self, now: Moment) {
         self.at = self.at.map(|at| at.min(now.plus(KILL_GRACE)));
         self.may_send = false;

@@ -1,5 +1,5 @@
-//! Leader election for gates that share one ledger (etcd), of which only one is active. The *owner* is the instance
-//! that may admit writes.
+//! Leader election for gates of which only one is active. They share one *ledger*: the etcd in which each resource's
+//! highest token is stored. The *owner* is the instance that may admit writes.
 //!
 //! This module decides for how long an instance is sure to be the owner, how long it waits after a take-over, and
 //! what the outcome of a transaction means. Time is passed in, and nothing here talks to the ledger.
@@ -115,7 +115,8 @@ impl LeaseValidity {
     }
 }
 
-/// The ledger's record of the latest owner's run. It tells the next owner whether that run has stopped cleanly.
+/// The *marker*: the ledger's record of the latest owner's run. It tells the next owner whether that run has stopped
+/// cleanly.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct RunMarker {
     /// True if no write of an earlier run can still take effect: the latest run was stopped cleanly, or there
@@ -138,7 +139,7 @@ impl Default for RunMarker {
 /// How a new owner begins, so that writes of a crashed owner settle first (S10 in `contributing/design.md`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TakeOverPlan {
-    /// How long the owner lets no raise through. The time counts from the response to the transaction that made
+    /// How long the owner admits no new, higher token. The time counts from the response to the transaction that made
     /// this instance the owner.
     pub hold: Duration,
     /// What that transaction writes, together with the owner's key.
@@ -172,8 +173,8 @@ pub fn settled_in(settle_after: Duration) -> RunMarker {
     }
 }
 
-/// The marker that the owner writes when it deletes its key. `settled` means that nothing is in flight or in doubt,
-/// and that no wait runs. Otherwise the result is `None`, and the stored marker stays.
+/// The marker that the owner writes when it deletes its key. `settled` means that none of its writes can still take
+/// effect, and that no wait after a crash runs. Otherwise the result is `None`, and the stored marker stays.
 #[must_use]
 pub fn at_the_end(settled: bool, settle_after: Duration) -> Option<RunMarker> {
     settled.then_some(RunMarker {

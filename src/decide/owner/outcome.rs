@@ -1,5 +1,6 @@
-//! Decides what to do after a write of a mark to the shared ledger (etcd) was refused, or got no response. This is
-//! for the mode with one active gate, the *owner*, which holds a key in the ledger under its lease.
+//! Decides what to do after a write of a *mark* (a resource's highest token) to the shared ledger (etcd) was refused,
+//! or got no response. This is for the mode with one active gate, the *owner*, which holds a key in the ledger under
+//! its lease.
 //!
 //! Each transaction compares the owner's key and the exact revision of each mark that it writes. So a
 //! transaction without a response can still take effect only while nothing else has been written there. The owner

@@ -2,8 +2,11 @@
 //! is the one active gate among several. It holds a key in the shared ledger (etcd) under a lease.
 //!
 //! A vanished key doesn't prove that its owner has stopped: an operator may have deleted it, or the ledger may have
-//! ended the lease early. But an owner relies on a renewal only if it has seen its key afterwards. So the old owner
-//! stops less than one lease after the take-over.
+//! ended the lease early. But after each renewal of its lease, an owner checks that its key is still there. It uses the
+//! renewed lease only then. So the old owner stops sending within one lease length after the take-over.
+//!
+//! The *marker* ([`RunMarker`]) is the record that each owner leaves in the ledger. It is `clean` if that owner has
+//! stopped in order, and then there is no overlap.
 
 use std::time::Duration;
 
@@ -20,8 +23,8 @@ pub struct OwnerOverlap {
 impl OwnerOverlap {
     /// How long the overlap lasts for an instance that finds the marker `found`, or none in a new ledger.
     ///
-    /// `recorded` is the lease that the marker names. Older versions record none. Then the larger of two leases
-    /// counts: `observed`, which the old owner was seen to hold, and this instance's `own`.
+    /// `recorded` is the lease length that is stored with the marker. Older versions store none. Then the larger of two
+    /// lengths counts: `observed`, which the old owner's lease was seen to have, and this instance's `own`.
     #[must_use]
     pub fn length(
         found: Option<RunMarker>,
@@ -43,14 +46,14 @@ impl OwnerOverlap {
         }
     }
 
-    /// The lease to record in the marker while this owner may send writes under a lease of `own`. If this owner stops
-    /// before the overlap ends, the next owner has to wait for the rest.
+    /// The lease length to store with the marker while this owner may send writes under a lease of length `own`. If
+    /// this owner stops before the overlap ends, the next owner has to wait for the rest.
     #[must_use]
     pub fn to_record(&self, own: Duration, now: Moment) -> Duration {
         self.left(now).max(own)
     }
 
-    /// What is left of the overlap. An owner that has stopped records only this.
+    /// What is left of the overlap. An owner that sends no more writes stores this in place of its own lease length.
     #[must_use]
     pub fn left(&self, now: Moment) -> Duration {
         self.until.since(now)

@@ -1,9 +1,11 @@
-//! Lets a raise go on early if there is *proof* that old writes can't take effect any more. Without proof, a raise
-//! waits for `settle_after` after a lost response or a crash. The proof is that the store has ended the old session.
+//! Shortens the wait of a *raise*, the change of a resource to a higher token. After a lost response or a crash, a
+//! raise waits for `settle_after`, the time in which an old write may still take effect. It can go on earlier with
+//! *proof*: the store's confirmation that the old session has ended.
 //!
-//! A gate records each session in the ledger before its first fenced write. After a lost response or a crash, the
-//! session is *orphaned* ([`OrphanedSession`]). The code of each protocol ends it at the store, checks that it is gone, and
-//! reports a [`ProbeFinding`]. This module only keeps the findings, and says what they mean for a raise.
+//! A gate records each session in the *ledger* (its durable storage) before the session's first fenced write. After a
+//! lost response or a crash, the session is *orphaned* ([`OrphanedSession`]). The code of each protocol ends it at the
+//! store, checks that it is gone, and reports a [`ProbeFinding`]. This module only keeps the findings, and says what
+//! they mean for a raise.
 
 mod orphan;
 mod probe_result;
@@ -23,7 +25,7 @@ pub(crate) use self::probe_result::{
 };
 pub(crate) use self::unclean_run::{SettledParts, UncleanRun, UncleanRunRecord};
 
-/// The record of a lost session names at most this many resources. A full list stands for all resources.
+/// The most resources in the record of a session whose response was lost. A full list stands for all resources.
 pub(crate) const LOST_RESOURCES_MAX: usize = 1000;
 
 /// One connection from a gate to a store. The ledger and the connection each keep a copy, and the copies share the texts.

@@ -1,9 +1,9 @@
 //! Tracks *orphaned sessions*: connections to the store whose writes may still take effect, because a response was
-//! lost or their gate has crashed. A raise has to wait for these writes.
+//! lost or their gate has crashed. A *raise* (the change of a resource to a higher token) has to wait for these writes.
 //!
 //! A *probe* asks the store whether such a session still exists, and gives a [`ProbeFinding`]. If the session is gone,
 //! that is *proof*, and the raise goes on at once. If it is alive, the raise keeps waiting. Otherwise the raise waits
-//! for `settle_after`. [`OrphanedSession::wait`] makes this decision.
+//! for `settle_after`, the configured limit for a late write. [`OrphanedSession::wait`] makes this decision.
 //!
 //! A *prover* is an upstream at which the gate can probe by itself, without a client's login. A session's *homes* are
 //! the upstreams that are known to lead to its server. The session is *stray* if this gate has none of them.
@@ -92,7 +92,7 @@ impl ProbeFinding {
 pub(crate) enum RaiseWait {
     /// The raise need not wait.
     Over,
-    /// The raise need not wait, because the time is over. But a session was never seen to end.
+    /// The raise need not wait, because `settle_after` has passed. But no probe has seen the session end.
     Unchecked,
     /// Until this moment, unless there is proof before.
     Until(Instant),
@@ -172,15 +172,15 @@ impl OrphanedSession {
         self.state.lock().record(finding, now + self.settle_after)
     }
 
-    /// Returns true only once, when the time is over and the orphan has no finding. No message has told the operator
-    /// of the orphan in that case.
+    /// Whether the wait is over without any finding. It returns true only once, so that the caller can tell the
+    /// operator, who has got no message about this orphan so far.
     pub(crate) fn is_first_timeout(&self, now: Instant) -> bool {
         let mut state = self.state.lock();
         state.finding.is_none() && state.until <= now && !std::mem::replace(&mut state.has_timed_out, true)
     }
 
-    /// Whether the session is gone, or its time is over and it is not seen alive. After a crash, such a session need not
-    /// be awaited for the whole time again.
+    /// Whether the session is gone, or its wait is over and no probe sees it alive. After a crash, the next run then
+    /// need not wait the whole time for this session again.
     pub(crate) fn has_settled(&self, now: Instant) -> bool {
         let state = self.state.lock();
         match state.finding {
@@ -190,6 +190,7 @@ impl OrphanedSession {
         }
     }
 
+    /// How long a raise has to wait for this session.
     pub(crate) fn wait(&self, registry: &OrphanRegistry, now: Instant) -> RaiseWait {
         let state = self.state.lock();
         let timed = RaiseWait::timed(state.until, now);
@@ -328,7 +329,7 @@ impl OrphanState {
     }
 }
 
-/// All orphaned sessions that one keeper knows. The references are weak, so an orphan ends when nothing waits for it.
+/// All orphaned sessions that this gate knows of. The references are weak, so an orphan ends when nothing waits for it.
 #[derive(Debug, Default)]
 pub(crate) struct OrphanRegistry {
     orphans: Mutex<Vec<Weak<OrphanedSession>>>,
@@ -388,9 +389,9 @@ impl OrphanRegistry {
         all.iter().filter_map(Weak::upgrade).filter(is_open).collect()
     }
 
-    /// Makes raises wait for one more probe at this upstream, because a new holder has come. This concerns the upstream's
-    /// own orphans and the stray ones, if their time is over or could end before that probe. The caller has to notify
-    /// [`OrphanRegistry::opened`].
+    /// Makes raises wait for one more probe at this upstream, because a new lock holder has come. This concerns the
+    /// orphans that have a home there and the stray ones, if their wait is over or could end before that probe. The
+    /// caller has to notify [`OrphanRegistry::opened`].
     pub(crate) fn request_probe(&self, upstream: &str) {
         let soon = Instant::now() + PROBE_DELAY_USUAL;
         for orphan in self.unresolved() {

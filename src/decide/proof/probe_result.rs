@@ -1,10 +1,10 @@
 //! How several active gates agree on the state of a *lost session*: a connection to the store whose response was
 //! lost, so that its write may still take effect. Each gate tracks such a session as an *orphan*.
 //!
-//! Any gate can probe the store for the session with a holder's login, also the session's own gate. The session's key
-//! in the shared ledger has the latest probe result. Each gate writes the key when its own probe has shown a change,
-//! and treats the other gates' results like its own. So a session that is seen alive blocks raises at every gate, and
-//! a later probe at any gate can unblock them.
+//! Any gate, including the session's own, can *probe*: it asks the store, with a lock holder's login, whether the
+//! session still exists. The latest result is in the session's key in etcd, which the gates share. Each gate writes the
+//! key when its own probe has shown a change, and treats the other gates' results like its own. So a session that is
+//! seen alive makes new lock holders wait at every gate, and a later probe at any gate can end that wait.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,9 @@
-//! Decides which raises have to wait for a run of a gate that has crashed or stopped uncleanly, and for how long.
-//! The writes of such a run may still take effect at the store.
+//! Decides which *raises* (changes of a resource to a higher token) have to wait for a run of a gate that has crashed
+//! or stopped uncleanly, and for how long. The writes of such a run have not *settled*: they may still take effect.
 //!
-//! The run has recorded in the ledger which resources it used, which upstreams could write them, and its sessions
-//! there. Only raises of those resources wait. Each session becomes an *orphan* ([`OrphanedSession`]), and proof that the orphans
-//! are gone can end the wait early.
+//! The run has recorded in the ledger (its durable storage) which resources it used, which upstreams could write them,
+//! and its sessions there. Only raises of those resources wait. Each session becomes an *orphan* ([`OrphanedSession`]).
+//! The wait can end early with *proof*, the store's confirmation that the orphans are gone.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use crate::decide::rules::NamePattern;
 pub(crate) struct UncleanRunRecord {
     /// The resources that were in use. `None` means all.
     pub(crate) used: Option<HashSet<ResourceId>>,
+    /// Each upstream of the run, with the resources that the run could write there.
     pub(crate) reaches: Vec<UpstreamReach>,
     pub(crate) sessions: Vec<SessionRecord>,
     /// Whether the run could write only as `reaches` and `sessions` say. If not, a session can make the wait
@@ -62,8 +63,8 @@ pub(crate) struct UncleanRun {
 }
 
 impl UncleanRun {
-    /// Registers an orphan for each session. Without proof, the run's writes count as settled when `wait` has passed
-    /// after `since`.
+    /// Registers an orphan for each session in the record `left`. Without proof, the run's writes count as settled
+    /// when `wait` has passed after `since`.
     pub(crate) fn new(
         left: UncleanRunRecord,
         since: Instant,

@@ -1,9 +1,12 @@
-//! Decides about a request that the lock-free fast path could not admit. The request *arrives* at the fences of all
-//! its resources at once. It is admitted, is refused, or has to wait and arrive again.
+//! Decides about a request that the lock-free fast path could not admit. The request *arrives* at the *fences* (the
+//! in-memory state) of all its resources at once. It is admitted, is refused, or has to wait and arrive again.
 //!
-//! The steps are: join each resource (record in the ledger that this gate uses it), check the floors that stand in
-//! for forgotten marks, have a lock service confirm new tokens, and then compare and raise. The code is pure. Its
-//! caller, the *shell*, holds the locks of the fences and carries out the effects.
+//! 1. The gate *joins* each resource: it records in the ledger (its durable storage) that it uses the resource.
+//! 2. A resource without a *mark* (a stored highest token) is checked against its *floor*, the lowest valid token.
+//! 3. A lock service confirms new tokens, if the configuration asks for that.
+//! 4. The tokens are compared, and a higher token starts a *raise* of the mark.
+//!
+//! The code is pure. Its caller, the *shell*, holds the locks of the fences and carries out the effects.
 
 use smallvec::SmallVec;
 
@@ -108,8 +111,8 @@ pub(crate) fn arrive<O: Clone, C: ResourceContext>(
     }
 }
 
-/// Whether a resource must be joined first. A single gate knows all marks, and a raise writes its usage record too.
-/// So it only joins for a request that it would admit.
+/// Whether a resource must be joined first. A gate that doesn't share its ledger knows all marks, and its raises also
+/// record the use. So such a gate joins only for a request that it would admit.
 fn needs_join<O: Clone, C: ResourceContext>(parts: &[ArrivalPart<'_, O, C>]) -> bool {
     let Some(unjoined) = parts.iter().find(|part| part.transition.is_unjoined()) else {
         return false;
@@ -282,6 +285,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.push_effects(effects);
     }
 
+    /// Records that the highest token has a known holder now. So far it had none: the fence was *vacant*.
     fn occupy(&mut self, origin: O) {
         let machine = &mut *self.machine;
         self.fast_path.set_vacant(false);

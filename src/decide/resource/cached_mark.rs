@@ -1,8 +1,9 @@
-//! A short-lived cache that refuses stale tokens without a call to the shared ledger, where all gates are active.
+//! A short-lived cache of a resource's *mark* (its highest token). Where several gates are active and share the marks
+//! in etcd, the cache refuses stale tokens without a call to etcd.
 //!
-//! A gate reads a resource's mark when it tries to *join* the resource. If the mark refuses the request, the gate
-//! writes no usage record, so it won't be told when the mark changes. The mark still refuses further requests for a
-//! moment. Otherwise each attempt of a stale holder would cost a transaction.
+//! A gate reads the mark when it tries to *join* the resource, that is, to register as one of its users. If the mark
+//! refuses the request, the gate doesn't register, so it won't be told when the mark changes. The cached mark still
+//! refuses further requests for a moment. Otherwise each attempt of a stale holder would cost a transaction.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::decide::membership::JoinPurpose;
 
 #[derive(Clone, Copy, Hash, Debug)]
 pub(crate) struct CachedMark {
-    /// The mark, or the floor of a resource without one.
+    /// The mark. For a resource without one, it is the floor: the lowest token that is valid there.
     pub(super) highest: Token,
     /// The token format of the request that the mark was read for.
     pub(super) format: TokenFormat,

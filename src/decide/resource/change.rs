@@ -1,8 +1,9 @@
-//! The transitions of a resource's state machine during a *change* of its mark: a raise, or an operator's reset.
+//! The transitions of a resource's state machine during a *change* of its mark (its highest stored token). A change is
+//! a *raise* to a higher token, or an operator's reset.
 //!
-//! A change shuts the fence, waits for older writes (the *drain*), goes to the ledger to become durable, and ends with
-//! the ledger's response. If all gates are active, a change can also begin at another gate. This gate then finds it as
-//! a *pending change* in the shared ledger, and drains for it too.
+//! A change shuts the fence, so that no request passes. It waits for older writes (the *drain*), goes to the *ledger*
+//! (a file or etcd) to become durable, and ends with the ledger's response. If all gates are active, a change can also
+//! begin at another gate. This gate then finds it as a *pending change* in the shared ledger, and drains for it too.
 
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.push_effects(effects);
     }
 
+    /// Raises the mark above the token of a holder that has lost its lock. No known holder has the new mark.
     pub(super) fn shut_out(&mut self, token: Token, format: TokenFormat, origin: O, now: Moment) {
         self.machine.format.get_or_insert(format);
         self.machine.raised_by = Some(origin);
@@ -96,6 +98,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.push_effects(effects);
     }
 
+    /// The earliest moment at which the change that is under way may go to the ledger.
     fn pending_change_not_before(&self, now: Moment) -> Moment {
         let core = &self.machine.core;
         if core.step() == FenceStep::Open {

@@ -1,8 +1,9 @@
-//! The output of a resource's state machine: commands for the ledger, wake-ups, timers, and notifications.
+//! The output of a resource's state machine: commands for the ledger, wake-ups, timers, and notifications. The *ledger*
+//! durably stores the resource's *mark*, its highest token. A *raise* changes the mark to a higher token.
 //!
-//! The machine is pure, so its caller, the *shell*, carries them out. A gate *joins* a resource by writing a usage
-//! record to the ledger, and *leaves* by deleting it. The type parameter `O` is the *origin* of a token: what the shell
-//! remembers about the request that brought it.
+//! The machine is pure, so its caller, the *shell*, carries out these effects. A gate *joins* a resource by writing a
+//! usage record to the ledger, and *leaves* by deleting it. The type parameter `O` is the *origin* of a token: what the
+//! shell remembers about the request that brought it.
 
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ pub(crate) enum ResourceEffect<O> {
     Leave,
     /// Tell the other gates of a higher token that can't go to the ledger yet.
     Announce(MarkLevel),
-    /// The fence has drained, so ask the ledger to finish the change. `None` means that the change is another gate's.
-    /// Answer with [`super::ResourceEvent::Durable`].
+    /// All older writes have ended, so ask the ledger to finish the change. `None` means that the change is another
+    /// gate's. Answer with [`super::ResourceEvent::Durable`].
     Persist(Option<RequestedChange>),
     /// Wake and unregister all requests and sessions. A request that still waits registers again.
     WakeAll,
@@ -33,15 +34,15 @@ pub(crate) enum ResourceEffect<O> {
     ResetDone(Token),
     /// The operator's reset to this token will never happen, because another gate has changed the mark.
     ResetDropped(Token),
-    /// The gate has joined. For an eager release, leave right after the new holder's requests.
+    /// The gate has joined, so plan when it leaves. An eager release follows right after the new holder's requests.
     PlanRelease {
         is_eager_release: bool,
     },
     Notify(ResourceNotification<O>),
 }
 
-/// An event for the rest of the gate: the log, the metrics, the texts of refusals, and the watch of the lock services.
-/// The machine needs no response.
+/// An event for the rest of the gate: the log, the metrics, the texts of refusals, and the *watch*, which follows the
+/// locks in the lock services. The machine needs no response.
 #[derive(Debug)]
 pub(crate) enum ResourceNotification<O> {
     /// A token was refused at this fence.

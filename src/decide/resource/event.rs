@@ -1,8 +1,9 @@
 //! The input of a resource's state machine: the events that drive it, and the facts that it may query.
 //!
-//! Most events are responses of the ledger, which stores the marks durably. A gate *joins* a resource by writing a
-//! usage record there. A join may carry a *proposed token*, which raises the mark in the same step. The type parameter
-//! `O` is the *origin* of a token: what the machine's caller remembers about the request that brought it.
+//! Most events are responses of the *ledger*, which durably stores each resource's *mark* (its highest token). A gate
+//! *joins* a resource by writing a usage record there. A join may carry a *proposed token*, which *raises* the mark to
+//! that token in the same step. The type parameter `O` is the *origin* of a token: what the machine's caller remembers
+//! about the request that brought it.
 
 use super::effect::JoinRequest;
 use crate::base::{Moment, Token, TokenFormat};
@@ -11,11 +12,11 @@ use crate::decide::membership::{JoinResult, PendingChange};
 /// Something has happened to one resource.
 #[derive(Debug)]
 pub(crate) enum ResourceEvent<O> {
-    /// A pending change may be able to go on: a timer has run out, the last flight has settled, or a wait has ended.
+    /// A raise or a reset may be able to go on: a timer has run out, the last older write has ended, or a wait is over.
     Advance,
-    /// The response to a committed write is lost. The write is in doubt until `until`.
+    /// The response to a write is lost. The write is *in doubt*: it may still take effect until `until`.
     ResponseLost { until: Moment },
-    /// There is proof that the write which was in doubt until `until` has settled.
+    /// The store has confirmed that the write which was in doubt until `until` can no longer take effect.
     DoubtProven { until: Moment },
     /// The gate needs the ledger's mark, and has no token to present. It joins the resource if it has not yet.
     FetchMark { format: TokenFormat },
@@ -68,7 +69,7 @@ pub(crate) struct JoinReply {
     /// When the ledger was asked. The join result is no older than this.
     pub(crate) asked_at: Moment,
     pub(crate) proposal: ProposalOutcome,
-    /// The watch knows that the resource's lock has no holder.
+    /// The lock service has reported that the resource's lock has no holder.
     pub(crate) is_unheld: bool,
 }
 
@@ -107,13 +108,13 @@ pub(crate) trait ResourceContext {
     /// land. `token` is the token of the pending raise, if there is one.
     fn not_before(&self, token: Option<Token>, now: Moment) -> Moment;
 
-    /// Whether a raise to this token has to wait for a rename. `None` stands for any token.
+    /// Whether a raise to this token has to wait because a reload has renamed the resource. `None` stands for any token.
     fn waits_for_rename(&self, token: Option<Token>) -> bool;
 
     /// Whether writes with a lower token are known to be unsettled under an old name of the resource.
     fn waits_for_old_writes(&self, token: Token) -> bool;
 
-    /// Whether a lost session of this gate can still write to the resource.
+    /// Whether a session of this gate has lost a response, and can still write to the resource.
     fn has_lost_session(&self, now: Moment) -> bool;
 
     /// Whether the gate should leave right after the requests of a new holder.

@@ -1,8 +1,9 @@
 //! The transitions of a resource's state machine while the gate *joins* the resource.
 //!
-//! A gate must join before it admits a request: it writes a usage record to the ledger, so that new holders wait for
-//! its writes, also after a crash. A ledger that several active gates share also returns the mark. A join can carry a
-//! *proposed token*, which such a ledger turns into the mark, or into a pending change, in the same transaction.
+//! A gate must join before it admits a request: it writes a usage record to the *ledger* (its durable storage), so that
+//! new lock holders wait for its writes, also after a crash. A ledger that several active gates share also returns the
+//! *mark*, the resource's highest token. A join can carry a *proposed token*. In the same transaction, a shared ledger
+//! then *raises* the mark to that token, or stores it as a *pending change* if other gates must finish first.
 
 use super::cached_mark::CachedMark;
 use super::effect::{JoinRequest, ResourceEffect, ResourceNotification};
@@ -119,6 +120,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         });
     }
 
+    /// Reports what the join has done with its proposed token.
     fn record_proposal(&mut self, request: &mut JoinRequest<O>, reply: &JoinReply) {
         let Some(level) = request.purpose.proposed_token else {
             return;

@@ -1,6 +1,7 @@
-//! The state machine of one resource at one gate. It connects the resource's fence to the ledger, which stores the
-//! marks durably. It decides when the gate *joins* the resource (records in the ledger that it uses it), when a raise
-//! or a reset goes to the ledger, and what the ledger's responses and the changes of other gates mean.
+//! The state machine of one resource at one gate. It connects the resource's *fence* (its state in memory) to the
+//! *ledger*, which durably stores the resource's *mark* (its highest token). It decides when the gate *joins* the
+//! resource (records in the ledger that it uses it), and when a *raise* to a higher token or an operator's reset goes to
+//! the ledger. It also handles the ledger's responses and the changes of other gates.
 //!
 //! An event and one `now` go in, and a list of [`ResourceEffect`]s comes out. The machine has no lock, clock or waker.
 //! Two callers, the *shells*, run it: `marks/keeper/` in the gate, and `tests/models/membership/keeper.rs` in the model.
@@ -85,7 +86,7 @@ impl<O> ResourceMachine<O> {
         }
     }
 
-    /// The tokens, the pending change and the doubts. Only a [`ResourceTransition`] changes them.
+    /// The tokens, the pending change, and the writes with a lost response. Only a [`ResourceTransition`] changes them.
     pub(crate) fn core(&self) -> &FenceCore {
         &self.core
     }

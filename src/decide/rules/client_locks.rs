@@ -11,7 +11,7 @@ use super::raw_token::{ParsedToken, RawToken};
 use super::{RuleList, RuleMode};
 use crate::base::{TokenFormat, TokenLabels};
 
-/// The locks that a client names, and the entries of `locks` with which they are compared.
+/// The locks that a client names, and the configuration's `locks` (`guards`), which say what each lock guards.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientLocks<'a> {
     pub(crate) guards: &'a LockMappings,
@@ -109,7 +109,7 @@ impl<'a> ClientLocks<'a> {
         }
     }
 
-    /// Chooses the token for this resource: the ordinary token `default_token`, or one from the list.
+    /// Chooses the token for this resource: the request's ordinary token `usual`, or one from the list.
     pub(super) fn choose(&self, resource: &str, usual: ParsedToken, format: TokenFormat) -> TokenChoice {
         self.try_choose(resource, usual, format)
             .unwrap_or_else(|detail| TokenChoice::Token(Err(detail)))
@@ -251,9 +251,11 @@ fn is_name_of(name: &[u8], guard: &ResourceLock<'_>) -> bool {
 /// The text that a client with a list of tokens sends in place of the ordinary token. An older gate that doesn't know
 /// lists refuses it as malformed, and so doesn't mistake the request for one without a token.
 pub(crate) const BY_LOCK: &str = "by-lock";
+/// The most locks in one list.
 pub(crate) const LOCKS_MAX: usize = 64;
 /// The list is bounded because it is parsed again for each key of a request.
 pub(crate) const LIST_BYTES_MAX: usize = 8192;
+/// The most lock names in one message.
 const SHOWN_MAX: usize = 4;
 const TOO_LONG: &str = "the list of tokens has more than 64 locks or 8192 bytes";
 const NO_LIST: &str = "the tokens of several locks must be written as NAME=TOKEN,NAME=TOKEN";

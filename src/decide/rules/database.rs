@@ -1,5 +1,6 @@
-//! The rules of a PostgreSQL or MySQL listener. They match a session by its database and user, and find its claims
-//! (each a resource with its token) in the login. They never read SQL.
+//! The rules of a PostgreSQL or MySQL listener. They match a session by its database and user, and find its *claims*
+//! in the login. A claim is a resource with the token for it, and each *fence* of a rule describes one claim. The rules
+//! never read SQL.
 
 mod compare;
 mod fence_list;
@@ -65,7 +66,7 @@ pub struct DatabaseFence {
     pub strip: bool,
     /// How the tokens are written.
     pub format: TokenFormat,
-    /// The largest step by which a token may raise the mark; `None` for no limit.
+    /// The most by which a token may exceed the resource's highest token; `None` for no limit.
     pub max_step: Option<u64>,
 }
 
@@ -96,7 +97,7 @@ pub struct DatabaseLogin {
 /// What a session may do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SessionAccess {
-    /// The session's tokens are compared with the marks before each statement.
+    /// Before each statement, the session's tokens are compared with the highest tokens of its resources.
     Fenced,
     /// The session has no token for its resources, and has to be read-only.
     ReadOnly,
@@ -134,7 +135,7 @@ impl DatabaseRules {
         self.former.shortcuts.samples(&self.rules)
     }
 
-    /// Reads the resources and tokens of a session into the scratch.
+    /// Reads the resources and tokens of a session into `scratch`, the caller's reusable buffers.
     ///
     /// # Errors
     /// [`InvalidClaims`] if the session must not run statements, unless its rule only observes.
@@ -328,6 +329,8 @@ impl DatabaseRule {
         claims.verdict() == Verdict::Pass
     }
 
+    /// Adds a claim for each fence of the rule. With `skips_unnamed`, a fence is left out if the client has sent
+    /// neither a token nor a resource's name for it.
     fn claim(
         &self,
         login: &DatabaseLogin,
@@ -356,7 +359,7 @@ impl DatabaseRule {
         }
     }
 
-    /// For a rule of an earlier configuration: the resources and tokens that it can read, even if it would refuse the
+    /// For a rule from before a reload: the resources and tokens that it can read, even if it would refuse the
     /// session. If the client sends a list of tokens, only the current rule can choose among them.
     fn readable_claims(&self, login: &DatabaseLogin, locks: &ClientLocks<'_>) -> Vec<FormerClaim> {
         let fences = self.fences.iter().zip(self.tokens(login)).enumerate();

@@ -1,7 +1,8 @@
-//! An index of the fences of many rules, by the resource names that each fence can produce.
+//! An index of the fences of many rules, by the resource names that each fence can produce. Here a *fence* is the part
+//! of a rule that names a resource and says where its token is.
 //!
-//! Two fences that can produce the same name share a mark, so their settings have to agree. The index finds such
-//! fences without comparing every pair.
+//! Two fences that can produce the same name share that resource's mark (its highest token), so their settings have to
+//! agree. The index finds such fences without comparing every pair.
 
 use std::sync::Arc;
 
@@ -87,6 +88,7 @@ impl FenceIndex {
     }
 }
 
+/// What a resource name must look like to have this shape, in the form that the index takes.
 fn demands(shape: &NameShape) -> RuleConstraints {
     RuleConstraints::in_parts(&shape.sketch(), b'/')
 }

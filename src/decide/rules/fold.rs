@@ -5,7 +5,7 @@
 //! One conversion is not enough: `ẞ` equals `ss` only by way of `ß`, whose upper case is `SS`.
 //!
 //! Languages disagree on some letters (dotless i, final sigma, sharp s). For these, the folding merges more names than
-//! some backends do. Two resources then share a fence, which refuses too many writes, never too few.
+//! some backends do. Two resources then count as one, so the gate may refuse too many writes, but never too few.
 
 /// Folds the part of `name` that starts at byte `from`.
 pub(super) fn fold(name: &mut String, from: usize) {

@@ -101,6 +101,7 @@ impl ForeignPattern {
         format!("{construct:?} in {text:?} is fixed text here, not {what}; {hint}{literal}")
     }
 
+    /// Copies text that is not foreign into both versions of the pattern, and returns its length.
     fn keep(&mut self, text: &str) -> usize {
         self.translated.push_str(text);
         self.literal.push_str(text);
@@ -144,6 +145,8 @@ impl ForeignPattern {
         Some(whole.len())
     }
 
+    /// Appends our syntax for one construct to `translated`. `inner` is the name or text inside the construct, and
+    /// `after` is the rest of the pattern.
     fn add(&mut self, meaning: ConstructMeaning, inner: Option<&str>, after: &str) {
         let text = inner.unwrap_or_default();
         match (meaning, self.syntax) {
@@ -165,6 +168,7 @@ impl ForeignPattern {
         self.has_choices |= meaning == ConstructMeaning::Choice;
     }
 
+    /// Appends `{name}` or `{*rest}` to `translated`, with a name that the pattern doesn't use yet.
     fn add_capture(&mut self, meaning: ConstructMeaning, name: Option<&str>, after: &str) {
         let is_alone = !self
             .translated

@@ -1,5 +1,6 @@
-//! Decides which marks may be deleted under the rules' `forget_after`, and when. A deleted mark is replaced by a
-//! *floor*: the lowest accepted token for all resources whose names match a pattern.
+//! Decides which marks may be deleted under the rules' `forget_after`, and when. A *mark* is the stored highest token
+//! of a resource. A deleted mark is replaced by a *floor*: the lowest accepted token for all resources whose names
+//! match a pattern.
 //!
 //! A mark doesn't record which rule has created it. So it is deleted only if every rule that could name its resource
 //! has `forget_after`, and only after the longest of their durations.
@@ -11,7 +12,7 @@ use std::time::Duration;
 use super::{FenceIndex, FenceSummary, NamePattern, RuleMode};
 use crate::base::TokenFormat;
 
-/// A part of the name of each resource that `fencegate verify` makes for a rule with `scope: transaction`.
+/// Occurs in the name of each test resource that `fencegate verify` makes for a rule with `scope: transaction`.
 pub(crate) const VERIFY_INFIX: &str = "fencegate-verify-";
 
 /// What the rules of one configuration say about forgetting.
@@ -52,6 +53,7 @@ pub(crate) struct MarkExpiry<'f> {
     /// The pattern of the floor that rises when the mark is deleted.
     pub(crate) pattern: &'f NamePattern,
     pub(crate) format: TokenFormat,
+    /// How long the mark must be unused before it is deleted.
     pub(crate) after: Duration,
     /// The largest `max_step` of the rules that could name the resource; `None` if one of them has no limit.
     pub(crate) max_step: Option<u64>,
@@ -82,8 +84,8 @@ impl ForgetPolicy {
         self.expiring.iter().map(|one| one.after).collect()
     }
 
-    /// Prefixes such that each resource with `forget_after` starts with exactly one. `after` limits the result to the
-    /// fences with this duration.
+    /// Name prefixes that cover the resources with `forget_after`: each such name starts with exactly one of them.
+    /// `after` limits the result to the fences with this duration.
     pub(crate) fn prefixes(&self, after: Option<Duration>) -> Vec<&str> {
         let chosen = self
             .expiring

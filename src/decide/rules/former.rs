@@ -1,8 +1,8 @@
 //! Keeps the rules of earlier configurations after a reload, so that requests are also fenced under their old names.
 //!
-//! New rules can map a request to a resource with another name. That resource has no mark yet, so a stale holder
-//! that was refused a moment ago would be let in. Therefore the token is also compared with the marks of the earlier
-//! names, until an operator runs `fencegate reload --forget-old-names`.
+//! New rules can map a request to a resource with another name. That resource has no mark (stored highest token) yet,
+//! so a stale holder that was refused a moment ago would be let in. Therefore the token is also compared with the marks
+//! of the earlier names, until an operator runs `fencegate reload --forget-old-names`.
 
 use std::collections::HashMap;
 use std::iter::successors;
@@ -24,7 +24,9 @@ pub struct FormerRules<R> {
     /// This field and the following ones describe the *current* rules. They are stored here because other crates build
     /// the public rule lists with struct literals, so those types can't get another field.
     pub(super) shortcuts: RuleShortcuts,
+    /// Which lock guards which resource.
     pub(crate) guards: Arc<LockMappings>,
+    /// For each rule, whether a token counts for a session or for one transaction.
     scopes: Box<[TokenScope]>,
     /// The listener has `mode: observe`.
     pub(crate) only_observes: bool,
@@ -33,8 +35,8 @@ pub struct FormerRules<R> {
     /// The domains of an HTTP listener with the key `s3`.
     pub(crate) s3: Option<S3Domains>,
     pub(crate) http: HttpRuleOptions,
-    /// Used while a rename gives an id a type. Maps a current name to the stored names that spell the same id in
-    /// another way.
+    /// Used after a reload has given an id a type, such as `{id:int}`. Maps a current name to the stored names that
+    /// spell the same id in another way.
     pub(crate) spellings: RwLock<HashMap<String, Vec<String>>>,
     /// The rules as text, in the form in which other gates read them.
     pub(crate) description: OnceLock<Arc<str>>,

@@ -101,6 +101,7 @@ impl ResourceLock<'_> {
     }
 
     #[inline]
+    /// Whether the lock has this name.
     pub(super) fn is(&self, name: &[u8]) -> bool {
         let rest = self
             .parts()

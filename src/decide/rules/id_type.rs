@@ -1,5 +1,5 @@
 //! The types of ids in HTTP rules, as in `{id:int}`. A store treats `7`, `007` and `+7` as the same row, so they must
-//! share one fence. A type maps all spellings of an id to one canonical *name*, and refuses every other text.
+//! name the same resource. A type maps all spellings of an id to one canonical *name*, and refuses every other text.
 
 use std::borrow::Cow;
 
@@ -86,8 +86,9 @@ fn integer(text: &str) -> Option<Cow<'_, str>> {
     })
 }
 
-/// Most stores read such a number as a float. So it names an id only if a float holds it exactly. The digits are
-/// checked as text, because our own float would round `7.00000000000000001` too.
+/// The name of a number with a fraction or an exponent, such as `7.0`. Most stores read such a number as a float, so it
+/// names an id only if it is whole and a float holds it exactly. The digits are checked as text, because our own float
+/// would round `7.00000000000000001` too.
 fn whole_float(number: &str) -> Option<String> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));

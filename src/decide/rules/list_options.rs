@@ -8,7 +8,10 @@ pub(crate) struct HttpRuleOptions {
     pub(crate) keeps_slashes: bool,
     /// `method_override: allow`.
     pub(crate) allows_override: bool,
+    /// Some rule may need a request's body.
     pub(super) reads_bodies: bool,
+    /// Some rule reads a form, or treats POST as a read and so must check the form for a method override.
     pub(super) reads_forms: bool,
+    /// Some rule has its own `safe_methods`.
     pub(super) has_own_methods: bool,
 }

@@ -1,9 +1,10 @@
-//! Applies a listener's rules to a request. This is the first step of fencing, before any mark is read. The code is
-//! pure: no I/O, no clock, no metrics.
+//! Applies a listener's rules to a request. This is the first step of fencing, before any mark (a resource's highest
+//! token) is read. The code is pure: no I/O, no clock, no metrics.
 //!
-//! Each protocol finds the matching rule and extracts the request's *claims*: the resources that it names, each with
-//! its token. `verdict/` merges the claims into a *verdict*: pass, refuse, or compare with the marks. This file has the
-//! types that the rules of all protocols share.
+//! A rule matches requests, and has *fences*: each names a resource and says where its token is. Each protocol finds
+//! the matching rule and extracts the request's *claims*: the resources that it names, each with its token. `verdict/`
+//! merges the claims into a *verdict*: pass, refuse, or compare with the marks. This file has the types that the rules
+//! of all protocols share.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 

@@ -1,8 +1,8 @@
 //! A pattern for resource names, in the form in which a *floor* stores it. A floor is the lowest accepted token for
-//! all resources that match the pattern and whose marks were deleted.
+//! all resources that match the pattern and whose own highest tokens (their marks) were deleted.
 //!
 //! `*` stands for one or more characters without a slash, and `**` for one or more of any characters. A backslash
-//! escapes the next character. The ledger keeps these texts for ever, so their meaning must never change.
+//! escapes the next character. These texts are stored for ever beside the marks, so their meaning must never change.
 
 use std::fmt;
 use std::sync::Arc;
@@ -69,8 +69,8 @@ impl NamePattern {
         NameShape::new(&self.text, self.parts.iter().cloned())
     }
 
-    /// Two names that stand for all names of the pattern: one with and one without a slash in each `**`. A NUL
-    /// stands for the variable text, because no template contains one.
+    /// Two sample names that represent all names of the pattern. In the first, each `**` is filled without a slash, and
+    /// in the second with one. A NUL stands for the variable text, because no template contains a NUL.
     pub(crate) fn samples(&self) -> [String; 2] {
         ["\0", "\0/\0"].map(|any| {
             let parts = self.parts.iter().map(|part| match part {

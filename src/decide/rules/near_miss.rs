@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::RuleTerms;
 
-/// A write whose token no fence compares, described for people.
+/// A write whose token is not checked, described for people.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NearMiss {
     /// The request, the command or the login. It is the client's text.

@@ -34,7 +34,7 @@ struct IndexedRules<'r, R> {
     index: RuleIndex,
 }
 
-/// One of two lists of rules for the same requests.
+/// The rules from before or after a reload, with what is known about their relation to the other list.
 struct ComparisonSide<'r, R> {
     list: IndexedRules<'r, R>,
     /// For each rule, the first rule of the other list that covers it. Later rules of that list get none of its
@@ -42,6 +42,7 @@ struct ComparisonSide<'r, R> {
     covers: Vec<Option<usize>>,
     /// The running maximum of `covers`.
     highest: Vec<Option<usize>>,
+    /// The positions of the rules that no rule of the other list covers.
     uncovered: Vec<usize>,
 }
 
@@ -153,6 +154,7 @@ impl<'r, R: AnyRule> IndexedRules<'r, R> {
         }
     }
 
+    /// For each rule, the position of the first rule in `other` that covers it.
     fn covers_in(&self, other: &Self) -> Vec<Option<usize>> {
         let own = self.rules.iter().zip(&self.constraints);
         own.map(|(rule, constraints)| {
@@ -193,7 +195,7 @@ impl<'r, R: AnyRule> ComparisonSide<'r, R> {
                 && other.list.rules[at].may_meet(rule)
                 && wanted(&other.list.rules[at])
         };
-        // If both lists have most rules in the same order, the first two conditions leave only a few.
+        // If both lists have most rules in the same order, the first two conditions of `shares` leave few candidates.
         let start = other.highest.partition_point(|highest| *highest < Some(own));
         let near = start..self.covers[own].map_or(other.covers.len(), |last| last + 1);
         match near.len() + other.uncovered.len() <= NEAR_MAX {

@@ -65,6 +65,7 @@ pub(super) fn malformed(format: TokenFormat) -> &'static str {
     }
 }
 
+/// The only one of these values, as a token's text. More than one value is an error.
 pub(super) fn only<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> RawToken<'a> {
     match (values.next(), values.next()) {
         (None, _) => RawToken::Nothing,
@@ -109,6 +110,7 @@ impl TokenPattern {
         String::from_utf8_lossy(&self.0.replace(text.as_bytes(), b"")).into_owned()
     }
 
+    /// Finds the token's text in a value. More than one match is an error.
     pub(crate) fn find_in<'a>(&self, value: Cow<'a, [u8]>) -> RawToken<'a> {
         let mut matches = self.0.captures_iter(&value);
         let group = match (matches.next(), matches.next()) {

@@ -1,5 +1,7 @@
 //! Computes a resource's new name from its old name alone, after a reload has changed a rule's template. This is needed
 //! for writes whose requests are no longer available, so that the new rules can't be applied to them.
+//!
+//! Here a *fence* is the part of a rule that names a resource with a template, such as `orders/{id}`.
 
 use std::collections::HashMap;
 
@@ -62,7 +64,7 @@ impl FenceRename {
         self.fill(&self.from.captures(old)?)
     }
 
-    /// Whether an id has a type now, and had none or another one.
+    /// Whether the new fence gives some id a type, such as `int`, that the id didn't have in the old fence.
     pub(crate) fn adds_type(&self) -> bool {
         let is_new = |typed| !self.from.types.contains(typed);
         self.to.types.iter().any(is_new) && self.from.format.same_kind(self.to.format)
@@ -123,7 +125,7 @@ impl FenceNames {
         self.parts.iter().all(is_text).then(|| self.pattern.prefix())
     }
 
-    /// What each placeholder stands for in this name. `None` if there may be two readings.
+    /// What each placeholder stands for in this name. `None` if the name could be split in more than one way.
     fn captures<'n>(&self, mut name: &'n str) -> Option<HashMap<&str, &'n str>> {
         use ShapePart::{Segment, Text};
         let pieces = split(&self.template).ok()?;

@@ -9,7 +9,9 @@ use crate::base::{Reason, Token, TokenFormat};
 /// Buffers of one connection, used again for each request. After a request was judged they hold its claims.
 #[derive(Debug, Default)]
 pub struct RuleScratch {
+    /// The path of an HTTP request.
     pub(super) segments: PathSegments,
+    /// The request's second path, such as the target of a copy.
     pub(super) destination: PathSegments,
     pub(crate) claims: RequestClaims,
     /// Asks the rules to describe in `near_miss` the next write that no rule matches.
@@ -55,7 +57,7 @@ impl RuleScratch {
         self.claims.get(index).map(TokenClaim::of)
     }
 
-    /// Fails if the last request is refused, or would be if its rule enforced.
+    /// Fails if the last request is refused, or would be refused if its rule didn't only observe.
     pub(super) fn check(&self) -> Result<(), InvalidClaims> {
         self.claims.objection().map(InvalidClaims::of).map_or(Ok(()), Err)
     }

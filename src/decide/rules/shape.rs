@@ -1,6 +1,6 @@
 //! The *shape* of a resource template: the set of names that it can produce, as fixed texts and wildcards. Two rules
-//! that could produce the same name share a mark, so their tokens must be comparable. Checks of a configuration use
-//! this. Requests don't.
+//! that could produce the same name share that resource's mark (its highest token), so their tokens must be comparable.
+//! Only checks of a configuration use this, and no request does.
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ impl NameShape {
         })
     }
 
-    /// The shape for the index. Its separator is the slash.
+    /// The shape in the simplified form that the rule index takes. Its separator is the slash.
     pub(super) fn sketch(&self) -> PatternSketch {
         self.parts
             .iter()

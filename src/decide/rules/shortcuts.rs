@@ -15,7 +15,7 @@ use super::{AnyRule, UnmatchedPolicy};
 #[derive(Debug, Default)]
 pub(super) struct RuleShortcuts {
     precomputed: OnceLock<Arc<PrecomputedRules>>,
-    /// For HTTP: the fields beside `Destination` in which some rule reads a second path.
+    /// For HTTP: the fields other than `Destination` in which some rule reads a second path, such as a copy's target.
     pub(super) path_fields: OnceLock<Vec<Box<str>>>,
 }
 
@@ -23,7 +23,7 @@ pub(super) struct RuleShortcuts {
 struct PrecomputedRules {
     index: RuleIndex,
     samples: Vec<usize>,
-    /// Cached comparisons with earlier lists. After a reload, every open session needs one.
+    /// Cached comparisons with earlier lists. After a reload, every open session compares its old rules with these.
     comparisons: Mutex<Vec<(Weak<PrecomputedRules>, RulesComparison)>>,
 }
 

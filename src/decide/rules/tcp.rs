@@ -1,8 +1,9 @@
-//! The rule of a raw TCP listener. A session names its resources and presents its tokens in its PROXY header,
-//! or in its first line, which is the *preface*.
+//! The rule of a raw TCP listener. A session names its resources and presents its tokens in its first line, which is
+//! the *preface*, or in the type-length-value fields (TLVs) of its PROXY protocol header. The rule turns these into
+//! *claims*: resources, each with its token.
 //!
-//! A session that names no resource is always refused, because a raise could not know whether it has to wait
-//! for the session.
+//! A session that names no resource is always refused. A newer token has to wait for the older sessions on its
+//! resource, and the gate could not know whether this session is one of them.
 
 use std::ops::Deref;
 use std::{iter, slice};
@@ -148,7 +149,7 @@ impl TcpRule {
         self.fences.iter().any(reads)
     }
 
-    /// Reads the resources and tokens of a session. The scratch then has one claim for each resource.
+    /// Reads the resources and tokens of a session. `scratch` then has one claim for each resource.
     ///
     /// # Errors
     /// [`InvalidClaims`] if the session must not reach the backend, unless the rule only observes. The scratch then
@@ -163,7 +164,7 @@ impl TcpRule {
         scratch.check()
     }
 
-    /// Extracts the claims of a session. `labels` are those of its preface.
+    /// Extracts the claims of a session. `labels` is what its preface says about the client's locks.
     pub(crate) fn extract(
         &self,
         opening: &SessionOpening<'_>,

@@ -1,4 +1,4 @@
-//! Finds stored marks that can't be compared with the tokens that the rules read.
+//! Finds stored marks (each resource's highest token) that can't be compared with the tokens that the rules read.
 //!
 //! There are two kinds of tokens: single numbers, and pairs of numbers. If a rule's `format` changes to the other
 //! kind, a comparison with the old mark is meaningless, and stale writes could pass.
@@ -6,7 +6,8 @@
 use super::{FenceIndex, FenceSummary, RuleMode};
 use crate::base::TokenFormat;
 
-/// The fences of all enforcing rules, by their kind of token. Rules that only observe have marks of their own.
+/// The fences of all enforcing rules, by their kind of token. A fence is the part of a rule that names a resource and
+/// reads its token. Rules that only observe have marks of their own.
 #[derive(Clone, Debug, Default)]
 pub struct TokenKinds {
     numbers: FenceIndex,
@@ -47,6 +48,7 @@ impl TokenKinds {
             .map(|(_, rival)| rival)
     }
 
+    /// The fences whose tokens are of the other kind than `format`.
     fn unlike(&self, format: TokenFormat) -> &FenceIndex {
         match format.same_kind(TokenFormat::Pair) {
             true => &self.numbers,

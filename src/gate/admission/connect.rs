@@ -1,7 +1,8 @@
 //! Gets a backend connection from the pool for a request, or turns the failure into a [`Refusal`].
 //!
-//! This step usually follows the admission, so the request already has a *flight*: the record of an admitted
-//! request, which a higher token can cut. The wait for a connection ends as soon as the flight is cut.
+//! This step usually follows the *admission*, in which the request's token was checked. So the request already has a
+//! *flight*: the record of an admitted request. A higher token can *cut* the flight, which aborts the request. The
+//! wait for a connection ends as soon as that happens.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -22,7 +23,7 @@ use crate::marks::keeper::{Flight, FlightCut, Keeper};
 /// every connection.
 ///
 /// # Errors
-/// There is no connection, or the flight was cut. The refusal for a cut names the claims in `scratch`.
+/// There is no connection, or the flight was cut. The refusal for a cut takes its resource and token from `scratch`.
 pub async fn connect(
     pool: &UpstreamPool,
     flight: &Flight<'_>,
@@ -67,7 +68,8 @@ pub async fn connect_early(pool: &UpstreamPool, purpose: ConnPurpose) -> Result<
     connected.map_err(|why| no_connection(pool, &why, false))
 }
 
-/// The refusal for a client that got no backend connection. `raised` says that its token has raised a mark.
+/// The refusal for a client that got no backend connection. `raised` says that its token has become the highest one
+/// of a resource.
 pub(crate) fn no_connection(pool: &UpstreamPool, why: &PoolError, raised: bool) -> Refusal {
     match why {
         PoolError::Full => {

@@ -1,5 +1,6 @@
-//! The fast path of admission. Nearly all requests have the current token or need none, so they neither wait nor
-//! cause a report. This module admits them synchronously, without building the large future of the full admission.
+//! The fast path of *admission*, the step that checks a request's tokens before it is forwarded. Nearly all requests
+//! have the current token or need none, so they don't wait, and there is no refusal to report. This module admits them
+//! synchronously, without building the large future of the full admission.
 
 use std::sync::Arc;
 
@@ -8,8 +9,8 @@ use crate::decide::rules::verdict::{RequestClaims, Verdict};
 use crate::marks::keeper::{FenceClaim, Flight, Keeper, ResourceAccess};
 use crate::observe::DecisionCounters;
 
-/// Admits a request if that needs no wait and no report. With `None`, nothing was counted, and the caller must use
-/// [`super::enter`].
+/// Admits a request if that needs no wait and no report, and returns the [`Flight`] that is needed to send it. `claims`
+/// are its resources and tokens. With `None`, no counter was updated, and the caller must use [`super::enter`].
 #[inline]
 pub(crate) fn enter_fast_path<'k>(
     keeper: &'k Arc<Keeper>,

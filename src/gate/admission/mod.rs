@@ -1,10 +1,10 @@
 //! Admission: the step between reading a request and forwarding it. All protocols share this code.
 //!
 //! The rules have already turned the request into *claims* (a resource and the token presented for it) and a
-//! *verdict* (pass, observe, compare or refuse). This module carries out the verdict. It compares the tokens with
-//! the marks, and lets a request with a higher token wait until older writes have settled. An admitted request
-//! gets a [`Flight`], without which it can't be sent. Any other request gets a [`Refusal`], which each gate
-//! writes in its own protocol.
+//! *verdict* (pass, observe, compare or refuse). This module carries out the verdict. The [`Keeper`] compares each
+//! token with its resource's *mark*, which is the highest token so far. A higher token *raises* the mark, and its
+//! request waits until older writes can no longer take effect. An admitted request gets a [`Flight`], without which it
+//! can't be sent. Any other request gets a [`Refusal`], which each gate writes in its own protocol.
 
 mod connect;
 pub(crate) mod fast_path;
@@ -335,8 +335,8 @@ impl<'a> WaitingRequest<'a> {
         )
     }
 
-    /// Starts the request's raises and joins without waiting for them. They continue in the background, and don't
-    /// count towards `max_waiting`.
+    /// Starts the request's raises without waiting for them. It also starts the joins, by which the gate records that
+    /// it uses a resource. Both continue in the background, and don't count towards `max_waiting`.
     pub(crate) fn begin(
         self,
         keeper: &Arc<Keeper>,

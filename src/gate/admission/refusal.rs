@@ -1,7 +1,9 @@
 //! Builds the [`Refusal`] for a request that may not go through: a reason, a text for people, and the resource and
 //! tokens involved. The texts are the same for every protocol. Each gate wraps them in its own error format.
 //!
-//! Some refusals come from a *floor*: the lowest token that is accepted for resources whose marks were forgotten.
+//! The [`Keeper`] compares the request's *claims* (each a resource with its token) with the *marks* (each resource's
+//! highest token). Some refusals come from a *floor* instead: the lowest token that is accepted for resources whose
+//! marks were forgotten.
 
 use std::net::IpAddr;
 
@@ -129,7 +131,7 @@ impl Refusal {
         }
     }
 
-    /// The refusal for a request that was admitted, and was then cut before it was sent completely.
+    /// The refusal for a request that was admitted, and was then cut (aborted) before it was sent completely.
     #[must_use]
     pub fn cut(cut: FlightCut, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
         match cut {
@@ -145,8 +147,8 @@ impl Refusal {
         }
     }
 
-    /// The refusal for a request that has waited until `drain_timeout`: either for older writes, or for the ledger to
-    /// save the mark.
+    /// The refusal for a request that has waited until `drain_timeout`: either for older writes, or for the new mark to
+    /// be saved durably (`waits_for_the_store`).
     #[must_use]
     pub fn late(waits_for_the_store: bool, resource_claims: &[FenceClaim<'_>]) -> Refusal {
         let (reason, detail) = match waits_for_the_store {
@@ -186,7 +188,7 @@ impl Refusal {
         self.about(resource_claims, index)
     }
 
-    /// The refusal of an instance that is not the owner, and so may not let fenced requests through.
+    /// The refusal of an instance that is not the owner of the marks, and so may not let fenced requests through.
     #[must_use]
     pub fn not_owner(keeper: &Keeper) -> Refusal {
         let (reason, detail) = keeper.why_no_owner();
@@ -244,7 +246,8 @@ impl Refusal {
         self.detail.ends_with(FORGOTTEN)
     }
 
-    /// Whether `highest` is above the tokens that the resource's lock service issues now, as after its restore.
+    /// Whether `highest` is above the tokens that the resource's lock service issues now. That can happen after the
+    /// service was restored from a backup.
     pub(crate) fn is_by_token_regression(&self) -> bool {
         self.detail.starts_with(WENT_BACK)
     }

@@ -1,4 +1,5 @@
-//! Chooses the address at which the gate probes for an old session, to get proof that the session is gone.
+//! Chooses the address at which the gate probes for an old database session. The gate needs *proof*, the server's
+//! confirmation that the session is gone, to know that none of its writes can still take effect.
 //!
 //! A host name can have several addresses, and it can lead to another server after a failover. So the probe goes to
 //! the address that the session's connection had, which is recorded with the session.

@@ -1,7 +1,7 @@
 //! Opens one connection to a backend, by TCP, TLS or a Unix socket. The pool and the gate's own probes use this.
 //!
 //! A TCP socket is set up so that closing it sends a reset. Otherwise the kernel could still deliver the rest of
-//! an old holder's write after the gate has dropped the connection.
+//! a write with a stale token after the gate has dropped the connection.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

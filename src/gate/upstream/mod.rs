@@ -1,8 +1,9 @@
 //! The gate's connections to the backend: connecting, pooling and sending.
 //!
-//! All bytes for a backend leave through the methods of [`UpstreamConn`]. These need a [`Flight`], the record of an admitted
-//! request, so forwarding without an admission doesn't compile. Before each system call that could carry a write's
-//! last byte, they *commit* the flight: this fails if a higher token has cut it, and afterwards it can't be cut.
+//! All bytes for a backend leave through the methods of [`UpstreamConn`]. These need a [`Flight`], the record of an
+//! admitted request, so forwarding without a token check doesn't compile. A higher token can *cut* (abort) a flight.
+//! Before each system call that could carry a write's last byte, the methods *commit* the flight. This fails if the
+//! flight was cut, and afterwards it can't be cut any more.
 //! A connection that is dropped is reset, so that the kernel sends no more of it (S6 in `contributing/design.md`).
 //!
 //! A backend may pause reading for any time. `silence.rs` gives up on a backend that acknowledges nothing. A paused
@@ -44,7 +45,6 @@ pub(crate) use self::route::{ConnDestination, UpstreamRoute};
 pub(crate) use self::slots::ReservePriority;
 pub use self::slots::{ConnPurpose, ConnSlot, ConnSlots, limit_connections};
 pub(crate) use self::writable::{PostgresTimeline, ServerRole, search_writable};
-// The first release used this name.
 use self::silence::SilenceWatch;
 use crate::base::ByteBuf;
 use crate::marks::keeper::{Flight, FlightCut};
@@ -77,7 +77,7 @@ pub struct UpstreamConn {
     slot: ConnSlot,
 }
 
-/// One of several pipelined requests in one outbox: see [`UpstreamConn::send_queued`].
+/// One of several pipelined requests in one buffer of outgoing bytes: see [`UpstreamConn::send_queued`].
 #[derive(Debug)]
 pub struct QueuedRequest<'k> {
     /// The flight of this request.
@@ -229,8 +229,9 @@ impl UpstreamConn {
         self.send_in_order(requests, outbox)
     }
 
-    /// Decides whether the next write may leave bytes in the kernel for which the backend has no room yet. That
-    /// is faster, and harmless before the commit point.
+    /// Decides whether the next write may leave bytes in the kernel for which the backend has no room yet. That is
+    /// faster, and harmless before the flight commits. `commits_leased_write` says that the write commits a flight,
+    /// and that another instance could take over.
     #[inline]
     fn set_send_mode(&mut self, commits_leased_write: bool) {
         // If `sent` is 0, a new request begins. The earlier one was answered, so its commit no longer matters.
@@ -409,8 +410,8 @@ impl UpstreamConn {
     }
 
     /// Makes the kernel abort the connection if the backend pauses reading. This is for a connection that stays open
-    /// after its flight ends. Otherwise bytes that wait in the kernel could arrive after their write stopped being in
-    /// doubt.
+    /// after its flight ends. Otherwise bytes that wait in the kernel could arrive after the gate has stopped waiting
+    /// for their write.
     pub(crate) fn allow_no_pause(&self) {
         self.stream.give_up_after(self.ack_timeout);
         // The kernel checks that limit only with its next window probe. After a long pause, that would be too late.
@@ -444,9 +445,9 @@ impl UpstreamConn {
     }
 }
 
-/// How long a backend may leave bytes unacknowledged. This stays below `settle_after`, so that such bytes are dropped
-/// while their write is still in doubt (A4 in `docs/guarantees.md`). It is never zero, which the kernel would take
-/// for no limit.
+/// How long a backend may leave bytes unacknowledged. After `settle_after`, the gate assumes that a write can no longer
+/// take effect, so such bytes must be dropped before that (A4 in `docs/guarantees.md`). The result is never zero, which
+/// the kernel would take for no limit.
 fn ack_timeout(settle_after: Duration) -> Duration {
     (settle_after * 3 / 4).max(Duration::from_millis(1))
 }

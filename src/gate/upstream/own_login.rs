@@ -1,5 +1,6 @@
 //! The result of testing the gate's own login at a backend (`upstream.username`). The gate needs that user to end
-//! old sessions. The test shows a wrong password or a missing right before a raise depends on it.
+//! the sessions of an old lock holder. The test shows a wrong password or a missing right before a new holder has to
+//! wait because of it.
 
 use super::PollError;
 

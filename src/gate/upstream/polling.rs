@@ -175,7 +175,7 @@ async fn poll<M: PolledServer>(
             Ok(_) => times.pause,
         };
         responses.send_replace(Some(PollResult { response, sent_at }));
-        // Neither branch loses anything.
+        // Both branches are cancel safe.
         tokio::select! {
             () = sleep(pause) => {}
             () = wake.notified() => {}

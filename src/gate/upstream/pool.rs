@@ -1,4 +1,4 @@
-//! The connection pool of one core for one backend. It keeps idle connections, and opens new ones.
+//! The connection pool of one core (worker thread) for one backend. It keeps idle connections, and opens new ones.
 //!
 //! Each open connection occupies a *slot* of [`ConnSlots`], which enforces `max_connections` across all cores. If the
 //! backend has several servers, new connections follow the listener's [`UpstreamRoute`] to the primary.
@@ -29,6 +29,7 @@ pub struct UpstreamPool {
     listener: Arc<str>,
     upstream: UpstreamConfig,
     route: Option<Arc<UpstreamRoute>>,
+    /// See [`UpstreamPool::only_to`].
     only_to: Option<ConnDestination>,
     slots: Arc<ConnSlots>,
     idle: Arc<SharedIdleConns>,

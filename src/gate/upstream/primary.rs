@@ -54,8 +54,8 @@ pub struct SearchHandle {
 struct SearchState {
     /// The latest status, and the last server that was used.
     latest: Mutex<(UpstreamStatus, Option<UpstreamUrl>)>,
-    /// The search's own history of older and newer primaries, with the value of [`KnownPrimaries::overruled`] at which that
-    /// history began.
+    /// The search's own history of older and newer primaries, with the value that [`KnownPrimaries::overruled`] had
+    /// when the history began. That value changes when an operator makes the gates forget the primaries.
     history: Mutex<Option<(Box<dyn Any + Send>, u64)>>,
     /// The knowledge shared with other gates. It exists only in a running gate, for a listener with several servers.
     shared: Option<Arc<SharedPrimaries>>,
@@ -214,7 +214,7 @@ impl UpstreamStatus {
 impl SearchHandle {
     /// Calls `decide` with this search's own history, which outlasts a reload, and with the knowledge of all gates. The
     /// third argument is a moment: only polls that began after it are surely newer than the shared knowledge. Returns
-    /// `None` until that knowledge has been read from the ledger.
+    /// `None` until that knowledge has been read from the storage that the gates share.
     pub(crate) fn with_history<M: Any + Default + Send, T>(
         &self,
         decide: impl FnOnce(&mut M, &mut KnownPrimaries, Instant) -> T,

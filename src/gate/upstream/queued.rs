@@ -1,7 +1,8 @@
-//! Sends pipelined requests from one outbox: see [`UpstreamConn::send_queued`].
+//! Sends pipelined requests from one *outbox*, a buffer of outgoing bytes: see [`UpstreamConn::send_queued`].
 //!
-//! Each request has its own *commit point*, the moment before its last byte is sent. Until then a higher token can
-//! cut the request. So one system call may carry only requests that have committed, and the start of the next one.
+//! Each request has a [`Flight`], the record of its admission, and *commits* it just before its last byte is sent.
+//! Until that *commit point*, a higher token can *cut* (abort) the request. So one system call may carry only requests
+//! that have committed, and the start of the next one.
 //!
 //! The socket and the flights are behind traits, so that the simulation of a Redis session runs this same code.
 
@@ -18,6 +19,7 @@ use crate::marks::keeper::{Flight, FlightCut};
 pub(crate) trait CommitPoint {
     fn commit(&mut self) -> Result<(), FlightCut>;
     fn uncommit(&mut self);
+    /// Whether this is a write under a lease, so that another instance could take over.
     fn is_leased_write(&self) -> bool;
 }
 
@@ -142,5 +144,6 @@ impl CommitPoint for Flight<'_> {
     }
 }
 
-/// The most bytes of one write. Each request in a write commits, and would be in doubt if the connection broke.
+/// The most bytes of one system call. Each request in it commits, so if the connection broke, the gate would not know
+/// whether any of them has taken effect.
 const BYTES_MAX: usize = 64 * 1024;

@@ -1,8 +1,9 @@
 //! A listener's *route*: the server that its new connections go to, and the list of sockets that are open to it.
 //!
 //! After a failover, nothing more may reach the old primary. So the thread that learns of the failover resets all
-//! those sockets in the kernel. Their sessions then see an ordinary broken connection: nothing more is sent, and
-//! writes under way are in doubt (S6 in `contributing/design.md`). So requests never have to check the route.
+//! those sockets in the kernel. Their sessions then see an ordinary broken connection: nothing more is sent, and the
+//! gate assumes that writes under way may still take effect (S6 in `contributing/design.md`). So requests never have to
+//! check the route.
 
 use std::collections::HashMap;
 use std::io;
@@ -25,6 +26,7 @@ pub struct UpstreamRoute {
     /// fixed server to another: a session then stays with its own server.
     ends_earlier: bool,
     state: Mutex<UpstreamRouteState>,
+    /// Wakes the connections that wait for a server.
     found: Notify,
 }
 
@@ -162,6 +164,7 @@ impl UpstreamRouteState {
         }
     }
 
+    /// Gives up the current server, and resets all sockets that are open to it. Returns their number.
     fn leave(&mut self) -> usize {
         if self.server.take().is_none() {
             return 0;

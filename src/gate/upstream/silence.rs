@@ -1,6 +1,7 @@
-//! Resets the connection to a *silent* backend: one whose host acknowledges no TCP packets. Otherwise the kernel
-//! could deliver a write after it has stopped being in doubt (S6 in `contributing/design.md`). A backend that only
-//! pauses reading keeps its connection, because its kernel still answers TCP's window probes.
+//! Resets the connection to a *silent* backend: one whose host acknowledges no TCP packets. Otherwise the kernel could
+//! deliver a write after `settle_after`, when the gate assumes that the write can no longer take effect (S6 in
+//! `contributing/design.md`). A backend that only pauses reading keeps its connection, because its kernel still answers
+//! TCP's window probes.
 //!
 //! `TCP_USER_TIMEOUT` can't tell the two apart. So one thread periodically reads `TCP_INFO` of each connection that
 //! has bytes on their way. The thread runs until the process ends. A write costs no extra system call for this, and
@@ -40,6 +41,7 @@ struct SilenceEntry {
 struct WatchedSocket {
     socket: RawFd,
     silence: SilenceTimer,
+    /// [`probe_every`] was called for this socket.
     probes_often: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Enforces `max_connections` across all cores. Each open backend connection occupies one [`ConnSlot`].
+//! Enforces `max_connections` across all cores (worker threads). Each open backend connection takes one [`ConnSlot`].
 //!
 //! A part of each backend's slots, the *reserve*, is for fenced writes. So clients that read their responses slowly
 //! can't keep a lock holder from the store. The other slots are *common*. There is also a limit for all backends
@@ -22,7 +22,7 @@ use crate::config::UpstreamConfig;
 use crate::marks::keeper::Flight;
 use crate::observe::{LogRateLimiter, SlotOccupancy, UpstreamLevels};
 
-/// One connection of so many is reserved for fenced writes.
+/// One in this many connections is reserved for fenced writes.
 const RESERVED_ONE_IN: usize = 8;
 /// How many spare connections ([`ConnSlots::spare`]) can be open in addition to `max_connections`.
 const SPARE_MAX: usize = 4;
@@ -30,8 +30,7 @@ const SPARE_MAX: usize = 4;
 /// The purpose of a connection. It decides whether a reserved slot may be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnPurpose {
-    /// A write that is bound to a fence, a session that makes such writes, or the first request of a new
-    /// holder.
+    /// A write whose token is checked, a session that makes such writes, or the first request of a new lock holder.
     FencedWrite,
     /// Anything else.
     Other,

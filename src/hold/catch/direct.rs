@@ -1,4 +1,5 @@
-//! `hold --direct`: the other servers that the job may reach on a port number that `--catch` also names.
+//! `fencegate hold --direct`. The option `--catch` redirects the connections of the job (the user's command) for
+//! certain addresses to a gate. `--direct` lists the other servers that the job may reach on the same port numbers.
 //!
 //! With this option, `hold` refuses a connection to such a port if neither option names its host. So the job can't
 //! reach the store under an address that the user has forgotten. A caught address is never exempted.

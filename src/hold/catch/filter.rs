@@ -1,4 +1,5 @@
-//! Builds and installs the seccomp BPF filter for `hold --catch`, which redirects the job's connections to a gate.
+//! Builds and installs the seccomp BPF filter for `fencegate hold --catch`, which redirects the connections of the job
+//! (the user's command) to a gate.
 //!
 //! The filter hands each `connect` of the job to `hold`. It blocks the other ways to open a TCP connection: TCP Fast
 //! Open and io_uring. They fail as on a kernel that lacks them, so programs fall back to `connect`.

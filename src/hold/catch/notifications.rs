@@ -1,7 +1,8 @@
 //! A wrapper around seccomp's user-space notifications; see seccomp_unotify(2).
 //!
-//! Under `hold --catch`, a seccomp filter suspends some system calls of the job, such as `connect`. This file receives
-//! those calls, reads their arguments from the job's memory, and tells the kernel how each should end.
+//! Under `fencegate hold --catch`, a seccomp filter suspends some system calls of the job (the user's command), such as
+//! `connect`. This file receives those calls, reads their arguments from the job's memory, and tells the kernel how
+//! each should end.
 
 use std::fs::File;
 use std::io;

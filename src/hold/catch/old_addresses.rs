@@ -1,4 +1,5 @@
-//! Warns when the job connects to an IP address that a host name of `--catch` no longer resolves to.
+//! Warns when the job (the command that `fencegate hold` runs) connects to an IP address that a host name of `--catch`
+//! no longer resolves to. Connections to a *caught* address are redirected to the gate, and so reach the store.
 //!
 //! Such an address stays caught, because clients cache addresses. But it may belong to another server now, and the
 //! job's traffic for that server then goes to the store. A separate thread resolves the name after the connection is
@@ -90,6 +91,7 @@ impl OldAddressChecker {
         }
     }
 
+    /// Waits for `pause`, unless the job ends, and then for addresses to check.
     fn next_round(&self, pause: Duration) -> Vec<UsedAddress> {
         let mut queue = self.queue.lock();
         queue.in_progress.clear();

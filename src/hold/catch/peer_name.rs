@@ -1,6 +1,6 @@
-//! Emulates `getpeername` for a socket that `hold --catch` has redirected to a local port. The job gets the
-//! address that it passed to `connect`, and not 127.0.0.1. FTP clients need this: they connect to another port of
-//! that host for each file.
+//! Emulates `getpeername` for a socket that `fencegate hold --catch` has redirected to a local port. The job (the
+//! user's command) gets the address that it passed to `connect`, and not 127.0.0.1. FTP clients need this: they connect
+//! to another port of that host for each file.
 
 use std::fs::File;
 use std::io;

@@ -1,5 +1,6 @@
-//! Resolves one `ADDRESS` of `hold --catch` or `--direct`, and matches the destinations of the job's connections
-//! against it. An `ADDRESS` is a host name, an IP address, a network or `*`, with a port or a range of ports.
+//! Resolves one `ADDRESS` of `fencegate hold --catch` or `--direct`, and matches against it the destinations to which
+//! the job (the user's command) connects. An `ADDRESS` is a host name, an IP address, a network or `*`, with a port or
+//! a range of ports.
 
 use std::collections::HashSet;
 use std::io;

@@ -1,5 +1,6 @@
-//! Gives `hold --catch` a duplicate descriptor of a job's socket, so that `hold` can connect that socket to a local
-//! port. Replacing the socket with a new one would lose its options, and its entry in an epoll set.
+//! Gives `fencegate hold --catch` a duplicate descriptor of a socket of the job (the user's command), so that `hold`
+//! can connect that socket to a local port. Replacing the socket with a new one would lose its options, and its entry
+//! in an epoll set.
 //!
 //! `pidfd_getfd` makes such a duplicate, but containers and systemd usually forbid it. There `hold` intercepts
 //! `socket` and creates the job's TCP sockets itself. It keeps its own descriptor until the socket connects,
@@ -22,6 +23,7 @@ use crate::hold::processes::inspect;
 use crate::hold::system_calls::is_fatal;
 
 pub(super) struct JobSockets {
+    /// `hold` creates the job's TCP sockets, because it can't rely on `pidfd_getfd`.
     are_created_here: bool,
     /// The sockets that `hold` has created for the job, by inode.
     created: HashMap<u64, CreatedSocket>,
@@ -206,4 +208,5 @@ fn pid(id: i32) -> io::Result<Pid> {
 }
 
 const SWEEP_AFTER: Duration = Duration::from_millis(100);
+/// A sweep also runs whenever the number of kept sockets reaches a multiple of this.
 const SWEEP_AFTER_SOCKETS: usize = 128;

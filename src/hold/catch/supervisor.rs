@@ -1,8 +1,9 @@
-//! The thread of `hold --catch` that handles each system call that the seccomp filter has suspended.
+//! The thread of `fencegate hold --catch` that handles each system call of the job (the user's command) that the
+//! seccomp filter has suspended.
 //!
-//! A `connect` to a caught address is redirected to a local port of `hold`, which adds the token and forwards to a
-//! gate. Other connections continue unchanged, unless `--direct` forbids them. A `connect` whose address can't be
-//! read fails, because it might go to the store.
+//! A `connect` to an address that `--catch` names is redirected to a local port of `hold`, which adds the lock's token
+//! and forwards to a gate. Other connections continue unchanged, unless `--direct` forbids them. A `connect` whose
+//! address can't be read fails, because it might go to the store without a token.
 
 use std::collections::HashSet;
 use std::io;
@@ -26,6 +27,7 @@ pub(super) struct SeccompSupervisor {
     sockets: JobSockets,
     ports: CaughtPorts,
     findings: CatchFindings,
+    /// The warnings that were printed, so that none is repeated.
     warnings: HashSet<String>,
 }
 

@@ -1,5 +1,6 @@
-//! The lookup table of `hold --catch`. For the destination of a job's `connect`, it finds the `--catch` option that
-//! covers it, and so the gate that gets the connection. The most specific entry wins.
+//! The lookup table of `fencegate hold --catch`, which redirects the connections of the job (the user's command) to
+//! gates. For the destination of a `connect`, it finds the `--catch` option that covers it, and so the gate that gets
+//! the connection. The most specific entry wins.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -1,4 +1,5 @@
-//! Decides which processes belong to the job that `hold` runs, and delivers a signal to each of them exactly once.
+//! Decides which processes belong to the job (the user's command that `fencegate hold` runs under a lock), and delivers
+//! a signal to each of them exactly once. "Session" means a session of processes, as in setsid(2).
 //!
 //! - All descendants in the session of `hold` belong to the job, even if `timeout` or a shell with job control has put
 //!   them into another process group.
@@ -27,8 +28,8 @@ pub(super) struct JobProcesses {
     /// The sessions of workers, each with the time when a worker was last seen in it.
     workers: HashMap<i32, Instant>,
     includes_daemons: bool,
-    /// Process ids with a signal that they get when the leader of their group has exited. Until then only the
-    /// leader has got it, because a leader such as `timeout` passes signals on to its group itself.
+    /// Pairs of a process id and a signal that the process gets when the leader of its group has exited. Until then
+    /// only the leader has got the signal, because a leader such as `timeout` passes signals on to its group itself.
     deferred_signals: Vec<(i32, i32)>,
 }
 

@@ -1,5 +1,5 @@
-//! Makes the kernel kill the job when `hold` exits, even if `hold` gets SIGKILL. Otherwise the job would run on without
-//! its lock.
+//! Makes the kernel kill the job (the user's command and its processes) when `fencegate hold` exits, even if `hold`
+//! gets SIGKILL. Otherwise the job would run on without its lock.
 //!
 //! The parent-death signal is not enough: it reaches only the command, and is cleared when that changes its user. So
 //! `hold` also keeps both ends of a pipe, set up with `O_ASYNC`, `F_SETOWN` and `F_SETSIG` (see fcntl(2)). When one end

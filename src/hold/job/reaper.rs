@@ -1,5 +1,5 @@
-//! The subreaper of the job: the process that adopts the job's orphans, so that `hold` can find all of the job's
-//! processes below it. See `PR_SET_CHILD_SUBREAPER` in prctl(2).
+//! The subreaper of the job, which is the user's command that `fencegate hold` runs. The subreaper adopts the job's
+//! orphans, so that `hold` can find all of the job's processes below it. See `PR_SET_CHILD_SUBREAPER` in prctl(2).
 //!
 //! Usually `hold` itself is the subreaper. But `hold` may inherit children from a shell, as in `tunnel & exec hold` or
 //! `hold > >(tee log)`, and their orphans would look like those of the job. Then a separate reaper process stands
@@ -116,8 +116,8 @@ impl Reaper {
     /// Whether the reaper has no other children than these, which an earlier [`Reaper::reap`] has returned.
     pub(super) fn has_only(&self, children: &[u32]) -> bool {
         if self.separate().is_some() && children.is_empty() {
-            // A separate reaper reaps while its children are listed, so the list may lack one. But it exits with
-            // its last child.
+            // A separate reaper may reap a child while `hold` lists its children, so an empty list proves nothing. But
+            // that reaper exits with its last child.
             return self.has_ended();
         }
         processes::can_list() && processes::top_level().iter().all(|id| children.contains(id))
@@ -148,6 +148,7 @@ impl Drop for Reaper {
     }
 }
 
+/// The next number in the pipe. The reaper sends the command's process id, and later its wait status.
 fn next_report(reader: &OwnedFd) -> Option<i32> {
     let mut bytes = [0; 4];
     (read(reader, &mut bytes) == Ok(4)).then(|| i32::from_ne_bytes(bytes))
@@ -186,7 +187,7 @@ fn reap_job(hold: Pid, command: i32, reports: BorrowedFd<'_>, signals: &libc::si
         if number == libc::SIGCHLD {
             reap_ended(command, reports);
         }
-        // Forward SIGCHLD, and each signal of the command: a command that signals its parent means `hold`.
+        // Forward SIGCHLD, and each signal from the command: a command that signals its parent wants to reach `hold`.
         if number == libc::SIGCHLD || number > 0 && sender == command {
             // SAFETY: no memory is involved.
             unsafe { libc::kill(hold.as_raw_pid(), number) };

@@ -1,5 +1,6 @@
-//! Saves the settings of the controlling terminal before the job starts, and restores them if `hold` had to kill the
-//! job. A job can use the terminal even if its standard input is a file, for example to prompt for a password.
+//! Saves the settings of the controlling terminal before `fencegate hold` starts its job (the user's command), and
+//! restores them if `hold` had to kill the job. A job can use the terminal even if its standard input is a file, for
+//! example to prompt for a password.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};

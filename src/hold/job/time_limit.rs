@@ -1,5 +1,5 @@
-//! The state machine of `hold --at-most`. A job that still runs at the limit gets TERM, and KILL after the grace
-//! period. The caller passes the time in, and sends the signals.
+//! The state machine of `fencegate hold --at-most`. If the job (the user's command) still runs at the limit, it gets
+//! TERM, and KILL after the grace period. The caller passes the time in, and sends the signals.
 
 use std::time::Duration;
 

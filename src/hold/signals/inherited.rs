@@ -1,5 +1,5 @@
-//! Records which signals were ignored or blocked when `hold` was started, for example by `nohup`. `hold` changes both
-//! for itself, and restores the original state for the job between fork and exec.
+//! Records which signals were ignored or blocked when `fencegate hold` was started, for example by `nohup`. `hold`
+//! changes both for itself, and restores the original state for the user's command between fork and exec.
 
 use std::mem::zeroed;
 use std::ptr::{null, null_mut};

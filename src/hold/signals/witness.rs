@@ -1,10 +1,10 @@
-//! Finds out whether a signal was sent to the whole process group of `hold`, or to `hold` alone. The kernel doesn't
-//! report that.
+//! Finds out whether a signal was sent to the whole process group of `fencegate hold`, or to `hold` alone. The kernel
+//! doesn't report that.
 //!
-//! At a terminal the job is in that group, so after `kill %1` it has the signal already. If `hold` passed the
-//! signal on, a worker could take the second one as the order to drop its task. So `hold` keeps an idle process in
-//! the group, the *witness*. Its signals are blocked and stay pending, where `/proc` shows them. The kernel
-//! signals the newest member of a group first, so the witness has a signal before `hold` does.
+//! At a terminal, the job (the user's command) is in that group, so after `kill %1` it has the signal already. If
+//! `hold` passed the signal on, a worker could take the second one as the order to drop its task. So `hold` keeps an
+//! idle process in the group, the *witness*. Its signals are blocked and stay pending, where `/proc` shows them. The
+//! kernel signals the newest member of a group first, so the witness has a signal before `hold` does.
 //!
 //! The witness is `cat`, and not a copy of this program, because `pkill fencegate` would signal that copy too.
 
@@ -33,8 +33,8 @@ impl GroupSignalWitness {
         self.unread.remove(number)
     }
 
-    /// Drops the signals that only the witness has got, as from `killall cat`. A later signal would pass for one
-    /// to the group.
+    /// Drops the signals that only the witness has got, as from `killall cat`. Otherwise a later signal to `hold` alone
+    /// would look like a signal to the group.
     pub(super) fn forget_strays(&mut self) {
         self.collect();
         if processes::pending(std::process::id().cast_signed()) == SignalSet::default() {

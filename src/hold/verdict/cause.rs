@@ -1,5 +1,6 @@
-//! The reasons why `hold` doesn't accept a job's exit code 0, and the warnings that it prints while the job runs. This
-//! file has their texts.
+//! `fencegate hold` runs a job (the user's command) under a lock, and watches whether its writes reach the store
+//! through a gate. This file has the texts: the reasons why `hold` doesn't accept the job's exit code 0, and the
+//! warnings that it prints while the job runs.
 //!
 //! A *route* is one `--via` or `--catch`. A failed write is *repeated* if the job sends it again later.
 
@@ -19,6 +20,7 @@ pub(in crate::hold) enum VerdictCause {
         first: RejectedWrites,
         more: usize,
     },
+    /// `--direct` has refused a connection of the job.
     #[error("{0}")]
     Direct(String),
     #[error("hold collects evidence only under --strict")]
@@ -94,11 +96,14 @@ pub(super) enum RejectionKind {
     Refused {
         why: String,
     },
+    /// `hold` has not forwarded the write, because its client left before `hold` could check it.
     Dropped,
+    /// The gate has reset the write's connection.
     Reset,
     SessionFailed {
         why: String,
     },
+    /// The gate has not answered the request for a session.
     SessionWaits,
 }
 
@@ -167,6 +172,7 @@ impl RejectedWrites {
         }
     }
 
+    /// Whether the write is known not to have reached the store.
     fn is_certain(&self) -> bool {
         matches!(self.kind, RejectionKind::Refused { .. } | RejectionKind::Dropped)
     }

@@ -1,8 +1,9 @@
-//! Tracks the requests on one of the job's connections to a local port of `hold`, and matches each with its response.
-//! The results later decide whether the job's exit code 0 stays.
+//! `fencegate hold` relays the requests of its job (the user's command) from local ports to a gate. This file tracks
+//! the requests on one such connection, and matches each with its response. The results later decide whether the job's
+//! exit code 0 stays.
 //!
 //! Each result goes to the [`GateTracker`] of the connection's gate. Under `--strict` it also goes to the connection's
-//! [`TransactionTracker`] and [`WriteTracker`], which track whether failed writes are repeated.
+//! [`TransactionTracker`] and [`WriteTracker`], which track whether the job sends its failed writes again.
 
 use std::collections::VecDeque;
 
@@ -26,8 +27,8 @@ pub(in crate::hold) struct ConnectionTracker {
     /// Pipelined requests that follow those in `waiting`, and are not parsed yet. The oldest request is never
     /// among them.
     unread: VecDeque<UnparsedRequests>,
-    /// The connection is a plain byte stream, without requests and responses. Only a reset tells the gate that it
-    /// is incomplete.
+    /// The connection is a plain byte stream, without requests and responses. The gate can tell that such a stream is
+    /// incomplete only if it is reset.
     is_opaque: bool,
     has_client_ended: bool,
     is_closed: bool,
@@ -59,6 +60,7 @@ impl ConnectionTracker {
         }
     }
 
+    /// Applies an event. A failure may affect the unparsed requests too, so most events make them be parsed first.
     pub(super) fn record(
         &mut self,
         event: ConnectionEvent,

@@ -1,5 +1,5 @@
-//! Hashes the data of a write while it streams through `hold`. So `--exact` can recognise the repetition of a failed
-//! write without keeping its bytes.
+//! Hashes the data of a write while it streams through `fencegate hold`, on its way from the user's command to a gate.
+//! So `--exact` can recognise that the command has sent a failed write again, without keeping its bytes.
 //!
 //! A write may be cut off in the middle. Hashes of prefixes then show whether a later write begins in the same way.
 

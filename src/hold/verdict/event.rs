@@ -1,5 +1,6 @@
-//! The events that the local ports of `hold` report while they relay the job's traffic to a gate. The
-//! [`JobJudge`](super::JobJudge) collects them, and decides after the job whether its writes have reached the store.
+//! The events that the local ports of `fencegate hold` report while they relay the traffic of the job (the user's
+//! command) to a gate. The [`JobJudge`](super::JobJudge) collects them, and decides after the job whether its writes
+//! have reached the store.
 //!
 //! The events are the same for all protocols. A *route* is one `--via` or `--catch`.
 
@@ -27,7 +28,8 @@ pub(in crate::hold) struct JobConnectionId {
     pub(in crate::hold) serial: u64,
 }
 
-/// An event on one connection. Requests are answered in the order in which they were sent.
+/// An event on one connection. Requests are answered in the order in which they were sent, so "the oldest request" is
+/// the one that gets the next response.
 #[derive(Clone, Debug)]
 pub(in crate::hold) enum ConnectionEvent {
     /// The client has connected.
@@ -51,7 +53,7 @@ pub(in crate::hold) enum ConnectionEvent {
     ResponseBegan,
     /// The response to the oldest request shows that its path exists.
     PathExists,
-    /// The oldest request has a rule with `action: pass`.
+    /// The gate's rule for the oldest request has `action: pass`, so no token is checked.
     Exempt,
     /// The gate counts the oldest request as a write, with this effect.
     IsWrite(RequestEffect),
@@ -102,8 +104,8 @@ pub(in crate::hold) enum RequestOutcome {
     Uncommitted,
     /// The store has answered with an error of its own. Handling that is left to the job.
     Declined,
-    /// The store has answered with an error, but may not have processed the request. So it is no repetition of a
-    /// failed write.
+    /// The store has answered with an error, but may not have processed the request. So this request doesn't count as
+    /// the repetition of a failed write.
     Unavailable,
     /// The store has refused a login. Handling that is left to the job, and it is no evidence that the store was
     /// reached.

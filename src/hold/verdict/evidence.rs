@@ -1,8 +1,9 @@
-//! Collects the evidence that `hold --strict` needs to keep the job's exit code 0, for one route (a `--via` or
-//! `--catch`). At least one request must have reached the store, and no write may be missing.
+//! Collects the evidence that `fencegate hold --strict` needs to keep the exit code 0 of its job (the user's command).
+//! It does so for one route to a gate (a `--via` or `--catch`). At least one request must have reached the store, and
+//! no write may be missing.
 //!
-//! A failed write is *missing* until the job repeats it. A failed *setup request*, such as a login or a `BEGIN`, counts
-//! as missing too, because the client may have given up a write that `hold` never saw.
+//! A failed write is *missing* until the job repeats it, which means sends it again. A failed *setup request*, such as
+//! a login or a `BEGIN`, counts as missing too, because the client may have given up a write that `hold` never saw.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,9 +25,10 @@ pub(super) struct StrictEvidence {
     pub(super) last_write: Option<Moment>,
     /// Paths that are known to exist at the store, without a trailing slash.
     folders: HashSet<String>,
-    /// The local ports whose node or gate has served its latest session.
+    /// The local ports whose latest session was served. Each port leads to one gate, or to one node of the store.
     alive: HashSet<u16>,
-    /// The hashes of the command lines that have found the store down, and have had no session since.
+    /// The hashes of the command lines of those client processes that found the store down, and have had no session
+    /// since.
     pub(super) waiting_commands: HashSet<WriteFingerprint>,
     /// The stricter comparison of `--exact`. `None` for plain TCP.
     pub(super) repetitions: Option<RepetitionTracker>,
@@ -36,6 +38,7 @@ pub(super) struct WriteRecord {
     pub(super) what: String,
     pub(super) fingerprint: WriteFingerprint,
     pub(super) target: Option<JobRequestTarget>,
+    /// The write only creates a folder or a bucket. It is not missing if that exists.
     pub(super) is_new_folder: bool,
     /// Whether it is certainly a write. Otherwise it may be a read.
     pub(super) is_certain: bool,
@@ -48,7 +51,7 @@ pub(super) struct MissingWrite {
     pub(super) repetition: RepetitionRule,
     /// Only a write that is sent after this can be the repetition.
     pub(super) since: Moment,
-    /// The local port, if only a setup request has failed and the client may turn to another node.
+    /// The local port, if only a setup request has failed and the client may turn to another node of the store.
     pub(super) node: Option<u16>,
     /// The client's command line, if only a setup request has failed and the store was down. If the same command gets a
     /// session later, it was only waiting for the store to start, as it would without a gate.
@@ -64,6 +67,7 @@ pub(super) enum RepetitionRule {
 }
 
 impl StrictEvidence {
+    /// `is_readable` is false for plain TCP, whose requests `hold` can't parse.
     pub(super) fn new(is_readable: bool) -> StrictEvidence {
         StrictEvidence {
             repetitions: is_readable.then(RepetitionTracker::default),
@@ -107,6 +111,7 @@ impl StrictEvidence {
         }
     }
 
+    /// Records that this local port has served a session. Setup requests that failed at other ports no longer count.
     pub(super) fn record_alive(&mut self, node: u16) {
         if self.alive.insert(node) {
             self.missing

@@ -1,6 +1,6 @@
-//! Describes why a request of the job got no response from the store: the gate has refused it, or `hold` has seen
-//! a broken connection, a timeout or a wrong login. Under `--strict`, the kind of failure decides which later
-//! write counts as its repetition.
+//! Describes why a request of the job (the command that `fencegate hold` runs) got no response from the store: the gate
+//! has refused it, or `hold` has seen a broken connection, a timeout or a wrong login. Under `--strict`, the job must
+//! make up for a failed write, and the kind of failure decides which later write counts as its repetition.
 
 use crate::hold::printable::printable;
 use crate::report::{GateRefusal, RefusalKind};

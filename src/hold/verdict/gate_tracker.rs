@@ -1,5 +1,5 @@
-//! Tracks what one gate has done with the job's requests: which writes it has refused or reset, and whether it fences
-//! the others.
+//! Tracks what one gate has done with the requests of the job (the command that `fencegate hold` runs): which writes it
+//! has refused or reset, and whether it has checked the token of the others.
 //!
 //! A command may hide a refusal and even exit with 0, so `hold` tracks this itself, also without `--strict`. The
 //! results decide the exit code after the job.
@@ -46,7 +46,7 @@ enum FailureSource {
 }
 
 impl GateTracker {
-    /// Whether no response has shown yet if there is a gate at the address.
+    /// Whether it is still unknown if there is a gate at the address.
     pub(in crate::hold) fn is_unknown(&self) -> bool {
         !self.is_reached && self.gap.is_none()
     }
@@ -80,6 +80,7 @@ impl GateTracker {
         Some(warning)
     }
 
+    /// Records a request that was not refused. Returns a warning if no fence has protected it.
     pub(super) fn record_passed(
         &mut self,
         what: String,
@@ -221,6 +222,7 @@ impl GateTracker {
         warning
     }
 
+    /// Whether a failed session with this cause counts against the job.
     fn counts(&self, failure_source: FailureSource) -> bool {
         failure_source == FailureSource::Gate || !self.has_opened
     }

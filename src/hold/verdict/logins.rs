@@ -1,4 +1,4 @@
-//! Decides when `hold` warns that the gate has refused the job's login.
+//! Decides when `fencegate hold` warns that the gate has refused a login of the job (the user's command).
 //!
 //! A refusal can be a normal authentication challenge. git, for example, first tries an empty password, and sends the
 //! right one only after a refusal. So there is a warning only if the same request is not accepted later.
@@ -54,7 +54,7 @@ impl RefusedLogins {
     }
 }
 
-/// Identifies a request across tries. The target includes the query string, which alone tells git's push from its
+/// Identifies a request across tries. The target includes the query string, because only that tells git's push from its
 /// fetch.
 fn identify(request: &JobRequest) -> WriteFingerprint {
     WriteFingerprint::of((&request.what, &request.target))

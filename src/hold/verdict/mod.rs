@@ -1,10 +1,11 @@
-//! Decides whether a job of `hold` that has exited with 0 keeps that code, or gets 76 because a write may not have
-//! reached the store. [`JobReview::verdict`] has all the reasons. (`hold` also exits with 76 if it loses its lock or a
-//! claim is stale, but then the job has not run to its end.)
+//! Decides whether a job (the user's command that `fencegate hold` runs under a lock) that has exited with 0 keeps that
+//! code, or gets 76 because a write may not have reached the store. [`JobReview::verdict`] has all the reasons. (`hold`
+//! also exits with 76 if it loses its lock or the gate finds the token of a `--claim` stale, but then the job has not
+//! run to its end.)
 //!
-//! This module is pure: it has no I/O and no clock. The local ports report their events (`event.rs`) to a [`JobJudge`],
-//! with the time. After the job, the judge returns a [`JobReview`]. That may need some queries to a gate, and then gives
-//! the [`JobVerdict`].
+//! This module is pure: it has no I/O and no clock. The local ports, which relay the job's traffic to a gate, report
+//! their events (`event.rs`) to a [`JobJudge`], with the time. After the job, the judge returns a [`JobReview`]. That
+//! may need some queries to a gate, and then gives the [`JobVerdict`].
 //!
 //! A *route* is one `--via` or `--catch`. Each has its own state (`route.rs`):
 //!
@@ -62,12 +63,14 @@ pub(super) use self::series::{RequestSeries, SeriesParser};
 use crate::base::Moment;
 use crate::report::RefusalKind;
 
-/// Whether all writes of the job have reached the store, behind a fence.
+/// Whether all writes of the job have reached the store, through a gate that checked their token.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum JobVerdict {
+    /// The evidence shows that they have.
     Shown,
     /// A write was refused or has failed, and the job has not repeated it.
     Refuted(VerdictCause),
+    /// The evidence is not enough to tell.
     Unknown(VerdictCause),
 }
 
@@ -258,8 +261,8 @@ impl JobJudge {
         }
     }
 
-    /// Adds a route, and returns its index for [`PortId::route`]. `label` is its name in messages. Only plain TCP is
-    /// not readable.
+    /// Adds a route, and returns its index for [`PortId::route`]. `label` is its name in messages. `is_readable` says
+    /// that `hold` can parse the route's requests. It is false only for plain TCP.
     pub(super) fn add_route(
         &mut self,
         label: String,

@@ -1,5 +1,6 @@
-//! Implements `hold --exact` for one route (a `--via` or `--catch`): a failed write is missing until the job sends the
-//! same write again. Writes are compared by the hashes of their content.
+//! Implements `fencegate hold --exact` for one route to a gate (a `--via` or `--catch`). A failed write is missing
+//! until the job (the user's command) sends the same write again. Writes are compared by the hashes of their content.
+//! "The same command line" below means a client process with the same program and arguments.
 //!
 //! | `hold` has seen of the failed write | this counts as its repetition |
 //! | --- | --- |
@@ -19,13 +20,14 @@ use crate::base::Moment;
 
 #[derive(Default)]
 pub(super) struct RepetitionTracker {
+    /// The failed writes that may still lack a repetition.
     lost: Vec<(RepetitionKey, LostWrite)>,
     /// Recent complete writes that have arrived or failed, and are not yet used as a repetition. Each has its time
     /// of sending.
     attempts: Vec<(WriteFingerprint, Moment)>,
     /// Recent prefixes of writes and setup requests that have arrived, each hashed with its client's command line.
     starts: Vec<(WriteFingerprint, Moment)>,
-    /// For each head of a write, the lengths at which such writes were cut off.
+    /// For each head of a write (all that precedes its data), the lengths at which such writes were cut off.
     cuts: HashMap<WriteFingerprint, BTreeSet<u64>>,
     /// How many entries are newer than the last comparison.
     uncompared: usize,
@@ -39,6 +41,7 @@ pub(super) struct RepetitionTracker {
 pub(super) struct WriteAttempt {
     pub(super) what: String,
     pub(super) content: WriteContent,
+    /// `hold` has seen the write to its end.
     pub(super) is_whole: bool,
     /// The folder that it creates, if it does nothing else.
     pub(super) new_folder: Option<String>,
@@ -77,6 +80,7 @@ enum RepetitionKey {
 struct FingerprintIndex(BTreeSet<(WriteFingerprint, Moment, usize)>);
 
 impl RepetitionTracker {
+    /// Begins to hash a write with this head.
     pub(super) fn begin(&self, head: WriteFingerprint) -> WriteContent {
         let cuts = self.cuts.get(&head).into_iter().flatten();
         WriteContent::new(head, cuts.copied().collect())
@@ -194,6 +198,7 @@ impl RepetitionTracker {
         cuts.contains(&content.len)
     }
 
+    /// Counts a new entry. After many of them, compares the entries and drops the oldest, which limits the memory.
     fn count(&mut self) {
         self.uncompared += 1;
         if self.uncompared < RECENT_MAX {
@@ -267,6 +272,7 @@ impl FingerprintIndex {
     }
 }
 
+/// The most entries in a list of writes, such as the failed ones.
 pub(super) const KEPT_MAX: usize = 100_000;
 /// How many answered writes are remembered. A failure may become known only after its repetition has succeeded.
 pub(super) const RECENT_MAX: usize = 10_000;

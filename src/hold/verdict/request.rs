@@ -1,5 +1,6 @@
-//! The protocol-independent description of a job's request, which `hold` keeps until the response has come. It says
-//! whether the request writes, and has a hash by which `--strict` recognises a repetition of a failed write.
+//! The protocol-independent description of a request that the job (the user's command) sends through `fencegate hold`.
+//! `hold` keeps it until the response has come. It says whether the request writes, and has a hash by which `--strict`
+//! recognises that the job has sent a failed write again.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -13,8 +14,8 @@ pub(in crate::hold) struct JobRequest {
     pub(in crate::hold) is_write: bool,
     pub(in crate::hold) effect: RequestEffect,
     pub(in crate::hold) target: Option<JobRequestTarget>,
-    /// The gate has said that the request needs no fence. So its success is no evidence, and repeats only the same
-    /// request.
+    /// The gate has said that the request needs no token. So its success is no evidence for `--strict`, and can make up
+    /// only for a failure of the same request.
     pub(in crate::hold) is_exempt: bool,
     /// The gate has said that the request only reads, whatever `effect` is.
     pub(in crate::hold) is_read: bool,
@@ -37,8 +38,8 @@ pub(in crate::hold) enum RequestEffect {
     SetupRequest,
     Read,
     Write(WriteFingerprint),
-    /// The request may or may not write. Its failure counts as that of a write. Its success repeats only the same
-    /// request.
+    /// The request may or may not write. Its failure counts as that of a write. Its success can make up only for a
+    /// failure of the same request.
     Unknown(WriteFingerprint),
     /// A blocking write that waits for data, such as `BLPOP`. An idle worker always has one without a response.
     Pop(WriteFingerprint),

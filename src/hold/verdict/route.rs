@@ -1,7 +1,8 @@
-//! The state that `hold` keeps for one *route*: a `--via` or `--catch` through which the job reaches a gate.
+//! The state that `fencegate hold` keeps for one *route*: a `--via` or `--catch` through which the job (the user's
+//! command) reaches a gate.
 //!
-//! While the job runs, a [`RouteTracker`] passes each event to the tracker of its connection or its gate. After the job, it is
-//! summed up as [`RouteFindings`], from which the exit code is decided.
+//! While the job runs, a [`RouteTracker`] passes each event to the tracker of its connection or its gate. After the
+//! job, the tracker is summed up as [`RouteFindings`], from which the exit code is decided.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ use crate::report::RefusalKind;
 pub(super) struct RouteTracker {
     label: String,
     kind: RouteKind,
+    /// The job has connected to a local port of this route.
     is_used: bool,
     /// One tracker for each gate of the route.
     gates: Vec<GateTracker>,
@@ -133,8 +135,8 @@ impl RouteTracker {
 
     pub(super) fn record_done(&mut self, id: JobConnectionId, mut count: usize, now: Moment) {
         while count > 0 {
-            // Skip the requests after the oldest one in bulk. The oldest ends last, with the usual effects on its
-            // connection.
+            // The requests behind the oldest one are taken in bulk, without parsing. The oldest is finished last, with
+            // the usual effects on its connection.
             let skipped = self
                 .connections
                 .get_mut(&id)

@@ -1,5 +1,6 @@
-//! Finds out after the job whether a failed write was made up for by a later write to the same resource. For temporary
-//! failures, `hold --strict` accepts that as a repetition.
+//! After the job (the user's command) of `fencegate hold --strict` has ended, finds out whether it has made up for a
+//! failed write with a later write to the same resource. For temporary failures, that counts as a repetition of the
+//! write.
 //!
 //! Only the gate knows the resource of a path or a key. So this file produces queries for the gate, and processes the
 //! responses. That is needed only if the job has not written the same path or key again.

@@ -1,5 +1,6 @@
-//! A fast path for long pipelines of the job. A *series* is a run of pipelined requests that is kept as raw bytes, and
-//! parsed only if the verdict on the job's writes may need it.
+//! `fencegate hold` tracks whether the writes of its job (the user's command) reach the store. This file is the fast
+//! path for long pipelines. A *series* is a run of pipelined requests that is kept as raw bytes, and parsed only if the
+//! verdict on the job's writes may need it.
 //!
 //! A successful request matters only as the repetition of a failed one. Usually none fails, and then most requests of
 //! a series are never parsed. The verdict is the same as for single requests.

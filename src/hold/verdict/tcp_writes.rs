@@ -1,4 +1,5 @@
-//! Decides for `hold --strict` whether the job's bytes on a plain TCP connection have reached the store.
+//! Decides for `fencegate hold --strict` whether the bytes that the job (the user's command) sends on a plain TCP
+//! connection have reached the store.
 //!
 //! `hold` can't parse the bytes, so all that the client sends counts as a write. The write has arrived when the store
 //! sends something back, or when the session ends cleanly.
@@ -44,7 +45,7 @@ impl TcpWriteTracker {
     }
 
     /// Handles the end of the session. The client's last bytes may be a lost write, or only a closing message.
-    /// They stay unanswered if only a check whether the store is alive can decide.
+    /// If only a probe of the store can decide that, the bytes stay unanswered for the moment.
     pub(super) fn close(
         &mut self,
         end: Option<RelayEnd>,
@@ -90,5 +91,6 @@ impl TcpWriteTracker {
     }
 }
 
-/// If the store ends the session within this time after the client's last bytes, `hold` doesn't check that it is alive.
+/// If the client has closed its side and the session ends cleanly within this time after its last bytes, `hold` doesn't
+/// check that the store is alive.
 const PROMPT_CLOSE_MAX: Duration = Duration::from_millis(250);

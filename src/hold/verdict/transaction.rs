@@ -1,5 +1,6 @@
-//! Tracks the writes on one of the job's connections until they commit or fail, and records the result in the
-//! [`StrictEvidence`]. `hold --strict` needs that to know whether a write is missing after the job.
+//! Tracks the writes on one connection of the job (the user's command) until they commit or fail, and records the
+//! result in the [`StrictEvidence`]. `fencegate hold --strict` needs that to know after the job whether a write is
+//! missing: a failed write is missing until the job repeats it.
 //!
 //! A *setup request*, such as a login or a `BEGIN`, writes nothing. But its failure counts like that of a write,
 //! because the client may give up a write that `hold` never sees.
@@ -24,14 +25,16 @@ pub(super) struct TransactionTracker {
     /// The client has sent its closing message, or has ended its side of the connection.
     pub(super) has_left: bool,
     pub(super) command: CommandLineHash,
-    /// Whether the client's command line may be one that waits for the store to come up.
+    /// The client's command line may be among the `waiting_commands` of the evidence, which found the store down.
     pub(super) may_wait: bool,
-    /// Until the first response, the client may have waited this much longer than its requests show.
+    /// How long `hold` took to reach the gate. Until the first response, the client has waited that much longer than
+    /// the times of its requests show.
     pub(super) delay: Duration,
-    /// The writes that await their commit. In SQL the first stands for all, because a second try may get other keys.
+    /// The writes that await their commit. In SQL only the first is kept here and stands for all, because a second try
+    /// of the transaction may use other generated keys.
     uncommitted: Vec<WriteRecord>,
-    /// The further writes of an SQL transaction, each with its time of sending. They can repeat statements that were
-    /// pipelined and got no response.
+    /// The further writes of an SQL transaction, each with its time of sending. They can be the repetition of
+    /// statements that were pipelined and got no response.
     further: Vec<(WriteFingerprint, Moment)>,
     /// A failed setup request. It counts when the connection ends, unless the client goes on with other requests.
     failed_setup_request: Option<MissingWrite>,
@@ -158,8 +161,8 @@ impl TransactionTracker {
             .filter(|last| last.kind == RefusalKind::Unreachable);
         for sent in unanswered {
             match sent.request.effect {
-                // An idle worker always has an unanswered blocking pop. Nothing else could repeat a pop that has
-                // failed.
+                // An idle worker always has an unanswered blocking pop, so that is no failure. It even counts as the
+                // repetition of a pop that has failed, because no other request could.
                 RequestEffect::Pop(_) => self.record_repetition(sent, evidence),
                 RequestEffect::SetupRequest if self.has_left => {}
                 RequestEffect::SetupRequest => {
@@ -223,6 +226,7 @@ impl TransactionTracker {
         }
     }
 
+    /// Adds the request to the open transaction, if it writes.
     fn keep(&mut self, sent: &SentRequest) {
         let Some(write) = self.write_of(sent) else {
             return;
@@ -258,8 +262,8 @@ impl TransactionTracker {
         }
     }
 
-    /// A placeholder for the write that may have followed a failed setup request. After a final refusal, nothing
-    /// repeats it.
+    /// A placeholder for the write that may have followed a failed setup request. After a final refusal, no later write
+    /// counts as its repetition.
     fn missing_setup_request(
         &mut self,
         sent: &SentRequest,

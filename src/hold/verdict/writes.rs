@@ -1,6 +1,6 @@
-//! Tracks each single write on one of the job's connections, with the hash of its data, until it has arrived, has
-//! failed or was rolled back. The results go to [`RepetitionTracker`], which checks for `hold --exact` that the job has
-//! repeated each failed write exactly.
+//! Tracks each single write on one connection of the job (the user's command), with the hash of its data, until it has
+//! arrived at the store, has failed or was rolled back. The results go to [`RepetitionTracker`], which checks for
+//! `fencegate hold --exact` that the job has sent each failed write again, with exactly the same content.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -28,6 +28,7 @@ pub(super) struct WriteTracker {
     /// The latest request with a write that was not kept, because the queue was full.
     forgotten: Option<u64>,
     last_write_at: Option<Moment>,
+    /// The store has answered a request on this connection.
     has_session: bool,
     /// The responses have ended before the client has left.
     is_cut: bool,
@@ -157,7 +158,8 @@ impl WriteTracker {
     pub(super) fn lose(&mut self, unanswered: &[SentRequest], context: &mut WriteContext<'_>) {
         for sent in unanswered {
             self.ended += 1;
-            // An idle worker always has an unanswered blocking pop. Nothing else could repeat a pop that has failed.
+            // An idle worker always has an unanswered blocking pop, so it counts as arrived. No other request could be
+            // the repetition of a pop that has failed.
             if let RequestEffect::Pop(_) = sent.request.effect {
                 self.settle(self.ended..self.ended + 1, &WriteResult::Arrived, context);
             }

@@ -1,5 +1,5 @@
-//! The accept loop of a local port of `hold`. After the command has exited, it still accepts the queued connections,
-//! because they may carry the command's last writes.
+//! The accept loop of a local port of `hold`, through which the user's command reaches a gate. After the command has
+//! exited, the loop still accepts the queued connections, because they may carry the command's last writes.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,5 +1,6 @@
-//! The local ports of `hold --catch`. When the job connects to a caught address, its socket is connected to one of
-//! these ports instead, which adds the token and forwards to a gate.
+//! The local ports of `hold --catch`, which intercepts the `connect` calls of the job (the user's command). When the
+//! job connects to an address that `--catch` covers, its socket is connected to one of these ports instead. The port
+//! adds the token and forwards to a gate.
 //!
 //! Each caught address gets its own port. So a client that learns the local port from its socket, and connects there
 //! again, reaches the same node of the store.
@@ -23,6 +24,7 @@ use crate::hold::verdict::PortEvent;
 pub(in crate::hold) struct CaughtPorts {
     /// For each `--catch`, the template that its ports are copied from. A template doesn't listen.
     templates: Vec<Arc<LocalPort>>,
+    /// The listening ports, by the index of their `--catch` and the caught address.
     open: HashMap<(usize, SocketAddr), Arc<LocalPort>>,
     runtime: Handle,
 }
@@ -36,7 +38,7 @@ impl CaughtPorts {
         }
     }
 
-    /// Whether this is a local port of `--via` or `--catch`. The system may have given it the number of a caught port.
+    /// Whether this is a local port of `--via` or `--catch`. Its number may happen to be one that a `--catch` covers.
     pub(in crate::hold) fn is_own(&self, address: SocketAddr) -> bool {
         let number = address.port();
         let is_of_via = self.templates.iter().any(|template| template.nodes.has(number));
@@ -79,8 +81,8 @@ impl CaughtPorts {
         connected
     }
 
-    /// The job's socket with this inode, if it leads to one of the ports. `hold` keeps its duplicate only until it
-    /// is connected.
+    /// The duplicate that `hold` has of the job's socket with this inode, if that socket leads to one of the ports. The
+    /// reference is weak, because `hold` keeps the duplicate only until the socket is connected.
     pub(in crate::hold) fn find(&self, inode: u64) -> Option<Weak<Socket>> {
         self.open.values().find_map(|port| {
             let own = port.own_clients.lock();

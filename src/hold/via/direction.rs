@@ -1,4 +1,5 @@
-//! One direction of a connection that `hold` relays between the job and a gate: the requests, or the responses.
+//! One direction of a connection that `hold` relays between the job (the user's command) and a gate: the requests,
+//! or the responses.
 //!
 //! It buffers the sender's bytes, so that the code of a protocol can inspect or edit them before it passes them on.
 
@@ -22,8 +23,8 @@ pub(super) struct RelayDirection {
     to: WriteHalf<AsyncIoAdapter>,
     sender: Arc<SideHealth>,
     receiver: Arc<SideHealth>,
-    /// If true and the receiver has left, bytes are discarded without an error. So responses are still read for
-    /// refusals.
+    /// If true and the receiver has left, bytes are discarded without an error. This is set for the responses, so that
+    /// `hold` still sees the gate's refusals after the client has gone.
     outlives_receiver: bool,
     /// If set, each read waits until it is known whether the job has a token. See [`RelayDirection::resolve_token_on_receive`].
     term: Option<Arc<HolderTerm>>,

@@ -1,5 +1,5 @@
-//! Recognises the database drivers that insist on TLS by default, so that a local port of `hold` can offer TLS only to
-//! them. The offer would break some other drivers.
+//! Recognises the database drivers that insist on TLS by default. `hold` relays the connections of the user's command
+//! through a local port, and that port offers TLS only to these drivers. The offer would break some others.
 //!
 //! The port has to decide before the client has named its driver. So this searches the client's executable and
 //! libraries for a text that only that driver has.
@@ -69,7 +69,7 @@ impl TlsOnlyDriver {
         let text = match self {
             // The driver's error for a server without TLS.
             TlsOnlyDriver::LibPq => "pq:_SSL_is_not_enabled_on_the_server",
-            // The help for --ssl-fp, which is as old as their demand for TLS.
+            // The help text of --ssl-fp. That option came with the same version as the demand for TLS.
             TlsOnlyDriver::MariadbProgram => "Server_certificate_fingerprint",
         };
         text.replace('_', " ")

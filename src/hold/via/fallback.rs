@@ -1,5 +1,5 @@
-//! Tells a client that insists on TLS from one that only prefers it, at a local port of `hold` that offers no
-//! usable TLS.
+//! Tells a client that insists on TLS from one that only prefers it. The clients belong to the job (the user's command
+//! that `hold` runs), and connect to a local port of `hold` that offers no usable TLS.
 //!
 //! Some clients, such as pgx, close their connection if TLS doesn't work, and connect again without it. That first
 //! attempt must not count as a failure of the job. So `hold` waits a moment for a new connection of the same process.
@@ -21,6 +21,7 @@ use crate::report::RefusalKind;
 /// The TLS attempts at one port whose clients may still reconnect without TLS.
 #[derive(Default)]
 pub(super) struct TlsFallbacks {
+    /// The open attempts. Each sender fires when its process connects without TLS.
     awaited: Mutex<Vec<(ClientProcess, oneshot::Sender<()>)>>,
     /// The latest clients that have reconnected. Their later attempts are excused, because a connection pool may
     /// close between its two tries.

@@ -1,6 +1,6 @@
-//! Limits how long `hold` keeps relaying after the command has exited, so that the command's last writes reach the
-//! gate. The limit is extended for as long as a gate still reads that data, which the TCP statistics of the socket
-//! show.
+//! Limits how long `hold` keeps relaying after the user's command has exited. The relaying goes on so that the
+//! command's last writes reach the gate. The limit is extended for as long as a gate still reads that data, which the
+//! TCP statistics of the socket show.
 
 use std::convert::Infallible;
 use std::os::fd::BorrowedFd;

@@ -1,5 +1,6 @@
-//! Delays the TCP handshake of a `connect` that `hold --catch` has redirected, until the gate has reached the store's
-//! node. Many clients try their next node only if `connect` itself fails.
+//! `hold --catch` redirects a `connect` of the job (the user's command) to a local port. This file delays that TCP
+//! handshake until the gate has reached the store's node, because many clients try their next node only if `connect`
+//! itself fails.
 //!
 //! The job's SYN gets a TTL so low that the local port ignores it (`IP_MINTTL`). To complete the handshake, a second
 //! socket with the port's address connects to the job's socket. TCP calls that a simultaneous open.
@@ -22,8 +23,10 @@ pub(super) struct DelayedHandshake {
     pub(super) ttl: u32,
 }
 
+/// The TTL of a SYN that the local port ignores.
 pub(super) const IGNORED_TTL: u32 = 1;
 
+/// Makes the listener ignore packets with [`IGNORED_TTL`], and lets a second socket bind to its port.
 pub(super) fn prepare(listener: &TcpListener) -> io::Result<()> {
     // Set this only after `bind`. Before it, the option could give the listener the port of another one.
     SockRef::from(listener).set_reuse_port(true)?;
@@ -59,6 +62,7 @@ impl DelayedHandshake {
         opened
     }
 
+    /// Restores the socket's TTL and takes the socket out, so that a later drop leaves it alone.
     fn release(&mut self) -> Option<Arc<Socket>> {
         let socket = self.socket.take()?;
         let _was_valid_before = socket.set_ttl_v4(self.ttl);

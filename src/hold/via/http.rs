@@ -1,5 +1,6 @@
-//! Relays an HTTP connection from the job to a gate, at a local port of `hold`. It adds the header fields with the
-//! token to each request (`fields.rs`), and reports the gate's refusals, which decide the job's exit code.
+//! Relays an HTTP connection from the job (the user's command that `hold` runs) to a gate, at a local port of `hold`.
+//! It adds the header fields with the token to each request (`fields.rs`), and reports the gate's refusals, which
+//! decide the job's exit code.
 //!
 //! The client knows the store by the local port, and the store knows itself by the gate's name. `names.rs` translates
 //! URLs between the two, in the requests (`head.rs`) and in the responses (`responses.rs`). A signed request can't be
@@ -42,11 +43,12 @@ struct HttpRelay {
 #[derive(Default)]
 struct HttpRequestMeta {
     is_head: bool,
-    /// Whether `hold` has taken the request for a write. It is removed when the response comes.
+    /// Whether `hold` has assumed that the request is a write. This is taken out when the response comes.
     assumption: Option<AccessAssumption>,
     /// Whether a successful response shows that the path exists.
     needs_path: bool,
-    /// The client's name for the store, if that is not the local port: it uses the port as a proxy, or was caught.
+    /// The client's name for the store, if that is not the local port. Such a client uses the port as an HTTP proxy,
+    /// or `--catch` has redirected it.
     proxied_host: Option<String>,
     /// Set if the request has a signature for the local port. Its `Host` was then left unchanged.
     signature: Option<signed::SignatureLocation>,
@@ -83,6 +85,7 @@ pub(super) async fn serve(mut client: RelaySocket, port: &LocalPort) {
     }
 }
 
+/// Reads and reports the first request of a client whose gate can't be reached, so that it can count as failed.
 async fn expect_unsent(client: &mut RelaySocket, session: &RelaySession<'_, HttpRequestMeta>) {
     let bytes = client.first_bytes().await.unwrap_or_default();
     let (bytes, body) = bytes.split_at(find_head_end(bytes, 0).unwrap_or(bytes.len()));

@@ -1,6 +1,6 @@
-//! Computes what `hold` adds to a job's login to PostgreSQL or MySQL: the token, the name of its lock (or a list of
-//! several locks and tokens), and the holder. They travel as startup options in PostgreSQL, and as connection
-//! attributes in MySQL. The gate reads them there.
+//! Computes what `hold` adds when the user's command logs in to PostgreSQL or MySQL: the token, the name of its lock
+//! (or a list of several locks and tokens), and a description of the lock's holder. They travel as startup options in
+//! PostgreSQL, and as connection attributes in MySQL. The gate reads them there.
 
 use super::LocalPort;
 use crate::decide::rules::database::LoginLabel;
@@ -14,7 +14,8 @@ pub(super) struct LoginChanges {
 }
 
 /// The changes for one login. `token` is the usual name of the token's setting, and the names of the other
-/// settings begin with `prefix`. `own` are the settings that the client has sent.
+/// settings begin with `prefix`. `own` are the settings that the client has sent. `presented` is `None` while the
+/// command has no token yet, under `--follow`.
 pub(super) fn changes(
     (port, presented): (&LocalPort, Option<&PresentedTokens>),
     token: &str,

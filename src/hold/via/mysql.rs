@@ -1,4 +1,5 @@
-//! Relays a MySQL or MariaDB connection from the job to a gate, at a local port of `hold`.
+//! Relays a MySQL or MariaDB connection from the job (the user's command that `hold` runs) to a gate, at a local port
+//! of `hold`.
 //!
 //! It adds the token as a connection attribute to the login, and to each `COM_CHANGE_USER`. It also reports the gate's
 //! refusals, which decide the job's exit code. Packets are never compressed, because the gate offers no compression.
@@ -46,9 +47,11 @@ struct MysqlRelay {
     login: Option<LoginPacket>,
     /// Whether the connection to the gate has TLS.
     has_tls: bool,
+    /// Whether the client's connection to the local port has TLS.
     has_client_tls: bool,
     /// The client has logged in, but may still refuse the local port's certificate.
     has_open_check: bool,
+    /// False if the login had no token, under `--follow`. The session is then reset when the job gets one.
     has_token: bool,
     prepared: Mutex<PreparedStatementMap>,
 }
@@ -131,8 +134,8 @@ async fn pass_responses(
             continue;
         }
         if let Some(why) = refusal(&packets.received[HEADER..len.min(packets.received.len())])
-            // A port for `hold`'s own clients reports nothing, so it needn't wait to see whether the error is the
-            // gate's.
+            // A port for `hold`'s own clients reports nothing. So it needn't wait to see whether the error is
+            // the gate's.
             && (session.port.warnings.is_silent() || is_of_gate(&why, packets, len).await)
         {
             responses::report_refusal(why, session);
@@ -198,8 +201,8 @@ impl MysqlRelay {
         };
         let (mut gate, place) = port.connect_with_retries(|| client.has_left(), attempt).await?;
         if gate.peek(HEADER + 1).await?[HEADER] == ERR {
-            // No session begins, so none must be reset when a `--follow` term starts. A reset would hide the
-            // gate's error.
+            // No session begins. Without this flag, `--follow` would reset the connection when the job gets its
+            // token, and the reset would hide the gate's error.
             self.has_token = true;
             return Ok(gate);
         }
@@ -307,6 +310,7 @@ impl MysqlRelay {
         Some(login.to_payload(self.has_tls))
     }
 
+    /// Sends the gate's greeting to the client, starts TLS if the client asks for it, and reads the client's login.
     async fn greet(
         &mut self,
         client: &mut RelaySocket,
@@ -400,6 +404,7 @@ impl MysqlRelay {
     }
 }
 
+/// Whether the client is `mysqldump` or `mariadb-dump`.
 fn is_of_dump(login: &LoginPacket) -> bool {
     login
         .attributes
@@ -459,6 +464,7 @@ const LEFT_EARLY: &str = "a client has left before its login, perhaps because it
 const LEFT_AFTER_LOGIN: &str =
     "a client has left right after its login, perhaps because of the certificate: ";
 const LOGIN: &str = "the login";
+/// The packet by which a client of `sha256_password` asks for the server's public key.
 const SHA256_ASKS_FOR_KEY: [u8; 1] = [1];
 /// How long to wait for the gate to close the connection, which it does right after its refusal.
 const END_MAX: Duration = Duration::from_secs(2);

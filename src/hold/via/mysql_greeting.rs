@@ -70,6 +70,7 @@ pub(super) async fn query_gate(
     end_login(socket).await
 }
 
+/// Connects and sends the first byte of the query at once, before the greeting.
 async fn open(place: &EndpointHost) -> io::Result<NetStream> {
     place.connect_with(&[REPORT_QUERY_START]).await
 }

@@ -1,4 +1,5 @@
-//! Opens further local ports of `hold` while the job runs, one for each node of a Redis Cluster.
+//! Opens further local ports of `hold` while the user's command runs, one for each node of a Redis Cluster. Such a port
+//! adds the token to the command's requests, and forwards them to a gate.
 //!
 //! The gate has a listener for each node, and names them in its replies. When a reply first names a listener,
 //! `hold` opens a port for it, with the settings of the port through which the reply has come. `--catch` opens its
@@ -25,6 +26,7 @@ pub(super) struct NodePorts {
     /// A task for each port. `None` once no port may be opened any more.
     accepting: Mutex<Option<JoinSet<()>>>,
     pub(super) connections: Arc<Mutex<JoinSet<()>>>,
+    /// True when the command has ended.
     pub(super) finishing: watch::Receiver<bool>,
     pub(super) finish_limit: FinishLimit,
 }
@@ -109,7 +111,8 @@ impl LocalPort {
         Ok(number)
     }
 
-    /// Opens a port that leads to `gate`. For the verdict it belongs to the same route and gate as this one.
+    /// Opens a port that leads to `gate`, with this port's settings. For the exit code, its requests count as if they
+    /// had come through this port.
     pub(super) fn open_copy(&self, gate: Endpoint, purpose: PortPurpose) -> io::Result<Arc<LocalPort>> {
         let nodes = &self.nodes;
         let mut accepting = nodes.accepting.lock();

@@ -1,4 +1,5 @@
-//! The first phase of a connection at a local port of `hold`: connecting to the gate, and the login of a database.
+//! The first phase of a connection from the user's command to a local port of `hold`: connecting to the gate, and the
+//! login of a database.
 //!
 //! In this phase `hold` reads whole messages from both sides through a [`RelaySocket`]. If the phase fails, the client gets an
 //! error in its own protocol. Otherwise `relay.rs` takes over.
@@ -40,7 +41,7 @@ pub(super) enum RelayOpenError {
 }
 
 impl RelayOpenError {
-    /// The failure to record for the verdict. `None` if the client has left by itself.
+    /// The failure to record for the exit code. `None` if the client has left by itself.
     pub(super) fn failure(&self, port: &LocalPort) -> Option<RequestFailure> {
         let why = match self {
             RelayOpenError::ClientLeft => return None,
@@ -153,7 +154,7 @@ impl RelaySocket {
     }
 }
 
-/// Converts an error of the client's connection. All unconverted I/O errors count as the gate's.
+/// Converts an I/O error of the client's connection. An I/O error that doesn't pass through here counts as the gate's.
 pub(super) fn client_left(_: io::Error) -> RelayOpenError {
     RelayOpenError::ClientLeft
 }
@@ -172,6 +173,8 @@ pub(super) async fn close(client: NetStream) {
 
 /// How long a gate may take for its first response, if the URL has another host to try.
 pub(super) const HOST_MAX: Duration = Duration::from_secs(5);
+/// The most bytes that [`RelaySocket::peek`] buffers.
 const MESSAGE_MAX: usize = 256 * 1024;
+/// How long [`RelaySocket::first_bytes`] waits for the first byte, and then for more.
 const FIRST_BYTE_MAX: Duration = Duration::from_secs(1);
 const FURTHER_BYTES_MAX: Duration = Duration::from_millis(20);

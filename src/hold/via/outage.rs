@@ -1,6 +1,6 @@
 //! Lets a local port of `hold` wait a few seconds for an unreachable gate, so that a restart of the gate doesn't fail
-//! the job. Only the start of a connection is retried, before the gate has received a request of the job. So no request
-//! is sent twice.
+//! the job (the user's command). Only the start of a connection is retried, before the gate has received a request of
+//! the job. So no request is sent twice.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -82,7 +82,8 @@ fn may_be_restarting(error: &io::Error) -> bool {
     is_unavailable(error) && error.kind() != ErrorKind::TimedOut
 }
 
-/// Whether to retry a query or a claim after this error. Both are safe to send twice. The errors of HTTP have no kind.
+/// Whether to retry a query, or a claim (a request that only presents the token), after this error. Both are safe to
+/// send twice. An error of HTTP has no useful `ErrorKind`, so for `InDoubt` only a timeout is excluded.
 pub(in crate::hold) fn is_retryable(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable(cause) => may_be_restarting(cause),
@@ -109,6 +110,7 @@ pub(super) fn explain(gate: &Endpoint, error: &io::Error) -> String {
 
 const CLOSES: &str = "A gate closes a connection if its store is down, if it stops or stands by, or if its allow lacks \
     this host; its log has the cause";
+/// How long connections are retried in one outage.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(150);
 

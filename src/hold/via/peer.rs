@@ -1,6 +1,7 @@
 //! Identifies the local process that has connected to a port of `hold`, and decides whether it may use the port.
 //!
-//! A port adds the lock's token to every request, so it must not serve other users, or the leftovers of an older job.
+//! A port adds the lock's token to every request. It is meant for the job, which is the user's command that `hold`
+//! runs. It must not serve other users, or processes that an older job has left behind.
 //! The client's socket is found by sock_diag(7) or in `/proc`, and its process by the open files in `/proc`.
 
 mod descriptors;

@@ -1,7 +1,9 @@
-//! Relays a PostgreSQL connection from the job to a gate, at a local port of `hold`.
+//! Relays a PostgreSQL connection from the job (the user's command that `hold` runs) to a gate, at a local port of
+//! `hold`.
 //!
 //! It adds the token to the options of the startup packet, and reports the gate's refusals, which decide the job's exit
-//! code. Under `--follow`, a session may begin before the command leads. It then gets the token later, by a `SET`.
+//! code. Under `--follow`, the job has a token only from the moment at which it leads an election. A session that began
+//! earlier gets the token later, by a `SET`.
 
 mod batches;
 pub(super) mod direct;
@@ -39,6 +41,7 @@ use crate::wire::report::{FENCING_PARAMETER, FencingStatus, QUESTION_OPTION};
 /// The state of one relayed session. Each ReadyForQuery message ends the response to one request.
 #[derive(Default)]
 struct PostgresRelay {
+    /// Whether the login had the token.
     has_token: bool,
     is_psql: bool,
     database: Option<JobRequestTarget>,
@@ -56,8 +59,8 @@ struct OpenedPostgresRelay {
     uses_sasl: bool,
 }
 
-/// The metadata of a request. It is set only for a query that `hold` sends itself, and passes back whether that
-/// succeeded.
+/// The metadata of a request. It is set only for a query that `hold` sends itself. The sender passes back whether that
+/// query has succeeded.
 type OwnQueryResult = Option<oneshot::Sender<bool>>;
 
 pub(super) async fn serve(client: RelaySocket, port: &LocalPort) {
@@ -208,8 +211,8 @@ impl PostgresRelay {
         session.finish(RequestOutcome::Refused(session.port.refused(refusal, true)));
     }
 
-    /// Gives the token to a session that began before the term. A session in a transaction is reset instead,
-    /// because it may have read before the older writes had settled.
+    /// Gives the token to a session that began before the job had one. A session in a transaction is reset instead,
+    /// because it may have read while writes of the previous leader could still take effect.
     async fn set_token(
         &self,
         own: &PresentedTokens,
@@ -445,5 +448,6 @@ async fn connect(place: &EndpointHost, first_packet: &[u8]) -> io::Result<RelayS
     Ok(gate)
 }
 
+/// How long `hold` waits for psql's next statement after the gate has ended the session.
 const NEXT_STATEMENT_MAX: Duration = Duration::from_secs(2);
 const TOKEN: &str = "fencegate.token";

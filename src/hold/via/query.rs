@@ -1,6 +1,6 @@
-//! Asks a gate what it would do with a write, without sending one. The gate's response is a [`GateReport`], which names
-//! the write's resources and says whether they are fenced. Each protocol has its own form of the query (see
-//! `wire/report.rs`), and none can change a real store at that address.
+//! Asks a gate what it would do with a write, without sending one. `hold` and `verify` use this. The gate's response is
+//! a [`GateReport`], which names the write's resources and says whether they are fenced. Each protocol has its own form
+//! of the query (see `wire/report.rs`). If the address is a real store and no gate, the query changes nothing there.
 //!
 //! This file also has [`InternalPort`], a local port for database clients inside this process.
 
@@ -84,6 +84,7 @@ impl InternalPort {
         })
     }
 
+    /// Opens a port that adds no token.
     pub(crate) fn without_token(gate: &Endpoint) -> io::Result<InternalPort> {
         let term = HolderTerm::awaited("fencegate".as_ref());
         // Mark all queries as answered, so that no request waits for an election.
@@ -91,7 +92,8 @@ impl InternalPort {
         InternalPort::open(gate, &Arc::new(term), DEFAULT_HEADER)
     }
 
-    /// Opens a port that presents the token 1 without a lock. Use it only for a temporary gate whose marks end with it.
+    /// Opens a port that presents the token 1 without a lock. Use it only for a temporary gate, which forgets all
+    /// tokens when it ends.
     pub(crate) fn with_made_up_token(gate: &Endpoint, lock: Option<&str>) -> io::Result<InternalPort> {
         let program = "fencegate-init".as_ref();
         let term = HolderTerm::of(PresentedTokens::made_up(lock, program), program);
@@ -255,8 +257,8 @@ impl<'q> ReportQuery<'q> {
             self.name
         };
         let query = format!("{WRITE}{}", login.user.unwrap_or_default());
-        // Use a random user, whose login fails at a real server. `connection_control` delays a name longer after
-        // each failure.
+        // Use a random user, whose login fails at a real server. With a fixed name, MySQL's plugin
+        // `connection_control` would delay the login longer after each failure.
         let user = format!("{NOBODY}_{:08x}", getrandom::u32().unwrap_or_default());
         let asking = mysql_greeting::query_gate(gate, (&user, database), &query);
         let error = asking.await.map_err(ClientError::at_connect)?;
@@ -285,8 +287,8 @@ fn read(text: Option<&str>) -> Result<GateReport, ReportQueryError> {
     text.and_then(GateReport::read).ok_or(ReportQueryError::NoGate)
 }
 
-/// Extracts the report from an error, in which a database's gate sends it. A real server sends its own error, or
-/// closes.
+/// Extracts the report from an error, because a database's gate sends its report as an error. A real server sends its
+/// own error, or closes.
 fn report_in(error: ClientError) -> ReportQueryResult {
     match error {
         ClientError::Rejected { message, .. } => Ok(read(Some(&message))),
@@ -295,4 +297,5 @@ fn report_in(error: ClientError) -> ReportQueryResult {
     }
 }
 
+/// The user name for a query that needs no real login.
 const NOBODY: &str = "fencegate_question";

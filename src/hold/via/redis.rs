@@ -1,4 +1,4 @@
-//! Relays a Redis connection from the job to a gate, at a local port of `hold`.
+//! Relays a Redis connection from the job (the user's command that `hold` runs) to a gate, at a local port of `hold`.
 //!
 //! It sends the token in a `FENCE` command before the client's first command. It does so again after each `RESET`,
 //! because the gate forgets the token then. `CLIENT REPLY SKIP` suppresses the reply, which the client wouldn't

@@ -1,5 +1,5 @@
-//! Runs both directions of one connection between the job and a gate, at a local port of `hold`. The protocol-specific
-//! work is behind [`RelayProtocol`].
+//! Runs both directions of one connection between the job (the user's command that `hold` runs) and a gate, at a local
+//! port of `hold`. The protocol-specific work is behind [`RelayProtocol`].
 //!
 //! If the client leaves, the responses to its writes are still read, because a refusal decides the job's exit code.
 
@@ -146,7 +146,7 @@ async fn forward_requests<D: RelayProtocol>(
     CloseMode::InOrder
 }
 
-/// Whether the client has left, and the remaining responses can't change the verdict.
+/// Whether the client has left, and the remaining responses can't change the job's exit code.
 fn is_abandoned<N>(session: &RelaySession<'_, N>, client: &SideHealth) -> bool {
     client.is_broken()
         && session.with_tracker(|own| own.needs_responses(session.port.is_strict)) != Some(true)

@@ -1,5 +1,6 @@
-//! Passes the events of all local ports of `hold` to the one [`JobJudge`], which later decides the job's exit code. The
-//! judge is pure, so this adds the current time, and prints the warnings that the judge returns.
+//! `hold` relays the requests of the job (the user's command) through local ports. This file passes the events of all
+//! ports to the one [`JobJudge`], which later decides the job's exit code. The judge has no clock and no I/O, so this
+//! file adds the current time, and prints the warnings that the judge returns.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,6 +20,7 @@ use crate::wire::report::FencingStatus;
 pub(super) struct EventReporter {
     judge: Mutex<JobJudge>,
     clock: Clock,
+    /// The serial number of the next connection.
     connections: AtomicU64,
     pub(super) writing_reads: KnownWritingReads,
 }

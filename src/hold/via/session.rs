@@ -1,4 +1,5 @@
-//! The state that both directions of a relayed connection share, at a local port of `hold`.
+//! The state that both directions of a connection share while `hold` relays it between the job (the user's command)
+//! and a gate.
 //!
 //! One direction reports each request here, and the other its response. The reports go to the
 //! [`JobJudge`](crate::hold::verdict::JobJudge), which later decides the job's exit code. A queue keeps the protocol's
@@ -47,6 +48,7 @@ impl<'p, N> RelaySession<'p, N> {
         self.port.report_on(self.id, event);
     }
 
+    /// Reports the client's command line first, if the judge needs it for this event.
     fn prepare_for(&self, event: &ConnectionEvent) {
         let wants_command = self.port.reporter.judge().wants_command(self.id, event);
         if wants_command {
@@ -181,8 +183,8 @@ impl<'p, N> RelaySession<'p, N> {
         self.port.reporter.judge().connection(self.id).map(read)
     }
 
-    /// Runs `forwarding` for a protocol that takes a token only at a connection's start. Under `--follow`, a connection
-    /// without a token is reset when the command's term begins.
+    /// Runs `forwarding` for a protocol that takes a token only at a connection's start. Under `--follow`, the job has
+    /// no token until it leads its election. A connection without a token is reset at that moment.
     pub(super) async fn until_outdated(
         &self,
         has_token: bool,
@@ -195,7 +197,7 @@ impl<'p, N> RelaySession<'p, N> {
         }
     }
 
-    /// Warns that a connection from before the command's term is reset, and returns the error that resets it.
+    /// Warns that a connection from before the job had its token is reset, and returns the error that resets it.
     pub(super) fn outdated(&self, why: &str) -> BrokenSide {
         self.port.warnings.once(
             "a connection from before the command's term is reset",

@@ -1,8 +1,8 @@
-//! Describes the job's SQL statements as requests, for the verdict of `hold` on the job's writes. PostgreSQL and MySQL
-//! share this code.
+//! Describes the SQL statements of the job (the user's command that `hold` runs) as requests, so that `hold` can tell
+//! in the end whether the job's writes have reached the store. PostgreSQL and MySQL share this code.
 //!
-//! Under `--strict`, each statement is classified, and a write gets a fingerprint by which its repetition is
-//! recognised. Prepared statements are remembered, so that an execution can be described by the statement's text.
+//! Under `--strict`, each statement is classified. A write gets a fingerprint, by which its repetition after a failure
+//! is recognised. Prepared statements are remembered, so that an execution can be described by the statement's text.
 
 use std::collections::HashMap;
 
@@ -42,6 +42,7 @@ pub(super) struct SqlWrite {
 pub(super) struct SqlWriteReporter {
     /// The latest statement, if it writes.
     latest: Option<SqlWrite>,
+    /// The end of the latest write has not been reported yet.
     is_open: bool,
 }
 
@@ -164,8 +165,8 @@ impl PreparedStatementMap {
         self.0.get_mut(name)
     }
 
-    /// The write that executes the statement `name`. An unknown name matches only within this session, where it
-    /// has one meaning.
+    /// The write that executes the statement `name`. If the name is unknown, the fingerprint matches only within this
+    /// session, because the name may mean another statement elsewhere.
     pub(super) fn write<N>(&self, name: &[u8], session: &RelaySession<'_, N>) -> Option<SqlWrite> {
         match self.get(name) {
             Some(statement) => statement.write(),

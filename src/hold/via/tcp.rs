@@ -1,4 +1,4 @@
-//! Relays a plain TCP connection from the job to a gate, for `hold --via`.
+//! Relays a plain TCP connection from the job (the user's command that `hold` runs) to a gate, for `hold --via`.
 //!
 //! The token goes in a first line, `FENCE RESOURCE TOKEN`, before the client's bytes. The whole session counts as one
 //! write. The gate doesn't answer that line, so it can refuse the session only by a reset.
@@ -24,7 +24,7 @@ struct TcpRelay<'p> {
     presented: Option<&'p PresentedTokens>,
 }
 
-/// Serves one client. Until it is known whether a gate fences these sessions, a second connection queries that.
+/// Serves one client. While it is unknown whether a gate fences these sessions, a second connection asks the gate.
 pub(super) async fn serve(client: RelaySocket, port: &LocalPort) {
     let session = tcp_stream::open(port);
     let whole = JobRequest::new(session_name(port), true);

@@ -1,6 +1,9 @@
-//! Sends those `FENCE …` first lines of plain TCP that a gate answers with a line of its own. There are three: the
-//! start of a session to a given node of the store (`hold --catch`), a claim (`--claim`), and a query whether the
-//! gate fences the resource.
+//! A plain TCP connection from `hold` to a gate begins with a line `FENCE …`. This file sends the three kinds of that
+//! line which the gate answers:
+//!
+//! - the start of a session to a given node of the store (`hold --catch`),
+//! - a claim, which presents the token and sends no data, so that older holders are shut out (`--claim`),
+//! - a query whether the gate fences the resource.
 
 use std::io;
 use std::pin::pin;
@@ -17,6 +20,7 @@ use crate::hold::presented::PresentedTokens;
 use crate::report::GateRefusal;
 use crate::wire::destination::{PrefaceDestination, PrefaceResponse};
 
+/// Starts a session to the caught node. If the gate refuses the address, the node's other address is tried.
 pub(super) async fn open(
     port: &LocalPort,
     presented: Option<&PresentedTokens>,
@@ -59,7 +63,7 @@ async fn greet_and_warn(
     greeting.await
 }
 
-/// Claims the URL's resource. The gate answers when the older sessions have settled.
+/// Claims the URL's resource. The gate answers when the writes of older sessions can no longer take effect.
 pub(in crate::hold) async fn claim(
     url: &Endpoint,
     presented: &PresentedTokens,
@@ -132,4 +136,5 @@ async fn read_response(gate: &mut RelaySocket) -> Option<PrefaceResponse> {
     None
 }
 
+/// How long `hold` waits for the gate's answer before it prints a warning.
 const SILENT_MAX: Duration = Duration::from_secs(5);

@@ -1,4 +1,5 @@
-//! Relays a plain TCP connection from the job to a gate, for `hold --catch`.
+//! Relays a plain TCP connection from the job (the user's command) to a gate, for `hold --catch`. That option
+//! intercepts the job's `connect` calls to the store, and redirects them to a local port.
 //!
 //! The first line has the token and the address that the job has connected to, which is one *node* of the store.
 //! Unlike under `--via`, the gate answers that line. So a refusal has a reason, and a failed node is not mistaken
@@ -79,6 +80,7 @@ pub(super) async fn serve(client: RelaySocket, port: &LocalPort, caught: CaughtA
     }
 }
 
+/// Opens the session at the gate, and reports the result. `None` if the session can't begin.
 async fn begin(
     port: &LocalPort,
     caught: CaughtAddress,
@@ -164,7 +166,8 @@ async fn forward(
     let session = tcp_stream::open(port);
     relay(&node, &session, client, gate).await;
     tcp_stream::probe(&session).await;
-    // A reset gives no reason. A claim shows whether the gate is still there, and whether the token is still current.
+    // A reset gives no reason. So present the token again, in a claim. The answer shows whether the gate is still
+    // there, and whether the token is still current.
     let Some(presented) = presented.filter(|_| node.was_reset.into_inner()) else {
         return;
     };

@@ -1,4 +1,5 @@
-//! Forwards the bytes of a plain TCP session between the job and a gate, and reports which side has sent last.
+//! Forwards the bytes of a plain TCP session between the job (the user's command that `hold` runs) and a gate, and
+//! reports which side has sent last.
 //!
 //! `hold --strict` takes bytes from the store as the sign that the job's bytes have arrived. If the last bytes got no
 //! response, this file checks afterwards whether the store is still alive.
@@ -46,7 +47,7 @@ pub(super) async fn pass_responses(
     Ok(())
 }
 
-/// After the session's end, checks and reports whether the store is alive, if the verdict depends on that.
+/// After the session's end, checks and reports whether the store is alive, if the job's exit code depends on that.
 pub(super) async fn probe(session: &RelaySession<'_, ()>) {
     if session.with_tracker(ConnectionTracker::needs_probe) == Some(true) {
         let is_store_alive = is_alive(session.port).await;
@@ -90,4 +91,5 @@ async fn is_alive(port: &LocalPort) -> bool {
 
 /// A pause before a check that a server is alive. A dying process may close its listener only after its connections.
 pub(super) const EXIT_DELAY: Duration = Duration::from_millis(100);
+/// How long the check of the store may take.
 const PROBE_MAX: Duration = Duration::from_secs(4);

@@ -1,6 +1,6 @@
-//! Explains to the user why a request of the job has no response yet. A gate may hold a request back, for example
-//! until older writes have settled. Only the gate can tell that from a slow store, so `hold` queries it on another
-//! connection.
+//! Explains to the user why a request of the job (the command that `hold` runs) has no response yet. A gate may hold a
+//! request back, for example until the writes of an older lock holder have ended. Only the gate can tell that from a
+//! slow store, so `hold` queries it on another connection.
 
 use std::future::pending;
 
@@ -67,8 +67,8 @@ pub(super) async fn watch(port: &LocalPort, oldest: impl Fn() -> Option<DelayedR
     }
 }
 
-/// Limits the rate of queries, because many connections may wait at once. An address that doesn't protect the job
-/// gets none.
+/// Limits the rate of queries, because many connections may wait at once. No query goes to an address that is known
+/// not to fence the job's writes.
 fn may_ask(port: &LocalPort) -> bool {
     let now = port.reporter.now();
     let mut asked_at = port.asked_at.lock();

@@ -1,5 +1,5 @@
-//! Prints the warnings about a local port of `hold`. Many requests can have the same problem, so each warning is shown
-//! only once, and their number is limited.
+//! Prints the warnings about a local port, through which `hold` relays the requests of the user's command to a gate.
+//! Many requests can have the same problem, so each warning is shown only once, and their number is limited.
 
 use std::collections::HashSet;
 

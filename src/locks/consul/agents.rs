@@ -1,5 +1,6 @@
-//! The HTTP client for Consul's agents, which both the lock and the observer use. It adds TLS and the ACL token to
-//! each request, fails over between the URL's agents, and sorts failures into temporary and permanent ones.
+//! The HTTP client for Consul's agents, which both the lock of `fencegate hold` and the gate's observer of locks use. It
+//! adds TLS and the ACL token to each request, and sorts failures into temporary and permanent ones. Requests are
+//! *hedged*: if one of the URL's agents is slow, the next gets the request too, and the first response counts.
 
 use std::cell::RefCell;
 use std::path::PathBuf;

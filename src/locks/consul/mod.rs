@@ -1,5 +1,5 @@
-//! A lock in Consul: a key that a session has acquired. The lock's token is a pair: the index at which the key was
-//! created, and how often the key has been locked since then.
+//! A lock in Consul, for `fencegate hold`: a key that a session has acquired. The lock's fencing token is a pair: the
+//! index at which the key was created, and how often the key has been locked since then.
 //!
 //! The client reads the pair after it has acquired the lock, and uses it only if the key still belongs to its
 //! session. So the pair can't be a successor's, because the key would then belong to the successor's session.
@@ -146,8 +146,9 @@ impl ConsulLock {
         }
     }
 
-    /// Renews the session, and then reads the key through the quorum, because a replaced leader may still answer a
-    /// renewal. If the read shows the session on the key, the session ends later, and its lock delay begins only then.
+    /// Renews the session, and then reads the key through the quorum. The read is needed because a replaced leader may
+    /// still answer a renewal. If the read shows the session on the key, the session can only end after the read. So its
+    /// lock delay can't have begun earlier.
     async fn renew_session(&self, session: &str) -> Result<SessionRenewal, LockError> {
         let renew = format!("/v1/session/renew/{session}");
         let read = self.read_path();

@@ -1,5 +1,5 @@
-//! The gate's read-only client for locks in Consul. It follows all keys below a prefix with one blocking query, which
-//! is Consul's form of long polling.
+//! The read-only client with which a gate watches who holds the locks in Consul. It follows all keys below a prefix with
+//! one blocking query, which is Consul's form of long polling.
 
 use std::collections::HashSet;
 
@@ -31,7 +31,7 @@ impl LockObserver for ConsulObserver {
         })
     }
 
-    /// Each key counts its holders, so the ceiling of a lock is its last token plus one.
+    /// Each key counts its holders, so a lock's last token plus one is an upper bound for the gate's highest token.
     fn ceilings<'a>(&'a mut self, locks: &'a [String]) -> Option<BoxFuture<'a, Vec<Option<Token>>>> {
         let next = |state| match state {
             LockState::Held(last) | LockState::Free(Some(last)) => {
@@ -57,8 +57,8 @@ impl LockObserver for ConsulObserver {
             let response = self.list_after(prefix, known).await?;
             let entries = ConsulKey::all(&response)?.into_iter();
             let mut states: Vec<_> = entries.map(|entry| (entry.key.clone(), entry.state())).collect();
-            // A key that has left the list is read alone. The list also omits keys that the gate may not read, and
-            // the request for such a key fails.
+            // A key that has left the list is read again by itself. It may still exist, because the list also omits
+            // keys that the gate may not read. The request for such a key fails.
             let listed: HashSet<String> = states.iter().map(|(lock, _)| lock.clone()).collect();
             for lock in self.held.difference(&listed) {
                 states.push((lock.clone(), self.state_of(lock).await?));

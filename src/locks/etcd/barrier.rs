@@ -1,4 +1,5 @@
-//! Stores a barrier in etcd. At a barrier, `N` processes (the parties) start together, in a *round*.
+//! Stores a barrier of `fencegate hold` in etcd. At a barrier, `N` processes (the parties) start together, in a *round*.
+//! `../barrier.rs` has the algorithm.
 //!
 //! Each party has a key with a lease below `NAME/N/`. The key `NAME/N` exists while a round is open. Its value names
 //! the round's members, and its `create_revision` is their token.

@@ -335,4 +335,5 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Clie
     })
 }
 
+/// The timeout of the check for old versions and alarms.
 const CHECK_MAX: Duration = Duration::from_secs(30);

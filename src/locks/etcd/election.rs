@@ -27,12 +27,12 @@ pub(super) struct EtcdElection {
     prefix: String,
     queue: ElectionQueue,
     cluster_id: u64,
-    /// `queue` has had all relevant changes up to this revision.
+    /// All relevant changes up to this revision have been applied to `queue`.
     revision: i64,
     /// The revision of the last read.
     read_at: i64,
     watch: ElectionWatch,
-    /// The application may still turn out to elect its leader with a single key, which deserves a warning.
+    /// Whether the application may still turn out to use a single key in place of a queue, which needs a warning.
     may_be_one_key: bool,
 }
 
@@ -197,7 +197,8 @@ impl EtcdElection {
     }
 
     async fn open_watch(&mut self) -> Result<(), LockError> {
-        // A compaction can drop a deletion at the compacted revision itself, and a watch that starts there gets no error.
+        // If the queue has entries, start at the known revision and not after it. A compaction can drop a deletion at
+        // the compacted revision itself, and a watch that starts there gets no error.
         let start = self.revision + i64::from(self.queue.entries().next().is_none());
         let options = WatchOptions::new()
             .with_prefix()

@@ -1,6 +1,6 @@
-//! A lock in etcd: a queue of keys below `NAME/`, one for each client, which vanish with their leases. The oldest key
-//! holds the lock, and its `create_revision` is the lock's token. `etcdctl lock NAME` and the mutex of etcd's Go
-//! library use the same queue.
+//! A lock in etcd, for `fencegate hold`: a queue of keys below `NAME/`, one for each client, which vanish with their
+//! leases. The oldest key holds the lock, and its `create_revision` is the lock's fencing token. `etcdctl lock NAME` and
+//! the mutex of etcd's Go library use the same queue.
 //!
 //! The transaction that creates the key also reads the token. Revisions belong to the whole cluster and only grow,
 //! and the queue is in their order. So a later holder has a higher token.

@@ -1,6 +1,6 @@
-//! The gate's read-only client for locks in etcd. It lists all keys below a prefix once, and then follows them with
-//! one watch. A lock is a queue of keys below `NAME/`, whose oldest key is the holder's. If that queue is empty, the
-//! [single key](single_key) `NAME` can be the lock.
+//! The read-only client with which a gate watches who holds the locks in etcd. It lists all keys below a prefix once,
+//! and then follows them with one watch. A lock is a queue of keys below `NAME/`, whose oldest key is the holder's. If
+//! that queue is empty, the [single key](single_key) `NAME` can be the lock.
 
 use std::collections::HashMap;
 
@@ -61,7 +61,8 @@ impl LockObserver for EtcdObserver {
         self.only_lock = Some(lock.to_owned());
     }
 
-    /// The present revision. Deleting a holder's key takes a revision too, so no mark from `watch` is above it.
+    /// The present revision, as an upper bound for all tokens so far. With `watch`, the gate raises a resource's token
+    /// when a holder's key is deleted. That deletion takes a revision too, so such a token is not above the bound either.
     fn ceiling<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, Option<Token>> {
         Box::pin(async move {
             let (revision, [_]) = self.etcd.read([TxnOp::get(format!("{prefix}\0"), None)]).await?;

@@ -9,7 +9,7 @@ use etcd_client::{KeyValue, Txn, TxnOp, TxnOpResponse};
 use super::cluster::EtcdLockCluster;
 use crate::locks::{LockError, LockState, LockToken};
 
-/// The state of the lock that this key is.
+/// The state of the lock, if this key is a single-key lock.
 pub(super) fn state_of(key: &KeyValue) -> LockState {
     match (key.lease(), key.version()) {
         (0, _) => LockState::Free(None),

@@ -34,7 +34,8 @@ pub(in crate::locks) enum HedgePolicy {
 }
 
 impl<M> HedgedMembers<M> {
-    /// `ttl` is that of the lease at this cluster. The timeouts are derived from it.
+    /// `all` has the members' addresses. `ttl` is the duration of the lock's lease, from which the timeouts are
+    /// derived.
     pub(in crate::locks) fn new(all: Vec<(String, M)>, ttl: Duration) -> HedgedMembers<M> {
         HedgedMembers {
             all,
@@ -91,8 +92,8 @@ impl<M> HedgedMembers<M> {
         (address, member)
     }
 
-    /// How long a member has before the next one is tried too. A renewal has more than a quarter of the ttl for all
-    /// its attempts.
+    /// How long a member may be silent before the next member is tried too. This is a small part of the ttl, so that a
+    /// renewal can try several members: it has more than a quarter of the ttl for all its attempts.
     fn head_start(&self) -> Duration {
         let least = (self.ttl / 30).min(REQUEST_TIMEOUT / 4);
         let most = (self.ttl / 10).min(REQUEST_TIMEOUT);

@@ -1,6 +1,6 @@
-//! The Kubernetes API for the Lease objects of one namespace: get, create, update, list and watch. The lock, the
-//! election and the observer all use it. Each call has a timeout and may be dropped. A slow request is hedged: it is
-//! sent again on a new connection, and the first response counts.
+//! The client of the Kubernetes API for the Lease objects of one namespace: get, create, update, list and watch.
+//! `fencegate hold` uses it to hold or follow a Lease, and a gate uses it to read Leases. Each call has a timeout and
+//! may be dropped. A slow request is hedged: it is sent again on a new connection, and the first response counts.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -32,8 +32,9 @@ pub(super) struct LeaseApi {
     connection: Mutex<ApiConnection>,
     /// After this time without a response, a request is also sent on a new connection.
     hedge_delay: Duration,
-    /// The state of refusals for each [`ApiVerb`], indexed by its discriminant.
+    /// For each [`ApiVerb`], since when the server refuses it. The index is the verb's discriminant.
     permissions: [Cell<VerbPermission>; 5],
+    /// The server has responded before, so the check of its version has been started.
     has_answered: Cell<bool>,
 }
 
@@ -72,6 +73,7 @@ pub(super) enum LeaseEvent {
 pub(super) struct LeaseWatch {
     body: Incoming,
     _connection: HttpClient,
+    /// The received bytes that are not yet parsed. Each line is one event.
     unread: Vec<u8>,
     /// The server ends the watch before this. If it doesn't, the connection is dead.
     ends_at: Instant,
@@ -124,6 +126,7 @@ impl LeaseApi {
         Ok(self.get_item(name).await?.transpose()?)
     }
 
+    /// Like [`LeaseApi::get`], but a Lease that can't be parsed is a result and not an error.
     pub(super) async fn get_item(&self, name: &str) -> Result<Option<LeaseItem>, LockError> {
         let response = self
             .call(ApiVerb::Get, &format!("/{}", encoded(name)), None)
@@ -267,6 +270,7 @@ impl LeaseApi {
         }
     }
 
+    /// Resets the connection after a request without a response, and returns the error for the caller.
     async fn failed(&self, verb: ApiVerb, error: LockError) -> LockError {
         self.connection.lock().await.reset();
         let permission = &self.permissions[verb as usize];
@@ -280,6 +284,8 @@ impl LeaseApi {
         }
     }
 
+    /// Records a refusal. It is reported as a temporary outage until it has lasted too long for a server that is
+    /// starting.
     fn refused(&self, verb: ApiVerb, text: String) -> LockError {
         let mut permission = self.permissions[verb as usize].get();
         let lasts = permission
@@ -414,7 +420,9 @@ fn encoded(text: &str) -> String {
 }
 
 const ATTEMPTS: u32 = 4;
+/// The least timeout of a call, for all its attempts together.
 const CALL_MIN: Duration = Duration::from_secs(5);
+/// The state after a response that was no refusal, and after an outage.
 const NOT_REFUSED: VerbPermission = VerbPermission {
     may_be_restart: true,
     refused_since: None,
@@ -424,5 +432,7 @@ const UNAUTHORIZED: &str =
 /// How long a refusal counts as temporary. [`RESTART_MAX`] applies instead if [`VerbPermission::may_be_restart`] is set.
 const START_MAX: Duration = Duration::from_secs(2);
 const RESTART_MAX: Duration = Duration::from_secs(60);
+/// The time after which the server is asked to end a watch.
 const WATCH_TIME: Duration = Duration::from_secs(60);
+/// The number of Leases on one page of a list.
 const PAGE: usize = 500;

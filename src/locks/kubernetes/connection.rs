@@ -1,6 +1,6 @@
 //! Prepares each request to the Kubernetes API server: the HTTP client with its TLS, the namespace's path, and the
-//! credentials. Tokens and certificates are rotated while a job runs, so their files are read again. If a file is
-//! unusable at that moment, its last good content stays in use.
+//! credentials. Bearer tokens and certificates are rotated while fencegate runs, so their files are read again. If a
+//! file is unusable at that moment, its last good content stays in use.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) struct ApiConnection {
     /// The namespace, from the URL or else from the context. It never changes once it is known.
     namespace: Option<String>,
     config: Option<ContextConfig>,
-    /// The client, and the plugin's certificate that it presents. `None` if the files have to be read again.
+    /// The client, and the credential plugin's certificate that it presents. `None` if the files must be read again.
     client: Option<(Arc<ApiServerClient>, Option<String>)>,
     /// The TLS settings of the last client. They stay in use while a certificate and its key are being replaced.
     last_tls: Option<Arc<ClientTls>>,
@@ -138,6 +138,7 @@ impl ApiConnection {
     }
 }
 
+/// Creates the client. `issued` is the certificate and the key from a credential plugin.
 fn client_of(
     config: &ContextConfig,
     issued: Option<(&String, &String)>,
@@ -206,6 +207,7 @@ fn tls_of(config: &ContextConfig, issued: Option<(&String, &String)>) -> Result<
         .map_err(ApiTlsError::Invalid)
 }
 
+/// Begins a request with the headers for authorization and impersonation.
 fn request_of(user: &KubeconfigUser, token: Option<&str>) -> Result<Builder, LockError> {
     let mut request = Builder::new();
     let authorization = match user.auth_provider["config"]["id-token"].as_str() {

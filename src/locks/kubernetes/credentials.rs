@@ -30,6 +30,7 @@ pub(super) enum KubeconfigSource {
 /// The settings of one context.
 pub(super) struct ContextConfig {
     pub(super) server: Uri,
+    /// The certificates of the authorities to trust, in PEM.
     pub(super) authorities: Option<Vec<u8>>,
     pub(super) cluster: KubeconfigCluster,
     pub(super) user: KubeconfigUser,

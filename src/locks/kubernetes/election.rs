@@ -1,6 +1,9 @@
-//! Follows a leader election on a Kubernetes Lease, for `fencegate hold --follow`. Every write of the Lease matters,
-//! because any write can begin or end the job's term. A watch delivers the writes in order. If the watch fails, the
-//! client reads the Lease's past versions backwards, as far as the server has not compacted them.
+//! Follows a leader election on a Kubernetes Lease, for `fencegate hold --follow`. In that mode the job (the user's
+//! command) competes for the Lease itself, and `hold` only reads the Lease to learn the job's fencing token.
+//!
+//! Every write of the Lease matters, because any write can begin or end the job's term, which is its unbroken period as
+//! the leader. A watch delivers the writes in order. If the watch fails, the client reads the Lease's past versions
+//! backwards, as far as the server has not compacted them.
 
 mod terms;
 
@@ -130,8 +133,8 @@ impl LeaseElection {
         watch.next().await
     }
 
-    /// Applies all writes up to now by listing past versions, without a watch. A server that has just started has none
-    /// of these writes in its watch cache.
+    /// Applies all writes up to now by listing past versions. A watch may be unable to deliver them: a server that has
+    /// just started has none of these writes in its watch cache.
     async fn read_history(&mut self) -> Result<(), LockError> {
         let mut now = self.api.list(Some(&self.name), None).await?;
         let present = now.records.pop();
@@ -168,4 +171,5 @@ impl LeaseElection {
 
 /// How long a response usually takes at most.
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
+/// How long `changed` waits for an event before it returns anyway.
 const QUIET_MAX: Duration = Duration::from_secs(5);

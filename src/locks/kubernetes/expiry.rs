@@ -1,4 +1,5 @@
-//! Decides when a Kubernetes Lease has expired, so that a waiting `hold` may acquire it. This file does no I/O.
+//! Decides when a Kubernetes Lease has expired, so that a waiting `fencegate hold` may acquire it. This file does no
+//! I/O.
 //!
 //! A Lease has expired when this process has seen no renewal for the holder's duration, on its own clock. The times
 //! in the Lease come from another machine's clock, so they never make it count as free.
@@ -64,8 +65,8 @@ impl ExpiryTracker {
     }
 }
 
-/// Whether the Lease's own timestamp shows a recent renewal. That is reason enough to give up, but the opposite is no
-/// reason to acquire the Lease.
+/// Whether the Lease's own timestamp shows a recent renewal. A client that doesn't wait may give up on `true`. But
+/// `false` never allows it to acquire the Lease, because the timestamp comes from another clock.
 pub(super) fn seems_renewed(record: &LeaseRecord, now: SystemTime, usual: Duration) -> bool {
     let duration = record
         .duration()
@@ -79,7 +80,7 @@ pub(super) fn fallback_duration(record: &LeaseRecord, now: SystemTime, ttl: Dura
     left.max(ttl)
 }
 
-/// The duration that the holder's library uses without writing it. Zero if that is not known.
+/// The lease duration that the holder's election library uses but doesn't write into the Lease. Zero if it is unknown.
 fn default_of_elector(record: &LeaseRecord) -> Duration {
     if record.has_only_acquire_time() {
         PEKKO_TIMEOUT

@@ -123,6 +123,7 @@ impl Kubeconfig {
         Ok(all)
     }
 
+    /// Merges one file, and resolves its relative paths against its folder. `None` if the file is invalid.
     fn add(&mut self, bytes: &[u8], file: &Path) -> Option<()> {
         let folder = file.parent()?;
         for document in yaml::documents(&text_of(bytes)?)? {
@@ -169,6 +170,7 @@ pub(super) fn data_or_file(
     bytes.map(Some)
 }
 
+/// Parses a boolean of YAML 1.1. The YAML reader delivers it as a string.
 fn boolean<'d, D: Deserializer<'d>>(word: D) -> Result<bool, D::Error> {
     match &*String::deserialize(word)?.to_ascii_lowercase() {
         "true" | "yes" | "y" | "on" => Ok(true),

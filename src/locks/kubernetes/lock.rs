@@ -1,5 +1,6 @@
 //! Acquires, renews and releases a Kubernetes Lease for `fencegate hold`. It follows the protocol of client-go's leader
-//! election, so `hold` and such electors exclude each other. A term is one unbroken period as the Lease's holder.
+//! election, so `hold` and programs that use this election exclude each other. A term is one unbroken period as the
+//! Lease's holder. The fencing token is the `resourceVersion` of the write that began the term.
 //!
 //! Every update names the version and the uid that it replaces. So a late write can't harm a successor, and a deleted
 //! Lease is never renewed. Each run has a unique identity. After a lost response, the Lease's `holderIdentity`
@@ -37,7 +38,7 @@ pub(super) struct LeaseLock {
 enum LeaseLockState {
     /// No write with this client's identity has been sent.
     Idle,
-    /// A write that acquires the Lease may have landed, but not before this moment.
+    /// A write that acquires the Lease may have landed. It was sent no earlier than this moment.
     Acquiring(Moment),
     Held(Box<HeldTerm>),
     /// The term is over, but the Lease may still name this client as its holder.
@@ -64,7 +65,8 @@ impl LeaseLock {
         })
     }
 
-    /// Polls the Lease and acquires it. Returns true in the state [`LeaseLockState::Held`], and false if the client gives up.
+    /// Polls the Lease until it is free, and acquires it. Returns true if the state is then [`LeaseLockState::Held`].
+    /// Without `wait`, returns false if the Lease has a live holder.
     async fn contend(&mut self, wait: bool, progress: &AcquireProgress) -> Result<bool, LockError> {
         let mut free_at = None;
         let mut has_seen_renewal = false;
@@ -166,7 +168,8 @@ impl LeaseLock {
         Ok(())
     }
 
-    /// Writes the token into an annotation before the job starts, so that a gate can confirm exactly this token.
+    /// Writes the token into an annotation before the user's command starts, so that a gate can confirm exactly this
+    /// token.
     async fn publish_token(&mut self) -> Result<Grant, LockError> {
         let mut grant = self.rewrite(false).await?;
         if boot_now().since(grant.asked_at) > self.ttl / 3 {
@@ -218,6 +221,7 @@ impl LeaseLock {
         Err(LockError::Lost(why))
     }
 
+    /// The ttl in seconds, rounded up.
     fn seconds(&self) -> i64 {
         i64::try_from(self.ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)
     }
@@ -309,8 +313,8 @@ fn now() -> String {
     Utc::now().to_rfc3339_opts(SecondsFormat::Micros, true)
 }
 
-/// A unique `holderIdentity`. It doesn't begin with the host's name, so that `--identity 'HOST_*'` for an elector on
-/// this host doesn't match it.
+/// A unique `holderIdentity`. It doesn't begin with the host's name. Otherwise a `hold --follow --identity 'HOST_*'` on
+/// this host would take it for the identity of its own command.
 fn new_identity() -> String {
     format!(
         "fencegate_{}_{}",

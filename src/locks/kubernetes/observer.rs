@@ -1,5 +1,6 @@
-//! The gate's read-only client for Kubernetes Leases. For `watch`, it follows all Leases of a namespace with one watch.
-//! For `confirm`, it checks whether a token belongs to a Lease's present term, which is one holder's unbroken period.
+//! The gate's read-only client for Kubernetes Leases. It serves two settings of the gate. For `watch`, it follows all
+//! Leases of a namespace with one watch request. For `confirm`, it checks whether a fencing token belongs to a Lease's
+//! present term, which is one holder's unbroken period.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -35,6 +36,7 @@ struct NamespaceWatch {
     heard_at: Instant,
     /// When the server last answered in any way.
     answered_at: Instant,
+    /// When [`LeaseObserver::refresh_one`] is due.
     next_refresh: Instant,
 }
 
@@ -162,8 +164,8 @@ impl LeaseObserver {
             known.remove(&lease.name);
             updates.push((lease.name.clone(), unclear(lease)));
         }
-        // Only Leases that were seen before are reported as deleted. Otherwise a wrong name or namespace would raise
-        // the mark, and shut the true holder out.
+        // Only Leases that were seen before are reported as deleted. Otherwise a wrong name or namespace would make the
+        // gate raise its mark (the lowest token that it accepts), and shut the true holder out.
         updates.extend(known.into_keys().map(|deleted| (deleted, free_at(version))));
         self.watch_state = Some(NamespaceWatch {
             version,
@@ -264,12 +266,16 @@ impl LeaseObserver {
     }
 }
 
+/// Warns of a Lease that can't be parsed, and returns its state.
 fn unclear(lease: &UnreadableLeaseError) -> LockState {
     warn(&lease.to_string());
     LockState::Unclear
 }
 
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
+/// The pause after a refresh that found nothing to do, and the least time between two watches.
 const TICK: Duration = Duration::from_millis(250);
+/// A watch without an event for this long is replaced.
 const SILENT_MAX: Duration = Duration::from_secs(10);
+/// The most entries of `judged`. At this size it is cleared.
 const JUDGED_MAX: usize = 10_000;

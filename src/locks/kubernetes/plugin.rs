@@ -101,6 +101,7 @@ impl Drop for CredentialPlugin {
 }
 
 impl ExecCredential {
+    /// When to run the plugin again: after three quarters of the remaining lifetime. `None` without an expiry.
     fn renew_at(&self) -> Option<SystemTime> {
         let end = chrono::DateTime::parse_from_rfc3339(self.expiration_timestamp.as_deref()?).ok()?;
         let now = SystemTime::now();
@@ -155,5 +156,6 @@ async fn run(command: Command) -> Result<ExecCredential, PluginError> {
 }
 
 const RUN_MAX: Duration = Duration::from_secs(30);
+/// The least pause before the plugin is run again to renew credentials.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;

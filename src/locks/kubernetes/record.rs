@@ -66,6 +66,7 @@ impl From<UnreadableLeaseError> for LockError {
 }
 
 impl LeaseRecord {
+    /// Parses a Lease. The outer error means that not even its name and its version can be read.
     pub(super) fn read(object: Value) -> Result<LeaseItem, LockError> {
         let metadata = &object["metadata"];
         let Some(name) = metadata["name"].as_str().map(str::to_owned) else {

@@ -1,9 +1,10 @@
 //! Works out, for a gate, which tokens belong to the present term of a Kubernetes Lease. A term is one holder's
 //! unbroken period, and a token is the `resourceVersion` of a write.
 //!
-//! `hold --lock` publishes its token in the Lease. Under `hold --follow`, another elector writes the Lease. Its token is
-//! the version of one write of its term, and the Lease doesn't say which. But the token is not below the term's first
-//! write. The gate can search for that write until the API server compacts its history.
+//! `hold --lock` publishes its token in the Lease. Under `hold --follow`, the user's program writes the Lease with its
+//! own election library (the elector). Its token is the version of one write of its term, and the Lease doesn't say
+//! which. But the token is not below the term's first write. The gate can search for that write until the API server
+//! compacts its history.
 
 pub(super) mod rule;
 
@@ -18,7 +19,7 @@ pub(super) struct LeaseTerm {
     pub(super) record: LeaseRecord,
     /// When the last renewal was seen.
     renewed_at: Moment,
-    /// A version at which this term had not begun.
+    /// The latest known version at which this term had not begun. All tokens of the term are higher.
     before: Option<u64>,
     /// The history up to this version has been searched, and can't improve `before`.
     searched_to: u64,
@@ -28,7 +29,8 @@ pub(super) struct LeaseTerm {
 }
 
 impl LeaseTerm {
-    /// Combines a new record with `last`, the earlier knowledge. `is_next` says that the Lease had no write in between.
+    /// Combines a new record with `last`, which is what was known about the Lease before. `is_next` says that the Lease
+    /// had no write between the two.
     pub(super) fn new(record: LeaseRecord, last: Option<LeaseTerm>, is_next: bool, now: Moment) -> LeaseTerm {
         // After a restore of etcd, the versions start lower.
         match last.filter(|last| last.record.version <= record.version) {
@@ -74,6 +76,7 @@ impl LeaseTerm {
         }
     }
 
+    /// Whether the holder has published no token, and a search of the history may improve the lower bound.
     pub(super) fn needs_search(&self) -> bool {
         self.searched_to < self.record.version && state_of(&self.record) == LockState::Unclear
     }
@@ -192,6 +195,7 @@ enum PastState {
     SameHolder(Box<LeaseRecord>),
     /// The term had not begun. The value is the elector's style, as its acquisition shows it.
     BeforeTerm(ElectorStyle),
+    /// The server can't show the Lease at that version.
     Unknown,
 }
 

@@ -35,11 +35,13 @@ struct KubeconfigYamlReader<'t> {
     events: Vec<Event<'t>>,
     /// The first event of each anchor. The parser numbers the anchors in their order.
     anchors: Vec<usize>,
+    /// What is left of [`BYTES_MAX`].
     bytes_left: usize,
 }
 
 impl KubeconfigYamlReader<'_> {
-    /// Reads the value that begins with the event `at`, and moves `at` behind it.
+    /// Reads the value that begins with the event `at`, and moves `at` past it. With `is_typed`, plain scalars may
+    /// become numbers and booleans.
     fn value(&mut self, at: &mut usize, depth: usize, is_typed: bool) -> Option<Value> {
         let event = self.events.get(*at).filter(|_| depth < DEPTH_MAX)?;
         *at += 1;

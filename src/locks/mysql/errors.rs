@@ -41,6 +41,7 @@ impl From<Error> for StatementError {
     }
 }
 
+/// Classifies the error of a login, and says whether an attempt with another TLS mode may succeed.
 pub(super) fn at_login(error: Error, with_tls: bool) -> SqlLoginError {
     let lock_error = match &error {
         Error::Driver(DriverError::NoClientSslFlagFromServer) => return SqlLoginError::TlsNotOffered,
@@ -112,12 +113,15 @@ fn refused(text: &str, hint: &str) -> LockError {
 }
 
 const NO_TABLE: u16 = 1146;
+/// The wait for a lock on a table or a row has timed out.
 const BLOCKED: u16 = 1205;
+/// The user lacks a privilege on a table or a column.
 const DENIED: [u16; 2] = [1142, 1143];
 /// The codes with which the server ends the connection: a shutdown, a network error, a killed or idle session.
 const ENDED: [u16; 12] = [
     1053, 1152, 1154, 1156, 1158, 1159, 1160, 1161, 1184, 1927, 3169, 4031,
 ];
+/// The codes after which a retry can succeed.
 const TRANSIENT: [u16; 27] = [
     1021, 1037, 1038, 1040, 1041, 1135, 1203, 1226, // The server's resources, or the user's.
     1290, 1792, 1836, 1874, 3032, // The server only reads, or is offline.

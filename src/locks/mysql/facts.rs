@@ -17,6 +17,7 @@ impl MysqlFacts {
         )
     }
 
+    /// A text that tells this server from other servers.
     pub(crate) fn identity(&self) -> String {
         let names = [
             "hostname",
@@ -29,7 +30,7 @@ impl MysqlFacts {
         names.map(|name| self.text(name)).join(" ")
     }
 
-    /// The server's role. A writable replica counts as a replica only with `has_choice`, if there is another host to use.
+    /// The server's role. `has_choice` says that the URL names another host. Only then is a writable replica a replica.
     pub(super) fn role(&self, has_choice: bool) -> SqlServerRole {
         if self.is_on("read_only") || self.is_on("innodb_read_only") {
             SqlServerRole::Replica("read_only is on")
@@ -40,7 +41,8 @@ impl MysqlFacts {
         }
     }
 
-    /// How long the server lets the session be idle. That is the lease of a session lock.
+    /// How long the server lets the session be idle. A lock from `GET_LOCK` ends with its session, so this is its
+    /// lease.
     pub(super) fn lease(&self) -> Option<Duration> {
         self.number("wait_timeout").map(Duration::from_secs)
     }

@@ -19,9 +19,12 @@ use crate::net::{CertRules, ClientTlsFiles};
 #[derive(Clone)]
 pub(super) struct MysqlConnector {
     pub(super) address: MysqlAddress,
+    /// The library's options, without TLS.
     plain: Opts,
     tls: DatabaseTls,
+    /// The URL must be read as every version of fencegate reads it. `settings/mod.rs` says why.
     is_legacy_url: bool,
+    /// The timeout of a login.
     login_max: Duration,
 }
 

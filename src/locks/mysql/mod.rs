@@ -58,7 +58,7 @@ fn database(
     Ok(LockDatabase::new(members, &url.name))
 }
 
-/// The connection options for the first server of a URL, for `StoreUrl`. Only the URL decides the address.
+/// The connection options for the first server of a URL. `StoreUrl` uses them. Only the URL decides the address.
 pub(super) fn server(url: &LockUrl, warnings: &mut Vec<String>) -> Result<Opts, MysqlUrlError> {
     url.options(settings::LEGACY_OPTIONS)?;
     let settings = MysqlUrlSettings::read(url, &variable, warnings)?;

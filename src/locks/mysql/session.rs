@@ -1,5 +1,7 @@
-//! A session at MySQL or MariaDB that acquires, renews and reads locks. The lock is a named lock from `GET_LOCK`.
-//! After getting it, a holder *counts*: it commits its new token to the lock's row in the table `fencegate_locks`.
+//! A session at MySQL or MariaDB in which `fencegate hold` acquires and renews a lock, or a gate reads locks. The lock
+//! is a named lock from `GET_LOCK`. After getting it, the holder commits its new fencing token to the lock's row in the
+//! table `fencegate_locks`. The code calls this step *counting*. A *lease* is the other kind of lock: a row that
+//! expires.
 //!
 //! No statement is prepared. That would need a second round trip, and the server may allow no more prepared statements.
 
@@ -39,6 +41,7 @@ pub(super) struct MysqlHost {
     ttl: Duration,
     /// The URL has no other host.
     is_alone: bool,
+    /// The URL must be read as every version of fencegate reads it. `settings/mod.rs` says why.
     is_legacy_url: bool,
 }
 
@@ -46,6 +49,7 @@ pub(super) struct MysqlLockSession {
     runner: StatementRunner,
     server_info: SqlServerInfo,
     facts: MysqlFacts,
+    /// The name of the lock.
     name: String,
     ttl: Duration,
     is_alone: bool,
@@ -71,6 +75,7 @@ impl MysqlHost {
         }
     }
 
+    /// Applies the session's settings to a new connection, and reads the facts about its server.
     async fn prepare(
         &self,
         mut connection: Conn,
@@ -108,7 +113,7 @@ impl MysqlHost {
             round_trip,
             warnings: facts.warnings((purpose == SessionPurpose::SessionLock).then_some(self.ttl)),
         };
-        // With a legacy URL, all versions of `hold` must agree. They lock on the first server that lets them write.
+        // All versions of `hold` must choose the same server for a legacy URL: the first one that lets them write.
         let is_frozen = self.is_legacy_url && !name.is_empty();
         let overrides_read_only =
             is_frozen && server_info.role != SqlServerRole::Primary && runner.may_write().await?;
@@ -409,6 +414,7 @@ const SETTINGS: &str = "autocommit = 1, sql_mode = '', time_zone = '+00:00', sql
 const TRANSACTIONS: &str =
     "COMMIT AND NO CHAIN NO RELEASE; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE";
 
+/// MySQL's SQL for the placeholders in the statements of this file and of `src/locks/sql/`.
 const PLACEHOLDERS: [(&str, &str); 15] = [
     ("{locks}", "fencegate_locks"),
     ("{leases}", "fencegate_leases"),

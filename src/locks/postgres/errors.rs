@@ -32,6 +32,7 @@ impl From<Error> for LockError {
     }
 }
 
+/// Classifies the error of a login, and says whether an attempt with another TLS mode may succeed.
 pub(super) fn at_login(error: Error) -> SqlLoginError {
     let text = text_of(&error);
     let check = format!(

@@ -53,7 +53,7 @@ fn database(
     Ok(LockDatabase::new(members, &url.name))
 }
 
-/// The connection settings for the first server of a URL, for `StoreUrl`. Only the URL decides the address.
+/// The connection settings for the first server of a URL. `StoreUrl` uses them. Only the URL decides the address.
 pub(super) fn server(
     url: &LockUrl,
     warnings: &mut Vec<String>,

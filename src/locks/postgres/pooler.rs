@@ -8,8 +8,9 @@ use tokio_postgres::{Client, Error};
 
 use super::server::PostgresConnector;
 
-/// Whether a pooler shares sessions. It queries the session's id alternately over this connection and a second one.
-/// A pooler that prefers its last session gives both the same id. Any other policy changes the id of a connection.
+/// Whether a pooler shares sessions. This queries the session's id alternately over `own` and a second connection.
+/// A pooler that reuses its latest session gives both connections the same id. With any other policy, one connection
+/// gets different ids over time.
 pub(super) async fn shares_sessions(
     own: &Client,
     server: &PostgresConnector,

@@ -24,9 +24,12 @@ pub struct PostgresConnector {
     pub(crate) config: Config,
     /// `HOST:PORT`, or the path of a socket.
     pub(super) address: String,
+    /// The host name for TLS.
     name: String,
     tls: DatabaseTls,
+    /// `sslnegotiation=direct`: TLS starts at once, without an `SSLRequest`.
     is_direct: bool,
+    /// The URL must be read as every version of fencegate reads it. `settings/mod.rs` says why.
     is_legacy_url: bool,
     login_max: Duration,
     keepalive: Duration,

@@ -1,6 +1,8 @@
-//! A session at PostgreSQL that acquires, renews and reads advisory locks. After getting the lock, a holder *counts*:
-//! it commits its new token to the lock's row in the table `fencegate_locks`. The session's `idle_session_timeout` is
-//! the ttl, so any statement renews the lease.
+//! A session at PostgreSQL in which `fencegate hold` acquires and renews an advisory lock, or a gate reads locks. After
+//! getting the lock, the holder commits its new fencing token to the lock's row in the table `fencegate_locks`. The
+//! code calls this step *counting*. The session's `idle_session_timeout` is the ttl, so any statement renews the lock.
+//!
+//! A token that "belongs to a lease" was issued for the other kind of lock, which is a row that expires (`--lease`).
 
 mod queue;
 mod tables;
@@ -117,7 +119,8 @@ impl PostgresHost {
         Ok(PostgresLockSession {
             key: name.parse().unwrap_or_else(|_| facts.get("hash")),
             name: name.to_owned(),
-            // The leases' schema is used. A role with its own schema would store tokens there, and not see the leases.
+            // If the table of leases exists, its schema is used. Otherwise a role with a schema of its own would store
+            // its tokens there, and would not see the leases.
             schema: risks.as_ref().and_then(|risks| risks.get("schema_of_leases")),
             settings: risks.map_or(SessionOptionsState::Unknown, |risks| self.settings(&risks)),
             host: self.clone(),
@@ -383,6 +386,7 @@ impl PostgresLockSession {
         Ok(token)
     }
 
+    /// The statement [`COUNT`] for this session's lock.
     fn counting(&self, ended_lease: u64) -> String {
         self.fill_placeholders(
             &COUNT.replace("{ended_lease}", &ended_lease.to_string()),
@@ -419,6 +423,7 @@ fn has_error_code<T>(result: &Result<T, Error>, codes: &[SqlState]) -> bool {
 /// How long a waiter may hold the lock before its token is committed, if the server is near and fast.
 const COUNT_MAX: Duration = Duration::from_secs(5);
 
+/// The startup options of a session that holds a lock.
 const OPTIONS: &str = "-c synchronous_commit=on -c statement_timeout=0 -c lock_timeout=0 -c tcp_user_timeout=0 \
     -c idle_in_transaction_session_timeout=0 -c exit_on_error=off -c default_transaction_isolation=read\\ committed";
 

@@ -82,6 +82,7 @@ impl RedisLockConnection {
         }
     }
 
+    /// Sends `AUTH` and `SELECT` where they are needed, and then `INFO`. Returns a reply for each.
     async fn greet(
         &mut self,
         login: Option<&RedisLockLogin>,
@@ -172,6 +173,7 @@ impl RedisLockConnection {
 }
 
 /// Runs one step with a timeout. Each step has its own, so that a distant server is not mistaken for a silent one.
+/// `late_hint` is appended to the message after a timeout, and `broken_hint` after a failure of the connection.
 async fn with_step_timeout<T, E: Into<NoReplyError>>(
     address: &str,
     step: impl Future<Output = Result<T, E>>,

@@ -11,6 +11,7 @@ pub(super) fn check(address: &str, reply: &RespValue) -> Result<(), LockError> {
         .map_or(Ok(()), |(code, text)| Err(meaning(address, code, text)))
 }
 
+/// The lock's error for an error reply with this code and text.
 pub(super) fn meaning(address: &str, code: &str, text: &str) -> LockError {
     let text = short(text);
     let code = code_inside(code, text);
@@ -66,6 +67,7 @@ const RIGHTS: &str = "with ACL SETUSER, give the user the keys NAME and {NAME}:f
     +set +pexpire +del +time +mget +exists +info +select +wait, for the gate +mget +exists +info +select; \
     redisson=true also needs +hget +hset +publish +spublish &redisson_lock__channel:* and the key redisson_lock_token:{NAME}";
 
+/// The codes of the server's temporary states, each with its description.
 const STATES: [(&str, &str); 9] = [
     ("LOADING", "is still loading its data"),
     (

@@ -13,6 +13,7 @@ use super::connection::STEP_TIMEOUT;
 pub(super) struct FanOut<T> {
     receiver: mpsc::UnboundedReceiver<T>,
     began: Instant,
+    /// The deadline for the missing replies, once [`FanOut::limit_wait`] has set one.
     until: Option<Instant>,
 }
 
@@ -65,8 +66,8 @@ impl<T> FanOut<T> {
         }
     }
 
-    /// Declares that the caller can do without the missing replies. They still get `hedge_delay`, plus as long again as
-    /// the earlier replies took, up to a third of [`STEP_TIMEOUT`].
+    /// Declares that the caller can do without the missing replies. The wait for them then ends after `hedge_delay`
+    /// plus the time since the start. That second part is at most a third of [`STEP_TIMEOUT`].
     pub(super) fn limit_wait(&mut self, hedge_delay: Duration) {
         let more = hedge_delay + self.began.elapsed().min(STEP_TIMEOUT / 3);
         self.until.get_or_insert(Instant::now() + more);

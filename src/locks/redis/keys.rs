@@ -63,6 +63,10 @@ impl RedisLocker {
 
     /// Builds the `EVAL` command. The scripts for renewal and release name only one key, so they also work while the
     /// key's slot moves to another node.
+    ///
+    /// `KEYS` has the lock's own key, and then the counters. `ARGV` has the client's id, the ttl in milliseconds, and
+    /// the token. In place of the token, [`ACQUIRE`] gets 1 for Redlock and otherwise 0. With Redisson's layout,
+    /// [`FIELD`] and the waiters' channel follow.
     pub(super) fn command(&self, script: LockScript, is_cluster: bool, is_redlock: bool) -> CommandWords {
         let (text, counters, argument) = match script {
             LockScript::Acquire => (ACQUIRE, self.counters(is_cluster), u64::from(is_redlock)),
@@ -86,9 +90,9 @@ impl RedisLocker {
         words
     }
 
-    /// The keys that store the last token. They include the counter of Redisson's `RFencedLock`: if it counted by itself,
-    /// all its tokens would be stale after our first one. In a cluster, that counter is left out if it lies in another
-    /// slot, because Redisson can't use such a name either.
+    /// The keys that store the last token. With Redisson's layout, they include the counter of its `RFencedLock`.
+    /// Otherwise Redisson would go on issuing low tokens, which are stale after our first one. In a cluster, that
+    /// counter is left out if it lies in another slot, because Redisson can't use such a name either.
     fn counters(&self, is_cluster: bool) -> Vec<String> {
         let mut counters = vec![token_key(&self.lock, is_cluster)];
         let of_redisson = redisson_name("redisson_lock_token", &self.lock);
@@ -214,8 +218,8 @@ if type(value) == 'table' then
 end
 if value and string.sub(value, 1, #ARGV[1]) ~= ARGV[1] then return {'no', string.sub(value, 1, 256)} end";
 
-/// Acquires the lock, and issues the token. A repeated call returns the same token, because the first reply may have been
-/// lost. `PEXPIRE` also proves, before the job begins, that this user may renew. Lua's numbers are exact up to 2^53.
+/// Acquires the lock, and issues the token. A repeated call returns the same token, because the first reply may have
+/// been lost. `PEXPIRE` also proves at once that this user may renew. Lua's numbers are exact up to 2^53.
 const ACQUIRE: &str = "
 local answer = 'yes'
 if ARGV[3] == '1' then

@@ -156,8 +156,9 @@ impl LockClient for RedisLock {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
             let attempt = self.try_acquire().await;
-            // Cron mails all output of a job with `--try`, and Redis loses its data in a restart by default. So such a
-            // job gets the warning about restarts only if it lasts until its first renewal.
+            // A job with `--try` usually runs from cron, which mails all output. With its default settings, Redis loses
+            // its data in a restart, so that warning would be mailed for each run. It therefore waits for the first
+            // renewal.
             self.warn_of(if wait { RiskScope::All } else { RiskScope::WhileUp });
             match attempt? {
                 RedisAttempt::Acquired(token, sent_at) => {

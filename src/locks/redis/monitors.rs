@@ -21,14 +21,15 @@ pub(super) struct FailoverMonitors {
     config: Arc<RedisConnectConfig>,
     /// The addresses of the monitors that the URL names.
     seeds: Vec<String>,
+    /// The client of each known monitor, by its address.
     all: HashMap<String, Arc<Mutex<Arc<RedisNode>>>>,
 }
 
 /// The combined result of the monitors' replies.
 pub(super) struct MonitorConsensus {
-    /// The view with the latest epoch.
+    /// The monitor's view with the latest epoch. Each failover raises the epoch.
     pub(super) view: MonitorView,
-    /// At least half of the voters have just heard from this primary, so the others can't replace it.
+    /// At least half of the voting monitors have just heard from this primary, so the others can't replace it.
     pub(super) is_certain: bool,
 }
 

@@ -1,5 +1,5 @@
-//! The client of one Redis server. It keeps an idle connection for the next request, and hedges a slow request on a new
-//! connection. It also caches what the server has said about its role and its settings.
+//! The client of one Redis server that keeps locks. It keeps an idle connection for the next request, and also sends a
+//! slow request on a new connection. It caches what the server has said about its role and its settings.
 
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};

@@ -1,9 +1,10 @@
 //! The gate's read-only client for locks in Redis. It runs no script, so a user with only read permissions is enough.
 //! A lock has two keys: its own, with the holder's value, and the token key, with the last token.
 //!
-//! Other libraries lock the same key and don't update the token key. Such a holder makes the lock unclear: it is not
-//! free, and the last token is not that holder's. But a string value of such a library can be mistaken for that of the
-//! last token's holder, unless this process has read the lock since that token was issued.
+//! Other libraries lock the same key and don't update the token key. With such a holder, the lock's state is *unclear*:
+//! it is not free, and the last token is not that holder's. But if such a library stores a string, its holder can be
+//! mistaken for the holder of the last token. That can't happen if this process has read the lock since that token was
+//! issued, and before the other library's holder came.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -38,6 +39,7 @@ pub(super) struct RedisObserver {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct LockKeysSnapshot {
     key: LockKeyValue,
+    /// The last token that was issued.
     last: Option<u64>,
 }
 
@@ -267,7 +269,7 @@ async fn read_on_majority(
 }
 
 /// The key's value on which a majority agrees, with the highest token that a majority has reached. A holder writes its
-/// token to a majority. Only a server that answered too late to be counted can have a higher one.
+/// token to a majority. Only a server that answered too late to be counted can have a higher token.
 fn agreed(mut snapshot: Vec<LockKeysSnapshot>, majority: usize) -> Option<LockKeysSnapshot> {
     snapshot.sort_unstable();
     let most = snapshot
@@ -308,6 +310,7 @@ fn is_of_redis_py(value: &[u8]) -> bool {
 }
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+/// The most locks that [`is_first_with`] remembers. At this number it forgets them all.
 const REMEMBERED_MAX: usize = 200_000;
 /// The seconds from the start of a UUID's time, in 1582, to 1970.
 const UUID_EPOCH: u64 = 12_219_292_800;

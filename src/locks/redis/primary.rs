@@ -1,8 +1,9 @@
 //! Routes a lock's requests to the Redis primary that has its key: a single server, the server that the Sentinels name,
 //! or the cluster node that owns the key's slot. It follows redirections and failovers.
 //!
-//! A primary that is cut off still answers while a replica is promoted. So where a failover can happen, a lease counts
-//! only if all replicas have it, or if the *monitors* (the Sentinels or the cluster's nodes) confirm the primary.
+//! A primary that is cut off still answers while a replica is promoted. So where a failover can happen, an acquisition
+//! or a renewal counts only if all replicas have received it, or if the *monitors* confirm the primary. The monitors
+//! are the Sentinels or the cluster's nodes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -30,6 +31,7 @@ pub(super) struct PrimaryRouter {
     nodes: HashMap<String, Arc<RedisNode>>,
     /// The server for all slots that have no entry in `owners`. `None` until the monitors have named a primary.
     default_node: Option<Arc<RedisNode>>,
+    /// The primary of each slot for which a server has replied `MOVED`.
     owners: HashMap<u16, Arc<RedisNode>>,
     /// The server that has answered last.
     last: Option<Arc<RedisNode>>,
@@ -118,8 +120,8 @@ impl PrimaryRouter {
         check(&node.address, &replies[0])?;
         let strange = || LockError::Away(format!("{}: the script's answer makes no sense", node.address));
         let reply = ScriptReply::read(&replies[0]).ok_or_else(strange)?;
-        // With monitors, a refused acquisition is checked like a success. On a primary that can't give a lease, the
-        // key may belong to another client that is trying in vain.
+        // With monitors, a refused acquisition is checked like a success. If this primary is cut off, the key may
+        // belong to another client whose acquisition didn't count either.
         if matches!(reply, ScriptReply::No(_)) && !(script == LockScript::Acquire && self.monitors.exist()) {
             return Ok(Some((reply, sent_at)));
         }
@@ -148,8 +150,8 @@ impl PrimaryRouter {
         commands
     }
 
-    /// How many replicas `WAIT` waits for after the script. Without monitors, a missing replica changes nothing. The
-    /// replicas then only get a moment to receive the lock before the job begins.
+    /// How many replicas `WAIT` waits for after the script. Without monitors, the lock counts even if a replica misses
+    /// it. The wait then only gives the replicas a moment to receive the lock before it is used.
     fn replicas_to_await(&self, script: LockScript) -> usize {
         match script {
             LockScript::Acquire if !self.is_voter => self.replicas,
@@ -418,6 +420,7 @@ impl PrimaryRouter {
 
 /// A request that has no final reply yet.
 struct PendingSlotRequest {
+    /// The index of the request in the caller's list.
     at: usize,
     /// The target of an `ASK` redirection: the node to which the slot is moving, if the keys are there already.
     asking: Option<Arc<RedisNode>>,
@@ -433,6 +436,7 @@ impl PendingSlotRequest {
     }
 }
 
+/// Whether the view names this server as the primary.
 fn is_named(node: &RedisNode, view: &MonitorView) -> bool {
     node.address == view.primary || node.id() == Some(&view.primary_id)
 }

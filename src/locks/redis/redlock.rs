@@ -1,6 +1,6 @@
 //! Redlock: a lock that is held on a majority of independent Redis servers.
 //!
-//! Each server issues its own token. The client uses the highest, and writes it to a majority before the job begins.
+//! Each server issues its own token. The client takes the highest, and writes it to a majority before it uses the lock.
 //! Any two majorities share a server, so the next holder gets a higher token.
 //!
 //! At each renewal, the holder also sets its key on each server that lacks it. Otherwise a server that was busy or
@@ -197,7 +197,8 @@ impl RedlockVotes {
         }
     }
 
-    /// The largest number of servers that one other client holds. Clients that have split the votes are no holders.
+    /// The largest number of servers at which the same other client has the key. That client holds the lock only if
+    /// they are a majority.
     fn of_one_owner(&self) -> usize {
         let count = |owner: &OwnerHash| self.owners.iter().filter(|other| *other == owner).count();
         self.owners.iter().map(count).max().unwrap_or(0)

@@ -1,5 +1,6 @@
-//! Stores the record of a job's recent runs in Redis, in a third key beside the lock's two, in the same cluster slot.
-//! With Redlock, the record is written to and read from a majority of the servers, and the newest copy wins.
+//! Stores the record of the recent runs of a job (the command that `fencegate hold` runs under a lock) in Redis. The
+//! record has its own key, in the same cluster slot as the lock's keys. With Redlock, the record is written to and read
+//! from a majority of the servers, and the newest copy wins.
 
 use super::LockServers;
 use super::connection::{CommandWords, command, text};

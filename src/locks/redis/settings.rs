@@ -6,6 +6,7 @@ use super::node::RedisNode;
 use crate::clients::warnings::warn;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
+/// Which risks to warn of.
 pub(super) enum RiskScope {
     All,
     /// Only the risks while the server runs, and not the loss of data in a restart.

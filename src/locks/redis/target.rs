@@ -35,9 +35,9 @@ pub(super) enum LockTopology {
 /// The data type of the lock's key. Holders with different layouts still exclude each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyLayout {
-    /// A string. Redisson fails on it.
+    /// A string. The Java library Redisson fails on such a key.
     Plain,
-    /// A hash. Gates up to 0.6 can't read it, and libraries that use `GET` fail on it.
+    /// A hash, as Redisson has it. Gates up to version 0.6 can't read it, and libraries that use `GET` fail on it.
     Redisson,
 }
 
@@ -264,6 +264,7 @@ fn login_in_options(
     Ok((options.take_one(user)?, options.take_one(password)?))
 }
 
+/// The user and the password of the first pair. `other` supplies those that are missing.
 fn either((user, password): UserAndPassword, other: UserAndPassword) -> UserAndPassword {
     (user.or(other.0), password.or(other.1))
 }
@@ -277,9 +278,10 @@ fn login((user, password): UserAndPassword, in_variable: &str) -> Option<RedisLo
 }
 
 impl RedisConnectConfig {
-    /// Sets the primary's login, and returns the settings for the Sentinels. The login before the hosts is the primary's,
-    /// except in the URLs of go-redis, where it is the Sentinels'. A Sentinel without a login of its own gets the
-    /// primary's if it requires one.
+    /// Sets the primary's login, and returns the settings for the Sentinels. `own` is the login in the URL's options.
+    ///
+    /// The `USER:PASSWORD@` of the URL is the primary's login, except in the URLs of go-redis, where it is the
+    /// Sentinels'. If the URL has no login for a Sentinel that requires one, the primary's login is tried there.
     fn share_logins(
         &mut self,
         url: &LockUrl,
@@ -307,7 +309,7 @@ impl RedisConnectConfig {
         })
     }
 
-    /// Another login to try, if this first reply of a new connection shows that the first login doesn't fit.
+    /// A second login to try, if the first reply on a new connection shows that the first login doesn't fit.
     pub(super) fn other_login(&self, reply: &RespValue) -> Option<RedisLockLogin> {
         match (&self.login, reply.error()?) {
             (None, ("NOAUTH", _)) => self.fallback.clone(),

@@ -99,7 +99,7 @@ pub(super) fn named_by(asked: &str, target: &str) -> Option<String> {
     }
 }
 
-/// A monitor whose ping has waited for longer may be about to replace the primary.
+/// If a monitor's ping to the primary has been unanswered for longer, the monitor may be about to replace the primary.
 const UNANSWERED_MAX_MS: u64 = 500;
 
 #[cfg(test)]

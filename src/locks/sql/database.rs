@@ -88,7 +88,7 @@ pub(super) async fn holder(session: &mut impl SqlLockSession) -> Result<Option<L
     })
 }
 
-/// Describes the holder of a session lock or a lease. Another program's session counts too, although it has no token.
+/// Describes the holder of the lock, of either kind. Another program's session counts too, although it has no token.
 pub(super) async fn describe_holder(
     session: &mut impl SqlLockSession,
 ) -> Result<Option<LockHolder>, LockError> {

@@ -1,7 +1,8 @@
-//! The lock of `hold --lease` in PostgreSQL and MySQL: a row that expires by the server's clock. It is tied to no
-//! connection, so it works behind a pooler and outlasts a restart of the server. Waiters poll, and have no queue.
+//! The lock of `fencegate hold --lease` in PostgreSQL and MySQL: a row that expires by the server's clock. It is tied
+//! to no connection, so it works behind a pooler and outlasts a restart of the server. Waiters poll, and have no queue.
 //!
-//! A client acquires it in two steps: it *claims* the expired row, and then stores its token as the lock's last one.
+//! A client acquires it in two steps. It *claims* the expired row by writing its own id there. Then it stores its
+//! fencing token as the lock's last token.
 //! [`super::lease_row`] has the statements.
 
 use std::time::Duration;
@@ -41,6 +42,7 @@ enum LeaseAttempt {
     Claimed,
     /// Another holder has stored its token first.
     Overtaken,
+    /// Another session blocks a table of the lock.
     Blocked,
 }
 
@@ -182,7 +184,8 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
     }
 
     async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
-        // A session that has the session lock but no token doesn't block a lease. It may only be waiting for the lease.
+        // A session that has the database's own lock but no token doesn't block a lease. It may be waiting for the
+        // lease.
         let holder = self.database.with_session(database::describe_holder).await?;
         Ok(holder.filter(|holder| holder.token.is_some()))
     }

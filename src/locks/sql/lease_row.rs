@@ -2,8 +2,9 @@
 //! lock, a session lock, lasts as long as a database session. Both kinds store their tokens in `fencegate_locks`.
 //!
 //! A client acquires a lease in two steps. First it *claims* the row if that has expired, which excludes other leases.
-//! Then it stores its token in `fencegate_locks`, but only if the last token there is still the one that it saw without
-//! a holder. That excludes session locks. A lease is held while its row has not expired and has the last token.
+//! Then it stores its token in `fencegate_locks`, but only if the last token there has not changed since the client
+//! found the lock free. That excludes session locks. A lease is held while its row has not expired and has the last
+//! token.
 
 use std::time::Duration;
 
@@ -120,6 +121,7 @@ pub(in crate::locks) async fn after_lease(
     }
 }
 
+/// The lock's last token if its lease has ended, or `None` if the lease is held.
 async fn token_of_ended(session: &mut impl SqlLockSession) -> Result<Option<u64>, LockError> {
     let response = session.run(LAST_TOKEN, StatementAccess::Read).await?;
     let last = response.value(0).unwrap_or_default();
@@ -127,7 +129,7 @@ async fn token_of_ended(session: &mut impl SqlLockSession) -> Result<Option<u64>
     if !are_held(session, &[(&lock, last)]).await?.is_empty() {
         return Ok(None);
     }
-    // A read misses a renewal that is not committed yet. A write waits for it, so this makes a claim with no ttl.
+    // A read misses a renewal that is not committed yet, but a write waits for it. So this claims the row with no ttl.
     let at_once = LeaseRow {
         holder: &random_id(),
         ttl: Duration::ZERO,

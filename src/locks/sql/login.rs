@@ -50,6 +50,7 @@ pub(in crate::locks) async fn log_in<T>(
     })
 }
 
+/// Combines the errors of the two attempts.
 fn both(began_with_tls: bool, first: LockError, second: LockError) -> LockError {
     let other_mode = if began_with_tls { "without" } else { "with" };
     let text = format!("{first}. And {other_mode} TLS: {second}");

@@ -2,9 +2,9 @@
 //! kinds of lock. A [`SessionLock`] belongs to a session on the primary, and a [`SqlLease`] is a row that expires. Both
 //! get their tokens from the lock's row in the table `fencegate_locks`.
 //!
-//! The token is committed before the job begins. A token that was rolled back with a lost connection would go to the
-//! next holder too. The token is the last one plus one, or the server's time in microseconds if that is larger. So
-//! tokens don't go back when a failover loses the last commits, as far as the servers' clocks agree.
+//! The token is committed before the holder uses it. Otherwise a lost connection could roll it back, and the next
+//! holder would get the same token. The token is the last one plus one, or the server's time in microseconds if that is
+//! larger. So tokens don't go back when a failover loses the last commits, as far as the servers' clocks agree.
 
 mod database;
 mod lease;
@@ -67,6 +67,7 @@ pub(super) trait SqlLockSession {
 
     async fn renew(&mut self) -> Result<Moment, LockError>;
 
+    /// Tells when the connection has ended.
     fn end(&self) -> &ConnectionEnd;
 
     fn is_cut(&self) -> bool {

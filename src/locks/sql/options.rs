@@ -1,5 +1,5 @@
 //! URL rules that locks in PostgreSQL and MySQL share: which options are known, and when environment variables and
-//! files may supply the server's address. Two versions of `hold` must never use different locks for the same URL.
+//! files may supply the server's address. Two versions of `fencegate hold` must never use different locks for one URL.
 
 use crate::base::url::is_secret;
 use crate::endpoint::lock_url::LockUrl;

@@ -18,8 +18,8 @@ pub(in crate::locks) struct SqlHosts<M> {
     pub(in crate::locks) all: Vec<M>,
     /// The lock's ttl. A session ends if it is idle for so long.
     pub(in crate::locks) ttl: Duration,
-    /// If there are several primaries, use the first, as every version does with a legacy URL. If this is false, several
-    /// primaries are an error.
+    /// If there are several primaries, use the first. If this is false, several primaries are an error. It is true for
+    /// a legacy URL (see `is_legacy_url`), for which all versions of fencegate must choose the same server.
     pub(in crate::locks) uses_first_primary: bool,
 }
 

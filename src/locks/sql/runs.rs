@@ -1,5 +1,5 @@
-//! Stores the record of a job's recent runs in PostgreSQL or MySQL. The table `fencegate_runs` has one row for each
-//! lock, with the record as JSON and the token of its writer.
+//! Stores the record of the recent runs of a job (the command that `fencegate hold` runs under a lock) in PostgreSQL or
+//! MySQL. The table `fencegate_runs` has one row for each lock, with the record as JSON and the token of its writer.
 
 use super::SqlLockSession;
 use super::statements::{StatementAccess, StatementError, clock};

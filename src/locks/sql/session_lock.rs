@@ -1,8 +1,9 @@
 //! The default lock in PostgreSQL and MySQL: an advisory or named lock that belongs to one database session. If the
 //! holder fails, the server's idle timeout ends the session, and so frees the lock.
 //!
-//! A session that has the lock but can't commit its token looks like a holder to all other clients. So a client first
-//! checks that it can write, and acquires the lock only then.
+//! After getting the lock, a holder commits its fencing token to a table. A session that has the lock but can't commit
+//! would look like a holder to all other clients. So a client first checks that it can write, and acquires the lock
+//! only then.
 
 use std::future::pending;
 
@@ -41,7 +42,8 @@ impl<M: SqlHost> SessionLock<M> {
         }
     }
 
-    /// Runs a request like [`LockDatabase::with_session`], but keeps the session that holds the lock even if the request fails.
+    /// Runs a request like [`LockDatabase::with_session`], but keeps the session that holds the lock even if the
+    /// request fails.
     async fn with_session<T, E: From<LockError>>(
         &mut self,
         request: impl AsyncFnOnce(&mut M::Session) -> Result<T, E>,

@@ -7,7 +7,7 @@
 //! | `{key_column}`, `{key_type}`, `{key}` | the column that names the lock, its type, and this lock's value |
 //! | `{session_column}` | the column of `{locks}` with the session that has got the last token. It is 0 for a lease |
 //! | `{now}` | the start of the statement on the server's clock, in microseconds |
-//! | `{occupant}` | the id of the session that has the session lock, or null |
+//! | `{occupant}` | the id of the session that holds the database's own (advisory or named) lock, or null |
 //! | `{is_writable}` | false on a replica whose read-only mode doesn't stop this account |
 //! | `{unless_there}` | ends an `INSERT` that does nothing if the row exists |
 //! | `{engine}` | ends a `CREATE TABLE` |
@@ -26,7 +26,8 @@ pub(in crate::locks) enum StatementAccess {
     Read,
     /// The commit waits for the synchronous replicas.
     Write,
-    /// A failover may lose this write. The commit should not block a session that has a lock.
+    /// The commit doesn't wait for replicas where that can be chosen, so that it doesn't block a session that has a
+    /// lock. A failover may lose this write.
     LocalWrite,
 }
 

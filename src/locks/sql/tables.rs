@@ -1,5 +1,6 @@
-//! Creates the tables `fencegate_leases` and `fencegate_runs` at their first write. They lie beside `fencegate_locks`,
-//! and have one row for each lock. If the user lacks a privilege, the error gets the SQL that grants it.
+//! Creates the tables `fencegate_leases` and `fencegate_runs` in PostgreSQL or MySQL at their first write. They lie
+//! beside `fencegate_locks`, and have one row for each lock. If the user lacks a privilege, the error gets the SQL that
+//! grants it. `statements.rs` explains the placeholders, such as `{key}`.
 
 use super::SqlLockSession;
 use super::statements::{StatementAccess, StatementError, update_or_insert};
@@ -26,7 +27,8 @@ impl SideTable {
     ) -> Result<bool, StatementError> {
         let mut written = update_or_insert(session, statements, access).await;
         if let Err(StatementError::MissingTable) = written {
-            // Its error matters only if the table is still missing: another process may be creating it at the same moment.
+            // A failure matters only if the table is still missing: another process may be creating it at the same
+            // moment.
             let created = session.run(self.0, access).await;
             written = update_or_insert(session, statements, access).await;
             if let (Err(StatementError::MissingTable), Err(error)) = (&written, created) {

@@ -1,4 +1,5 @@
-//! Stores a barrier in ZooKeeper. At a barrier, several processes (the parties) start together, in a *round*.
+//! Stores a barrier of `fencegate hold` in ZooKeeper. At a barrier, several processes (the parties) start together and
+//! get the same fencing token. Each such start is a *round*.
 //!
 //! Each party has an ephemeral node in a queue. The node `PATH-round` names the members of the open round, and is empty
 //! between two rounds. One party writes it for each round, and the zxid of that write is the members' token. The node's
@@ -34,7 +35,7 @@ impl ZookeeperBarrier {
         parties: usize,
         ttl: Duration,
     ) -> ZookeeperBarrier {
-        // The count keeps this barrier apart from those with the same name and another number of parties.
+        // The number in the path keeps this barrier apart from those with the same name and another number of parties.
         let path = format!("{}/{parties}", ensemble.path_of(name));
         ZookeeperBarrier {
             round: format!("{path}-round"),
@@ -144,7 +145,7 @@ impl BarrierClient for ZookeeperBarrier {
     }
 }
 
-/// Only renewal and release are used. The generic barrier joins the round and reports its token.
+/// Only renewal and release are used. The generic barrier (`locks/barrier.rs`) joins the round and reports its token.
 impl LockClient for ZookeeperBarrier {
     async fn acquire(&mut self, _wait: bool, _: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         Ok(None)

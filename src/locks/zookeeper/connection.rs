@@ -26,7 +26,7 @@ use crate::locks::LockError;
 use crate::locks::hedging::{REQUEST_TIMEOUT, first_response, within};
 
 pub(super) struct ZookeeperConnection {
-    /// A client that knows only this member. With several, it would often choose the hanging member a second time.
+    /// A client that knows only this member. A client that knew several would often reconnect to the member that hangs.
     pub(super) client: Client,
     /// The index of the member among the URL's hosts.
     pub(super) host: usize,
@@ -73,8 +73,8 @@ impl MemberSearch<'_> {
         let name = &self.ensemble.hosts[host];
         let found = within(CONNECT_MAX, lookup_host(name.clone())).await;
         let found = found.map_err(|error| LockError::Away(format!("{name}: {error}")))?;
-        // The address of a live old client is skipped. That client reconnects by itself, and two clients would take
-        // the session from each other.
+        // While the old connection's client is alive, its address is skipped. That client reconnects by itself, and two
+        // clients would take the session from each other.
         let in_use = self
             .from
             .filter(|connection| connection.is_alive())
@@ -265,8 +265,8 @@ impl TouchLog {
     }
 }
 
-/// The session timeout that the client requests to get a bound for the tick. A shorter one would rely too much on
-/// `minSessionTimeout`.
+/// A short session timeout that the client requests only to learn a bound for the tick: a server grants at least two
+/// ticks. An even shorter timeout would rely too much on `minSessionTimeout`.
 pub(super) const SHORT_SESSION: Duration = Duration::from_secs(8);
 /// The timeout for connecting. A new session takes four round trips.
 const CONNECT_MAX: Duration = REQUEST_TIMEOUT.saturating_mul(3);

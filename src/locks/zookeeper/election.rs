@@ -1,5 +1,6 @@
-//! Follows a leader election of Curator or kazoo in ZooKeeper, for `fencegate hold --follow`. The election is a queue of
-//! sequential nodes, whose data are the contenders' identities.
+//! Follows a leader election of the libraries Curator or kazoo in ZooKeeper, for `fencegate hold --follow`. The user's
+//! process is one of the contenders, and this client only observes. The election is a queue of sequential nodes, whose
+//! data are the contenders' identities.
 //!
 //! While one connection lasts, its watch events are the whole history. After a break, `listing.rs` uses ZooKeeper's
 //! counters to tell whether a contender can have come and gone unseen.
@@ -27,7 +28,7 @@ pub(super) struct ZookeeperElection {
     queue: ElectionQueue,
     /// The last listing. `queue` may be ahead of it.
     listing: ElectionListing,
-    /// `queue` has seen all contenders below this sequence number.
+    /// `queue` has seen all contenders whose sequence number is below this one.
     next_position: u64,
     /// The stream of watch events. `None` if events may have been missed.
     events: Option<ContenderEvents>,

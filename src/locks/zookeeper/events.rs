@@ -1,5 +1,5 @@
 //! Streams the changes of an election's contenders in ZooKeeper, in their order, for as long as one connection lasts.
-//! `hold --follow` needs every change to know whether its job has been the leader.
+//! `fencegate hold --follow` needs every change to know whether the process that it runs has been the leader.
 //!
 //! A watch event has only the node's name, and the contender's identity vanishes with the node. So a background task
 //! reads each new node at once, whatever the caller is doing.
@@ -33,7 +33,8 @@ pub(super) enum ContenderEvent {
     Emptied,
     /// A node that is no contender has changed. It may have used up a sequence number.
     Other,
-    /// The marker that a call of [`ContenderEvents::marker`] has put into the stream.
+    /// The marker with this number, from [`ContenderEvents::marker`]. All events from before that call have been
+    /// delivered.
     Marker(u64),
 }
 

@@ -1,8 +1,8 @@
-//! Lists the contenders of a ZooKeeper election. After a lost connection, `hold --follow` compares two listings to tell
-//! whether a contender, perhaps its own job, can have come and gone in between.
+//! Lists the contenders of a ZooKeeper election. After a lost connection, `fencegate hold --follow` compares two
+//! listings to tell whether a contender, perhaps the process that it runs, can have come and gone in between.
 //!
 //! ZooKeeper keeps no history, but each node counts the children that were ever created in it. That count is the next
-//! child's sequence number. So a lower number that no listed child has belongs to a child that has come and gone.
+//! child's sequence number. So if a number below the count is missing from the listing, that child has come and gone.
 
 use futures_util::future::join_all;
 use zookeeper_client::{Client, Error, Stat};
@@ -30,6 +30,7 @@ enum PathLevel {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct NodeCounters {
+    /// The zxid (ZooKeeper's transaction id) of the node's creation.
     czxid: i64,
     /// The zxid of the last change among the node's children.
     pzxid: i64,
@@ -164,8 +165,8 @@ pub(super) async fn complete(
     Ok(record)
 }
 
-/// The text before the sequence number in each recipe: Curator's `LeaderLatch`, its `LeaderSelector` and mutex, kazoo's
-/// `Election` and `Lock`, and kazoo's `ReadLock`, for which a `WriteLock` waits.
+/// The text before the sequence number in each election algorithm (recipe): Curator's `LeaderLatch`, its
+/// `LeaderSelector` and mutex, kazoo's `Election` and `Lock`, and kazoo's `ReadLock`, for which a `WriteLock` waits.
 const RECIPES: [&str; 4] = ["latch-", "lock-", "__lock__", "__rlock__"];
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Acquires a lock in ZooKeeper for `fencegate hold`. The client adds its nodes to the lock's queue, and watches the
 //! node in front of it. It holds the lock when it is first, and no node of another lock library could be a holder.
-//! The token is the `czxid` of its node.
+//! The fencing token is the `czxid` of its node: the id of the transaction that created the node.
 
 use std::time::Duration;
 
@@ -33,6 +33,7 @@ enum AcquireStep {
     Behind(String, Duration),
     /// A younger node of another library may hold the lock, so the client goes to the end of the queue.
     Yield,
+    /// The client reads the queue again without waiting for a node.
     Again,
 }
 
@@ -70,7 +71,8 @@ impl ZookeeperLock {
             QueuePosition::BehindForeign(other)
                 if other.kind == ForeignNodeKind::Stray && self.stray.as_ref() != Some(&other.path) =>
             {
-                // The node of a nested lock looks like a stray node until its first child comes, so it gets a moment.
+                // A nested lock's node looks like an unknown node until it gets its first child, so wait and look
+                // again.
                 self.stray = Some(other.path.clone());
                 sleep(POLL_INTERVAL).await;
                 AcquireStep::Again

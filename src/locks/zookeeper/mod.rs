@@ -1,6 +1,6 @@
 //! A lock in ZooKeeper: a queue of ephemeral nodes below `PATH/`, which vanish with their sessions. The first node holds
-//! the lock, and its `czxid` is the lock's token. Zxids belong to the whole ensemble and only grow, and the queue is in
-//! their order. So a later holder has a higher token.
+//! the lock. The lock's token is that node's `czxid`: the id (zxid) of the transaction that created it. Zxids belong to
+//! the whole ensemble and only grow, and the queue is in their order. So a later holder has a higher token.
 //!
 //! This file parses the URL and classifies ZooKeeper's errors. `lock.rs` acquires the lock, and `session.rs` keeps its
 //! session on a working member. `queue.rs` recognizes the nodes of other libraries, and `election.rs` follows their

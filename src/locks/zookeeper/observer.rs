@@ -58,7 +58,8 @@ impl ZookeeperObserver {
                 .collect()
         };
         match self.sessions.open().await?.call("/", read).await {
-            // A local session ends when it has to leave its member, so a new session tries once more.
+            // A local session (one that only its member knows) can't move to another member, so try once with a new
+            // one.
             Err(LockError::Lost(_)) => self.sessions.open().await?.call("/", read).await,
             Err(LockError::Away(_)) if self.sessions.drop_if_cut() => {
                 self.sessions.open().await?.call("/", read).await
@@ -183,7 +184,7 @@ async fn last_change(connection: &ZookeeperConnection, path: &str) -> Result<i64
         Err(Error::NoNode) => Vec::new(),
         names => names?,
     };
-    // Some recipes have their holders one level deeper. A node is read before its parent, whose `pzxid` covers the
+    // Some libraries have their holders one level deeper. A node is read before its parent, whose `pzxid` covers the
     // node's deletion.
     let children = names
         .iter()

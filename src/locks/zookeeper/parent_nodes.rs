@@ -48,7 +48,8 @@ async fn plan<'a>(
 }
 
 /// The ACL for a new node. Users that may create nodes in the parent get all permissions, and everybody may read. If
-/// those users are unknown, everybody gets all permissions: ZooKeeper hides digests from users that may not change the ACL.
+/// those users are unknown, everybody gets all permissions. They can be unknown because ZooKeeper hides the digests in
+/// an ACL from a client that may not change it.
 fn inherited(above: &[Acl]) -> Vec<Acl> {
     let makers = above
         .iter()

@@ -21,7 +21,7 @@ use crate::locks::{LockState, LockToken};
 pub(super) struct LockQueue {
     /// The names of the nodes that wait for each other, in the order of their sequence numbers.
     pub(super) line: Vec<String>,
-    /// The `czxid` of the first node of the line, if this client may read it.
+    /// The `czxid` (the id of the creating transaction) of the first node of the line, if this client may read it.
     head: Option<i64>,
     foreign: Vec<ForeignNode>,
 }
@@ -54,8 +54,9 @@ pub(super) enum QueuePosition<'a> {
     Behind(&'a str),
     BehindForeign(&'a ForeignNode),
     /// The owner must go to the end of the line. A younger foreign node may hold the lock, so the next holder needs a
-    /// higher token. That node may also be waiting for this one.
+    /// higher token. The foreign node may also be waiting for the owner's node.
     Yield,
+    /// The node is not in the line, or can't be read.
     Gone,
 }
 
@@ -160,6 +161,7 @@ impl LockQueue {
         oldest.filter(|oldest| self.line.is_empty() || oldest.czxid < self.head)
     }
 
+    /// Whether the line begins with the two nodes of one `hold`.
     fn begins_with_hold(&self) -> bool {
         let id = |at: usize| split(self.line.get(at)?)?.0.strip_suffix(MARKERS[at]);
         id(0).is_some() && id(0) == id(1)
@@ -236,8 +238,8 @@ fn is_round(name: &str) -> bool {
         .is_some_and(|parties| parties.parse::<usize>().is_ok())
 }
 
-/// The text before the sequence number in the two nodes of `hold`. Curator needs the first directly before the number,
-/// and kazoo the second, so no single name suits both. Each library ignores the other node.
+/// `fencegate hold` creates two nodes, and these are the texts before their sequence numbers. Curator recognizes only
+/// the first text, and kazoo only the second, so no single name suits both. Each library ignores the other node.
 pub(super) const MARKERS: [&str; 2] = ["-lock-", "__lock__"];
 /// The child in which Curator's semaphores keep their holders.
 const LEASES: &str = "leases";

@@ -2,7 +2,8 @@
 //! nodes, renews their lease, and deletes them.
 //!
 //! The nodes last as long as the session. A *touch* is a request that keeps the session alive, and reaches the leader
-//! with some delay. A renewal proves how long the session still lasts, and derives the start of the lease from that.
+//! with some delay (see `connection.rs`). A renewal proves until when the session lasts at least. The holder is told
+//! the start of a lease whose ttl ends no later than that.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -27,7 +28,7 @@ pub(super) struct ZookeeperQueueEntry {
     /// The path of the queue's parent node.
     pub(super) path: String,
     pub(super) ttl: Duration,
-    /// The suffixes of the entry's nodes. The entry has one node for each.
+    /// The text before the sequence number in the name of each node. The entry has one node for each such text.
     markers: &'static [&'static str],
     /// The names of the entry's nodes. Empty if the client is not in the queue.
     nodes: Vec<String>,
@@ -126,6 +127,8 @@ impl ZookeeperQueueEntry {
         Ok(self.nodes.first().cloned())
     }
 
+    /// Creates the entry's nodes, unless a request with an unknown outcome has done so. `None` if the queue's path has
+    /// an ephemeral node.
     async fn find_or_make(
         &self,
         session: &ZookeeperSession,
@@ -179,6 +182,7 @@ impl ZookeeperQueueEntry {
         Ok(made?.into_iter().filter_map(name).collect())
     }
 
+    /// Whether these nodes are one complete entry: a node for each marker, with consecutive sequence numbers.
     fn is_whole(&self, nodes: &[String]) -> bool {
         let first = sequence_of(&nodes[0]).unwrap_or_default();
         let mut expected = nodes.iter().zip(self.markers).zip(first..);
@@ -248,8 +252,8 @@ impl ZookeeperQueueEntry {
         )
         .await;
         self.renewed_at = boot_now();
-        // ZooKeeper extends a session timeout that is below its minimum. If the renewal is late, that extra time is
-        // reported as a renewal, which saves the job.
+        // ZooKeeper extends a session timeout that is below its minimum, so the last proof may cover more than was
+        // reported. If this renewal is late, the rest is reported as a renewal, and the holder keeps its lock.
         let RenewalProof {
             reported_start,
             covered_start,
@@ -266,8 +270,8 @@ impl ZookeeperQueueEntry {
         }
     }
 
-    /// Proves the first lease of a new entry, as [`ZookeeperQueueEntry::renew`] does for later ones. If this process was paused or
-    /// the service is slow, it waits until the leader can have heard of the latest touches.
+    /// Proves the first lease of a new entry, as [`ZookeeperQueueEntry::renew`] does for later ones. If this process
+    /// was paused or the service is slow, it waits until the leader can have heard of the latest touches.
     pub(super) async fn begin_lease(&self) -> Result<Moment, LockError> {
         let sent_at = boot_now();
         let from = self.prove().await?;
@@ -279,6 +283,7 @@ impl ZookeeperQueueEntry {
         self.prove().await
     }
 
+    /// Checks that the nodes exist, and returns the start of the lease that this proves.
     async fn prove(&self) -> Result<Moment, LockError> {
         let Some(session) = self.sessions.last().filter(|_| !self.nodes.is_empty()) else {
             return Err(LockError::Lost("the lock's node is gone".into()));
@@ -290,7 +295,8 @@ impl ZookeeperQueueEntry {
         let ttl = u64::try_from(self.ttl.as_nanos()).unwrap_or(u64::MAX);
         let covered_start = Moment(safe_until.0.saturating_sub(ttl));
         let reported_start = sent_at.min(covered_start);
-        // The extra time is only for a move to another member, which a standalone server doesn't have.
+        // A late renewal uses `covered_start` to outlast a move to another member. A standalone server has no such
+        // move.
         let is_alone = session.connection().layout == EnsembleLayout::Standalone;
         let covered_start = if is_alone { reported_start } else { covered_start };
         self.proof.set(RenewalProof {
@@ -344,5 +350,6 @@ fn node_prefix(session: &ZookeeperSession) -> String {
 /// How much longer than the lease a session lasts. It covers a part of the time that a touch needs to reach the
 /// leader. The rest of that time makes the next renewal come earlier.
 const SLACK: Duration = Duration::from_secs(1);
+/// From this sequence number on, the user is warned.
 const SEQUENCE_HIGH: u64 = 2_000_000_000;
 const SEQUENCE_END: u64 = (1 << 31) - 1;

@@ -56,6 +56,7 @@ pub(super) struct ZookeeperSession {
     task: JoinHandle<()>,
 }
 
+/// The state that a session shares with its background task.
 struct SessionSupervisor {
     connection: watch::Sender<Arc<ZookeeperConnection>>,
     /// Why the session has ended.
@@ -207,10 +208,10 @@ impl SessionSupervisor {
         tokio::join!(self.supervise(&ensemble), self.learn_lag(&ensemble));
     }
 
-    /// Opens a short extra session to get a tighter bound for the server's tick, and closes it again. The lock's long
-    /// session suggests a long tick, so that the lease would be renewed more often than necessary.
+    /// Opens a short extra session to get a tighter bound for the server's `tickTime`, and closes it again. The lock's
+    /// long session would allow a long tick, so that the lease would be renewed more often than necessary.
     async fn learn_lag(&self, ensemble: &ZookeeperEnsemble) {
-        // The delay saves most short jobs the extra session.
+        // With this delay, most short runs end before they would open the extra session.
         sleep(REQUEST_TIMEOUT).await;
         let connection = Arc::clone(&self.connection.borrow());
         let is_worthwhile =

@@ -1,7 +1,7 @@
 //! A list of *abandoned* writes: their clients have disconnected, but the store has not finished its response.
 //!
-//! A new holder still waits for such a write (S8 in `contributing/design.md`). The list tells operators which write
-//! is blocking a raise.
+//! The requests of a new lock holder still wait for such a write (rule S8 in `contributing/design.md`). The list tells
+//! operators which write they are waiting for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub(crate) struct AbandonedWrites(Arc<Mutex<BTreeMap<u64, AbandonedEntry>>>);
 #[derive(Debug)]
 struct AbandonedEntry {
     resources: Vec<String>,
-    /// A description of the request with a hint, for operators.
+    /// A text for operators that describes the request and gives a hint.
     description: String,
 }
 

@@ -1,8 +1,8 @@
-//! The *active state* of a fence: its state machine, the resource's name, and the requests to wake.
+//! The *active state* of a fence (a resource's state in memory): its state machine, its name, and the requests to wake.
 //!
 //! A gate can have millions of fences, and most need only a few atomics. So this state is allocated only while
-//! something is under way at a fence, such as a raise or a waiting request. It is dropped again as soon as no
-//! information would be lost.
+//! something is under way at a fence: a request waits, or the resource's highest token is being raised. The state is
+//! dropped again as soon as no information would be lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,13 +24,13 @@ pub struct ActiveFence {
     pub name: Option<Arc<str>>,
     /// The number of requests that were refused here since the start.
     pub refused: u64,
-    /// Whether the ledger's last response was a failure.
+    /// Whether the last attempt to store this fence's new token durably has failed.
     pub unstored: bool,
     pub reset: Option<PendingReset>,
     waiters: Vec<FenceWaiter>,
 }
 
-/// A reset that is not durable yet.
+/// An operator's reset of the token that is not durable yet.
 #[derive(Debug)]
 pub struct PendingReset {
     pub audit: ResetAudit,
@@ -52,14 +52,14 @@ struct FenceWaiter {
     waker: Waker,
 }
 
-/// The state of a request that is to be woken.
+/// The state of a request that is to be woken. A *flight* is a request that was admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WaiterKind {
     /// A request that waits to be admitted.
     Waiting,
     /// An admitted request before its commit point, the moment just before its last byte goes to the store.
     Uncommitted,
-    /// A flight that counts as committed, but can still be cut.
+    /// A flight that has committed early, but that the end of a graceful shutdown can still abort.
     Exposed,
     /// A flight past its commit point.
     Committed,
@@ -145,7 +145,7 @@ impl ActiveFence {
     }
 }
 
-/// The active state of `fence`. If there is none, it is created from the fence's fast path.
+/// The active state of `fence`. If there is none, it is created from the fence's lock-free part, `fence.door`.
 pub fn get_or_create<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence<'_>) -> &'g mut ActiveFence {
     slot.get_or_insert_with(|| Box::new(ActiveFence::new(ResourceMachine::new(&fence.door))))
 }

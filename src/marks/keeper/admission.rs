@@ -1,9 +1,12 @@
 //! The slow path of admission: how a request gets its [`Flight`], the right to be sent, if the fast path can't admit
-//! it. That happens when its token is higher than the mark, when a raise is under way, or when the gate has yet to
-//! *join* the resource (record in the ledger that it uses it).
+//! it.
 //!
-//! [`PendingAdmission::poll`] locks all fences of the request and runs their state machines. That is one *arrival*. A request
-//! that has to wait arrives again each time one of its fences changes.
+//! That happens when its token is higher than the mark (the resource's highest token so far), so that it has to *raise*
+//! the mark. It also happens while a raise is under way, and when the gate has yet to *join* the resource: to record in
+//! the ledger, the durable storage of the marks, that it uses the resource.
+//!
+//! [`PendingAdmission::poll`] locks the fences (the state in memory) of all the request's resources, and runs their
+//! state machines. That is one *arrival*. A request that has to wait arrives again each time one of its fences changes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -46,6 +49,7 @@ pub struct AdmittedFlight<'k> {
 #[derive(Debug)]
 pub(crate) struct StartedRaise {
     is_raise: bool,
+    /// Set if the join has carried the request's token, and that token has raised the mark.
     proposal_flag: Option<ProposalFlag>,
 }
 
@@ -79,8 +83,8 @@ impl WaitLimit {
 }
 
 impl Keeper {
-    /// The slow path: compares, raises, and waits. Drop the admission to give up; the raise goes on. `by` says who
-    /// has sent the request.
+    /// The slow path: compares the tokens with the marks, raises the marks if needed, and waits. Drop the result to
+    /// give up; a raise that has begun goes on. `by` says who has sent the request.
     #[must_use]
     pub fn admit<'k, 'a>(
         self: &'k Arc<Self>,
@@ -138,6 +142,7 @@ pub struct PendingAdmission<'k, 'a> {
     /// Wakes the request when this instance's ownership expires. `None` if it can't expire.
     expiry: Option<ExpiryWaiter>,
     claims: &'a [FenceClaim<'a>],
+    /// One entry for each claim, in the order in which the fences are locked.
     waits: SmallVec<[FenceWait<'k>; 1]>,
     wait_limit: &'a WaitLimit,
     /// This request's permit from `wait_limit`.
@@ -146,10 +151,13 @@ pub struct PendingAdmission<'k, 'a> {
     pause: Option<Pin<Box<Sleep>>>,
     confirmation: TokenConfirmation,
     request: ArrivingRequest,
+    /// See [`StartedRaise::proposal_flag`].
     proposal_flag: Option<ProposalFlag>,
+    /// Whether this request has begun a raise.
     raised: bool,
     write: bool,
     by: RaiseSource,
+    /// What the client says about itself. A raise remembers it for operators.
     statement: Option<Arc<ClientStatement>>,
     warnings: Option<&'a ListenerWarnings>,
 }
@@ -172,8 +180,8 @@ impl<'a> PendingAdmission<'_, 'a> {
 }
 
 impl<'k> PendingAdmission<'k, '_> {
-    /// Adds what a raise remembers of the request: what the client says about itself, and for each claim whether the
-    /// request reads or writes its resource.
+    /// Describes the request, for the record of a raise. `stated` is what the client says about itself. `access` says
+    /// for each claim whether the request reads or writes its resource.
     pub(crate) fn with_description(
         mut self,
         stated: &RawStatement,
@@ -330,7 +338,7 @@ impl<'k> PendingAdmission<'k, '_> {
         self.proposal_flag.as_ref().is_some_and(ProposalFlag::is_set)
     }
 
-    /// The position of the claim for which the request waits for a lock service, if it does.
+    /// The position of the claim whose token a lock service has yet to confirm, if the request waits for that.
     #[must_use]
     pub fn waits_for_confirmation(&self) -> Option<usize> {
         self.confirmation.waits_for()
@@ -412,9 +420,9 @@ impl LockedFenceWait<'_, '_> {
     }
 }
 
-/// The shortest time until a request with many fences arrives again. Each fence wakes the request, and each
-/// arrival locks all fences. Without a pause, that would keep the CPU core and the ledger's thread busy for
-/// seconds (`.ci/bad-days 60 many_fences`).
+/// The pause between two arrivals of a request with many fences. Each fence wakes the request, and each arrival locks
+/// all fences. Without a pause, that would keep the CPU core and the ledger's thread busy for seconds (to see it, run
+/// `.ci/bad-days 60 many_fences`).
 fn pause_after(fences: usize) -> Option<Pin<Box<Sleep>>> {
     const FEW: usize = 64;
     const MICROS_PER_FENCE: u64 = 3;

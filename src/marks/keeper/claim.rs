@@ -1,6 +1,8 @@
-//! The input and the error of an admission. For each resource that a request names, the protocol's code gives the
-//! keeper (the owner of all fences) one [`FenceClaim`] with the request's token. [`AdmissionError`] says why the keeper has not
-//! admitted the request.
+//! The input and the error of an admission, the step in which the keeper compares a request's tokens with the highest
+//! ones seen. For each resource that a request names, the protocol's code passes one [`FenceClaim`] with the request's
+//! token. [`AdmissionError`] says why the request was not admitted.
+//!
+//! A *fence* is the state of one resource. A higher token *raises* it, and lower tokens are refused from then on.
 
 use crate::base::{Token, TokenFormat};
 use crate::decide::fence::{ArrivalDecision, Claim};
@@ -93,7 +95,7 @@ impl<'a> FenceClaim<'a> {
         matches!(self.claim, Claim::Without { .. })
     }
 
-    /// Whether a floor (the lowest valid token where marks were forgotten) can refuse this claim.
+    /// Whether a floor can refuse this claim. A floor is the lowest valid token for resources whose own was forgotten.
     pub(super) fn is_subject_to_floors(&self) -> bool {
         self.claim != Claim::Without { until_fenced: false }
     }
@@ -156,7 +158,8 @@ pub enum AdmissionError {
 }
 
 impl AdmissionError {
-    /// The refusal that an arrival means, if any. `claim_index_of` maps the position of a fence to the position of its claim.
+    /// The refusal in a decision of the state machines, if any. `claim_index_of` maps a fence's position to its
+    /// claim's.
     pub(super) fn of(
         arrival: ArrivalDecision,
         claim_index_of: impl Fn(usize) -> usize,

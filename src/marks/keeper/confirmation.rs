@@ -1,7 +1,8 @@
-//! Has the lock services confirm a request's tokens before the request may raise a mark.
+//! Asks the lock services to confirm a request's tokens before the request may raise a mark (a resource's highest
+//! token).
 //!
-//! Where the configuration has `confirm`, only the token of the lock's present holder may raise the mark. A request on
-//! the slow path sends one query for each such token, and waits for the responses here.
+//! Where the configuration has `confirm`, only the token of the lock's present holder may raise the mark. A request
+//! sends one query for each higher token that needs this, and waits for the responses here.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,9 +14,10 @@ use super::claim::{AdmissionError, FenceClaim};
 use super::issuers::TokenIssuers;
 use crate::decide::fence::Claim;
 
-/// The state of the confirmation for each claim of one request.
+/// The state of the confirmation for each claim (a resource with its token) of one request.
 #[derive(Debug, Default)]
 pub(super) struct TokenConfirmation {
+    /// The lock services, if the configuration has any.
     issuers: Option<Arc<dyn TokenIssuers>>,
     /// For each claim, whether it would still need a query before a raise. Empty without lock services.
     needs_query: Vec<bool>,

@@ -1,8 +1,9 @@
-//! A replaceable reference to the [`Keeper`], which owns all fences and admits requests.
+//! A replaceable reference to the [`Keeper`], which holds the state of all resources and admits requests.
 //!
-//! A process with a ledger of its own has one keeper from start to end. If several instances share the ledger, each
-//! *term* (period of ownership) of this instance gets a new keeper, so that no state of one term reaches into the next.
-//! The settings that must outlast a term are passed on here.
+//! The ledger is the durable storage of each resource's highest token. A process with a ledger of its own has one
+//! keeper from start to end. If several instances share the ledger, this instance gets a new keeper for each *term* (a
+//! period in which it may admit writes), so that no state of one term reaches into the next. The settings that must
+//! outlast a term are passed on here.
 
 use std::sync::Arc;
 

@@ -1,8 +1,10 @@
-//! Tracks the writes that may still take effect although no request waits for their responses. A raise has to wait
-//! for them. They are the writes *in doubt*, whose response was lost, and the writes of a run that has crashed.
+//! Tracks the writes that may still take effect although no request waits for their responses. They are the writes *in
+//! doubt*, whose response was lost, and the writes of an *unclean run*, an earlier run of the gate that has crashed. A
+//! raise or a reset of a resource's mark (its highest token) has to wait for them.
 //!
-//! Such a write settles when its time is over, or earlier by *proof*: the store confirms that the write's session is
-//! gone. Until then the session is an *orphan* ([`OrphanedSession`]). An orphan that is seen alive blocks raises beyond the time.
+//! The wait for such a write ends after a fixed time, or earlier by *proof*: the store confirms that the write's
+//! session is gone. Until then the session is an *orphan* ([`OrphanedSession`]), and the gate probes the store for it.
+//! If a probe finds the orphan alive, raises wait even beyond the fixed time.
 //!
 //! One mutex guards the lists. A caller may hold the lock of a fence. While the mutex is held, this module queries the
 //! orphans and [`JoinedResources`], and notifies the ledger. None of them calls back or waits for I/O.
@@ -36,12 +38,13 @@ pub(crate) struct DoubtTracker {
     /// unclean run, a raise needs no lock here.
     has_lost: AtomicBool,
     unclean_run: ArcSwapOption<UncleanRun>,
-    /// Set if the wait at the start follows `store create` and no crash: it is for writes under marks that are lost.
+    /// Set if the wait at the start is not due to a crash, but to `store create`, which has replaced lost marks.
     follows_lost_marks: AtomicBool,
     /// The names that a rename has introduced. The previous run may have written these resources under any name.
     pub(super) new_names: ArcSwap<Vec<NamePattern>>,
     pub(super) orphans: OrphanRegistry,
     pub(super) causes: DoubtCauses,
+    /// The number that the next recorded session gets.
     pub(super) next_session: AtomicU64,
 }
 
@@ -54,7 +57,7 @@ struct DoubtLists {
     blocked: HashSet<ResourceKey>,
 }
 
-/// A session of this run that has not ended in good order.
+/// A session of this run that has not ended in an orderly way. A *doubt* is one of its writes that is in doubt.
 #[derive(Debug)]
 pub(super) struct LostSession {
     pub(super) number: u64,
@@ -146,8 +149,8 @@ impl DoubtTracker {
         self.orphans.opened.notify_waiters();
     }
 
-    /// How long a change of this resource has to wait for lost sessions and for the previous run. If it waits, the next
-    /// [`DoubtTracker::close_orphans`] returns its key.
+    /// How long a change of this resource has to wait for lost sessions and for the previous run. If it has to wait,
+    /// the next [`DoubtTracker::close_orphans`] returns `key`.
     pub(super) fn wait_of_change(&self, key: ResourceKey, resource: &str, now: Instant) -> RaiseWait {
         let unclean_run = self.unclean_run.load();
         if unclean_run.is_none() && !self.has_lost.load(Ordering::SeqCst) {
@@ -165,7 +168,7 @@ impl DoubtTracker {
         for_sessions.fold(for_run, RaiseWait::max)
     }
 
-    /// Sets the names that renames have introduced. The earlier ones stay while writes of an ended run may take effect.
+    /// Sets the names that renames have introduced. Earlier names stay while writes of an ended run may take effect.
     pub(crate) fn set_new_names(&self, mut names: Vec<NamePattern>) {
         if self.unclean_run.load().is_some() || self.has_unsettled_run() {
             names.extend(self.new_names.load().iter().cloned());
@@ -202,7 +205,7 @@ impl DoubtTracker {
     }
 }
 
-// ---- findings about orphans
+// ---- the results of probes for orphans
 
 impl DoubtTracker {
     /// Drops the orphans that nothing waits for any more, and returns the fences that were blocked. `prove` is called
@@ -272,8 +275,8 @@ impl DoubtTracker {
 // ---- other gates
 
 impl DoubtTracker {
-    /// Publishes the resource's lost sessions to the other gates. Call this before the gate leaves the resource: until
-    /// then, its usage record has made the other gates wait for these sessions.
+    /// Publishes the resource's lost sessions to the other gates. Call this before the gate deletes the record which
+    /// says that it uses the resource. Until then, that record makes the other gates wait for these sessions.
     pub(super) fn share_sessions_of(&self, key: ResourceKey) {
         let is_shared = matches!(self.ledger.footprint().usage_tracking, UsageTracking::Shared(_));
         if !is_shared || !self.has_lost.load(Ordering::SeqCst) {
@@ -425,5 +428,5 @@ impl LostSession {
     }
 }
 
-/// How long a session of an earlier run counts after it was last seen alive, even if that run has stopped cleanly.
+/// How long at least a session of an earlier run blocks raises after it was last seen alive, even after a clean stop.
 const OUT_OF_SIGHT_MIN: Duration = Duration::from_secs(1);

@@ -1,11 +1,13 @@
-//! Eager release: one of several active gates leaves a resource right after a new holder's requests.
+//! Eager release: a gate gives a resource up right after the requests of a new lock holder. This only happens where
+//! several gates are active.
 //!
-//! A gate records in the shared ledger that it uses a resource, and a raise at another gate waits until it has left.
-//! Usually a gate stays for some seconds. That is wasteful if each holder comes only once, as with a lock for each
-//! order. After an eager release the next holder waits for no gate, whichever gate it comes to.
+//! Before a gate admits writes to a resource, it *joins* it: it records in etcd that it uses the resource. A higher
+//! token at another gate waits until this gate has *left*, and deleted the record. Usually a gate stays for some
+//! seconds. That is wasteful if each holder comes only once, as with one lock per customer order. After an eager
+//! release, the next holder doesn't wait for any gate. If the same holder comes again, the gate joins again and stays
+//! as long as usual.
 //!
-//! If the same holder comes again, the gate joins without a raise, and then stays as long as usual. Each request pins
-//! a fence that is due for an eager release, so the release cuts no request.
+//! A request pins the fence (the resource's state in memory) if a release is planned, so the release aborts no request.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,6 +34,7 @@ struct EagerReleaseState {
 
 #[derive(Debug)]
 struct EagerRelease {
+    /// When the gate has joined the resource.
     since: Instant,
     /// Whether a request was admitted since the join. A pipeline raises marks long before its commands are admitted.
     has_admitted: bool,
@@ -100,15 +103,16 @@ impl Keeper {
                 .is_some()
     }
 
-    /// Leaves the due resources that no request uses. Returns the age of the youngest remaining entry. Only the thread
-    /// that calls [`EagerReleases::plan`] may call this, so that no release is cancelled meanwhile.
+    /// Leaves the resources whose release is due and that no request uses. Returns the age of the youngest release that
+    /// is still planned. Only the thread that calls [`EagerReleases::plan`] may call this, so that no release is
+    /// cancelled meanwhile.
     pub(super) fn release_eagerly(&self) -> Option<Duration> {
         let (mut due, overdue) = self.fences.eager_releases.take_due();
         for fence in overdue.into_iter().filter_map(|key| self.fences.at(key)) {
             let _locked = fence.active();
             fence.door.set_eager_release(false);
         }
-        // A fence is left at the second check without a use, so check twice.
+        // A fence is left only at the second check without a use in between, so check twice.
         due.retain(|key| (0..2).any(|_| self.leave_if_unused(*key)));
         let mut state = self.fences.eager_releases.0.lock();
         for key in &due {
@@ -125,6 +129,8 @@ impl Keeper {
 
 /// A gate that uses more resources than this releases those of new holders eagerly, also without `forget_after`.
 const MANY_RESOURCES: usize = 64;
-/// A resource that is in use for longer gets the usual stay, and its requests need no pin any more.
+/// If a resource is still in use this long after the join, its eager release is cancelled. Its requests then need no
+/// pin.
 const EAGER_RELEASE_MAX: Duration = Duration::from_secs(1);
+/// The constant part of the growth of `stay_min`, each time a holder comes back.
 const STAY_STEP: Duration = Duration::from_micros(200);

@@ -1,5 +1,6 @@
-//! Carries out the effects that a resource's pure state machine returns: calls to the ledger, wake-ups, timers and
-//! reports.
+//! Carries out the effects that a resource's pure state machine returns: wake-ups, timers, reports, and calls to the
+//! ledger, which stores each resource's highest token durably. The machine is part of the resource's *fence*, its state
+//! in memory.
 //!
 //! This has two phases. [`Keeper::defer`] runs under the fence's lock, and does what must come before the fence's next
 //! transition. [`Keeper::carry_out`] does the rest after unlocking, because the ledger may wait or call back.
@@ -32,7 +33,7 @@ pub(super) struct DeferredEffects {
     pub(super) has_raised: bool,
     /// A holder has presented the highest token, which had no known holder so far.
     pub(super) has_occupied: bool,
-    /// There is a join with a proposed token. The join will set `proposal_flag` if that token raises the mark.
+    /// The gate joins the resource with a proposed token. The join sets `proposal_flag` if that token raises the mark.
     pub(super) has_proposal: bool,
     pub(super) proposal_flag: Option<ProposalFlag>,
 }
@@ -104,8 +105,9 @@ impl Keeper {
         deferred
     }
 
-    /// Deletes this gate's usage record under the fence's lock. That is safe, because it only queues a command. After
-    /// unlocking, the command could be queued behind the next join, and delete that join's record.
+    /// Deletes the ledger's record that this gate uses the resource. That is safe under the fence's lock, because it
+    /// only queues a command. After unlocking, the command could be queued behind the next join, and delete that join's
+    /// record.
     fn leave_at_once(&self, name: &str) {
         if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
             group.leave(ResourceId::of(name));
@@ -122,7 +124,8 @@ impl Keeper {
     ) {
         match raised_by {
             Some(record) if active.core().highest() == Some(record.token) => self.raises.learn(key, record),
-            // A gate that stores no raiser may have reset the mark, and raised it to the same token again.
+            // The remembered raiser may be outdated: a gate that stores no raiser may have reset the mark, and raised
+            // it to the same token again.
             _ if active.machine.raised_by().is_none() => self.raises.forget(key),
             _ => {}
         }
@@ -173,7 +176,7 @@ impl Keeper {
         deferred.wakers.drain(..).for_each(Waker::wake);
         for effect in &deferred.effects {
             match effect {
-                // This wait has no fixed end. Proof, or the end of a rename, advances the fence.
+                // This wait has no fixed end. It ends when the store confirms that a session is gone, or a rename ends.
                 ResourceEffect::SetTimer(Moment::NEVER) => {}
                 ResourceEffect::SetTimer(at) => self.timer.at(*at, key),
                 ResourceEffect::Join(request) => {

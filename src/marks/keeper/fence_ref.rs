@@ -1,8 +1,8 @@
-//! The references from a *flight* (an admitted request) to the fences of its resources.
+//! The references from a *flight* (an admitted request) to its *fences*, the state in memory of each of its resources.
 //!
-//! Each reference remembers the fence's *generation* at the admission. Every raise changes the generation. So at its
-//! *commit point*, just before the last byte goes to the store, the flight can check without a lock that it is still
-//! current.
+//! Each reference remembers the fence's *generation* at the admission. Every raise to a higher token changes the
+//! generation. So at its *commit point*, just before the last byte goes to the store, the flight can check without a
+//! lock that it is still current. A *pinned* fence stays in the table. An unpinned one can be removed at any time.
 
 use std::ops::Deref;
 use std::slice;
@@ -19,8 +19,8 @@ pub(super) struct FenceRef<'k> {
     pub fence: Fence<'k>,
     /// What the request has presented for the fence.
     pub claim: Claim,
-    /// The fence's generation at the admission. Any later raise changes it and so cuts the request, also one without a
-    /// token. So does the removal of a fence that the request has not pinned.
+    /// The fence's generation at the admission. Any later raise changes it and so aborts the request, even a request
+    /// without a token. The removal of an unpinned fence has the same effect.
     generation: Generation,
     /// A few bits of the fence's key. They show whether the table's entry was reused for another resource.
     tag: u32,

@@ -1,9 +1,10 @@
-//! The marks and floors in memory, and the checks of a request against them that need no wait. Nothing here calls the
-//! ledger.
+//! The fences and floors in memory, and the checks of a request against them that need no wait.
 //!
-//! A *floor* is the lowest valid token for resources whose marks were forgotten. A fence is *unjoined* until the gate
-//! has recorded in the ledger that it uses the resource. Where several gates are active, the mark of an unjoined fence
-//! may be outdated.
+//! A *fence* is the state of one resource. It holds the *mark*, the highest token that is stored durably in the ledger.
+//! A *floor* is the lowest valid token for resources whose marks were forgotten. Nothing here calls the ledger.
+//!
+//! A fence is *unjoined* until the gate has recorded in the ledger that it uses the resource. Where several gates are
+//! active, the mark of an unjoined fence may be outdated.
 
 use std::sync::Arc;
 
@@ -60,7 +61,7 @@ impl FenceSet {
         self.table.get(self.key(resource))
     }
 
-    /// A reference to the claim's fence, if that is open for it. `None` if the claim needs the slow path.
+    /// A reference to the claim's fence, if that admits the claim at once. `None` if the claim needs the slow path.
     pub(super) fn open_ref(&self, fence_claim: &FenceClaim<'_>) -> Option<FenceRef<'_>> {
         let mut found = FenceRefs::None;
         self.find_into(&mut found, fence_claim);
@@ -71,7 +72,7 @@ impl FenceSet {
     }
 
     /// Puts a reference to the claim's fence into `found`, which must be empty. It stays empty if the claim needs the
-    /// slow path. The fence may be shut.
+    /// slow path. The caller still has to check that the fence admits the claim.
     #[inline(always)]
     pub(super) fn find_into<'k>(&'k self, found: &mut FenceRefs<'k>, fence_claim: &FenceClaim<'_>) {
         let key = self.table.key(fence_claim.name);
@@ -148,8 +149,8 @@ impl FenceSet {
         self.floors.load_full()
     }
 
-    /// Why a floor refuses this claim, whose resource has seen no token. The floor refuses all that the forgotten mark
-    /// would have refused. It admits nothing: even an equal token needs a raise.
+    /// Why a floor refuses this claim, whose resource has seen no token. The floor refuses every claim that the
+    /// forgotten mark would have refused. It never admits one: even a token that equals the floor needs a raise.
     pub(super) fn floor_refusal(&self, fence_claim: &FenceClaim<'_>, index: usize) -> Option<AdmissionError> {
         fence_claim.refusal(index, self.floor_over(fence_claim.name, fence_claim.format)?)
     }

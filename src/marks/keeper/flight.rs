@@ -1,9 +1,11 @@
-//! A *flight* is an admitted request, until it has settled. Forwarding takes a [`Flight`], so that sending without
-//! an admission doesn't compile.
+//! A *flight* is an admitted request, until it has *settled*: until it is known that it can have no more effect on the
+//! store. Forwarding takes a [`Flight`], so that sending without an admission doesn't compile.
 //!
 //! Its *commit point* is the moment just before its last byte goes to the store. Before that point a higher token
-//! *cuts* (aborts) the flight. After it a raise waits for the flight. A flight may be dropped at any time: it is then
-//! cut, or is *in doubt* if it has committed. Numbers such as S5 name the rules in `contributing/design.md`.
+//! *cuts* (aborts) the flight. After it, the *raise* to that token waits for the flight. A flight may be dropped at any
+//! time. It is then cut or, if it has committed, *in doubt*: raises wait for a while, since it may still take effect.
+//!
+//! A *fence* is the state of one resource. Codes such as S5 and A4 are defined in `contributing/design.md`.
 
 mod watch;
 
@@ -36,7 +38,7 @@ pub struct Flight<'k> {
     /// Where the keeper counts the flight, if it is a write.
     ticket: Option<WorkTicket>,
     committed: bool,
-    /// How long a doubt lasts, in nanoseconds. The largest number means for ever.
+    /// How long the flight is in doubt if its response is lost, in nanoseconds. `u64::MAX` means for ever.
     settle_after: u64,
 }
 
@@ -80,7 +82,7 @@ pub struct LostResponse<'a> {
     pub listener: &'a str,
     /// The rule's name.
     pub rule: Option<&'a str>,
-    /// Gives the resource of the claim at a position, and how its tokens are written.
+    /// Maps the position of a claim to the name of its resource and the format of its tokens.
     pub resource: &'a dyn Fn(usize) -> Option<(&'a str, TokenFormat)>,
 }
 
@@ -189,8 +191,8 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// Records at the fences of a flight from the fast path that their highest token is used for writing. `writes`
-    /// says for each claim whether the request may change its resource.
+    /// Records at each fence that its highest token is used for writing, and not only for reading. This is for a flight
+    /// from the fast path. `writes` says for each claim whether the request may change its resource.
     #[inline]
     pub(crate) fn record_writes(&self, writes: impl Fn(usize) -> bool) {
         for (index, fence_ref) in self.fence_refs.iter().enumerate() {
@@ -278,8 +280,8 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// Whether this instance owns the fences, and has been sure of it since the flight was admitted. At the end
-    /// of a stop, only writes past their commit point go on.
+    /// Whether this instance owns the fences, and has been sure of it since the flight was admitted. At the end of a
+    /// graceful shutdown, a write may go on only if it is past its commit point.
     pub(crate) fn may_go_on(&self) -> bool {
         let sure = |keeper: &Keeper| keeper.ownership.expiries() == self.epoch && keeper.is_owner();
         let is_late =
@@ -334,7 +336,8 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// Like [`Flight::lose_known`], in a recorded session. Once `session` is dropped, proof can end the doubt early.
+    /// Like [`Flight::lose_known`], in a recorded session. Once `session` is dropped, the doubt can end early: when the
+    /// store confirms that the session is gone.
     pub(crate) fn lose_in(mut self, session: &mut RecordedSession, lost: &LostResponse<'_>) {
         if let Some(keeper) = self.keeper
             && std::mem::take(&mut self.committed)
@@ -355,8 +358,8 @@ impl<'k> Flight<'k> {
         self.fence_refs.iter().all(FenceRef::is_open) && self.may_go_on()
     }
 
-    /// Registers with the fences, so that the task is woken when one of them shuts. The registration counts as a
-    /// committed or an uncommitted flight, as the flight is now.
+    /// Registers with the fences, so that the task is woken when one of them stops admitting this flight. The
+    /// registration counts as a committed or an uncommitted flight, as the flight is now.
     #[must_use]
     pub fn watch(&self) -> FlightWatch<'k> {
         let registrations = self
@@ -394,8 +397,8 @@ impl<'k> Flight<'k> {
         why_cut(&self.fence_refs[at], at)
     }
 
-    /// Removes the flight from the counts of its first `n` fences, and advances a raise that waited for the
-    /// last flight.
+    /// Takes the flight out of the count of committed flights at its first `n` fences. If it was the last flight that a
+    /// raise was waiting for, that raise goes on.
     fn release(&mut self, n: usize) {
         let Some(keeper) = self.keeper else { return };
         for fence_ref in &self.fence_refs[..n] {
@@ -405,6 +408,7 @@ impl<'k> Flight<'k> {
         }
     }
 
+    /// Records at each fence that the flight is in doubt, and returns when that doubt ends.
     #[cold]
     fn leave_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&LostResponse<'_>>) -> Moment {
         let now = keeper.clock.now();

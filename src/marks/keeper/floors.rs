@@ -1,7 +1,9 @@
-//! Forgets unused marks, and lets an operator set a floor. A *floor* is the lowest valid token for all resources of
-//! a pattern that have no mark. It rises to each forgotten mark, so that stale tokens are still refused.
+//! Forgets the marks (highest tokens) of unused resources, and lets an operator set a floor. A *floor* is the lowest
+//! valid token for all resources of a pattern that have no mark. It rises to each forgotten mark, so that stale tokens
+//! are still refused.
 //!
-//! Three orderings make forgetting safe:
+//! A mark exists twice: in the resource's fence in memory, and in the durable ledger. Three orderings make forgetting
+//! safe:
 //! - A floor rises in memory before a fence is removed from the table, and a request reads the floors after it has
 //!   pinned its fence. So the request finds the mark or the floor.
 //! - The ledger deletes a mark in the same transaction that raises its floor. Until then it has the mark.
@@ -80,7 +82,7 @@ impl FloorWriter {
         Ok(gone)
     }
 
-    /// Repeats a deletion that the ledger has refused, without the resources that have come back.
+    /// Repeats a deletion that the ledger has refused. It leaves out the resources that are in use again.
     fn store_again(&self, fences: &FenceSet, unstored: &mut Option<FloorChange>) -> Result<(), LedgerError> {
         let Some(change) = unstored else { return Ok(()) };
         let leaving = fences.leaving.lock();

@@ -1,6 +1,7 @@
-//! Tracks the resources that this gate has *joined*: the ledger has a usage record that says that this gate may be
-//! writing to them. New holders wait for that record after a crash, or at other active gates. So the gate *leaves*
-//! a resource, and deletes the record, when it no longer uses it.
+//! Tracks the resources that this gate has *joined*. For each of them the ledger (the gate's durable storage) has a
+//! usage record, which says that this gate may be writing to the resource. A new lock holder has to wait because of
+//! that record: after a crash of this gate, or at another active gate. So when the gate no longer uses a resource, it
+//! *leaves* it, which deletes the record.
 
 use std::collections::{BTreeSet, HashMap};
 

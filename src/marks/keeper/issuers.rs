@@ -1,9 +1,9 @@
 //! The keeper's interface to the lock services that issue tokens. They can *confirm* that a token is the present
-//! holder's. They also report when a holder is gone, and the keeper then *shuts it out*: it raises the mark above that
-//! holder's token, without waiting for a successor's request.
+//! holder's. They also report when a holder is gone. The keeper then *shuts it out*: it raises the mark (the resource's
+//! highest token) above that holder's token, without waiting for a successor's request.
 //!
-//! A fence is *vacant* while no known holder has its highest token. Requests with that token then take the slow path,
-//! so that they can be confirmed.
+//! A resource's fence (its state in memory) is *vacant* while no known holder has its highest token. Requests with that
+//! token then take the slow path, so that they can be confirmed.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -43,7 +43,8 @@ pub trait TokenIssuers: Debug + Send + Sync {
         false
     }
 
-    /// Reports that a token was below `highest`. Returns the name of the resource's lock service if its tokens went back.
+    /// Reports that a token was below `highest`. If the resource's lock service has gone back to lower tokens, this
+    /// returns the service's name.
     fn note_stale(&self, _resource: &str, _token: Token, _highest: Token) -> Option<String> {
         None
     }
@@ -122,8 +123,8 @@ impl Keeper {
         }
     }
 
-    /// Like [`Keeper::shut_out`], for a resource that this gate has not joined. It raises the mark in the shared ledger,
-    /// and so for all gates. It costs a call to the ledger, but doesn't wait.
+    /// Like [`Keeper::shut_out`], for a resource that this gate doesn't use at present. It raises the mark in the
+    /// shared ledger, and so for all gates. It costs a call to the ledger, but doesn't wait.
     pub(crate) fn shut_out_unjoined(&self, resource: &str, update: LockUpdate) {
         if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking
             && self.fences.is_unjoined(resource)

@@ -1,6 +1,7 @@
-//! Sends a *join* to the ledger, and gives the response to the resource's state machine. A gate joins a resource
-//! before it admits a request there: it writes a usage record, and a shared ledger also returns the mark. A join can
-//! carry a *proposed token*, which raises the mark in the same step.
+//! Sends a *join* to the ledger, and gives the response to the resource's state machine. The ledger is the durable
+//! storage of the marks, each resource's highest token. A gate joins a resource before it admits a request there: it
+//! records in the ledger that it uses the resource. If several gates share the ledger, the response has the present
+//! mark. A join can carry a *proposed token*, which raises the mark in the same step.
 //!
 //! This file also implements [`KeeperHandle`], through which a ledger that several active gates share calls the keeper.
 
@@ -73,7 +74,7 @@ impl Keeper {
         if result.is_ok() || !self.fences.is_one_of_several {
             self.in_use.add(join.key, &join.name);
         }
-        // Set the flag before the fast path opens, because a pipeline's command passes that without the lock.
+        // Set the flag before the fast path opens, because a pipelined command takes that path without the lock.
         if let (Ok(Some(JoinResponse { has_raised: true, .. })), Some(proposal_flag)) =
             (&result, &join.proposal_flag)
         {
@@ -119,8 +120,8 @@ impl Keeper {
         }
     }
 
-    /// Adds to the reply what the watch knows of the resource's lock. Logs an error if the mark's format can't be
-    /// compared with the request's.
+    /// Adds to the reply what the lock services know of the resource's lock. Logs an error if the mark's format can't
+    /// be compared with the request's.
     fn complete_reply(&self, join: &PendingJoin, reply: &JoinResponse) -> JoinReply {
         let mark = reply.join_result.mark;
         let conflict = join.request.conflict_with(mark);

@@ -1,5 +1,7 @@
-//! The [`Keeper`] owns all fences of a process. It admits or refuses each fenced request, and has the ledger store
-//! raised marks durably. No other module changes a fence or writes a mark.
+//! The [`Keeper`] owns all *fences* of a process. A fence is the state in memory of one resource, with its *mark*, the
+//! highest token that is stored durably. The keeper compares each request's tokens with the marks, and admits or
+//! refuses the request. A higher token *raises* the mark, which the *ledger* (a file or etcd) then stores. No other
+//! module changes a fence or writes a mark.
 //!
 //! A protocol's code gets a [`Flight`], the right to send a request, from [`Keeper::quick`] (the fast path) or from
 //! [`Keeper::admit`] (the slow path). The flight *commits* just before its last byte goes to the store. It then
@@ -222,7 +224,7 @@ impl Keeper {
     }
 
     /// Call this when the instance is no longer sure that it is the owner. It ends all requests under way, even if the
-    /// instance is sure again later. The writes past their commit point are then in doubt.
+    /// instance regains its ownership later. The writes past their commit point are then in doubt.
     pub fn expire(&self) {
         self.ownership.wake_all();
     }
@@ -253,7 +255,7 @@ impl Keeper {
         self.unstored.any() || self.ledger.is_failing()
     }
 
-    /// Compares a request under a rule in observe mode with the separate marks of such rules.
+    /// Compares a request with the separate marks that are kept for rules in observe mode.
     ///
     /// # Errors
     /// The rule would refuse the request if it enforced.
@@ -277,7 +279,7 @@ impl Keeper {
         self.observed.lock().len()
     }
 
-    /// Cuts all writes that have not passed their commit point, also later ones. The others go on. So once
+    /// Aborts all writes that have not passed their commit point, also future ones. The others go on. So once
     /// [`Keeper::is_settled`] is true after this call, no write of this keeper can take effect any more.
     pub(crate) fn seal(&self) {
         if self.work.seal() || self.in_flight() == 0 {
@@ -317,7 +319,8 @@ impl Keeper {
         self.doubts.count()
     }
 
-    /// How much of the wait after a crash is left at most. While it waits for proof, this is at least a second.
+    /// How much of the wait after a crash is left at most. While the keeper waits for the store to confirm that old
+    /// sessions are gone, this is at least a second.
     #[must_use]
     pub fn recovery_wait_left(&self) -> Duration {
         self.doubts.recovery_wait_left()

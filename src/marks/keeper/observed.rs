@@ -1,9 +1,9 @@
-//! The marks of rules in observe mode. Such a rule forwards every request, and only reports what it would have
-//! refused. Its marks are separate from the fences' marks and only in memory, and no request ever waits for them.
+//! The marks (each resource's highest token) of rules in observe mode. Such a rule forwards every request, and only
+//! reports what it would have refused. Its marks are separate from those that are enforced. They exist only in memory,
+//! and no request ever waits for them.
 //!
-//! Their number is limited, since clients can name any resource: of the latest [`OBSERVED_MAX`] at least half
-//! are kept. A resource whose mark was forgotten counts as never seen, so nothing is reported as refused
-//! because of it.
+//! Their number is limited, since clients can name any resource: of the latest [`OBSERVED_MAX`] at least half are kept.
+//! A resource whose mark was dropped counts as never seen, so the limit causes no false report of a refusal.
 
 use super::recent::RecentMap;
 use super::{AdmissionError, FenceClaim};

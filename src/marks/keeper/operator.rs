@@ -1,7 +1,9 @@
-//! What an operator can do with the fences through the admin address: list, search, show, raise and reset.
+//! What an operator can do through the admin address: list, search, show, raise and reset the fences. A fence is the
+//! state of one resource, and its *mark* is the highest token that is stored durably.
 //!
-//! A view of a fence combines two sources. The ledger has the names and the durable marks, and the table in memory has
-//! what is under way. A *reset* sets a mark to any token, also a lower one, and is recorded in the audit trail.
+//! A view of a fence combines two sources. The ledger (a file or etcd) has the names and the marks, and the table in
+//! memory has what is under way. A *reset* sets a mark to any token, also a lower one, and is recorded in the audit
+//! trail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -78,7 +80,7 @@ pub struct ResetRequest {
 pub(crate) enum ResetOutcome {
     /// The mark is set. The token is the highest one that was seen before.
     Done(Option<Token>),
-    /// The mark is no longer the one that the reset was ordered for. Nothing was changed.
+    /// The mark is not the one that the operator has expected. Nothing was changed.
     MarkChanged,
 }
 
@@ -208,7 +210,7 @@ impl Keeper {
         }
     }
 
-    /// Raises a fence as a request with this token does: drains, commits, then returns.
+    /// Raises a fence as a request with this token does: waits for the older writes, and stores the mark.
     ///
     /// # Errors
     /// [`OperatorError::Stale`], [`OperatorError::Unstored`] and [`OperatorError::NotOwner`].
@@ -245,8 +247,8 @@ impl Keeper {
         }
     }
 
-    /// Sets a mark, also to a lower token. It cuts the flights that have not committed, drains all others
-    /// whatever their token, commits the mark with its audit record, and then returns the highest token seen
+    /// Sets a mark, also to a lower token. It aborts the admitted requests that can still be aborted, and waits for all
+    /// others, whatever their token. It then stores the mark with its audit record, and returns the highest token seen
     /// before.
     ///
     /// # Errors

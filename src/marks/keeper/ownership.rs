@@ -1,8 +1,8 @@
 //! Tracks whether this instance may admit writes, and wakes all requests when it no longer may.
 //!
-//! If several instances share the marks, each *owns* them only under a lease. When the lease expires, every request
-//! under way must stop, because another instance may take over. The list of wakers has a shard for each thread, so
-//! that cores don't contend for one lock.
+//! If several instances share the marks (each resource's highest token), an instance *owns* them, and may admit writes,
+//! only under a lease. When the lease expires, every request under way must stop, because another instance may take
+//! over. The list of wakers has a shard for each thread, so that cores don't contend for one lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,6 +31,7 @@ struct WakerShard {
 /// A slot in the list of wakers, for a request that must stop when ownership expires. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct ExpiryWaiter {
+    /// How often ownership had expired when the request began.
     epoch: u64,
     shard: Arc<CachePadded<WakerShard>>,
     index: Option<usize>,

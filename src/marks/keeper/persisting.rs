@@ -1,5 +1,6 @@
-//! Sends a raise or a reset to the ledger to make it durable, and gives the ledger's response to the resource's state
-//! machine. This happens after the older writes have settled, and before the first request with the new token is sent.
+//! Makes a change of a mark (a resource's highest token) durable: a raise to a higher token, or an operator's reset. It
+//! sends the change to the ledger, a file or etcd, and gives the response to the resource's state machine. This happens
+//! after the older writes have ended, and before the first request with the new token is sent.
 //!
 //! A single gate's ledger simply stores the mark. A ledger that several active gates share first waits for the other
 //! gates, and its reply may have another mark than the requested one.
@@ -18,14 +19,15 @@ use crate::marks::ledger::{
 };
 
 impl Keeper {
+    /// Tells the other active gates of a raise early, so that they can drain their own writes meanwhile.
     pub(super) fn announce(&self, name: &Arc<str>, level: MarkLevel, raised_by: RaisedBy) {
         if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
             group.announce(Arc::clone(name), level, raised_by);
         }
     }
 
-    /// Asks the ledger to finish a change. `own` is `None` for another gate's change, and `audit` belongs to a reset.
-    /// The caller holds no lock.
+    /// Asks the ledger to finish a change. `own` is this gate's change, or `None` if another gate has begun it. `audit`
+    /// belongs to a reset. The caller holds no lock.
     pub(super) fn persist(
         self: &Arc<Self>,
         key: ResourceKey,

@@ -1,7 +1,8 @@
 //! The fast path of admission, and the other checks of a request that never wait.
 //!
 //! Nearly every request has the current token of each of its resources. It then gets its [`Flight`], the right to be
-//! sent, from [`Keeper::quick`]. Any other request takes the slow path, [`Keeper::admit`].
+//! sent, from [`Keeper::quick`]. Any other request takes the slow path, [`Keeper::admit`], for example to *raise* a
+//! resource to a higher token. A *claim* is one resource of a request, with the token that the request has for it.
 
 use std::slice;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Reports raises and resets to the log and the metrics, and remembers who has last raised each resource.
+//! Reports each change of a resource's highest token to the log and the metrics: a *raise* by a new lock holder, or an
+//! operator's reset. It also remembers the *raiser*, the client that has last raised each resource.
 //!
 //! The refusal of an older holder can then say who has replaced it, and whether that client has only read since. No
-//! fence depends on this data. Each entry names its token, so that it is never shown for another token. A shared
-//! ledger adds the raises of other gates.
+//! decision depends on this data. Each entry names its token, so that it is never shown for another token. If gates
+//! share their ledger (the durable storage of the tokens), it supplies the raises of the other gates.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,7 +32,7 @@ pub(crate) enum ResourceAccess {
     Write,
     /// A read that names the lock which guards the resource. So it comes from the resource's holder.
     OwnRead,
-    /// A read whose token may come from any lock. A true successor that names no lock looks the same.
+    /// A read whose token may come from any lock. A read by the next holder looks the same, if it names no lock.
     Read,
 }
 
@@ -146,8 +147,8 @@ impl RaiseLog {
         self.latest.lock().put(key, origin);
     }
 
-    /// Remembers a raise that the ledger has stored. The ledger doesn't record whether a read has caused it. So if this
-    /// gate knows the same raise already, it keeps its own flag for that.
+    /// Remembers a raise that the ledger has stored. The ledger doesn't record whether a read has caused the raise. So
+    /// if this gate knows the same raise already, it keeps its own value of `raiser.read`.
     pub(super) fn learn(&self, key: ResourceKey, record: &RaiseRecord) {
         let known = self.latest.lock().get(key);
         let same = known.filter(|known| known.token == record.token && known.raise == record.raise);
@@ -178,8 +179,8 @@ impl RaiseLog {
         self.latest.lock().get(key)?.record_for(token)
     }
 
-    /// Reports a new holder whose token equals the mark that the watch has set. The holder needs no raise, but the
-    /// log and the admin page have to show it.
+    /// Reports a new holder whose token equals the mark, because the gate has raised the mark to refuse the previous
+    /// holder. The new holder needs no raise, but the log and the admin page have to show it.
     pub(super) fn report_occupied(
         &self,
         name: &str,
@@ -191,7 +192,7 @@ impl RaiseLog {
         self.metrics.raise_by(raise, &origin.raiser);
     }
 
-    /// Reports a raise that has become durable after its drain.
+    /// Reports a raise that has become durable, after its wait for older writes.
     pub(super) fn report_done(&self, name: &str, format: TokenFormat, done: &FinishedRaise<TokenOrigin>) {
         let raise = RaiseDetails {
             resource: name,
@@ -205,7 +206,7 @@ impl RaiseLog {
         self.metrics.raise_by(raise, &done.origin.raiser);
     }
 
-    /// Reports a raise that has needed no drain at this gate.
+    /// Reports a raise that has not had to wait for older writes at this gate.
     pub(super) fn report_raise(
         &self,
         name: &str,
@@ -239,9 +240,9 @@ impl RaiseLog {
         });
     }
 
-    /// The latest raise of a resource, and the remarks on a request whose token is stale there. `client` is
-    /// that request's statement, and `write` says whether it would have changed the resource. With `highest`, only the
-    /// raise to that token counts.
+    /// Explains a refusal as stale: returns the resource's latest raise, and remarks for the event. `client` is what
+    /// the refused client says about itself, and `write` says whether its request would have changed the resource. If
+    /// `highest` is given, only a raise to that token counts.
     pub(super) fn explain_stale(
         &self,
         key: ResourceKey,
@@ -262,7 +263,8 @@ impl RaiseLog {
             raiser_gate,
             by_read: false,
         };
-        // A successor often reads first. It names the same lock as the refused client, or it writes soon.
+        // A raise by a read is suspicious, unless the reader is the next holder. That holder often reads first, but it
+        // names the same lock as the refused client, or it writes soon.
         let own_lock = remarks.client_says_lock();
         let is_successor = own_lock.is_some() && own_lock == remarks.raiser_says_lock();
         remarks.by_read = write && raiser.read && !is_successor && is_only_read();

@@ -1,10 +1,12 @@
 //! Keeps fencing correct when a reload of the configuration renames resources. Writes from before the reload may still
-//! be under way under the old names, and new holders under the new names must wait for them.
+//! be under way under the old names, and new lock holders under the new names must wait for them.
 //!
 //! Requests after a rename are compared under their old names too. That is not enough if two resources merge: a new
-//! holder of the first would not wait for the writes to the second. So a reload sets a *rename barrier* ([`RenameBarrier`])
-//! from each fence with unsettled writes to each name that its resource may have now. A higher token under such a name
-//! waits until those writes have settled, even if it is the mark already. If they take long, they are interrupted.
+//! holder of the first would not wait for the writes to the second. So a reload sets a [`RenameBarrier`] from each
+//! fence (a resource's state in memory) with such writes to each name that the resource may have now. A higher token
+//! under the new name waits until the old writes have *settled*, which means that they can't take effect any more. It
+//! waits even if it is already the mark, the highest token stored for the new name. Old writes that take long are
+//! interrupted.
 //!
 //! A barrier changes no mark. So a barrier that covers too many names costs only a wait or a retry.
 //!
@@ -88,8 +90,8 @@ impl RenameBarriers {
         self.is_used.load(Ordering::SeqCst)
     }
 
-    /// Whether a barrier blocks the resource. `waits` gets [`ReloadBarriers::is_installed`] and the highest token that need not wait.
-    /// A blocked resource is recorded, so that the next poll advances its fence.
+    /// Whether a barrier blocks the resource. `waits` decides that from [`ReloadBarriers::is_installed`] and the
+    /// highest token that need not wait. A blocked resource is recorded, so that the next poll advances its fence.
     fn blocks(&self, resource: &str, waits: impl Fn(bool, Option<Token>) -> bool) -> bool {
         let mut is_blocked = false;
         for barriers in &*self.all.lock() {
@@ -159,6 +161,7 @@ impl RenameTracker {
         let _still_searches = on_installed.recv_timeout(SEARCH_WAIT_MAX);
     }
 
+    /// The work of the thread: creates the barriers, and polls them until the old writes have settled.
     fn follow(&self, has_old_work: impl Fn() -> bool, installed: Sender<()>) {
         let mut barriers = self.create_barriers();
         let mut installed = Some(installed);
@@ -274,5 +277,7 @@ fn wake_blocked_requests(fence: &Fence<'_>) {
 
 /// How often the barriers are polled. A write doesn't report its end unless its own fence is shut.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
+/// How long a reload waits at most for the search for old writes.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The number of marks in one read of the ledger.
 const PAGE: usize = 1000;

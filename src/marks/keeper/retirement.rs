@@ -1,9 +1,10 @@
-//! Shuts a keeper down when its *term* (its period of ownership) is over. The keeper sends nothing more, and gives up
-//! the responses that it waits for.
+//! Shuts a keeper down when its *term* is over, the period in which this gate may admit writes. The keeper (which
+//! admits all requests) lets nothing more through, and gives up the responses that it waits for.
 //!
-//! Where all gates are active, the other gates can retire a healthy gate by mistake. They then wait for its
-//! `owner_ttl`, so it may keep its connections open until that has passed. The gate uses this time to receive the
-//! responses to its writes. Without them, new holders would wait for `settle_after`.
+//! Where all gates are active, the other gates can take a healthy gate for dead, and *retire* it. They then wait for
+//! its lease, `owner_ttl`, so it may keep its connections open until that has passed. The gate uses this time to
+//! receive the responses to its writes. Without them, new lock holders would have to wait for the configured time
+//! `settle_after`.
 
 use std::sync::Arc;
 use std::thread;

@@ -1,5 +1,6 @@
-//! Tells a long-lived session, such as a database connection, that a higher token has overtaken it or that the gate
-//! has lost its ownership. A [`Flight`] covers only one admitted request. This watch also works between two flights.
+//! Tells a long-lived session, such as a database connection, that a higher token has overtaken it, or that the gate
+//! may not admit writes any more. A [`Flight`] covers only one admitted request. This watch also works between two
+//! requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +9,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use super::flight::{Flight, FlightCut, FlightWatch};
 use super::ownership::ExpiryWaiter;
 
-/// Watches the fences of a flight and the ownership, also after the flight has ended. One task polls it.
+/// Watches a flight's fences (the state of its resources) and the gate's ownership, also after the flight has ended.
+/// One task polls it.
 ///
 /// It takes the fences' locks only after they have woken it. Otherwise all sessions of a resource would contend
 /// for one lock at each statement.
@@ -16,6 +18,7 @@ use super::ownership::ExpiryWaiter;
 pub struct SessionWatch<'k> {
     fences: FlightWatch<'k>,
     expiry: Option<ExpiryWaiter>,
+    /// The waker that the last poll has registered. Until it is used, a poll has nothing to check.
     wakeup: Option<Arc<FlagWaker>>,
 }
 
@@ -37,7 +40,7 @@ impl<'k> SessionWatch<'k> {
         }
     }
 
-    /// Whether a raise has begun since the session got its flight. This takes no lock.
+    /// Whether a higher token has come since the session got its flight. This takes no lock.
     pub(crate) fn is_overtaken(&self) -> bool {
         self.fences.first_shut().is_some()
     }

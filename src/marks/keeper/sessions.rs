@@ -1,8 +1,10 @@
-//! Records this gate's sessions (connections to the store) in the ledger, before their first fenced write.
+//! Records this gate's sessions (connections to the store) in the ledger, its durable storage, before their first
+//! fenced write.
 //!
-//! After a lost response or a crash, such a session is an *orphan* ([`OrphanedSession`]): its writes may still take effect, and
-//! raises wait for it. With the record, this gate or another one can end the session at the store, and *probe* whether
-//! it is gone. The results of these probes come back through [`Keeper::report_probe`].
+//! After a lost response or a crash, such a session is an *orphan* ([`OrphanedSession`]). Its writes are *in doubt*:
+//! they may still take effect, so a higher token has to wait. With the record, this gate or another one can end the
+//! session at the store, and *probe* whether it is gone. That is *proof* that the wait may end. The results of the
+//! probes come back through [`Keeper::report_probe`].
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,8 +32,11 @@ pub(crate) struct RecordedSession {
     number: u64,
     /// `None` once all writes of the session are known to have settled.
     session: Option<StoreSession>,
+    /// How long a write of this session is in doubt, if no proof comes.
     settle_after: Duration,
+    /// The resources of the writes in doubt, each with the end of that doubt.
     doubts: Vec<(ResourceKey, Instant)>,
+    /// The end of each doubt, once for each write.
     ends: Vec<Instant>,
 }
 
@@ -75,8 +80,9 @@ impl Keeper {
         self.begin_record(session, settle_after).finish().await
     }
 
-    /// Starts an admission. If that has to wait, `beside` starts other work for the ledger, such as a record, and
-    /// both share a round trip. After `None` the caller has to poll the admission with a waker of its own.
+    /// Polls an admission once. If it has to wait, `beside` starts other work for the ledger, such as a record, and
+    /// both share a round trip. The result is then `None`, and the caller has to poll the admission with a waker of its
+    /// own.
     pub(crate) fn admit_beside<T>(
         &self,
         mut admission: Pin<&mut impl Future<Output = T>>,

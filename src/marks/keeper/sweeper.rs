@@ -1,8 +1,9 @@
-//! A background thread that forgets the marks which no request has used for their rule's `forget_after`. Each is
-//! replaced by a *floor*: the lowest valid token for all resources of a pattern that have no mark.
+//! A background thread that forgets marks (a mark is a resource's highest token) which no request has used for their
+//! rule's `forget_after`. A *floor* takes their place: the lowest valid token for all resources of a pattern that have
+//! no mark.
 //!
 //! Requests read no clock. Instead the thread polls each such mark [`POLLS`] times during `forget_after`, and a flag
-//! in the fence says whether it was used since the last poll. The table has no names, so the thread keeps them.
+//! says whether it was used since the last poll. The table of marks in memory has no names, so the thread keeps them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

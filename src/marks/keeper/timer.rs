@@ -1,8 +1,9 @@
-//! The keeper's timer thread. It continues a waiting raise or reset at a given moment: when a write with a lost
-//! response counts as settled, when the wait after a crash ends, or when a failed call to the ledger is retried. It
+//! The keeper's timer thread. A change of a resource's highest token (a raise or a reset) may have to wait until a
+//! given moment, and this thread then *advances* it. Such a moment comes when a write with a lost response can't take
+//! effect any more, when the wait after a crash ends, or when a failed attempt to store the token is retried. The timer
 //! may fire late, but never early.
 //!
-//! Every few seconds the thread also drops old sessions that nothing waits for, and leaves unused resources.
+//! Every few seconds the thread also drops old sessions that nothing waits for, and gives up unused resources.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -14,7 +15,7 @@ use super::Keeper;
 use crate::base::{Clock, Moment};
 use crate::decide::fence::ResourceKey;
 
-/// The fences that have to be advanced later, each with its moment.
+/// The resources that have to be advanced later, each with its moment.
 #[derive(Debug)]
 pub struct FenceTimer {
     clock: Clock,

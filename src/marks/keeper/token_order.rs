@@ -1,6 +1,6 @@
-//! Warns if the tokens of different locks don't come from one growing sequence. `forget_after` needs such a sequence:
-//! it replaces many marks by one *floor*, which would then refuse valid tokens. This check notices the problem before
-//! a floor refuses anything, and it only warns.
+//! Warns if the tokens of different locks don't come from one growing sequence. The setting `forget_after` needs such a
+//! sequence: it replaces the highest tokens of many unused resources by one *floor*, the lowest token that they accept.
+//! Without the sequence, the floor would refuse valid tokens. This check notices that earlier, and it only warns.
 //!
 //! The holders of different locks come in any order, so a lower token alone shows nothing. It is suspicious if it
 //! looks like the start of a counter, or if a higher token came at least a quarter of `forget_after` ago.
@@ -16,7 +16,7 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::fence::Claim;
 use crate::decide::rules::{ForgetPolicy, NamePattern};
 
-/// The history of raises for each floor that the present rules can create.
+/// For each floor that the present rules can create, the history of the tokens that new holders have brought.
 #[derive(Debug, Default)]
 pub(super) struct TokenOrder {
     rules: ArcSwap<ForgetPolicy>,

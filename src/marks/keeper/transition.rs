@@ -1,8 +1,8 @@
-//! Runs one step of a resource's pure state machine, [`crate::decide::resource`]: locks the fence, reads the clock
-//! once, and gives the machine an event.
+//! Runs one step of a resource's pure state machine, [`crate::decide::resource`]: locks the resource's state (its
+//! *fence*), reads the clock once, and gives the machine an event.
 //!
-//! [`KeeperContext`] answers the machine's queries about the rest of the gate, such as which older writes a raise has
-//! to wait for. `effects.rs` carries out what the machine returns.
+//! [`KeeperContext`] answers the machine's queries about the rest of the gate, such as which older writes a *raise* to
+//! a higher token has to wait for. `effects.rs` carries out what the machine returns.
 
 use std::sync::Arc;
 

@@ -1,12 +1,14 @@
-//! The ledger in a folder on a local disk. The marks are in one file of the embedded database redb. One thread commits
-//! to it, and a file lock keeps a second gate out.
+//! The ledger in a folder on a local disk. The ledger is the durable storage of the *marks*, each resource's highest
+//! token. They are in one file of the embedded database redb. One thread commits to it, and a file lock keeps a second
+//! gate out.
 //!
 //! A lost mark would admit stale tokens. So the ledger refuses to open if the file is damaged or missing, or lacks the
 //! latest acknowledged commit, and the error says what to do. It also never acknowledges a change that the next start
 //! would not find because the files were moved away.
 //!
-//! A *run* is one lifetime of a gate. At its start, a run stores a *marker* that says "not stopped cleanly", and how
-//! long the next run must then wait for writes in doubt. Only a clean stop changes that.
+//! A *run* is one lifetime of a gate. At its start, a run stores a *marker* that says "not stopped cleanly". The marker
+//! also has `settle_after`: how long the next run must then wait for writes that may still take effect. Only a clean
+//! stop changes it. A *journal* lists the resources in use, so that only these have to wait after a crash.
 
 mod compaction;
 mod database;
@@ -65,8 +67,9 @@ pub struct FileLedger {
     writer: Option<JoinHandle<()>>,
     /// Whether this run could store its marker at its start.
     was_marked: bool,
-    /// The floors at the start.
+    /// The floors (the lowest valid tokens where marks were deleted) at the start.
     floors: Floors,
+    /// What earlier runs that have not stopped cleanly were using, according to the journal.
     leftovers: Mutex<Option<UncleanRunRecord>>,
 }
 
@@ -94,8 +97,8 @@ impl FileLedger {
         FileLedger::open_as(false, path, settle_after, on_commit, on_mark)
     }
 
-    /// Like [`FileLedger::open`]. `is_for_keeper` promises that only a keeper admits writes. So a run that ends before
-    /// its keeper exists has used no resource.
+    /// Like [`FileLedger::open`]. `is_for_keeper` promises that all writes are admitted by a `Keeper`, which reports
+    /// the resources that it uses. So a run that ends before its keeper exists has used no resource.
     pub(crate) fn open_as(
         is_for_keeper: bool,
         path: &Path,

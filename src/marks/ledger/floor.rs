@@ -1,4 +1,5 @@
-//! *Floors* take the place of marks that were deleted (forgotten) after their rule's `forget_after`.
+//! *Floors* take the place of marks that were deleted (forgotten) because no request has used them for their rule's
+//! `forget_after`. A *mark* is a resource's highest token.
 //!
 //! A floor belongs to a pattern of resource names, and is at least as high as every forgotten mark that matches the
 //! pattern. So a stale token is still refused after its resource's mark has gone.

@@ -1,4 +1,5 @@
-//! Decides which idle marks may be deleted (forgotten) if their rule has `max_step`, the limit on a token's jump.
+//! Decides which unused marks may be deleted (forgotten) if their rule has `max_step`, the limit on a token's jump. A
+//! *mark* is a resource's highest token.
 //!
 //! Deleting a mark raises its *floor*: the lowest token that resources without a mark accept. While there is no floor,
 //! a resource's first token can have any size. If such a mark raised the floor, one wrong token would block all new
@@ -12,7 +13,7 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::rules::{MarkExpiry, NamePattern};
 use crate::observe::paced;
 
-/// Computes how far one floor may rise, from the idle marks below it whose rules have `max_step`.
+/// Computes how far one floor may rise, from the idle marks of its pattern whose rules have `max_step`.
 pub(crate) struct FloorLimit {
     pattern: NamePattern,
     format: TokenFormat,
@@ -73,6 +74,7 @@ impl FloorLimit {
         (self.reached() < Some(self.highest.0)).then(|| self.pattern.prefix().to_owned())
     }
 
+    /// Takes a stored mark into account, whether it is idle or not.
     pub(crate) fn compare_with(&mut self, name: &str, mark: Mark) {
         if !mark.format.same_kind(self.format) || !self.pattern.fits(name) {
             return;
@@ -96,6 +98,7 @@ impl FloorLimit {
         reached
     }
 
+    /// The highest idle token that the floor may rise to.
     fn reached(&self) -> Option<Token> {
         match self.floor {
             Some(floor) => next_floor(
@@ -170,6 +173,7 @@ const MARK_KEPT_WARNING: &str = "a mark is kept past forget_after, because it is
     and as a floor it would shut out new resources. If its token is wrong, correct it with `fencegate fences reset`. If \
     all tokens have jumped, use `fencegate fences reset-floor`";
 const LATEST_MARKS_MAX: usize = 9;
+/// A token is too far from another one to have grown from it if it is this many times `max_step` above it.
 const FAR_STEPS: u128 = 100;
 
 #[cfg(test)]

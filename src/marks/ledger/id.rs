@@ -1,5 +1,6 @@
-//! The id of the marks, which the configuration names in `store.id`. Without it, a lost folder or a wrong etcd prefix
-//! would look like a first start, and the gate would accept stale tokens.
+//! The id of a gate's stored marks (each resource's highest token), which the configuration names in `store.id`.
+//! Without it, a lost folder or a wrong etcd prefix would look like a first start, and the gate would accept stale
+//! tokens.
 //!
 //! The id is stored in a metadata list beside the marks, so versions without `store.id` can still open them. Only
 //! commands write the id, and never a running gate.

@@ -1,5 +1,5 @@
-//! A ledger in memory, for trying fencegate out and for tests. The marks are lost when the process ends, so after a
-//! restart stale tokens are accepted.
+//! A ledger in memory, for trying fencegate out and for tests. A ledger stores the marks, each resource's highest
+//! token. Here they are lost when the process ends, so after a restart stale tokens are accepted.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -76,7 +76,8 @@ impl MemoryContents {
         Ok(())
     }
 
-    /// The floors themselves are not stored, because the keeper has them for as long as this ledger lives.
+    /// Deletes marks. The floors that replace them are not stored, because the caller keeps them in memory for as long
+    /// as this ledger lives.
     fn change_floors(&mut self, change: &FloorChange) -> Result<(), LedgerError> {
         if self.closed {
             return Err(LedgerError::Closed);

@@ -1,9 +1,9 @@
-//! *Metadata lists*: small facts that gates must keep beside the marks, such as the newest primary of a store. Each is
-//! a named list of JSON objects, which only the module that uses it interprets. Each has its own file or etcd key,
-//! which older versions never read.
+//! *Metadata lists*: small facts that gates must keep beside the marks (each resource's highest token), such as the
+//! newest primary of a store. Each list has a name and holds JSON objects, which only the module that uses it
+//! interprets. It has its own file or etcd key, which older versions never read.
 //!
-//! A gate need not own the marks to use the lists, and no client's request waits for one. Reads and changes block the
-//! calling thread.
+//! A standby gate may use the lists too, and no client's request waits for a list. Reads and changes block the calling
+//! thread.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

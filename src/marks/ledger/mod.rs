@@ -1,6 +1,7 @@
-//! The *ledger* stores the marks durably: in a folder, in etcd, or (for trying out) in memory. A resource's mark is the
-//! highest token whose predecessors' writes have all settled. The keeper decides on each change, and the ledger only
-//! stores it. A *floor* is the lowest token for resources whose idle marks were deleted.
+//! The *ledger* stores the marks durably: in a folder, in etcd, or (for trying out) in memory. A resource's *mark* is
+//! its highest token, and is stored only once no write with an older token can take effect any more. The *keeper*,
+//! which admits the requests, decides on each change: a *raise* to a higher token, or an operator's *reset*. The ledger
+//! only stores it. A *floor* is the lowest valid token for resources whose unused marks were deleted.
 //!
 //! The contract of a [`Ledger`]:
 //! - For each submitted change the ledger calls `done` exactly once, from a thread of its own. The order is not fixed.
@@ -288,7 +289,8 @@ pub trait Ledger: Send + Sync + 'static {
         done(Err(LedgerError::Failed("these marks have no floors".to_owned())));
     }
 
-    /// The interfaces for the gate's recovery record, which this ledger stores besides the marks. Never changes.
+    /// The interfaces with which the gate records its sessions and resources besides the marks, so that there is less
+    /// to wait for after a crash. Never changes.
     fn footprint(&self) -> RecoveryRecord<'_> {
         RecoveryRecord::default()
     }
@@ -321,8 +323,8 @@ pub trait Ledger: Send + Sync + 'static {
     /// [`LedgerError`]: the ledger keeps the value that it had.
     fn note_settle_after(&self, settle_after: Duration) -> Result<(), LedgerError>;
 
-    /// Commits the queued changes, and closes the ledger. `clean` means that no write is in flight. The ledger's
-    /// marker then tells the next run that it need not wait.
+    /// Commits the queued changes, and closes the ledger. `clean` means that no write is in flight. The ledger then
+    /// stores a *marker* that tells the next run that it need not wait.
     ///
     /// # Errors
     /// [`LedgerError`] if the marker could not be written. The next run then treats this stop as a crash.

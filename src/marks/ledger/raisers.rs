@@ -1,5 +1,6 @@
-//! The *raiser* of a mark: which client, operator or lock watch has brought its token, at which gate, and when. The
-//! ledger in etcd stores this with the mark. It is only shown to people, and no decision depends on it.
+//! The *raiser* of a mark, which is a resource's highest token: who has brought that token, at which gate, and when. It
+//! can be a client, an operator, or the gate's watch of a lock service. In etcd the raiser is stored with the mark. It
+//! is only shown to people, and no decision depends on it.
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ pub(crate) struct RaiseRecord {
     pub(crate) raise: LastRaise,
     /// The name of the gate that received the token. `None` for a gate that doesn't share its marks.
     pub(crate) gate: Option<Arc<str>>,
+    /// What the client has said about itself.
     pub(crate) statement: Option<Arc<ClientStatement>>,
 }
 

@@ -1,9 +1,10 @@
-//! The interfaces for a gate's *recovery record*: what it stores in the ledger besides marks, so that new holders wait
-//! less after it crashes. The record has the stores that the gate writes to, its sessions there ([`SessionRecorder`]), and
-//! the resources that it uses ([`UsageRecorder`]).
+//! The interfaces for a gate's *recovery record*: what it stores in the ledger besides the marks (each resource's
+//! highest token), so that new lock holders wait less after it crashes. The record has the stores that the gate writes
+//! to, its sessions there ([`SessionRecorder`]), and the resources that it uses ([`UsageRecorder`]).
 //!
-//! If several gates are active, the records of the resources in use also coordinate their raises. The keeper then calls
-//! [`GroupLedger`] instead of [`UsageRecorder`], and is called back through [`KeeperHandle`].
+//! A gate *joins* a resource by storing a usage record, and *leaves* by deleting it. If several gates are active, a
+//! *raise* of a mark waits as a *pending change* until the other gates have left. The keeper, which admits the
+//! requests, then calls [`GroupLedger`] instead of [`UsageRecorder`], and is called back through [`KeeperHandle`].
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
@@ -47,7 +48,7 @@ pub(crate) enum UsageTracking<'l> {
 /// Records the stores that this run of the gate writes to, and its sessions there.
 pub(crate) trait SessionRecorder: Send + Sync {
     /// Records which resources this run can write at which stores, before a listener uses them. The call may block.
-    /// After `Ok` the reaches are durable, or else the record doesn't count as complete.
+    /// After `Ok` these *reaches* are durable, or else the record doesn't count as complete.
     fn record_reaches(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError>;
 
     /// Records a session under a number that is new in this run. After `Ok` the session may write: its record is
@@ -57,7 +58,8 @@ pub(crate) trait SessionRecorder: Send + Sync {
     /// Reports that no write of this session can take effect any more. Its record may be deleted at any later time.
     fn erase(&self, number: u64);
 
-    /// Records whether a session with a lost response has settled, so that no holder waits for it again after a crash.
+    /// Records whether a session with a lost response has *settled*: its writes can't take effect any more. No holder
+    /// then waits for it again after a crash.
     /// A ledger whose record is never complete can ignore this. Never blocks on I/O.
     fn settle(&self, _number: u64, _has_settled: bool) {}
 
@@ -118,14 +120,17 @@ pub(crate) trait GroupLedger: Send + Sync {
     /// Connects the keeper for the callbacks. Call this before all other methods.
     fn attach(&self, keeper: Weak<dyn KeeperHandle>);
 
+    /// Records that this gate uses the resource. The response has the resource's present mark.
     fn join(&self, name: Arc<str>, purpose: JoinPurpose, raised_by: RaisedBy, on_response: JoinCallback);
 
+    /// Deletes this gate's usage record for the resource.
     fn leave(&self, id: ResourceId);
 
+    /// Tells the other gates of a higher token, while this gate still waits for its own older writes.
     fn announce(&self, name: Arc<str>, level: MarkLevel, raised_by: RaisedBy);
 
-    /// Completes a change of the mark, after this gate has drained. Without `own`, the change is another gate's.
-    /// `audit` belongs to a reset. The response can take as long as the other gates need to leave.
+    /// Completes a change of the mark, after this gate's older writes have ended. Without `own`, the change is another
+    /// gate's. `audit` belongs to a reset. The response can take as long as the other gates need to leave.
     fn conclude(
         &self,
         name: Arc<str>,

@@ -1,5 +1,5 @@
-//! Keeps a ledger's thread from starting a commit while a caller is still submitting changes that belong together,
-//! such as the raises of one Redis pipeline. They then share one commit.
+//! Keeps the thread that stores tokens durably (the ledger's thread) from starting a commit while a caller is still
+//! submitting changes that belong together, such as the new tokens of one Redis pipeline. They then share one commit.
 
 use std::time::Duration;
 

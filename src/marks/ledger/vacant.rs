@@ -1,5 +1,6 @@
-//! The placeholder ledger of a standby gate, which waits until it can take over the marks in etcd. It has no marks,
-//! refuses every change, and reports that this gate is not the owner. So the gate admits no fenced write.
+//! The placeholder ledger of a standby gate. A real ledger stores the marks, each resource's highest token, and a
+//! standby waits until it can take over those in etcd. This ledger has no marks, refuses every change, and reports that
+//! this gate is not their owner. So the gate admits no fenced write.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The feature `confirm`: before a new token raises a mark, this task asks the lock service whether the lock's current
-//! holder has that token. Queries that wait at the same time share one request.
+//! The feature `confirm`: before a new token becomes a resource's highest, this task asks the lock service whether the
+//! lock's current holder has that token. Queries that wait at the same time share one request.
 //!
 //! No response is cached, because a new holder must never be refused on the basis of an old response.
 
@@ -91,8 +91,8 @@ async fn answer_queries(
     }
 }
 
-/// Answers the queries about the first lock, if the service can verify tokens itself. Returns false if it can't. The
-/// watch of such a service needs no list of confirmed holders.
+/// Answers the queries about the first lock, if the service can verify tokens itself. Returns false if it can't.
+/// These holders are not added to `confirmed`, because the watch of such a service doesn't need that list.
 async fn judge(observer: &mut dyn LockObserver, open: &mut Vec<ConfirmQuery>) -> Result<bool, LockError> {
     let Some(same) = open.chunk_by(|a, b| a.lock == b.lock).next() else {
         return Ok(false);
@@ -116,7 +116,9 @@ async fn judge(observer: &mut dyn LockObserver, open: &mut Vec<ConfirmQuery>) ->
     Ok(true)
 }
 
+/// A failure within this time counts as immediate.
 const AT_ONCE: Duration = Duration::from_millis(500);
 const RETRY_FIRST: Duration = Duration::from_millis(25);
 const RETRY_MAX: Duration = Duration::from_millis(500);
+/// Without any query for this long, the service gets an empty request.
 const QUIET_MAX: Duration = Duration::from_secs(5);

@@ -1,4 +1,5 @@
-//! Connects the configuration's lock services, which issue the tokens, with the fences:
+//! Connects the configuration's lock services, which issue the tokens, with the gate's *marks*. A mark is a resource's
+//! highest token, and lower tokens are refused.
 //!
 //! - `watch.rs` raises a mark when its lock's holder is gone.
 //! - `confirm.rs` checks that a new token belongs to the lock's current holder.
@@ -63,7 +64,7 @@ pub(crate) struct WatchedService {
     restart: Notify,
 }
 
-/// What the watch knows about a resource, even while this gate has not joined it.
+/// What the watch knows about a resource, even while this gate doesn't use it.
 #[derive(Clone, Copy, Debug, Default)]
 struct GuardedResource {
     /// The mark has this token, or a raise to it was already requested. Only an event above it can raise the mark.

@@ -1,5 +1,6 @@
-//! Compares marks and floors with the current tokens of their lock service, and plans how far a reset has to lower
-//! them. That is needed after the service's tokens went back, as after a restore from a backup.
+//! Plans how far an operator's reset has to lower the marks (each resource's highest token) and the floors (the lowest
+//! valid tokens where marks were deleted). That is needed after a lock service's tokens went back, as after a restore
+//! from a backup. The plan compares the marks and floors with the service's current tokens.
 //!
 //! A mark is always read before the service is queried, and no response is older than its request. So a lock that
 //! changes hands in between can't make a mark look too high. A *ceiling* is a token that no valid mark is above.

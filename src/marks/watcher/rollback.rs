@@ -1,8 +1,9 @@
 //! Detects that a lock service's tokens went back, as after a restore from a backup. New holders are then refused as
-//! stale, until an operator resets the marks. Nothing here changes a mark.
+//! stale, until an operator resets the marks (each resource's highest token). Nothing here changes a mark.
 //!
 //! The symptom is a mark above the service's *ceiling* (the bound of all tokens that it has issued), or above the token
-//! of its lock's latest holder. Refusals and the watch only name suspects. A new request to the service decides.
+//! of its lock's latest holder. A refused request, or an event in the watch of the locks, only makes a mark a
+//! *suspect*. A new request to the service decides whether it is too high.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +40,8 @@ struct SuspectMark {
 
 impl SuspectMark {
     /// How many checks in a row have found this mark too high. Once that is proven, it also holds for a higher mark.
-    /// An old holder can still raise the mark, and so can the watch if it sees the end of that holder late.
+    /// That matters because an old holder can still raise the mark, and so can the watch if it sees that holder's end
+    /// late.
     fn checks_too_high(self, mark: Token) -> u8 {
         match self.found {
             Some((found, CHECKS_NEEDED)) if found <= mark => CHECKS_NEEDED,
@@ -55,7 +57,8 @@ impl RollbackEvidence {
         self.peak = self.peak.map(|peak| peak.max(token));
     }
 
-    /// Records a token below `highest`, which is a mark or a floor. Returns whether `highest` is known to be too high.
+    /// Records a token below `highest`, which is a mark, or a floor that has replaced deleted marks. Returns whether
+    /// `highest` is known to be too high.
     pub(super) fn record_stale(&mut self, resource: &str, token: Token, highest: Token) -> bool {
         if self.suspects.len() < SUSPECTS_MAX && !self.suspects.contains_key(resource) {
             self.suspects.insert(resource.to_owned(), SuspectMark::default());
@@ -68,7 +71,7 @@ impl RollbackEvidence {
     }
 }
 
-/// Checks once a second while this gate is an owner of the marks, until the task is dropped.
+/// Checks once a second while this gate may admit writes, until the task is dropped.
 pub(super) async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper>) {
     let mut observer = None;
     let mut went_back = false;

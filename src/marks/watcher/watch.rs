@@ -1,5 +1,6 @@
-//! The feature `watch`: follows the locks of one lock service, and tells the keeper which holders are gone. The keeper
-//! then raises their marks, so that an old holder is refused even before a new one has written.
+//! The feature `watch`: follows the locks of one lock service, and tells the keeper (which admits the requests) which
+//! holders are gone. The keeper then raises the *mark*, the highest token, of each resource that the lock guards. So an
+//! old holder is refused even before a new one has written.
 //!
 //! Only a response of the service counts. An error or a timeout never means that a holder is gone.
 
@@ -16,7 +17,7 @@ use crate::locks::{LockChanges, LockError, LockObserver, LockState};
 use crate::marks::keeper::{CurrentKeeper, Keeper, LockUpdate};
 use crate::observe::paced;
 
-/// Watches the locks whenever this gate is an owner of the marks, until the task is dropped.
+/// Watches the locks whenever this gate may admit writes, until the task is dropped.
 pub async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper>) {
     loop {
         let keeper = current_keeper.get();
@@ -100,7 +101,7 @@ async fn read_marks(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) -> bool
     matches!(reading.await, Ok(Some(())))
 }
 
-/// The state of the watch, for one term of this gate as an owner.
+/// The state of the watch, for one period in which this gate may admit writes.
 struct LockWatch<'a> {
     service: &'a WatchedService,
     keeper: &'a Arc<Keeper>,
@@ -108,7 +109,7 @@ struct LockWatch<'a> {
     holders: HashMap<String, Token>,
     /// True until the first pass over the locks has finished.
     is_first: bool,
-    /// See [`LockObserver::tells_floors`].
+    /// Whether the service reports a lower bound, below which all holders are gone: [`LockObserver::tells_floors`].
     are_lower_tokens_gone: bool,
     /// See [`LockObserver::ceilings`].
     has_ceilings: bool,

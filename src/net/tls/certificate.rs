@@ -112,6 +112,7 @@ pub(super) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), Error> 
     Err(refused(certificate, &format!("has {cause}; use {USABLE_KEYS}")))
 }
 
+/// Verifies that the key of `issuer` has signed the certificate `own`.
 pub(super) fn check_issued_by(own: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> Result<(), Error> {
     check_key(issuer)?;
     let message = own.tbs_certificate.as_ref();

@@ -15,7 +15,8 @@ use super::certificate::{
 };
 use super::{CertRules, PROVIDER};
 
-/// The path begins with `own`, and ends with one of `trusted`. `sent` are the server's further certificates.
+/// Finds a valid path from the server's certificate `own` to one of the `trusted` certificates. `sent` are the further
+/// certificates that the server has sent.
 pub(super) fn find<'a>(
     own: &'a CertificateDer<'a>,
     sent: &'a [CertificateDer<'a>],
@@ -55,7 +56,7 @@ impl<'a> PathSearch<'a> {
         let mut cause = unknown.clone();
         for (certificates, is_trusted) in [(self.trusted, true), (self.sent, false)] {
             for issuer in self.issuers_in(certificates) {
-                // A server may send its root of version 1 along.
+                // A server may also send its root certificate of version 1. That copy is skipped.
                 if !is_trusted && is_version_1(&issuer) && is_self_issued(&issuer) {
                     continue;
                 }
@@ -135,6 +136,7 @@ impl<'a> PathSearch<'a> {
     }
 }
 
-/// The same bounds as rustls has. Beyond them, the certificate is refused.
+/// The most issuers that one search tries. rustls has the same bounds. Beyond them, the certificate is refused.
 const STEPS_MAX: usize = 100;
+/// The most certificates in a path.
 const PATH_MAX: usize = 8;

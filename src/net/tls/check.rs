@@ -22,7 +22,9 @@ use super::{CertRules, PROVIDER, TlsFileError, chain};
 pub(crate) enum VerifyLevel {
     /// The connection is protected only against passive eavesdropping.
     Nothing,
+    /// The certificate must come from a trusted authority.
     Origin,
+    /// The certificate must also be valid for the server's name.
     OriginAndName,
 }
 
@@ -34,6 +36,7 @@ pub(crate) struct CertVerifier {
     trusted: Arc<[CertificateDer<'static>]>,
     /// Whether the user has named the trusted certificates. Otherwise they are those of the machine.
     is_private: bool,
+    /// Whether the public authorities that are built into the program are trusted too.
     trusts_built_in: bool,
 }
 
@@ -97,7 +100,7 @@ impl CertVerifier {
                 name,
             );
         }
-        // Under name constraints the subject doesn't count, because nothing has compared it with them.
+        // Under name constraints the subject doesn't count, because no check has applied the constraints to it.
         let subject_counts = self.rules != CertRules::Go && self.is_private && !path.iter().any(limits_names);
         // Of several common names, libpq reads the first and curl the last.
         let mut common = own.subject().iter_common_name();
@@ -148,7 +151,7 @@ impl ServerCertVerifier for CertVerifier {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // The function of rustls for this can't read version 1.
+        // The function of rustls for this can't read a certificate of X.509 version 1.
         let mut schemes = PROVIDER.signature_verification_algorithms.mapping.iter();
         let (_, algorithms) = schemes
             .find(|(scheme, _)| *scheme == signed.scheme)
@@ -191,6 +194,7 @@ fn covers(common_name: &str, name: &ServerName<'_>) -> bool {
     }
 }
 
+/// Whether one of the built-in public authorities has issued the certificate.
 fn is_public(own: &CertificateDer<'_>, sent: &[CertificateDer<'_>], now: UnixTime) -> bool {
     let roots: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
     let algorithms = PROVIDER.signature_verification_algorithms.all;

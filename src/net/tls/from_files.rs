@@ -16,6 +16,7 @@ pub struct FromFiles<C> {
     /// The files, each with its key in the configuration of fencegate.
     files: Vec<(&'static str, PathBuf)>,
     make: Box<BuildFn<C>>,
+    /// The value, and when its certificate expires.
     current: RwLock<(Arc<C>, Option<i64>)>,
     seen: Mutex<SeenFingerprints>,
     only_when_steady: bool,
@@ -55,8 +56,8 @@ impl<C> FromFiles<C> {
         })
     }
 
-    /// Accepts new contents only if they are the same at two polls. This is for files whose content doesn't show
-    /// whether they are complete and belong together.
+    /// Accepts new contents only if they are the same at two polls in a row. This is for files such as passwords, whose
+    /// content doesn't show whether they are complete and belong together.
     #[must_use]
     pub fn only_when_steady(self) -> Self {
         FromFiles {

@@ -45,7 +45,7 @@ pub struct TlsFileError {
 }
 
 impl TlsFileError {
-    /// The text for a client whose options for `ca_file` and `cert_file` have these names.
+    /// The text for a client program, with its option names `ca` and `cert` in place of `ca_file` and `cert_file`.
     pub(crate) fn for_options(&self, ca: &str, cert: &str) -> String {
         self.what.replace("ca_file", ca).replace("cert_file", cert)
     }
@@ -69,7 +69,7 @@ pub enum RefreshOutcome {
     Same,
     /// The files have changed, and new connections use them.
     Taken,
-    /// The files have changed and can't be used, so the earlier contents stay in use. This comes once for
+    /// The files have changed and can't be used, so the earlier contents stay in use. It is reported only once for
     /// each change.
     Refused(TlsFileError),
 }
@@ -257,8 +257,8 @@ impl ClientTls {
         })
     }
 
-    /// From contents that never change, under the keys `ca_file`, `cert_file` and `key_file`. Without a `name`, it is
-    /// for any host.
+    /// Builds the settings from file contents that never change. `contents` uses the keys `ca_file`, `cert_file` and
+    /// `key_file`. Without a `name`, [`ClientTls::for_host`] chooses the server later.
     pub(crate) fn of_contents(
         contents: FileContents,
         check: CertVerifier,

@@ -1,5 +1,5 @@
-//! The subscriber's side of the event stream. A [`EventSubscriber`] has a position in the shared ring buffer of events. If the
-//! ring has dropped events that the subscriber hasn't read, it gets a [`EventGap`] in their place.
+//! The subscriber's side of the event stream. An [`EventSubscriber`] has a position in the shared ring buffer of
+//! events. If the ring has dropped events that the subscriber hasn't read, it gets an [`EventGap`] in their place.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,8 +17,8 @@ pub struct EventSubscriber {
     seen: u64,
     /// The events that the client missed before it subscribed.
     missed: Option<EventGap>,
-    /// Whether the client knows the present ownership. It learns that after the events that it had missed, so
-    /// that the latest state comes last.
+    /// Whether the client was told if this instance is active or on standby. It learns that after the events that it
+    /// had missed, so that the latest state comes last.
     knows_ownership: bool,
 }
 
@@ -120,7 +120,7 @@ impl EventSubscriber {
         self.poll_with_remarks(cx).map(|(message, _)| message)
     }
 
-    /// Like [`EventSubscriber::poll_next`], with the remarks on a raise or a refusal.
+    /// Like [`EventSubscriber::poll_next`], with the extra details that a raise or a refusal has about its clients.
     pub(crate) fn poll_with_remarks(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,5 +1,8 @@
 //! The data types of the event stream. [`GateEventKind`] lists the kinds of events that subscribers get, with texts of
-//! bounded length. [`RaiseDetails`] and [`RefusalDetails`] are the borrowed forms in which the rest of the program reports them.
+//! bounded length. The rest of the program reports them in borrowed forms: [`RaiseDetails`] and [`RefusalDetails`].
+//!
+//! A resource's *mark* is its highest token that is stored durably. A *raise* moves the mark to a higher token, and a
+//! *reset* is an operator's change of it. A write is *in doubt* if its response was lost.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -52,7 +55,7 @@ pub struct GateEvent {
 /// The kinds of events, with their details.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum GateEventKind {
-    /// A mark has become durable: everything older has settled.
+    /// A higher mark has become durable. No write with an older token can take effect any more.
     Raised {
         /// The resource.
         resource: BoundedText,
@@ -82,7 +85,7 @@ pub enum GateEventKind {
     Refused(Box<RefusedEvent>),
     /// A write's response is lost: it may still take effect.
     InDoubt(Box<InDoubtEvent>),
-    /// This instance became the owner of the fences, or is not the owner any more.
+    /// This instance became the owner, which may admit writes, or is not the owner any more.
     Ownership {
         /// What this instance is now.
         role: InstanceRole,

@@ -18,11 +18,12 @@ pub(super) struct FairMap<V> {
     shares: HashMap<ShareId, KeysByTick, RandomState>,
     /// The shares by their size, then by the age of their oldest entry. The next eviction hits the last share.
     ranks: BTreeSet<(usize, Reverse<u64>, ShareId)>,
-    /// Grows with each use of an entry.
+    /// A logical clock for the age of entries. It grows with each use of an entry.
     tick: u64,
     entries_max: usize,
 }
 
+/// The keys of one share's entries, by the tick of their last use.
 type KeysByTick = BTreeMap<u64, u64>;
 
 #[derive(Debug)]
@@ -47,7 +48,8 @@ impl<V> FairMap<V> {
         self.entries.get(&key).map(|slot| &slot.value)
     }
 
-    /// A cheaper [`FairMap::touch`] for an entry that exists. The ages of the entries only matter once the map is full.
+    /// A cheaper [`FairMap::touch`] for an entry that exists. It doesn't update the entry's age, which matters only in a
+    /// full map. Returns `None` if the map is full.
     pub(super) fn get_unless_full(&mut self, key: u64) -> Option<&mut V> {
         let has_room = self.entries.len() < self.entries_max;
         let slot = self.entries.get_mut(&key).filter(|_| has_room)?;

@@ -1,5 +1,5 @@
-//! The latest *hand-overs* of one resource: the changes of its mark. The timeline also detects two clients that take
-//! the resource in quick turns, so that the admin address can point this out.
+//! The latest *hand-overs* of one resource: the changes of its mark, which is its highest stored token. The timeline
+//! also detects two clients that take the resource in quick turns, so that the admin address can point this out.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub enum HandOverCause {
     Raise {
         /// Where the token came from.
         by: RaiseSource,
-        /// How long the raise waited for older writes and for the ledger.
+        /// How long the raise waited for older writes, and for the new mark to be stored.
         drained: Duration,
     },
     /// An operator has set the mark.

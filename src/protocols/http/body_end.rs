@@ -1,9 +1,9 @@
 //! Works out how much of an upload the backend needs before it can carry out the write.
 //!
 //! The gate compares the token once more just before it sends the last byte that the backend needs. That moment is the
-//! commit point (S5 in `contributing/design.md`). It can come earlier than HTTP's framing says: a backend may stop
-//! reading at the end of a JSON document, or not read a body at all. So only the upload of a plain file counts as
-//! incomplete until its last byte.
+//! commit point (rule S5 in `contributing/design.md`). It can come earlier than the end of the HTTP body: a backend may
+//! stop reading at the end of a JSON document, or not read a body at all. So the gate relies on the last byte only for
+//! the upload of a plain file. For every other request, it assumes that any part may be enough.
 
 use crate::base::field::is_named;
 use crate::wire::http1::RequestHead;
@@ -13,11 +13,11 @@ use crate::wire::http1::RequestHead;
 pub(crate) enum BodyEnd {
     /// With the last byte of its payload.
     LastByte,
-    /// The head announces a plain file, and the payload has not begun: see [`BodyEnd::of_first_byte`].
+    /// The headers announce a plain file, and the first byte of the payload decides: see [`BodyEnd::of_first_byte`].
     Undecided,
-    /// Not before so many bytes. That is the length of the object in an `aws-chunked` body.
+    /// Not before this many bytes, which is the length of the object in an `aws-chunked` body.
     NotBefore(u64),
-    /// Anywhere. Even the head may be enough.
+    /// Anywhere. Even the request line and the headers may be enough.
     Unknown,
 }
 

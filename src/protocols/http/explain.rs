@@ -69,8 +69,9 @@ pub fn explain(
     Ok(lines.0 + &findings.0)
 }
 
-/// Adds what happens to the request with this head. `with_url` is the head of a client that sends the whole
-/// URL instead of the path. Returns whether the rules take it for a write, if they are asked.
+/// Adds the lines that say what happens to the request with this head. `with_url` is the same head as a client would
+/// send it with the whole URL instead of the path. Returns whether the request is a write, or `None` if it is refused
+/// before the rules see it.
 fn describe(
     explained: ExplainedRequest<'_>,
     head: &str,
@@ -164,7 +165,7 @@ fn read<'h, 'b>(
     }
 }
 
-/// Adds what the rules say, and leaves the claims in the scratch. Returns whether the request is a write.
+/// Adds what the rules say, and leaves the request's resources and tokens in `scratch`. Returns whether it is a write.
 fn judge(
     explained: ExplainedRequest<'_>,
     head: &RequestHead<'_, '_>,

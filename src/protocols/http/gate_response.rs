@@ -192,7 +192,8 @@ impl HttpRefusal {
         if status == 503 {
             fields.push(("Retry-After", "1".to_owned()));
         }
-        // `hold` reads no bodies. Its user still needs details such as the names of both locks, or the key of a limit.
+        // `fencegate hold` reads no bodies of responses, so it gets the detail in a header. Its user needs details such
+        // as the names of both locks, or the configuration key of a limit.
         if head_only
             || refusal.reason == Reason::WrongLock
             || refusal.reason.may_be_a_limit()
@@ -230,7 +231,7 @@ impl HttpRefusal {
         ("application/problem+json", body)
     }
 
-    /// Whether the write has taken effect, as both bodies say it.
+    /// Whether the write has taken effect, in the words that the JSON and the XML body use.
     fn applied(&self) -> &'static str {
         if self.in_doubt { "unknown" } else { "no" }
     }

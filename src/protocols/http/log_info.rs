@@ -1,5 +1,5 @@
 //! Keeps the details of the current request that the log needs: its method, the start of its path, and the holder and
-//! lock that its client names. The request's head may already be dropped when a refusal is logged.
+//! lock that its client names. The request's headers may already be dropped when a refusal is logged.
 //!
 //! Every request is recorded here, so the copies go into buffers that the requests of a connection reuse.
 
@@ -7,14 +7,16 @@ use crate::base::field::is_named;
 use crate::observe::statement::RawStatement;
 use crate::wire::http1::RequestHead;
 
-/// The method and the path of the current request, or as much of them as has room.
+/// The method and the path of the current request, truncated to fit a fixed buffer.
 #[derive(Clone, Debug)]
 pub(super) struct RequestLogInfo {
     text: [u8; METHOD_BYTES_MAX + PATH_BYTES_MAX],
+    /// The lengths of the method and of the path in `text`.
     method: usize,
     path: usize,
     /// The bucket of S3, if the request has it in its host name.
     bucket: String,
+    /// The holder and the lock that the client has named.
     pub(super) stated: RawStatement,
 }
 

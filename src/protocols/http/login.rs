@@ -20,6 +20,7 @@ pub(super) struct CheckedHttpLogin<'g> {
     pub(super) client: &'g AllowedClient,
     /// The login is a presigned URL. Anybody may have obtained it, so it allows only the request that was signed.
     is_presigned: bool,
+    /// The body's hash, if a presigned URL has it in its query.
     hash_in_query: Option<String>,
 }
 
@@ -58,14 +59,15 @@ impl<'g> CheckedHttpLogin<'g> {
         }
     }
 
-    /// Whether the tokens of a request with these claims count.
+    /// Whether the request's tokens count, so that they may raise a resource's highest token. They don't for a
+    /// read-only client, or for a presigned URL that only reads.
     pub(super) fn may_raise(&self, claims: &RequestClaims) -> bool {
         !self.client.is_read_only
             && (!self.is_presigned || claims.writes_unmatched() || claims.all().any(|claim| claim.write))
     }
 
-    /// Adds a hash from the URL as a field to the head in the outbox, because the gate's credentials replace that
-    /// part of the URL.
+    /// Copies the body's hash from the URL into a header of the request in `outbox`. The gate removes that part of the
+    /// URL when it adds its own credentials.
     pub(super) fn keep_body_hash(&self, outbox: &mut ByteBuf) {
         if let Some(hash) = &self.hash_in_query {
             let head = outbox.end();
@@ -85,8 +87,8 @@ fn has_bucket_in_path(gate: &HttpGate, head: &RequestHead<'_, '_>) -> bool {
     address.is_some_and(|address| address.bucket.is_none())
 }
 
-/// The response to a failed login, in the form that a store would send. It has no `Fencegate-Reason`, because `hold`
-/// would count it as a refused write, and many clients log in only after such a response.
+/// The response to a failed login, in the form that a store would send. Many clients log in only after such a response.
+/// So it has no `Fencegate-Reason`, because `fencegate hold` would then count it as a refused write.
 pub(super) fn refusal(gate: &HttpGate, failure: LoginFailure<'_>, head_only: bool) -> GateResponse {
     let kinds = gate.login_kinds();
     let mut reply = match kinds.contains(&LoginKind::S3) {

@@ -1,8 +1,9 @@
 //! The gate for HTTP/1.1 and HTTP/2. One task relays a request and its response.
 //!
-//! [`client::RequestHandler::handle`] shows the steps of a request: match a rule, read the tokens, compare them with the marks,
-//! and wait for older writes. The gate then sends all but the last piece of the request, and compares the tokens again
-//! (the commit point). It sends the last piece, and relays the response. The end of the response settles the write.
+//! [`client::RequestHandler::handle`] shows the steps of a request: match a rule, read the tokens, compare them with
+//! the marks (each resource's highest token), and wait for older writes. The gate then sends all but the last piece of
+//! the request, and compares the tokens again (the commit point). It sends the last piece, and relays the response. A
+//! client with a higher token waits until that response has ended.
 //!
 //! `h1/` and `h2/` read what clients send. The other files see both as a [`side::ClientSide`].
 

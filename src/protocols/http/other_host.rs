@@ -1,4 +1,4 @@
-//! The HTTP response to a host that the listener's `allow` doesn't include. See [`RefusedHost`].
+//! The HTTP response to a client whose IP address is not in the listener's `allow`. See [`RefusedHost`].
 
 use serde_json::json;
 

@@ -64,7 +64,7 @@ impl RequestOrigin {
         self.leads_back(url.as_bytes(), listener.bind, backend(listener))
     }
 
-    /// Whether a client could take this response to a write as the order to repeat it past the gate.
+    /// Whether this response is a redirect that could make the client repeat its write past the gate.
     pub fn is_bypassed_by(&self, head: &ResponseHead<'_, '_>, listener: &ListenerConfig) -> bool {
         // After a 303 the client reads the result of its write, and a 304 leads nowhere.
         if !matches!(head.status, 300..=302 | 305..=399) {
@@ -121,7 +121,7 @@ impl RequestOrigin {
 /// What the client gets instead of a redirect. `is_sent`: the backend has got enough of the write to apply it.
 /// `doubtful`: the status is one of `in_doubt_statuses`.
 pub fn refusal(status: u16, is_sent: bool, doubtful: bool) -> HttpRefusal {
-    // Only these two ask for the same request again. The others can also follow a write that was applied.
+    // Only 307 and 308 ask for the same request again. Other redirects can also follow a write that was applied.
     let in_doubt = is_sent && (doubtful || !matches!(status, 307 | 308));
     let outcome = match in_doubt {
         true => "The store may have applied the write",

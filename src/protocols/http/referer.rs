@@ -1,6 +1,6 @@
 //! `upstream.referer_file`: adds a secret `Referer` to writes, which shows an S3 store that they came through the gate.
-//! The store's policy denies the job's writes unless `aws:Referer` has this secret. So the job can't bypass the gate,
-//! although it keeps its own user, and the store still checks that user's rights.
+//! The store's policy denies a client's writes unless `aws:Referer` has this secret. So the client can't bypass the
+//! gate, although it keeps its own user, and the store still checks that user's rights.
 //!
 //! The secret goes only on writes that a rule has admitted. It is never signed, so no error of the store repeats it.
 
@@ -8,7 +8,7 @@ use super::gate_response::HttpRefusal;
 use crate::base::{ByteBuf, Reason, Secret, percent};
 use crate::wire::http1::{RequestHead, find_head_end};
 
-/// Puts the secret into the request in the outbox, in place of each earlier `Referer`.
+/// Puts the secret into the request that waits in `outbox` for the store, in place of each earlier `Referer`.
 pub(super) fn add(secret: &Secret, outbox: &mut ByteBuf) {
     let request = outbox.filled();
     let end = find_head_end(request, 0).expect("the gate has written this head");

@@ -1,5 +1,6 @@
-//! The facts that the gate keeps about an HTTP request after it has parsed the head and dropped it. This file also has
-//! the checks that refuse a head before any rule is applied, such as the check for a protocol upgrade.
+//! The facts that the gate keeps about an HTTP request after it has parsed and dropped the head (request line and
+//! headers). This file also has the checks that refuse a head before any rule is applied, such as the check for a
+//! protocol upgrade.
 
 use super::body_end::{BodyEnd, PayloadEncoding};
 use super::site::OTHER_HOST;
@@ -12,14 +13,14 @@ use crate::decide::rules::{HttpRules, SAFE_METHODS};
 use crate::wire::http1::{BodyFraming, HttpVersion, RequestHead, ViolationPolicy};
 use crate::wire::report::{FencingStatus, RequestAccess};
 
-/// What an exchange needs to know of a request. It is small, because it lives as long as the exchange.
+/// What the gate needs to know to relay a request. It is small, because it lives until the end of the response.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestFacts {
     /// The length of the head.
     pub head_len: usize,
     /// The method is HEAD, so responses have no body.
     pub head_only: bool,
-    /// The request only claims a resource, and the gate itself answers: see `client/claim.rs`.
+    /// The request only presents a token for a later write, and the gate itself answers it: see `client/claim.rs`.
     pub claims: bool,
     /// The client's version.
     pub version: HttpVersion,
@@ -40,7 +41,8 @@ pub struct RequestFacts {
     pub conditional: bool,
     /// It is a write. Until its rule is known, this says whether it could be one.
     pub write: bool,
-    /// Whether the request is a read or a write. It is set only if `hold` would guess wrong from the method.
+    /// Whether the request is a read or a write, for the response to `fencegate hold`. It is set only if the method
+    /// suggests the opposite.
     pub(crate) access: Option<RequestAccess>,
     /// The client wants to speak another protocol, and the listener allows it.
     pub upgrade: bool,
@@ -111,14 +113,14 @@ impl RequestFacts {
         }
     }
 
-    /// Whether it is a write for the store, and not only a claim for one.
+    /// Whether it is a write that goes to the store, and not one that only presents its token to the gate.
     pub(super) fn writes_to_store(&self) -> bool {
         self.write && !self.claims
     }
 
-    /// Whether the request can be sent again if the first try gets no response. That holds for reads without a
-    /// body. Their head is kept until the response comes, and a large one would take room that the response
-    /// needs.
+    /// Whether the request can be sent again if the first try gets no response. That holds for reads without a body and
+    /// with a small head. The head has to be kept until the response comes, and a large one would take memory that the
+    /// response needs.
     #[must_use]
     pub fn is_repeatable(&self) -> bool {
         !self.write && self.framing.is_empty() && !self.upgrade && self.head_len <= REPEATED_HEAD_MAX

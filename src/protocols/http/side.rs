@@ -20,16 +20,16 @@ use crate::wire::http1::{BodyFraming, ResponseHead};
 pub(crate) trait ClientSide: Send {
     // ---- The request.
 
-    /// The request's head in the form of HTTP/1.1. The rules judge these bytes, and the backend gets the same
-    /// ones.
+    /// The request's head (request line and headers) as HTTP/1.1 text. The rules judge these bytes, and the backend
+    /// gets the same ones.
     fn head(&self) -> &[u8];
 
-    /// Whether the body is known to have come with the head. Only for a request that is not open yet.
+    /// Whether the body is known to have arrived with the head. Call it only before [`ClientSide::open`].
     fn has_come(&self, framing: BodyFraming) -> bool {
         framing.is_empty()
     }
 
-    /// The whole body, if it has come with the head and needs no copy. Only for a request that is not open yet.
+    /// The whole body, if it has arrived with the head and needs no copy. Call it only before [`ClientSide::open`].
     fn body_at_hand(&self, framing: BodyFraming) -> Option<&[u8]> {
         framing.is_empty().then_some(&[])
     }
@@ -37,8 +37,8 @@ pub(crate) trait ClientSide: Send {
     /// The first byte of the payload, once it has been read.
     fn first_byte(&self) -> Option<u8>;
 
-    /// Moves the first part of the body to the outbox, in the backend's framing. The head is dropped, except
-    /// where the request may be sent again. [`ClientSide::forget_head`] drops it then.
+    /// Moves the first part of the body to the outbox, in the backend's framing. The head is dropped, unless the
+    /// request may have to be sent again. In that case, [`ClientSide::forget_head`] drops it later.
     ///
     /// # Errors
     /// The body is malformed.
@@ -58,7 +58,7 @@ pub(crate) trait ClientSide: Send {
     /// The body is malformed.
     fn pull(&mut self, outbox: &mut ByteBuf, gate: &HttpGate) -> Result<PullOutcome, HttpRefusal>;
 
-    /// The rest of the body, if it is in a socket and has the backend's framing.
+    /// The rest of the body, for splice(2). `None` unless it is still in a socket and has the backend's framing.
     fn unread(&mut self) -> Option<UnreadBody<'_>> {
         None
     }
@@ -159,7 +159,7 @@ pub enum PullOutcome {
 pub enum AfterRequest {
     /// It takes another request.
     Request,
-    /// It closes in order.
+    /// It is closed gracefully.
     Close,
     /// It closes, while the client may still be sending.
     Linger,

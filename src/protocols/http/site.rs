@@ -27,7 +27,7 @@ impl VirtualHost<'_> {
         self.is_signed && after_host(&format!("http://{gate}"), self.host) != Some("")
     }
 
-    /// Changes a head that the gate has written. Its client has named the gate as `gate`.
+    /// Puts the site's name into the request head for the backend. `gate` is the host name that the client has used.
     ///
     /// # Errors
     /// The client has signed for another site, or for a bucket in the host.
@@ -56,7 +56,7 @@ impl VirtualHost<'_> {
         Ok(())
     }
 
-    /// The head of a response with the gate's URLs in place of the site's. `None` if it has none.
+    /// The head of a response with the gate's URLs in place of the site's. `None` if it has no URL of the site.
     pub(super) fn replace_in(
         self,
         head: &[u8],
@@ -64,7 +64,8 @@ impl VirtualHost<'_> {
         listener: &ListenerConfig,
     ) -> Option<Vec<u8>> {
         let status = head.split(|byte| *byte == b' ').nth(1)?;
-        // A client may know the gate by the store's name. Only a path is then sure to lead its redirect back.
+        // A client may know the gate under the store's own name. A URL with that name could lead to either of them, so
+        // a redirect then gets only a path.
         let is_sure = |url: &String| after_host(url, self.host).is_none() && origin.has(url, listener);
         self.with_gate(head, || {
             origin
@@ -91,7 +92,7 @@ impl VirtualHost<'_> {
     }
 }
 
-/// For a client of HTTP/1.0 that has named no host: the head asks for the store by the name in its URL.
+/// For an HTTP/1.0 client that has named no host: sets `Host` in the head to the host of the store's URL.
 #[cold]
 pub(super) fn name_store_in(head: &mut Vec<u8>, store: &UpstreamUrl) {
     let UpstreamTarget::Tcp { .. } = store.target else {
@@ -107,7 +108,8 @@ pub(super) fn name_store_in(head: &mut Vec<u8>, store: &UpstreamUrl) {
     }
 }
 
-/// The head with a new value in each field for which `change` has one. It gets the name in small letters.
+/// Calls `change` with the lower-case name and the value of each field, and replaces the value if it returns one.
+/// Returns the new head, or `None` if no field was replaced.
 fn with_fields(head: &[u8], change: impl Fn(&str, &str) -> Option<String>) -> Option<Vec<u8>> {
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');
     let mut changed = Vec::with_capacity(head.len() + 64);

@@ -35,8 +35,8 @@ impl SplicedPiece {
         self.pipe.as_mut()
     }
 
-    /// Reads at most `max` bytes that will follow `buffer` to `to`, as a chunk if `is_chunk`. `None` if the next
-    /// bytes have to be copied instead.
+    /// Reads at most `max` bytes into a pipe. They will be sent to `to` after the bytes in `buffer`, as a chunk if
+    /// `is_chunk`. `None` if the next bytes have to be copied instead.
     pub fn read(
         &mut self,
         from: UnreadBody<'_>,

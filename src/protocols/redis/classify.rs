@@ -14,14 +14,14 @@ pub struct CommandEffect {
 }
 
 impl CommandEffect {
-    /// The kind of a command that has keys.
+    /// The effect of a command that names its keys.
     #[inline]
     pub fn with_keys(write: bool) -> CommandEffect {
         let undeclared = false;
         CommandEffect { write, undeclared }
     }
 
-    /// The kind of a command with these keys. `command` is its entry in the table.
+    /// The effect of a command with these keys. `command` is its entry in the table.
     #[must_use]
     pub fn of(command: Option<&CommandSpec>, keys: &CommandKeys, rules: &RedisRules) -> CommandEffect {
         let keyless = keys.is_empty();
@@ -38,7 +38,7 @@ impl CommandEffect {
     }
 }
 
-/// Whether a command that is no write also has no other effect, as `PUBLISH` or `CONFIG SET` have.
+/// Whether a command that is not a write also has no side effect. `PUBLISH` and `CONFIG SET`, for example, have one.
 pub(super) fn only_shows(command: &CommandSpec) -> bool {
     const WITHOUT_FLAG: &str =
         "asking cluster info lastsave pubsub readonly readwrite role time unwatch watch";
@@ -47,7 +47,7 @@ pub(super) fn only_shows(command: &CommandSpec) -> bool {
 }
 
 /// Whether a rule names this harmless command, which makes it count as a write. A rule for `config` matches
-/// `config set`, but no subcommand that only reads.
+/// `config set`, but not a subcommand that only reads, such as `config get`.
 fn is_guarded(name: &str, rules: &RedisRules) -> bool {
     let guarded_by_container = |(container, below): (&str, &str)| {
         rules.names_keyless(container) && !SHOWS.split(' ').any(|known| known == below)
@@ -77,4 +77,5 @@ const HARMLESS: &str = "ping echo info dbsize time publish spublish pubsub confi
     bgrewriteaof xinfo xgroup";
 const CLUSTER_SHOWS: &str = "info nodes slots shards replicas slaves keyslot myid myshardid links countkeysinslot \
     getkeysinslot count-failure-reports slot-stats help";
+/// Subcommands that only read.
 const SHOWS: &str = "help get list dump stats exists info nodes slots shards replicas slaves keyslot myid links whoami cat users getuser len";

@@ -1,11 +1,12 @@
 //! The control connection: the gate's own connection to a Redis server. The gate uses it to read the server's command
 //! table (the reply to `COMMAND`), to ask for the keys of a command that the table doesn't describe, and to unblock clients.
 //!
-//! Each core has one for each address and login (`control_cache.rs`). The command table is discarded with the connection, because a
-//! server that was restarted may have other commands.
+//! Each CPU core has one such connection for each address and login (`control_cache.rs`). The command table is
+//! discarded with the connection, because a server that was restarted may have other commands.
 //!
-//! Behind one address, a load balancer can lead two connections to two servers. So a query on behalf of a client's session
-//! is only sent to the server process that has this session, if the `run_id` of both connections is known.
+//! Behind one address, a load balancer can lead two connections to two servers. So the gate compares their `run_id`,
+//! the id of a server process in `INFO`. If both ids are known, a query about a client's session is sent only to the
+//! process that has this session.
 
 use std::future::Future;
 use std::io;
@@ -196,8 +197,8 @@ impl ControlConnection {
         self.run.as_deref().is_none_or(|wanted| wanted == run)
     }
 
-    /// The command table of the server that runs now. It is right for every connection that was open before
-    /// this call, if it leads to the same address.
+    /// The command table of the server process that runs now. The table is valid for every connection to the same
+    /// address that was open before this call.
     ///
     /// # Errors
     /// [`ControlError`].
@@ -221,7 +222,7 @@ impl ControlConnection {
                 && self.fits(&mut connection).await
                 && match anew {
                     true => connection.read_at.elapsed() < TABLE_AGE_MIN,
-                    // Only a restart takes commands away, and this is the run that has the session.
+                    // Only a restart removes commands, and this is still the server process that has the session.
                     false if self.run.is_some() && matches!(connection.run, ServerRunId::Is(_)) => true,
                     // Clients that connect together share a `PING`.
                     false => connection.pinged_at > Some(called_at) || is_alive(&mut connection).await,
@@ -249,8 +250,8 @@ impl ControlConnection {
         }
     }
 
-    /// Whether the gate's user may run this harmless command. The server checks that when it queues the command, so
-    /// it runs only if the user may not begin a transaction.
+    /// Whether the gate's user may run this harmless command. The command is queued in a `MULTI` and then discarded,
+    /// because the server checks the permission when it queues. It really runs only if the user may not use `MULTI`.
     pub(super) async fn may_run(&self, command: &[&[u8]]) -> Result<bool, ControlError> {
         self.with_timeout(async {
             let mut held = self.shared.connection.lock().await;
@@ -316,7 +317,7 @@ impl ControlConnection {
         .await
     }
 
-    /// Runs a query under the timeout. The query takes the connection out of `self.line.connection`, so an error or a
+    /// Runs a query under the timeout. The query takes the connection out of `self.shared.connection`, so an error or a
     /// timeout drops that connection. If it went back, the next query would read this query's reply.
     pub(super) async fn with_timeout<T>(
         &self,
@@ -426,7 +427,7 @@ async fn exchange_all<const N: usize>(
     for query in queries {
         write_command(outbox.end(), query.iter().copied());
     }
-    // The gate's queries change nothing that is fenced.
+    // The gate's queries change no data that a token protects.
     conn.send_whole(&mut Flight::unfenced(), &mut outbox).await?;
     let mut replies = [const { RespValue::Null }; N];
     for reply in &mut replies {

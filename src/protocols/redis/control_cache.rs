@@ -1,5 +1,5 @@
-//! A cache of control connections, on which the gate sends its own queries to Redis. Each core has one for each address
-//! at which the gate has sessions. Listeners with the same server and login share it.
+//! A cache of control connections, on which the gate sends its own queries to Redis. Each CPU core has one connection
+//! for each server address at which the gate has sessions. Listeners with the same server and login share it.
 //!
 //! One connection for each listener would not be enough: the upstream's name may now resolve to another server than it
 //! did when a session began. A client's id means nothing there, and that server may have other commands and modules.

@@ -76,8 +76,8 @@ impl RedisCredentialKeys {
 pub const TOUCHES_SECRETS: &str =
     "this command could show or change the server's passwords, and the gate has upstream.credentials";
 
-/// Whether a command could show a password, change one, or open another way into the server. `words` are
-/// those that have come.
+/// Whether a command could show a password, change one, or open another way into the server. `words` are the command's
+/// words that have arrived so far, and `is_whole` says whether these are all.
 pub fn touches_secrets(words: &[&[u8]], is_whole: bool) -> bool {
     let word = |index: usize| lower(words.get(index).copied().unwrap_or_default());
     match (&word(0)[..], &word(1)[..]) {

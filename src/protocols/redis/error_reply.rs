@@ -106,7 +106,9 @@ impl RedisRefusal {
         if let Some(rule) = rule {
             let _ = write!(text, " rule={rule}");
         }
-        // For a stale token, the two numbers are enough, unless one is a floor or the tokens went back.
+        // For a stale token, the two numbers are enough. The detail is added only if the lock's tokens have gone
+        // backwards, or if the higher number is a floor: the lowest token for resources whose stored tokens were
+        // deleted.
         if !refusal.detail.is_empty()
             && (refusal.reason != Reason::StaleToken
                 || refusal.is_by_floor()

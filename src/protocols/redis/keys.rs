@@ -15,7 +15,7 @@ use crate::wire::resp::RespValue;
 pub enum CommandKeys {
     /// The keys are the words at these places.
     At(SmallVec<[(usize, KeyAccess); 4]>),
-    /// The server has told the keys.
+    /// The server has returned the keys. The flag says whether the command may change the key.
     Named(Vec<(Vec<u8>, bool)>),
     /// The server knows of no keys, but the command could touch any.
     Unknown,
@@ -94,7 +94,8 @@ pub async fn query_keys(control: &ControlConnection, words: &[&[u8]]) -> Result<
         _ if command.flags.movable || !command.specs.is_empty() => {
             query_movable_keys(control, command, words).await
         }
-        // The server would only use the same range, which the gate can't follow.
+        // The table gives only a range of key positions, which the gate can't apply. The server would use the same
+        // range.
         _ if command.range.0 != 0 => Ok(CommandKeys::Withheld),
         // The server knows of no keys, and `COMMAND GETKEYS` would show the command's words in its logs.
         _ => Ok(CommandKeys::Unknown),

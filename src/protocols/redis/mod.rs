@@ -1,9 +1,9 @@
 //! The Redis gate. Each client has a connection of its own to the server, because a connection has a state:
 //! its database, its user, a transaction, subscriptions.
 //!
-//! `session/` serves a client. It finds a command's keys by the server's own command table, matches
-//! the rules, compares the tokens, sends the command, and settles it with its reply. Commands and replies
-//! keep their order, and a refusal takes the place of the reply.
+//! `session/` serves a client. It finds a command's keys by the server's own command table, matches the rules, compares
+//! the tokens, and sends the command. A client with a higher token waits until the command's reply has arrived.
+//! Commands and replies keep their order, and a refusal takes the place of the reply.
 
 mod classify;
 mod command;
@@ -126,8 +126,8 @@ impl Protocol for Redis {
             ip: address.ip().to_canonical(),
             cert: stream.peer_names(),
         };
-        // The connection keeps this keeper. It ends with its first refusal after the keeper has lost
-        // ownership.
+        // The keeper holds the highest tokens of all resources. The connection stays with this keeper. If this instance
+        // loses the right to admit writes, the connection ends with its next refusal.
         let keeper = gate.current_keeper.get();
         let mut connection = RedisSessionParts::new(stream);
         let mut closing = pin!(gate.phase.closing());
@@ -167,9 +167,10 @@ impl Protocol for Redis {
         }
     }
 
-    /// Whether a connection moves to the new configuration. If the listener has another server now, it doesn't, because
-    /// a connection stays with its server. There are two exceptions. A connection with the gate's credentials must not
-    /// outlive the configuration that allowed them, and no connection may escape a new `clients`.
+    /// Whether an open connection moves to the new configuration after a reload. Normally it doesn't if the listener
+    /// has another server now, because a connection stays with its server. There are two exceptions. A connection with
+    /// the gate's credentials must not outlive the configuration that allowed them, and no connection may escape a new
+    /// `clients`.
     fn follows(gate: &RedisGate, new: &RedisGate) -> bool {
         gate.settings.credentials().is_some()
             || new.listener.access.checks_logins()
@@ -204,7 +205,8 @@ impl Protocol for Redis {
     }
 
     async fn prove(gate: &RedisGate, orphans: &[Arc<OrphanedSession>]) -> Vec<ProbeFinding> {
-        // A session that was recorded under another URL is looked for at the primary.
+        // An orphaned session (one whose last write may still run) that was recorded under another URL is looked for at
+        // the primary. So the primary has to be found first.
         if orphans
             .iter()
             .any(|orphan| proof::is_of_other_url(&gate.listener.upstream, orphan))

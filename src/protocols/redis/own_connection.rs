@@ -1,5 +1,6 @@
-//! Opens the gate's own connections to Redis, for two jobs: finding the primary, and ending the sessions whose writes are
-//! in doubt (proof). They don't count towards any connection limit, because neither job may wait for a free connection.
+//! Opens the gate's own connections to Redis. They have two purposes: to find the primary, and to kill a session whose
+//! writes have lost their replies, which proves that these writes can't run later. They don't count towards any
+//! connection limit, because neither task may wait for a free connection.
 
 use std::sync::Arc;
 

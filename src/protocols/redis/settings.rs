@@ -35,6 +35,7 @@ impl RedisSettings {
         self.keys.upstream.credentials.as_ref()
     }
 
+    /// The modules that `upstream.proof_covers` declares harmless.
     pub(super) fn cover(&self) -> ProofCoverage {
         ProofCoverage::new(self.keys.upstream.proof_covers.as_deref().unwrap_or_default())
     }

@@ -65,7 +65,8 @@ fn hint_of_spelling(first: &str, below: &str) -> Option<String> {
 
 /// A warning about a command that doesn't fit the rest of its rule. `name` is in lower case.
 pub(super) fn warning_in_rule(name: &str, has_keys: bool, action: RuleAction) -> Option<String> {
-    // A server can have commands of other names. Only a rule that denies lets a command through by missing it.
+    // A server can have commands that are not listed here, so an unknown name gets a warning only in a rule that
+    // denies. There a wrong name would let the real command through.
     let is_strange = || !is_known(name) && !name.contains('.') && warning_about_name(name).is_none();
     let warning = match action {
         RuleAction::Deny if is_only(name, &[READS, KEYLESS_READS]) => {

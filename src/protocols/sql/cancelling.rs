@@ -1,5 +1,6 @@
 //! Cancels the running statements of a PostgreSQL or MySQL session, for example because a newer lock holder waits for
-//! them. It also has the timers after which the gate stops waiting for their responses, and leaves them in doubt.
+//! them. It also has the timers after which the gate stops waiting for their responses. The statements are then *in
+//! doubt*: they may still take effect.
 
 use std::future::{pending, poll_fn};
 use std::time::Duration;
@@ -38,8 +39,8 @@ pub(super) async fn overdue<D: DatabaseDialect>(dialect: &D, gate: &Gate<SqlProt
     }
 }
 
-/// Ends when the gate gives a cancelled batch up. A request to cancel stops only one of its statements, so it is quicker
-/// to reset the connection, and to prove the session's end.
+/// Ends when the gate gives up a cancelled batch of statements. A cancel request stops only one of them, so it is
+/// quicker to reset the connection, and to have the server confirm that the session is gone.
 pub(super) async fn batch_overdue<D: DatabaseDialect>(dialect: &D) {
     sleep(BATCH_MAX).await;
     while dialect.is_cancel_deferred() {
@@ -47,7 +48,7 @@ pub(super) async fn batch_overdue<D: DatabaseDialect>(dialect: &D) {
     }
 }
 
-/// Ends when this instance stops being the owner.
+/// Ends when this instance stops being the owner, and so may no longer admit writes.
 pub(super) async fn expired(waiter: Option<ExpiryWaiter>) {
     match waiter {
         Some(mut waiter) => poll_fn(|cx| waiter.poll_expired(cx)).await,
@@ -55,5 +56,7 @@ pub(super) async fn expired(waiter: Option<ExpiryWaiter>) {
     }
 }
 
+/// How long a cancelled batch may go on.
 const BATCH_MAX: Duration = Duration::from_secs(1);
+/// How long one cancel request may take.
 pub(super) const CANCEL_MAX: Duration = Duration::from_secs(2);

@@ -1,10 +1,11 @@
 //! Ends a PostgreSQL or MySQL session: waits for its running statements, closes the connection to the server, and tells
 //! the client why. The server gets no more messages of the client.
 //!
-//! A new lock holder waits until the session's flight (its statements at the server) is settled. That is the case when the
-//! server has sent all responses that it owes. If the server may be waiting for the client, the gate half-closes the
-//! connection, and the flight is settled when the server has closed its side too. Every other end leaves the writes in doubt
-//! (S6 in `contributing/design.md`). So does an interrupted statement whose work may go on elsewhere (`proof/remote.rs`).
+//! A new lock holder waits until the session's flight (its statements at the server) is settled. That is the case when
+//! the server has sent all responses that it owes. If the server may be waiting for the client, the gate half-closes the
+//! connection, and the flight is settled when the server has closed its side too. Every other end leaves the writes *in
+//! doubt*: they may still take effect (S6 in `contributing/design.md`). So does an interrupted statement whose work may
+//! go on at another server (`proof/remote.rs`).
 
 use std::future::{poll_fn, ready};
 use std::io;
@@ -30,7 +31,8 @@ use crate::wire::conversation::{ServerActivity, SqlConversation};
 
 /// Ends a session for this reason.
 pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSessionEnd, idle: &IdleFlag) {
-    // No fence waits for such a statement, so the gate doesn't read its response. The server may still commit it.
+    // No new holder waits for a statement without a fence, so the gate doesn't read its response. The server may
+    // still commit it.
     let runs_unfenced = session.is_fenced()
         && !session.has_fences()
         && session.link.conversation.activity() != ServerActivity::Idle;
@@ -85,7 +87,7 @@ pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSess
         }
         Some(flight) => {
             let was_at_work = drain.conversation.activity() != ServerActivity::Idle;
-            // Unless the drain wins, the flight is in doubt. It wins at once if the server owes no response.
+            // The flight is in doubt unless `drain.settle` ends first. That ends at once if the server owes no response.
             let settled = tokio::select! {
                 biased;
                 settled = drain.settle(&mut last, &signals) => settled,
@@ -166,7 +168,7 @@ struct DrainSignals {
     statement_failed: Notify,
     /// Responses are being thrown away. A long result that the client won't get should not go on.
     overflowed: Notify,
-    /// Further statements wait at the server, and the session's end can be proved.
+    /// Further statements wait at the server, and the server could confirm the session's end.
     has_batch: bool,
 }
 
@@ -213,7 +215,7 @@ async fn give_up<D: DatabaseDialect>(
                 () = gate.phase.closed() => sleep(gate.session_grace_period()).await,
             }
         }
-        // Each statement of a pipeline gets the whole time. The server has only so many of them.
+        // Each statement of a pipeline gets the whole timeout. That is bounded, because the server gets no new ones.
         let never = Notify::new();
         let mut batch_overdue = pin!(batch_overdue(dialect));
         loop {
@@ -231,7 +233,7 @@ async fn give_up<D: DatabaseDialect>(
     }
 }
 
-/// The server's side of a session that ends.
+/// The server's side of a session that ends. It reads the responses that the server still owes.
 struct ServerDrain<C> {
     server: UpstreamConn,
     conversation: C,

@@ -38,6 +38,7 @@ impl<C: SqlConversation> FinalResponses<C> {
         }
     }
 
+    /// Notes that a message of the server begins. `after` is the session's state after its first piece.
     pub fn begin_message(&mut self, is_error: bool, after: &C) {
         match &mut self.failure {
             // The rest of a batch is rolled back with its failed statement.
@@ -55,6 +56,7 @@ impl<C: SqlConversation> FinalResponses<C> {
         }
     }
 
+    /// Keeps a piece of a response for the client, if there is room.
     pub fn keep(&mut self, piece: &[u8], after: &C) {
         // A message that has begun gets more room, because an error can only follow a whole one.
         let room = KEPT_MAX * if self.seen.is_receiving() { 2 } else { 1 };
@@ -130,5 +132,5 @@ impl<C: SqlConversation> FinalResponses<C> {
     }
 }
 
-/// So many bytes of responses are kept for the client. The rest is thrown away.
+/// This many bytes of responses are kept for the client. The rest is thrown away.
 const KEPT_MAX: usize = 192 * 1024;

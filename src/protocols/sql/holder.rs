@@ -48,7 +48,7 @@ use crate::wire::proxy::ProxyHeader;
 pub struct SqlHolder<'k, D: DatabaseDialect> {
     /// The session was started as read-only, because it has no token for its resources.
     pub is_read_only: bool,
-    /// An enforcing rule would have started the session as read-only.
+    /// The login passed without claims. An enforcing rule starts such a session as read-only.
     began_without_claims: bool,
     pub(super) proof_state: ProofState,
     pub(super) remote: RemoteWork,
@@ -58,10 +58,10 @@ pub struct SqlHolder<'k, D: DatabaseDialect> {
     open: OpenSession<SqlSettings<D::Options>>,
     /// The session keeps this while the server runs a statement that only earlier rules have admitted.
     earlier: Option<Box<EarlierGateEntry<D>>>,
-    /// A reload has brought settings under which the login would have been another one.
+    /// A reload has brought settings under which this session's login would have gone differently.
     must_log_in_again: bool,
     has_followed_reload: bool,
-    /// The first of `keepers`.
+    /// The keeper that has this session's fences and their highest tokens. It is the first of `keepers`.
     keeper: &'k Arc<Keeper>,
     keepers: &'k KeeperChain,
     pub(super) tracked: TrackedSession,
@@ -76,8 +76,9 @@ pub struct SqlHolder<'k, D: DatabaseDialect> {
     login_deadline: Instant,
     /// The session's rule, resources and tokens. Idle sessions may share them.
     claims: Arc<RequestClaims>,
+    /// The session presents a token that no rule reads (`holder/uncompared.rs`).
     has_unread_token: bool,
-    /// There is one once the session was admitted with its present tokens.
+    /// Notices a newer holder. It is set once the session was admitted with its present tokens.
     watch: Option<Box<SessionWatch<'k>>>,
     /// Set during a statement or a transaction, so that a graceful shutdown waits for its end.
     busy: Option<WorkGuard<'k>>,
@@ -300,6 +301,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         self.is_read_only && self.claims.has_foreign_read()
     }
 
+    /// Applies the rules to the login again. The session then has to be admitted again.
     fn judge(&mut self) {
         self.claims = Arc::new(self.claims_of(&self.login));
         self.watch = None;
@@ -312,7 +314,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         let account = self.rule().map(|rule| rule.user_for_server(&self.login));
         stated.set_login(account.as_ref().unwrap_or(&self.login.user));
         self.stated = self.serving.core.stated.shared(stated);
-        // The first login comes here under both scopes.
+        // Under `scope: transaction`, only the first login is described here, because the scope is not set yet.
         if !self.is_per_transaction() {
             self.tracked
                 .describe(self.origin.client(), Arc::clone(&self.stated), &self.claims);
@@ -330,7 +332,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
 
     // ---- the fences
 
-    /// Why the session's next statement would be refused. Nothing is raised.
+    /// Why the session's next statement would be refused. This stores no higher token.
     #[must_use]
     pub fn check_tokens(&self) -> Option<Refusal> {
         match self.claims.verdict() {
@@ -386,12 +388,13 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
             .all()
             .all(|claim| claim.missing == MissingTokenPolicy::Pass);
         match cut {
-            // Its next statement waits for the raise, and then passes.
+            // The session needs no token. Its next statement waits until the higher token is stored, and then passes.
             FlightCut::Fenced { .. } if passes && is_at_rest => Poll::Pending,
             cut => Poll::Ready(self.cut(cut)),
         }
     }
 
+    /// The refusal for statements that were admitted, and then stopped for this reason.
     pub(super) fn cut(&self, cut: FlightCut) -> Refusal {
         Refusal::cut(cut, &resource_claims_of(&self.claims), self.keeper)
     }
@@ -446,7 +449,7 @@ pub(super) fn text_for_client(refusal: &Refusal) -> String {
     format!("fencegate: {}: {}", refusal.reason.as_str(), refusal.detail)
 }
 
-/// The resources whose marks a session is compared with, each with what the session presents.
+/// The resources for which a session's tokens are compared, each with what the session presents.
 fn fences(claims: &RequestClaims) -> impl Iterator<Item = (&str, Claim)> {
     claims
         .enforced()
@@ -462,4 +465,5 @@ fn observed(claims: &RequestClaims) -> impl Iterator<Item = (&str, Claim)> {
         .map(|resource_claim| (resource_claim.name, resource_claim.claim))
 }
 
+/// The longest PROXY header, in bytes.
 const PROXY_MAX: usize = 64 * 1024;

@@ -1,7 +1,7 @@
 //! The identity of a PostgreSQL or MySQL session at its server: which run of which server, and which session there.
 //!
 //! The gate queries it at the login (`proof/`), and records it before the first fenced write. After a lost response or a
-//! crash, a gate can then find the session and kill it, which proves that its writes have settled.
+//! crash, a gate can then find the session and kill it, which proves that none of its writes can take effect later.
 
 use std::mem::take;
 use std::net::IpAddr;
@@ -14,6 +14,7 @@ use super::latest::LastValueCache;
 /// Identifies a session at its server. The session's record in the ledger stores it as JSON.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SqlSessionId {
+    /// The version of this record.
     pub format: u32,
     /// The server, as `upstream.url` names it.
     pub server: String,
@@ -27,7 +28,7 @@ pub(crate) struct SqlSessionId {
     pub instance: Option<String>,
     /// The server's number for the session.
     pub id: u64,
-    /// When the session began, if the server uses numbers again.
+    /// When the session began, if the server reuses the numbers of sessions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub start: String,
     /// Stands for the session's user, if a server may hide a session from its own user. Gates before 0.11.0 neither write
@@ -79,18 +80,19 @@ impl OwnSessionId {
     }
 }
 
-/// What a session knows for proof.
+/// What a session needs for *proof*: the server's confirmation that an old session is gone.
 #[derive(Debug, Default)]
 pub(crate) struct ProofState {
     /// The session's identity, or why it is unknown. `None` if the gate has not asked.
     pub own: Option<Result<OwnSessionId, Arc<str>>>,
-    /// The registry's count of orphaned sessions at this session's last probe.
+    /// The gate's count of orphaned sessions (those with lost responses) when this session last checked them.
     pub seen: u64,
 }
 
 /// What a session knows of the work that it gives to another process or server.
 #[derive(Debug, Default)]
 pub(super) struct RemoteWork {
+    /// See [`SqlSessionId::remote_parts`].
     pub parts: Vec<String>,
     /// A statement has named a function that detaches work. It may be prepared, so all later ones count too.
     pub detaches: bool,

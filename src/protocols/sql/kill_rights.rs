@@ -4,7 +4,8 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Which sessions the gate's own user can kill. Both flags are false before the first trial. They protect no other data.
+/// Which sessions the gate's own user can kill. Both flags are false before the first test. They guard no other memory,
+/// so relaxed ordering is enough.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct KillRights {
@@ -12,7 +13,7 @@ pub struct KillRights {
     all_sessions: AtomicBool,
 }
 
-/// The result of one trial. It counts when it is dropped, so a trial that is given up leaves no old result.
+/// The result of one test of the login. It is stored on drop, so that an abandoned test leaves no old result in place.
 pub(super) struct RightsTrial<'r> {
     kill_rights: &'r KillRights,
     pub has_logged_in: bool,

@@ -1,5 +1,5 @@
 //! Saves memory by sharing equal values between sessions. The sessions of a connection pool log in one after the other, with
-//! equal logins and claims. So remembering only the latest value is enough for them to share one copy.
+//! equal logins, resources and tokens. So remembering only the latest value is enough for them to share one copy.
 
 use std::sync::Arc;
 

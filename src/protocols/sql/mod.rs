@@ -122,7 +122,8 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
     }
 
     /// Asks an idle server for the extensions or engines through which work can reach another server (`proof/remote.rs`).
-    /// An open transaction may be replaced by an empty one. `answer_len` bytes at the front of the inbox are for the client.
+    /// An open transaction may be replaced by an empty one. `_response_len` bytes at the front of the inbox are for the
+    /// client.
     #[doc(hidden)]
     fn remote_parts(
         &self,
@@ -204,7 +205,7 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
         false
     }
 
-    /// This piece goes to the server. The conversation has not noted it yet.
+    /// Notes that this piece goes to the server. The conversation has not seen it yet.
     #[doc(hidden)]
     fn record_sent(&mut self, _piece: &[u8], _conversation: &Self::Conversation) {}
 
@@ -253,9 +254,9 @@ pub struct SqlCore {
     why_no_identity: LastValueCache<Arc<str>>,
     /// The log has said why a session has no identity.
     has_logged_no_proof: AtomicBool,
-    /// The log has said that work can outlive a session.
+    /// The log has said that a session's work can go on after the session's end.
     has_logged_gap: AtomicBool,
-    /// The log has said that requests don't go ahead of their responses.
+    /// The log has said that requests are not pipelined, so each waits for the response before it.
     has_logged_slow_batches: AtomicBool,
     /// For each rule, whether all holders of its resources log in as one user. See `proof/ahead.rs`.
     has_only_account: OnceLock<Box<[OnceLock<bool>]>>,

@@ -142,7 +142,7 @@ pub(crate) fn shown(name: &[u8]) -> String {
     name[..name.len().min(63)].escape_ascii().to_string()
 }
 
-/// The gate's names beside the token's, as far as they don't begin with `fencegate.`.
+/// The gate's other names besides that of the token. Those that begin with `fencegate.` need no entry here.
 fn usual_names<D: DatabaseDialect>(is_per_transaction: bool) -> &'static [&'static str] {
     match (D::WORD, is_per_transaction) {
         ("mysql", true) => &[
@@ -159,8 +159,8 @@ fn usual_names<D: DatabaseDialect>(is_per_transaction: bool) -> &'static [&'stat
     }
 }
 
-/// Whether a migration turns the guard off with this name. The gate only sees to it that the value ends with its
-/// transaction, and doesn't stay in a pool.
+/// Whether this name turns off the guard (the check inside the database), as a migration does. The gate only makes sure
+/// that the value ends with its transaction, and doesn't stay in a pooled connection.
 pub(crate) fn is_guard_switch(name: &[u8]) -> bool {
     let mut switches = [POSTGRES_GUARD_SWITCH, MYSQL_GUARD_SWITCH].into_iter();
     switches.any(|switch| name.eq_ignore_ascii_case(switch.as_bytes()))

@@ -32,16 +32,17 @@ use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 pub struct SqlSession<'k, D: DatabaseDialect> {
     pub dialect: D,
     pub holder: SqlHolder<'k, D>,
-    /// It is declared before `flight`, so that a dropped session resets the connection before its doubt begins.
+    /// It is declared before `flight`, so that a dropped session resets the connection before the flight ends. A flight
+    /// that ends without its responses is *in doubt*: its writes may still take effect.
     pub link: ClientServerLink<D::Conversation>,
     pub flight: Option<Flight<'k>>,
-    /// It is declared after `connections` and `flight`, so that the connection is closed before the record ends.
+    /// It is declared after `link` and `flight`, so that the connection is closed before the record ends.
     pub(super) record: SqlSessionRecord,
     /// Bytes for the server. The conversation already counts them as sent.
     pub outbox: ByteBuf,
     /// The server had answered everything before the messages in the outbox, and has got none of them.
     was_at_rest: bool,
-    /// So many bytes at the front of the server's inbox have passed the conversation, and are for the client.
+    /// This many bytes at the front of the server's inbox have passed the conversation, and are for the client.
     pub answer_len: usize,
     /// The flight has carried only messages that change no data, so no token was compared for it.
     is_harmless: bool,
@@ -53,14 +54,14 @@ pub struct SqlSession<'k, D: DatabaseDialect> {
     pub(super) is_overdue: bool,
     /// When bytes last moved. The clock is read only if `idle_timeout` needs it.
     moved_at: Option<Instant>,
-    /// When the server last got bytes that it has not answered. The clock is read only for fenced bytes that may lack
-    /// proof, and for those that `fencegate traffic` counts.
+    /// When the server last got bytes that it has not answered. The clock is read only for the fenced bytes of a
+    /// session that the gate may be unable to kill, and for bytes that `fencegate traffic` counts.
     sent_at: Option<Instant>,
     /// Extends `idle_timeout` while the client reads its responses.
     reader: SlowReader,
     /// When the session next gives its empty buffers back.
     release_at: Instant,
-    /// How many more times the session gives them back as soon as it is at rest, without waiting for `release_at`.
+    /// How many more times the session frees its buffers as soon as it is at rest, without waiting for `release_at`.
     early_releases: u8,
     /// Only a graceful shutdown needs it.
     closing: Option<Box<GracefulClose>>,
@@ -314,7 +315,8 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
             }
     }
 
-    /// An open transaction is admitted at once, so that a newer holder can end it.
+    /// Puts the session under the rules of the last reload. An open transaction is admitted at once, so that a newer
+    /// holder can end it.
     pub(super) async fn take_new_rules(&mut self) -> Result<(), SqlSessionEnd> {
         if self.is_fenced() {
             return self.admit_open_flight().await;
@@ -329,8 +331,9 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
         Ok(())
     }
 
-    /// A pipeline or a COPY is one flight, and its client can keep it open for ever. So it goes on only under
-    /// the fences of the new rules. So does a running statement that no fence binds, or whose resource has a new name.
+    /// Admits the open flight again under the new rules. A pipeline or a COPY is one flight, and its client could keep
+    /// it open for ever under the old rules. The same is done for a running statement that has no fence, or whose
+    /// resource has a new name.
     async fn admit_open_flight(&mut self) -> Result<(), SqlSessionEnd> {
         let has_fences = self.has_fences();
         if !self.holder.keeps_fences_under_new_rules() && has_fences {
@@ -338,7 +341,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
         }
         let mut flight = self.holder.admit_as(&self.link.client.stream, false).await?;
         self.holder.record(&flight, &mut self.record).await?;
-        // The server has messages already, so a raise has to wait for their responses.
+        // The server has messages already, so a new holder has to wait for their responses.
         flight.go_on().map_err(|cut| self.holder.cut(cut))?;
         self.holder.record_flight(Some(&flight));
         if let Some(earlier) = self.flight.replace(flight) {
@@ -347,7 +350,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
         Ok(())
     }
 
-    /// Whether a raise can stop the flight. Under a rule that only observes, an admitted flight has no fences.
+    /// Whether a higher token can stop the flight. Under a rule that only observes, an admitted flight has no fences.
     pub(super) fn has_fences(&self) -> bool {
         self.flight.as_ref().is_some_and(Flight::is_fenced_write)
     }
@@ -451,8 +454,8 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
         self.flight.is_none() && self.is_flushed() && !self.link.conversation.is_receiving()
     }
 
-    /// An open transaction or pipeline falls under new rules without waiting for its client, which may be paused.
-    /// Otherwise a new holder could not end it, and would wait for its row locks.
+    /// Whether an open transaction or pipeline has to be admitted under new rules now. That must not wait for its client,
+    /// which may be paused. Otherwise a new holder could not end it, and would wait for its row locks.
     pub(super) fn needs_new_fences(&self) -> bool {
         let conversation = &self.link.conversation;
         let must_be_admitted = || match conversation.activity() {

@@ -51,7 +51,8 @@ async fn connect<D: DatabaseDialect>(
     Ok(server)
 }
 
-/// Before the token is compared: a login that can't displace an older session needs a free slot now.
+/// Call it before the token is compared. A login on a spare connection that can't displace an older session needs a
+/// free slot now.
 pub(crate) async fn take_free_slot<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
     server: &mut UpstreamConn,
@@ -62,7 +63,7 @@ pub(crate) async fn take_free_slot<D: DatabaseDialect>(
     }
 }
 
-/// After the token was admitted: waits for the slot of an older session.
+/// Call it after the token was admitted. A login on a spare connection waits for the slot of an older session.
 pub(crate) async fn take_freed_slot<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
     server: &mut UpstreamConn,
@@ -88,7 +89,8 @@ async fn take_slot<D: DatabaseDialect>(
     taken.map_err(|why| no_connection(pool, &why, raised).into())
 }
 
-/// Whether the session has a token that is not the present one. If it is stale, the comparison refuses it.
+/// Whether the session's token may be higher than its resource's highest one. If it is stale instead, the comparison
+/// refuses it.
 fn may_raise<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> bool {
     let (_, keeper, claims) = holder.parts();
     holder.has_token()

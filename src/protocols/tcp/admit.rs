@@ -1,5 +1,6 @@
-//! Admits a raw TCP session whose PROXY header and preface (its first line) have been read. It finds the session's resources
-//! and tokens, compares them with the marks, waits for older sessions, and connects to the backend.
+//! Admits a raw TCP session whose PROXY header and preface (its first line) have been read. It finds the session's
+//! resources and tokens, and compares the tokens with the marks (each resource's highest token). Then it waits for older
+//! sessions, and connects to the backend.
 //!
 //! If the session is refused, none of its bytes were forwarded, and usually no connection to the backend was made.
 
@@ -84,6 +85,7 @@ impl TcpSessionContext<'_> {
             .await;
     }
 
+    /// Serves a client that only wants its token admitted. It gets a one-line response, and no connection to the backend.
     async fn claim(&self, keeper: &Arc<Keeper>, opening: OpenedConnection) {
         let entered = self.enter(keeper, &opening).await;
         let is_fenced = entered.map(|(flight, _)| flight.is_fenced_write());
@@ -110,7 +112,7 @@ impl TcpSessionContext<'_> {
         let _late = timeout(self.gate.settings.keys.limits.header_timeout, send_line).await;
     }
 
-    /// Extracts the claims of the session, and makes it known to later reloads.
+    /// Extracts the session's claims (its resources with their tokens), and registers the session for later reloads.
     fn judge(&mut self, opening: &OpenedConnection) -> OpenSession<TcpSettings> {
         let from = ClientIdentity {
             ip: self.origin.peer(),
@@ -160,7 +162,8 @@ impl TcpSessionContext<'_> {
         Ok((flight, conn, response))
     }
 
-    /// Compares the tokens, and waits for older sessions. After a raise, it also returns the rule's `drain_timeout`.
+    /// Compares the tokens, and waits for older sessions. If a token is the new highest one, it also returns the rule's
+    /// `drain_timeout`.
     async fn enter<'k>(
         &self,
         keeper: &'k Arc<Keeper>,
@@ -206,15 +209,15 @@ impl TcpSessionContext<'_> {
 
     // ---- the end of a session under way
 
-    /// The session was cut. `client` is `None` if it is told later, or was told before.
+    /// Refuses a session that was stopped after its admission. `client` is `None` if it is reset elsewhere.
     pub fn refuse_cut(&self, client: Option<NetStream>, cut: FlightCut) {
         let resource_claims = resource_claims_of(&self.scratch.claims);
         let refusal = Refusal::cut(cut, &resource_claims, &self.gate.current_keeper.get());
         self.gate.refuse(client, self.origin, &self.stated, &refusal);
     }
 
-    /// The session's flight ends without a response. If the session has sent anything, that is in doubt from
-    /// now on.
+    /// Ends the session's flight without a confirmation by the backend. Whatever the session has sent is in doubt from now
+    /// on: it may still take effect.
     pub fn lose(&self, flight: Flight<'_>, reason: &'static str) {
         flight
             .settles_after(self.gate.settle_after())
@@ -229,7 +232,7 @@ impl TcpSessionContext<'_> {
             });
     }
 
-    /// The session broke. It is not counted, because it was counted when it was admitted.
+    /// Logs that the session broke. It is not counted, because it was counted when it was admitted.
     pub fn log_broken(&self, client: Option<NetStream>, why: &str, in_doubt: bool) {
         let claim = self.scratch.claim(0);
         paced!(

@@ -1,5 +1,8 @@
 //! The configuration keys below `upstream` of a raw TCP listener. They name one backend (`url`), or the nodes of a cluster
-//! (`destinations`). They also say whether a session's writes count as settled when the backend closes the connection.
+//! (`destinations`). They also say whether the backend's close of a connection proves that the session's writes are over.
+//!
+//! The help texts mention `fencegate hold --catch`. It runs a *job*, the user's command, under a lock, and sends the job's
+//! connections through the gate.
 
 use std::time::Duration;
 
@@ -165,7 +168,7 @@ impl ConfigSection for TcpUpstreamKeys {
 }
 
 impl TcpUpstreamKeys {
-    /// Checks that one raise ends the older sessions to all nodes. `places` are those of the rule.
+    /// Checks that one higher token ends the older sessions to all nodes. `places` are those of the rule.
     pub(super) fn check_rule(&self, reader: &mut ConfigReader, rule: &TcpRule, places: &KeyPlaces) {
         if self.destinations.is_empty() {
             return;

@@ -1,7 +1,8 @@
-//! Checks the destination of a raw TCP session. A client under `hold --catch` names the cluster node that it wants to reach,
-//! and the gate allows only the nodes in `upstream.destinations`, or the one in `upstream.url`.
+//! Checks the destination of a raw TCP session. `fencegate hold --catch` sends a program's connections through the
+//! gate, and names in each session's first line the cluster node that the program wants to reach. The gate allows only
+//! the nodes in `upstream.destinations`, or the one in `upstream.url`.
 //!
-//! This runs before the token is compared, so a session with a refused address raises no mark.
+//! This runs before the token is compared, so a session with a refused address can't raise a resource's highest token.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -134,7 +135,8 @@ pub(super) fn is_local(ip: IpAddr) -> bool {
     }
 }
 
-/// Only a socket of this machine can be bound to its addresses, and be routed from there. Nothing is sent.
+/// Whether the address may belong to this machine. The test binds a UDP socket to it and connects that socket, which
+/// works only for this machine's own addresses. Nothing is sent.
 fn may_be_this_machine(address: SocketAddr) -> bool {
     let routed = UdpSocket::bind((address.ip(), 0)).and_then(|socket| socket.connect(address));
     let code = routed.err().and_then(|error| error.raw_os_error());

@@ -28,6 +28,7 @@ pub struct OpenedConnection {
     inbox: ByteBuf,
     /// The length of the preface.
     preface: usize,
+    /// `max_header_bytes`.
     max: usize,
     addresses: ProxyAddresses,
 }
@@ -46,8 +47,7 @@ pub enum OpeningError {
 const LATE: &str = "the PROXY header or the preface did not arrive within header_timeout";
 
 impl OpenedConnection {
-    /// Reads it from a new connection, and adds the client's address to `origin` as soon as a PROXY header tells
-    /// it.
+    /// Reads the opening of a new connection. It adds the client's address to `origin` as soon as a PROXY header tells it.
     pub async fn read(
         gate: &TcpGate,
         socket: TcpStream,
@@ -108,7 +108,7 @@ impl OpenedConnection {
         Ok(opening)
     }
 
-    /// Shows the rule what the client has announced.
+    /// Calls `inspect` with what the client has announced: the TLVs, the preface and its labels.
     pub fn judge<T>(&self, inspect: impl FnOnce(&rules::SessionOpening<'_>, TokenLabels) -> T) -> T {
         let header = ProxyHeader::parse(&self.header, self.max).ok().flatten();
         let tlvs: SmallVec<[(u8, &[u8]); 8]> = header.iter().flat_map(|(header, _)| header.tlvs()).collect();
@@ -128,8 +128,7 @@ impl OpenedConnection {
         preface::parse_with_extras(line, self.max).ok()?.1.destination
     }
 
-    /// The client, its address and the one that it has connected to, and the bytes of its session that have
-    /// come.
+    /// Returns the client's stream, the addresses of both ends, and the session's own bytes that have come so far.
     pub fn begin(mut self) -> (NetStream, ProxyAddresses, ByteBuf) {
         self.inbox.consume(self.preface);
         (self.client, self.addresses, self.inbox)

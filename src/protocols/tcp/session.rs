@@ -1,12 +1,14 @@
 //! Relays the bytes of an admitted raw TCP session in both directions, until the backend has closed its side.
 //!
-//! The gate doesn't know the protocol, so any byte may take effect. The whole session is one *flight*, which commits with its
-//! first byte. Its token is checked before each read from the client and each write to the backend.
+//! The gate doesn't know the protocol, so any byte may take effect. The whole session is one *flight*: a write for which a
+//! newer holder waits. The flight is *committed* once the backend may have its first byte. Its token is checked before each
+//! read from the client and each write to the backend.
 //!
-//! When a newer holder cuts the session, its client is reset, and the backend reads an EOF. The session is settled once the
-//! backend has closed its side after that. Any other end leaves its writes in doubt. If the gate has read bytes that the
-//! backend's socket has not taken, the connection is reset, because an EOF would make the stream look complete. A Unix socket
-//! has no reset, so there the backend reads a normal EOF. `store_end.rs` says what the backend's close proves.
+//! When a newer holder *cuts* the session, its client is reset, and the backend reads an EOF. The session is *settled* once
+//! the backend has closed its side after that. Any other end leaves its writes *in doubt*: they may still take effect. If
+//! the gate has read bytes that the backend's socket has not taken, the connection is reset, because an EOF would make the
+//! stream look complete. A Unix socket has no reset, so there the backend reads a normal EOF. `store_end.rs` says what the
+//! backend's close proves.
 
 mod relay_buf;
 mod store_end;
@@ -41,7 +43,7 @@ pub struct TcpSession<'a, 'k> {
     reply: RelayBuf,
     to_backend: ToBackendState,
     to_client: ToClientState,
-    /// Wakes this task when a fence of the flight shuts.
+    /// Wakes this task when a higher token arrives for one of the flight's resources.
     watch: Option<FlightWatch<'k>>,
     /// Whether the flight was committed when `watch` was made.
     watched_as: bool,
@@ -55,7 +57,7 @@ pub struct TcpSession<'a, 'k> {
     backend_reader: SlowReader,
     /// A newer holder has cut the session, and it waits for the backend's end.
     was_cut: bool,
-    /// It has given its buffers back.
+    /// The session has been quiet for a while, and has freed its buffers.
     resting: bool,
     /// The present wait knows that the listener closes.
     stopping: bool,
@@ -98,7 +100,7 @@ impl TcpRelayError {
     }
 }
 
-/// After so many rounds in which bytes were moved, other tasks get their turn.
+/// After this many rounds in which bytes were moved, other tasks get their turn.
 const BUSY_MAX: u32 = 16;
 
 impl<'a, 'k> TcpSession<'a, 'k> {
@@ -110,7 +112,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
         flight: Flight<'k>,
         (outbox, reply): (ByteBuf, ByteBuf),
     ) -> Self {
-        // If this process is killed, the client must not take that for an end in order.
+        // If this process is killed, the client must not take that for a graceful close.
         client.reset_on_drop();
         conn.stream().keep_alive();
         TcpSession {
@@ -297,7 +299,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
         if let ToClientState::Ended(end) = self.to_client
             && self.reply.is_empty()
         {
-            // If the backend has refused bytes, the client must not see an end in order.
+            // If the backend has refused bytes, the client must not see a graceful close.
             if self.to_backend != ToBackendState::Refused && client.end_writes().is_err() {
                 self.drop_client();
             }
@@ -352,7 +354,8 @@ impl<'a, 'k> TcpSession<'a, 'k> {
         }
     }
 
-    /// A reload ends the session. If its fences wait for it, the backend reads an end, which leaves no doubt.
+    /// Ends the session for a reload. If new holders would wait for it, the backend gets an EOF and not a reset, so that
+    /// no write stays in doubt.
     fn end_outdated(&mut self) -> Result<(), TcpRelayError> {
         let is_fenced = self.flight.as_ref().is_some_and(Flight::is_fenced_write);
         if !is_fenced || !self.is_committed() || !self.outbox.is_empty() {

@@ -13,7 +13,7 @@ use super::problem::AdminProblem;
 use crate::base::{Token, TokenFormat};
 use crate::config::some_duration;
 
-/// The body of a raise.
+/// The body of a raise: an operator makes a higher token the resource's highest.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RaiseBody {
@@ -23,7 +23,7 @@ pub(super) struct RaiseBody {
     pub(super) timeout: Option<String>,
 }
 
-/// The body of a reset.
+/// The body of a reset: an operator sets the resource's highest token, also to a lower one.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ResetBody {

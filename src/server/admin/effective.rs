@@ -1,5 +1,6 @@
-//! A summary of the configuration in use, which each reload replaces. The admin API shows it, and checks an
-//! operator's tokens against it. An instance that becomes the owner checks that the stored marks fit its rules.
+//! A summary of the configuration in use, which each reload replaces. The admin API shows it, and checks an operator's
+//! tokens against it. An instance that becomes active also checks that the stored tokens are of the kind that its rules
+//! read.
 
 use serde_json::Value;
 

@@ -1,6 +1,6 @@
-//! Streams the gate's events (raises, refusals, changes of ownership and so on) to a client of the admin API. They
-//! are server-sent events, each with one line of JSON. The response lasts until the client disconnects, or until the
-//! process stops.
+//! Streams the gate's events to a client of the admin API: a *raise* of a resource to a higher token, a refusal, a
+//! change between active and standby, and so on. They are server-sent events, each with one line of JSON. The response
+//! lasts until the client disconnects, or until the process stops.
 //!
 //! All clients read from one shared ring buffer. If a client reads too slowly, old events are dropped before it gets
 //! them, and it gets an event `missed` instead.
@@ -91,6 +91,7 @@ struct EventStream {
     tick: Interval,
     /// Ticks since something was written.
     quiet: u32,
+    /// The text for the next write.
     piece: String,
     closed: Pin<Box<dyn Future<Output = ()> + Send>>,
 }

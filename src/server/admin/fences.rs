@@ -1,8 +1,9 @@
-//! The read-only endpoints of the admin API for fences and for the audit trail of resets.
+//! The read-only endpoints of the admin API for fences and for the audit trail of resets. A *fence* is the state of one
+//! resource, and its *mark* is the highest token that is stored durably.
 //!
-//! A fence is shown with its mark, its writes in flight, and what a change of its mark waits for. If several gates
-//! are active, that includes the *pending changes*: raises and resets that are recorded in etcd and wait for other
-//! gates. Reading the marks can block, so it runs on a blocking thread.
+//! A fence is shown with its mark, its writes in flight, and what a change of its mark waits for. If several gates are
+//! active, that includes the *pending changes*: new marks that are recorded in etcd and wait for other gates. Reading
+//! the marks can block, so it runs on a blocking thread.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,7 @@ pub(super) struct FenceJson {
     mark: Option<String>,
     format: &'static str,
     in_flight: u64,
+    /// Writes whose response was lost, and that may still take effect.
     in_doubt: u64,
     waiting: u64,
     raised_at: Option<String>,

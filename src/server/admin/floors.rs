@@ -1,5 +1,6 @@
-//! The endpoints of the admin API that list and reset floors. When marks are forgotten (`forget_after`), a *floor*
-//! takes their place: the lowest token that is accepted for the resources without a mark that match a pattern.
+//! The endpoints of the admin API that list and reset floors. With `forget_after`, the gate deletes the mark (the
+//! highest token) of an unused resource. A *floor* takes its place: the lowest token that is accepted for all resources
+//! of a pattern that have no mark.
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;

@@ -1,5 +1,5 @@
-//! Shows the gates that share their marks with this one in etcd, and why this gate is on standby if it is. The list
-//! is for the admin API. Readiness and the metrics use the same data.
+//! Shows the gates that share their stored tokens with this one in etcd, and why this gate is on standby if it is. The
+//! list is for the admin API. Readiness and the metrics use the same data.
 
 use axum::Json;
 use axum::extract::State;
@@ -21,8 +21,8 @@ struct GateJson {
     this: bool,
     version: Option<String>,
     since: Option<String>,
-    /// For a gate that the others have retired: how long new holders of its resources still wait, unless the store
-    /// proves earlier that its sessions are gone.
+    /// For a gate that the others have retired (declared dead): how long new lock holders of its resources still wait,
+    /// unless the store confirms earlier that its sessions are gone.
     wait_ms: Option<u64>,
     /// Why this gate stands by, or what else new holders wait for after a gate was retired.
     why: Option<String>,
@@ -79,7 +79,7 @@ pub(super) async fn list(State(admin): State<AdminState>) -> Json<Value> {
     Json(json!({ "active": mode, "gates": gates }))
 }
 
-/// Why this gate lets no fenced request through. Call it only while the gate is not an owner.
+/// Why this gate lets no fenced request through. Call it only while the gate is not active.
 pub(super) fn why_standing_by(admin: &AdminState) -> String {
     let Some(agent) = &admin.agent else {
         return admin.keeper().why_no_owner().1.to_owned();

@@ -1,6 +1,6 @@
-//! Keeps `GET /api/v1/config` compatible with the first release. That release showed some fields that a
-//! configuration file doesn't have: `null` for each key that is left out, and `fences` for every rule. Programs that
-//! were written for it still read them.
+//! Keeps the response of the admin API's `GET /api/v1/config` compatible with the first release. That release showed
+//! fields that a configuration file doesn't have: `null` for each key that is left out, and `fences` for every rule.
+//! Programs that were written for it still read these fields.
 //!
 //! This module only adds fields. It changes no existing one, because programs for later releases read those.
 
@@ -103,12 +103,14 @@ fn add_nulls(map: &mut Value, names: &[&str]) {
     }
 }
 
+/// Inserts the field, unless `map` has it already.
 fn add(map: &mut Value, name: &str, value: Value) {
     if let Some(members) = map.as_object_mut() {
         members.entry(name).or_insert(value);
     }
 }
 
+/// The elements of the array in the field `name`.
 fn entries<'m>(map: &'m mut Value, name: &str) -> impl Iterator<Item = &'m mut Value> + use<'m> {
     map.get_mut(name)
         .and_then(Value::as_array_mut)

@@ -1,5 +1,6 @@
 //! The endpoints of the admin API about listeners: how often their rules match, their warnings, what they would do
-//! with a request, and whether their backends are reachable. Nothing here changes a mark or sends a write.
+//! with a request, and whether their backends are reachable. Nothing here changes a resource's highest token or
+//! sends a write.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::config::ListenerConfig;
 use crate::decide::rules::RuleMode;
 use crate::gate::{AnyGate, ExplainQuery};
 
-/// The listeners in use with their gates, in the order of the configuration.
+/// The listeners in use, in the order of the configuration. Each comes with its gate, which handles its requests.
 pub type ListenerGates = Vec<(Arc<ListenerConfig>, Arc<dyn AnyGate>)>;
 
 /// `GET /api/v1/rules`. The requests that no rule matches have an entry without a name.

@@ -1,8 +1,9 @@
-//! The endpoints of the admin API that lower marks after a lock service's tokens have gone backwards, for example
-//! after a restore from a backup. Until then, the service's new holders are refused as stale.
+//! The endpoints of the admin API for a lock service whose tokens have gone backwards, for example after a restore
+//! from a backup. Its new holders are refused as stale until an operator lowers the *marks* (each resource's highest
+//! token) and the *floors* (the lowest tokens that resources accept whose marks were deleted).
 //!
-//! There are two steps. `plan` lists the service's marks and floors (the lowest tokens for forgotten marks). `reset`
-//! names those to lower, so that nothing is lowered that the operator hasn't seen.
+//! There are two steps. `plan` lists the service's marks and floors. The operator then names the ones to lower in
+//! a request to `reset`, so that nothing is lowered that the operator hasn't seen.
 
 use std::sync::Arc;
 
@@ -35,6 +36,7 @@ struct LockPlanBody {
 struct LockResetBody {
     service: String,
     reason: String,
+    /// The operator's confirmation that no lock holder from before the restore still runs.
     old_holders_stopped: bool,
     #[serde(default)]
     marks: Vec<String>,

@@ -1,6 +1,8 @@
 //! The *admin address*: the HTTP server for operators. It serves a web page, health, readiness, metrics, events, the
-//! configuration in use, and the fences, which an operator can raise and reset. Requests to the store never come
-//! through here. This file has the router, and the endpoints for readiness, status, metrics and the configuration.
+//! configuration in use, and the fences. A fence is the state of one resource, with its highest token (the *mark*),
+//! which an operator can raise and reset. Requests to the store never come through here.
+//!
+//! This file has the router, and the endpoints for readiness, status, metrics and the configuration.
 //!
 //! The server listens only on a loopback address, unless clients must present an admin token or a certificate. With
 //! either, a client may do everything. `guard.rs` refuses requests that a page of another site sends from an
@@ -59,9 +61,9 @@ pub use crate::released::names::server::admin::*;
 /// The parts of the process that the admin endpoints show and act on.
 #[derive(Clone, Debug)]
 pub struct AdminState {
-    /// The current keeper, which has the fences.
+    /// The keeper, which holds the fences of all resources.
     pub current_keeper: Arc<CurrentKeeper>,
-    /// The agent that manages the ownership, if the marks are in etcd.
+    /// If the marks are in etcd: the agent, which acquires and renews this instance's lease there.
     pub agent: Option<Arc<EtcdAgent>>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
@@ -145,13 +147,14 @@ fn router(admin: AdminState) -> Router {
 
 /// `GET /readyz`: answers 200 as long as writes can be admitted. Query options change what counts:
 ///
-/// - `?store`: a ledger that can't save marks counts as not ready. By default it doesn't, because writes with the
+/// - `?store`: the instance is not ready if it can't save marks. By default it stays ready, because writes with the
 ///   highest token go on.
-/// - `?upstreams`: a listener without a primary, or whose role has no valid keys, counts as not ready. By default it
-///   doesn't, because the other listeners go on. A role that has never had keys always counts.
-/// - `?unfenced`: a missing lease doesn't count, if SQL work can go on without it.
+/// - `?upstreams`: the instance is not ready if a listener's backend has no primary, or if its role (its source of
+///   temporary keys) has no valid keys. By default it stays ready, because the other listeners go on. A role that
+///   has never had keys always counts.
+/// - `?unfenced`: the instance is ready even without its lease in etcd, if SQL work can go on without that lease.
 ///
-/// The wait after a crash never counts, because only raises have to wait, and another instance could not help.
+/// The wait after a crash never counts. Only new, higher tokens have to wait, and another instance could not help.
 async fn readyz(State(admin): State<AdminState>, RawQuery(query): RawQuery) -> Response {
     let (mut code, mut body) = readiness(&admin);
     let options = query.as_deref().unwrap_or_default().split('&');
@@ -240,6 +243,7 @@ fn warning_of_empty_start(metrics: &Metrics) -> Option<String> {
     })
 }
 
+/// The status code and the body of `/readyz` without query options.
 fn readiness(admin: &AdminState) -> (StatusCode, Value) {
     let keeper = admin.keeper();
     let owner = keeper.is_owner();

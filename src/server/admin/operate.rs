@@ -1,7 +1,9 @@
-//! The endpoints of the admin API that raise and reset a fence. A raise shuts out older holders, as a request with a
-//! higher token does. A reset sets the mark to any token, and is the only way to lower it.
+//! The endpoints of the admin API that change a resource's *mark*, which is its highest token. A *raise* shuts out
+//! older lock holders, as a request with a higher token does. A *reset* sets the mark to any token, and is the only
+//! way to lower it.
 //!
-//! Both wait for older writes to settle. If the operator's request times out, the change still goes on.
+//! Both wait until older writes are *settled*, which means that they can no longer take effect later. If the
+//! operator's request times out, the change still goes on.
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -62,9 +64,8 @@ pub(super) struct ResetResponse {
     fence: FenceJson,
 }
 
-/// `POST /api/v1/fences/reset`: the only way to lower a mark. It cuts flights that have not passed their
-/// commit point, and waits for the others. Then it stores the mark together with its line of the audit trail,
-/// and answers.
+/// `POST /api/v1/fences/reset`: the only way to lower a mark. It aborts the writes whose last byte has not gone to the
+/// store yet, and waits for the others. Then it stores the mark together with its line of the audit trail, and answers.
 pub(super) async fn reset(
     State(admin): State<AdminState>,
     Extension(AdminPeer(peer)): Extension<AdminPeer>,
@@ -157,7 +158,8 @@ async fn fence_after_change(
     FenceJson::from(view.unwrap_or_else(|| idle_view(resource, Some(token), format)))
 }
 
-/// The response to a change that the keeper has refused. `is_floor` says that the resource has a floor and no mark.
+/// The response to a change that was refused. `is_floor` says that the resource has no mark, but a floor: the lowest
+/// token that resources accept whose marks were deleted.
 pub(super) fn refusal_problem(
     error: &OperatorError,
     resource: &str,

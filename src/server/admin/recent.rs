@@ -1,5 +1,6 @@
 //! The read-only endpoints of the admin API for recent activity: the latest refusals, and each resource's timeline
-//! of *hand-overs* (changes of its mark). The data are in this process's memory only: see `observe/recent.rs`.
+//! of *hand-overs* (changes of its highest token). The data are only in this process's memory (`observe/recent.rs`).
+//! The *remarks* on an entry are extra details, such as the name that a client has given for itself.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -31,6 +32,7 @@ pub(super) struct RefusalsQuery {
     listener: Option<String>,
     /// The empty string selects the requests that no rule matches.
     rule: Option<String>,
+    /// Selects by whether the request passed all the same, because its rule only observes.
     observed: Option<bool>,
     limit: Option<usize>,
 }
@@ -151,6 +153,7 @@ fn show_refusal((one, remarks): &(RepeatedRefusal, EventRemarks)) -> Value {
 #[serde(deny_unknown_fields)]
 pub(super) struct TimelinesQuery {
     resource: Option<String>,
+    /// Selects by whether two clients have lately taken the resource from each other in turns.
     in_turns: Option<bool>,
     limit: Option<usize>,
 }

@@ -1,7 +1,8 @@
 //! The endpoint of the admin API that reloads the configuration, and the types of a reload's request and result.
 //!
-//! The endpoint hands the work to the main loop in `server/running.rs`. If the reload renames resources, the
-//! endpoint also waits until the writes under their old names have settled.
+//! The endpoint hands the work to the main loop in `server/running.rs`. New rules may give a resource another name.
+//! Requests are then fenced under both names, until a reload has `forget_old_names`. After such a rename, the
+//! endpoint also waits until the writes under the old names have *settled*: they can no longer take effect later.
 
 use std::time::Duration;
 
@@ -107,7 +108,9 @@ fn unsettled(reloaded: &ReloadReport) -> AdminProblem {
     AdminProblem::new(StatusCode::CONFLICT, "old-writes", OLD_WRITES).with_reloaded(json!(reloaded))
 }
 
+/// How long a reload waits for the writes under old names.
 pub(crate) const OLD_WRITES_WAIT_MAX: Duration = Duration::from_secs(45);
+/// How often that wait checks for them.
 const OLD_WRITES_PERIOD: Duration = Duration::from_millis(20);
 const OLD_WRITES: &str = "the new file is in use, but writes under the old name of a resource have not settled. \
     `fencegate fences list` shows them. Higher tokens wait for them at this gate; reload again to wait longer";

@@ -1,5 +1,8 @@
-//! Turns the [`EventRemarks`] on a raise or a refusal into JSON fields, for the event stream and the recent activity.
-//! Remarks are the clients' own statements of their names and locks, and whether a read has made the raise.
+//! Turns [`EventRemarks`] into JSON fields, for the admin API's event stream and its recent activity.
+//!
+//! Remarks are extra details of a refusal or of a *raise* (a change of a resource's highest token). They have the
+//! logins of the clients, and what the clients say about their own names and locks. They also tell whether a read has
+//! made the raise. In the field names, `client` is the refused client, and `raiser` is the one that made the raise.
 
 use serde_json::{Value, json};
 

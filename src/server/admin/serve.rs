@@ -38,7 +38,7 @@ pub(super) struct AdminShutdown(pub(super) watch::Receiver<()>);
 
 /// How long a TLS handshake and the head of a request may take, and how long a connection may be idle.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a head may be, and how much of a response is kept for a client that reads slowly.
+/// The size limit of a request's head, and of the part of a response that is buffered for a slow client.
 const BUF_BYTES_MAX: usize = 64 * 1024;
 /// The kernel's send buffer for a client that reads slowly. The kernel counts its own overhead towards it too.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
@@ -68,8 +68,7 @@ pub async fn serve(
             Some(_ended) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
-                    // Without it, the kernel would keep some megabytes for a client that doesn't read its
-                    // events.
+                    // Without this limit, the kernel would buffer megabytes for a client that doesn't read its events.
                     let _best_effort = SockRef::from(&stream).set_send_buffer_size(SEND_BUFFER_BYTES);
                     make_room(&mut open, connections_max);
                     let activity = ConnectionActivity::default();
@@ -105,7 +104,7 @@ fn make_room(open: &mut Vec<(AbortHandle, ConnectionActivity)>, connections_max:
     }
 }
 
-/// Whether a connection is idle.
+/// Tracks whether a connection is idle: the number of its requests under way, and when that number last changed.
 #[derive(Clone, Debug)]
 struct ConnectionActivity(Arc<Mutex<(usize, Instant)>>);
 

@@ -28,8 +28,8 @@ pub(super) async fn show(State(admin): State<AdminState>) -> Result<Json<Traffic
     .await
 }
 
-/// `POST /api/v1/traffic/reset`: begins a new report. The observed tokens are forgotten too. Otherwise one wrong
-/// token would make all later ones look stale.
+/// `POST /api/v1/traffic/reset`: begins a new report. It also forgets the highest tokens that rules in observe mode
+/// have seen. Otherwise one token that was too high by mistake would make all later ones look stale.
 pub(super) async fn reset(State(admin): State<AdminState>) -> Result<Json<Value>, AdminProblem> {
     blocking(move || {
         admin

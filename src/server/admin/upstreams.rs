@@ -1,5 +1,5 @@
-//! The state of each listener's backend, for the status, readiness, metrics and events: which server is the primary,
-//! and whether the listener's *role* (its source of temporary keys for the store) has valid keys.
+//! The state of each listener's backend, as the admin API shows it in the status, readiness, metrics and events: which
+//! server is the primary, and whether the listener's *role* (its source of temporary keys for the store) has valid keys.
 //!
 //! It also has the endpoint with which an operator makes the gates forget which servers are old primaries.
 

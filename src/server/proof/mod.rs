@@ -1,10 +1,10 @@
-//! Coordinates *proof* for all protocols. Proof is a store's confirmation that an old session is gone, so that its
-//! writes have settled. It lets a raise go on without waiting for `settle_after`. A session that awaits proof is an
-//! *orphan*.
+//! Coordinates *proof* for all protocols. Proof is a store's confirmation that an old session is gone, so that none of
+//! its writes can still take effect. Without proof, a new lock holder has to wait for the timeout `settle_after`
+//! before its higher token is accepted (a *raise*). A session that awaits proof is an *orphan*.
 //!
-//! This module tells each keeper (the holder of the fences) which resources the listeners can write at which backend.
-//! It also knows the *provers*: the gates that can probe a backend for orphans without a client's login. `poller.rs`
-//! schedules their probes.
+//! This module tells each keeper (the holder of all resources' state) which resources the listeners can write at which
+//! backend. It also knows the *provers*: the listeners' gates that can probe a backend for orphans without a client's
+//! login. `poller.rs` schedules their probes.
 
 mod own_logins;
 mod poller;
@@ -152,7 +152,7 @@ impl ProofCoordinator {
         orphans.any(|orphan| orphan.has_prover() && orphan.wait(registry, now) == RaiseWait::Proof)
     }
 
-    /// Has the provers probe for the unresolved orphans, until the task is aborted.
+    /// Makes the provers probe for the unresolved orphans. It runs until the task is aborted.
     pub async fn poll_upstreams(self: Arc<Self>) {
         let mut poller = OrphanPoller::default();
         loop {
@@ -175,7 +175,8 @@ impl ProofCoordinator {
 }
 
 impl CoordinatorState {
-    /// The name patterns for each of the new listeners. They include those of its predecessors, whose names it may keep.
+    /// The name patterns for each of the new listeners. They include the patterns of the old listeners that it takes over
+    /// from, because it may keep their names.
     fn patterns_of(&self, all: &[ConfiguredListener], forget_old_names: bool) -> Vec<NamePatternSet> {
         let before = self.listeners.iter();
         let before: Vec<_> = before.map(|(listener, rules, _)| (&**listener, *rules)).collect();

@@ -1,7 +1,7 @@
 //! Tests the gate's own login at each backend, after the start and each reload, and then periodically.
 //!
-//! The gate needs that login for *proof*: to end an old session and confirm that it is gone. That is rare, so without
-//! this test a wrong password or a missing right would only show when a raise depends on it.
+//! The gate needs that login to end an old lock holder's session, and to confirm that the session is gone. That is
+//! rare. So without this test, a wrong password or a missing right would only show when a new holder is waiting.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -111,7 +111,9 @@ impl LoginCheckTask {
     }
 }
 
+/// How often a pause checks whether the password has changed. It is also the first pause after a failure.
 const TICK: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pause after a successful test.
 const HEALTHY_PAUSE: Duration = Duration::from_secs(300);
 const RELOAD_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -1,5 +1,6 @@
-//! Schedules the probes for *orphans*: old sessions for which raises wait until the store confirms that they are gone.
-//! A new orphan is probed at once, and the others again after a growing pause.
+//! Schedules the probes for *orphans*: old sessions at a store whose writes may still take effect. A new lock holder
+//! waits until a probe finds them gone, or else for `settle_after`. A *prover* is a listener's gate that can make such
+//! probes. A new orphan is probed at once, and the others again after a growing pause.
 //!
 //! Each backend has at most two probes running. One is for the sessions that were recorded under its own URL. The
 //! other is for those of other URLs, which may lead to the same server. No probe delays another.
@@ -23,7 +24,8 @@ pub(super) type ProversByUpstream = HashMap<String, Vec<Arc<dyn AnyGate>>>;
 pub(super) struct OrphanPoller {
     schedules: HashMap<ProbeScope, ProbeSchedule>,
     probes: JoinSet<Vec<ProbeFinding>>,
-    /// The URLs that the log has warned of, because no backend has their sessions. A URL stays while it has orphans.
+    /// The URLs of orphans that belong to no configured backend, once the log has warned of them. A URL stays here
+    /// while it has orphans.
     logged_strays: HashSet<Arc<str>>,
 }
 
@@ -31,7 +33,7 @@ pub(super) struct OrphanPoller {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct ProbeScope {
     upstream: String,
-    /// See [`OrphanedSession::is_at_home`].
+    /// True for the backend's own sessions: see [`OrphanedSession::is_at_home`].
     is_home: bool,
 }
 
@@ -53,6 +55,7 @@ struct RunningProbe {
     task: Id,
     keeper: Arc<Keeper>,
     orphans: Vec<Arc<OrphanedSession>>,
+    /// False if the probe is only for the scope's new orphans.
     covers_all: bool,
 }
 
@@ -281,7 +284,9 @@ async fn probe(gates: Vec<Arc<dyn AnyGate>>, orphans: Vec<Arc<OrphanedSession>>)
 }
 
 const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The longest pause after [`OrphanPoller::hurry`]. It is also the shortest pause if no orphan was found alive.
 const HURRIED_PAUSE: Duration = Duration::from_millis(100);
+/// The longest pause while an orphan is found alive.
 const ALIVE_PAUSE_MAX: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How many different findings one schedule logs at most.

@@ -1,4 +1,5 @@
-//! `fencegate init --add`: the parts of a [`ConfigDraft`] that extend an existing configuration file.
+//! `fencegate init --add`: the methods of [`ConfigDraft`] (the configuration that `init` is building) that extend an
+//! existing file. A *job* is a user's program that writes under one lock, and it *owns* the rules for that lock.
 //!
 //! A new job gets listeners of its own, so that no job gains the allowed hosts or the logins of another. If the file
 //! has the job already, further folders and databases go into the job's listener for that server.
@@ -67,6 +68,7 @@ impl ConfigDraft {
         Ok(draft)
     }
 
+    /// Marks the names and ports of the existing file as taken, so that the draft chooses others.
     fn reserve_names(&mut self) {
         let ExistingConfig {
             listeners,
@@ -104,7 +106,8 @@ impl ConfigDraft {
         self.options.owner()
     }
 
-    /// Whether a rule with this owner belongs to the draft's job. Two services never count as the same job.
+    /// Whether a rule with this owner belongs to the draft's job. A service (whose clients name their own resources)
+    /// never counts as the same job as another service.
     pub fn owns(&self, owner: &RuleOwner) -> bool {
         *owner == self.owner() && *owner != RuleOwner::Service
     }
@@ -139,7 +142,7 @@ impl ConfigDraft {
         self.address_for_jobs(SocketAddr::new(ip.unwrap_or(self.ip), port.unwrap_or_default()))
     }
 
-    /// Adds the key `upstream.referer_file` to an existing listener. Returns the path that the key names.
+    /// Adds the key `upstream.referer_file` to an existing listener. Returns the path that is the key's value.
     pub fn add_referer_file(&mut self, listener: &ExistingListener) -> io::Result<String> {
         let path = self.referer_file()?;
         self.changes.push(ConfigEdit {

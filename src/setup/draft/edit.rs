@@ -1,8 +1,8 @@
 //! Edits the text of an existing YAML configuration, for `init --add` and `lock-down --migrate`. People have edited
 //! that file too, so all other lines stay as they are, with their comments.
 //!
-//! A text edit can go wrong: YAML has many spellings, and an alias can carry an edit to a second place. So each edit
-//! can also be applied to the parsed values, and the caller checks that both results agree.
+//! A text edit can go wrong: YAML has many spellings, and an alias can make an edit apply in a second place. So each
+//! edit can also be applied to the parsed values, and the caller checks that both results agree.
 
 use saphyr_parser::{Event, Marker, Parser};
 use serde_json::Value;
@@ -38,6 +38,7 @@ pub(super) enum EditKind {
 struct SpannedNode {
     start: usize,
     end: usize,
+    /// The text of a scalar. `None` for any other node.
     text: Option<String>,
     /// The items of a list. For a map, keys and values alternate.
     children: Vec<SpannedNode>,
@@ -88,6 +89,7 @@ impl ConfigEdit {
         *list = items.into();
     }
 
+    /// Edits a list of the form `[a, b]`. Returns the byte range to replace, and the new text.
     fn edit_flow_list(&self, list: &SpannedNode) -> Option<(usize, usize, String)> {
         let inline = |items: &[Yaml]| {
             let texts: Vec<_> = items.iter().map(Yaml::without_comments).collect();
@@ -106,6 +108,7 @@ impl ConfigEdit {
         })
     }
 
+    /// Edits a list whose items begin with dashes. Returns the byte range to replace, and the new text.
     fn edit_block_list(&self, text: &str, list: &SpannedNode) -> Option<(usize, usize, String)> {
         let index = match self.kind {
             EditKind::Append(_) => list.children.len().checked_sub(1)?,

@@ -1,4 +1,4 @@
-//! The errors for which a draft of a configuration can't begin.
+//! The errors that keep `fencegate init` from beginning its *draft*, which is the configuration that it builds.
 
 use std::io;
 

@@ -1,8 +1,8 @@
 //! A read-only view of an existing configuration, for `init --add` and `lock-down`. It shows which data each job has
-//! there. A job is identified by the name of its lock.
+//! there. A *job* is a user's program that writes under one lock, and the name of that lock identifies it.
 //!
 //! The comparisons are cautious: two addresses or paths that may lead to the same data count as the same. If such
-//! data got two fences, neither would protect it.
+//! data were fenced as two resources, neither fence would protect it.
 
 use std::io;
 use std::net::SocketAddr;

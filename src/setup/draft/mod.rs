@@ -1,5 +1,8 @@
-//! The draft: the configuration that `fencegate init` is about to write, with its secret files and the instructions
+//! The *draft*: the configuration that `fencegate init` is about to write, with its secret files and the instructions
 //! that `init` prints afterwards. The code for each store adds its listeners and rules to the [`ConfigDraft`].
+//!
+//! A draft is usually for one *job*: a user's program that writes under a lock, and that `fencegate hold` runs. The
+//! *lock-down* of a store closes it to writes that don't pass the gate.
 //!
 //! All paths in a draft are absolute, so the configuration means the same from any working folder.
 
@@ -47,7 +50,7 @@ pub(crate) struct ConfigDraft {
     pub options: InitOptions,
     /// The `store.id` of a new file.
     pub marks_id: Option<String>,
-    /// The `env_file` of the job's file.
+    /// The key `env_file` of the job's file, which `hold -f` reads (`unit.rs`).
     pub env_file: Option<String>,
     /// The address at which the jobs reach the gate.
     pub ip: IpAddr,
@@ -93,6 +96,7 @@ pub(crate) struct TrialRead {
 #[derive(Default)]
 pub(crate) struct InitOptions {
     pub lock_name: Option<String>,
+    /// The networks of the hosts on which the jobs run (`--jobs`).
     pub jobs: Vec<IpNet>,
     /// The files with the gate's certificate and its key.
     pub tls: Option<(PathBuf, PathBuf)>,
@@ -186,7 +190,7 @@ impl ConfigDraft {
         run_line(&self.file, listener)
     }
 
-    /// The section `admin`. It has a token, because otherwise every user of this host could change marks.
+    /// The section `admin`. It has an admin token, because otherwise every user of this host could reset fences.
     fn admin(&mut self) -> io::Result<Yaml> {
         let bind = self.free_address(Ipv4Addr::LOCALHOST.into(), ADMIN_PORT);
         Ok(yaml! {
@@ -264,7 +268,8 @@ impl ConfigDraft {
         SocketAddr::new(ip, (port..u16::MAX).find(is_free).unwrap_or(port))
     }
 
-    /// Adds a `--via` to the printed commands, in place of the job's `url`. Returns the URL of that `--via`.
+    /// Adds a `--via` to the printed commands, which leads the job to the listener in place of the store's `url`. Returns
+    /// the URL of that `--via`.
     pub fn add_via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) -> String {
         let variable = self.unique_name(variable);
         let url = self.url_at(listener, url, user);

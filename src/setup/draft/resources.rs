@@ -1,8 +1,9 @@
-//! Chooses the resource name for each rule that `init` writes.
+//! Chooses the resource name for each rule that `init` writes. The gate compares tokens only within one resource.
 //!
-//! By default a job has one resource for each kind of store, because two addresses or paths can lead to the same
-//! data: through a pooler, another node, an alias, or a request that names its target in the body. A server, a
-//! bucket or a folder gets a resource of its own only if its data is known to be separate.
+//! By default a job (a user's program with one lock) has one resource for each kind of store. The reason is that two
+//! addresses or paths can lead to the same data: through a pooler, another node, an alias, or a request that names its
+//! target in the body. A server, a bucket or a folder gets a resource of its own only if its data is known to be
+//! separate.
 //!
 //! Under one lock, a shared resource is always safe. At worst, a new holder waits for an old write to another server.
 
@@ -70,8 +71,8 @@ impl ConfigDraft {
         rule.resource().map(str::to_owned)
     }
 
-    /// Warns if other resources may reach the target's data. Existing resources are never merged, because they may
-    /// have marks, or belong to different locks.
+    /// Warns if other resources may reach the target's data. Existing resources are never merged, because the gate may
+    /// have stored tokens for them, or they may belong to different locks.
     fn warn_of_others(&mut self, resource: &str, target: &RuleTarget<'_>) {
         let others: BTreeSet<&str> = self
             .related_rules(target)
@@ -148,6 +149,7 @@ impl<'t> RuleTarget<'t> {
         }
     }
 
+    /// Whether the listener may lead to the target's server.
     fn is_behind(&self, listener: &ExistingListener) -> bool {
         self.existing_listeners
             .iter()

@@ -1,4 +1,5 @@
-//! `fencegate init --guard`: the parts of a [`ConfigDraft`] for a service with a connection pool, in place of a job.
+//! `fencegate init --guard`: the methods of [`ConfigDraft`] (the configuration that `init` is building) for a service
+//! with a connection pool. The usual case is instead a job, which `fencegate hold` runs under one lock.
 //!
 //! Such a service acquires its own locks, and each transaction names its resource and its token. The *guards* are
 //! triggers in the database that refuse a change of a row without that row's token.
@@ -42,8 +43,8 @@ impl ConfigDraft {
         }
     }
 
-    /// The printed steps from 2 on. The guards come after the lock-down, because the lock-down renames the account
-    /// under which MySQL runs a trigger.
+    /// The printed steps from 2 on. The guards come after the lock-down (which closes the store to direct writes), because
+    /// the lock-down renames the account under which MySQL runs a trigger.
     pub(super) fn steps_of_service(&self) -> String {
         let steps = &self.steps;
         let guards = self.options.guards.iter().map(|(table, pattern)| {

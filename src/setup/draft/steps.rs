@@ -1,6 +1,9 @@
 //! The text that `fencegate init` prints at its end: what it has found, the remaining risks, and the numbered steps
 //! that the user takes next. Each line that the user copies is indented.
 //!
+//! The steps are: start the gate, choose a lock, run the *job* (the user's program) under `fencegate hold`, *lock down*
+//! the stores (close them to writes that don't pass the gate), and run `fencegate verify`.
+//!
 //! The text should fit on one screen, so it names only the risks and limits of this set-up. The manual has the rest.
 
 use std::path::Path;
@@ -16,7 +19,7 @@ pub(crate) struct NextSteps {
     notes: Vec<String>,
     /// The risks that remain after the last step.
     risks: Vec<String>,
-    /// The values for `--via`, each as `NAME=URL`.
+    /// The values for `--via` of `hold`, each as `NAME=URL`: a variable for the job, and the URL of its listener.
     pub vias: Vec<String>,
     /// Set if the job must sign requests for the store's own host name. It then uses `hold`'s local port as its
     /// proxy.
@@ -24,7 +27,7 @@ pub(crate) struct NextSteps {
     /// The values for `--store` of `verify`.
     pub stores: Vec<String>,
     pub(super) lock_down: Vec<String>,
-    /// The commands that install the guards.
+    /// With `init --guard`: the commands that install the triggers.
     pub(super) guards: Vec<String>,
     pub lock: Option<LockSuggestion>,
     /// Whether the lock-down closes a whole server to the job.
@@ -55,7 +58,7 @@ pub(crate) enum StartAction {
     Unknown,
 }
 
-/// A lock database beside one of the job's stores: its URL, and the instructions that create it.
+/// A database for the job's lock, beside one of its stores: its URL, and the instructions that create it.
 pub(crate) struct LockSuggestion {
     pub url: String,
     pub preparation: String,
@@ -287,6 +290,7 @@ fn start_step_of_unit(start: &StartAction) -> String {
     }
 }
 
+/// The option `name` once for each value, as text for a command line.
 pub(super) fn options(name: &str, values: &[String]) -> String {
     values
         .iter()

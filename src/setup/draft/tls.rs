@@ -1,5 +1,5 @@
-//! The TLS certificate for the listeners that `init` writes. The jobs must reach the gate by an address or a name
-//! that this certificate has, so this file finds out which one they can use.
+//! The TLS certificate for the listeners that `init` writes. The jobs (the gate's clients) must reach the gate by an
+//! address or a name that this certificate has, so this file finds out which one they can use.
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -13,6 +13,7 @@ use rustls::server::ParsedCertificate;
 use super::{Yaml, absolute_path, yaml};
 
 pub(crate) struct GateTls {
+    /// The value of a listener's key `tls`.
     pub(super) keys: Yaml,
     /// The host name that the jobs must use. `None` if the certificate has the gate's IP address.
     pub(super) name: Option<String>,

@@ -1,5 +1,6 @@
-//! `fencegate init --service`: the parts of a [`ConfigDraft`] for a gate that runs as the systemd unit
-//! `packaging/fencegate.service`. They are the unit's paths, and the *job's file*, which `hold -f` reads.
+//! `fencegate init --service`: the methods of [`ConfigDraft`] (the configuration that `init` is building) for a gate
+//! that runs as the systemd unit `packaging/fencegate.service`. This file has the unit's paths, and writes the *job's
+//! file*. `fencegate hold -f` reads that file to learn which command (the job) to run under which lock.
 
 use super::steps::{CHOOSE_LOCK, LOCK_ELSEWHERE};
 use super::{ConfigDraft, Yaml, shell_quote};

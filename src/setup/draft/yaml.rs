@@ -179,4 +179,5 @@ impl<T: Into<Yaml>> From<Option<T>> for Yaml {
     }
 }
 
+/// The longest map that is written on one line, in bytes.
 const WIDTH: usize = 124;

@@ -1,8 +1,8 @@
 //! The output of `fencegate guard`: the statements that install or remove a table's guard (its triggers), as plain
 //! SQL, or as a migration for Django or Alembic.
 //!
-//! The migrations do nothing on SQLite, because applications run their tests on it. They skip no other database: a
-//! server of the wrong kind refuses the SQL.
+//! The migrations do nothing on SQLite, because applications run their tests on it. On every other database they run
+//! the SQL, so a server of the wrong kind refuses it.
 
 use super::{SqlProduct, TableGuard, fingerprint};
 

@@ -35,8 +35,8 @@ pub(crate) struct GuardPolicy {
 /// A version of the triggers' code. Only the newest is installed, but `verify` accepts all of them.
 #[derive(Clone, Copy)]
 enum TriggerVersion {
-    /// The code of fencegate 0.8.0. It refuses each change that meets a NULL key, and doesn't know which rows are
-    /// new.
+    /// The code of fencegate 0.8.0. It refuses each change of a row whose key is NULL, and doesn't know which rows the
+    /// transaction has inserted itself.
     First,
     Second,
 }
@@ -201,5 +201,6 @@ fn is_plain(character: char) -> bool {
 
 /// The beginning of the name of each trigger and function.
 const PREFIX: &str = "fencegate_guard_";
+/// The end of a label whose policy covers `INSERT` too.
 const INSERTS: &str = " --inserts";
 const INSTALL: &str = "run the SQL of `fencegate guard`";

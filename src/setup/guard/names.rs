@@ -163,6 +163,7 @@ fn checked(text: &str) -> Result<String, GuardNameError> {
     }
 }
 
+/// Removes `start` from the beginning of `rest`. Returns whether it was there.
 fn eat(rest: &mut &str, start: &str) -> bool {
     rest.strip_prefix(start)
         .inspect(|behind| *rest = behind)

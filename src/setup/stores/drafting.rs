@@ -1,4 +1,5 @@
-//! Checks and configuration keys that `init` needs for several kinds of stores, while it drafts their listeners.
+//! Checks and configuration keys that `fencegate init` needs for several kinds of stores, while it builds their
+//! listeners in the *draft* (the configuration that it will write).
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;

@@ -1,5 +1,6 @@
-//! The lock-down by network: firewall rules (`nft`) that let only the gates reach a store, so that a job can't write
-//! past the gate. It works for every kind of store. This file only builds the text of the instructions.
+//! The lock-down by network: firewall rules (`nft`) that let only the gates reach a store, so that no client can write
+//! past the gate. It works for every kind of store. This file only builds the instructions that `init` and `lock-down`
+//! print.
 
 use std::collections::BTreeSet;
 use std::io;

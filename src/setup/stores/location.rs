@@ -1,6 +1,6 @@
-//! Inspects a folder or a bucket at an HTTP server for `init`, with reads only. S3 and other HTTP stores have the
-//! same kind of URL, so the server's responses must show whether it is S3, WebDAV or neither, and which login it
-//! needs.
+//! Inspects a *location* (a folder or a bucket at an HTTP server) for `fencegate init`, with reads only. S3 and other
+//! HTTP stores have the same kind of URL. So the server's responses must show whether it is S3, WebDAV or neither,
+//! and which login it needs. The *job* is the user's program that will write there.
 
 use std::io;
 use std::path::PathBuf;
@@ -123,8 +123,8 @@ fn overlap_error(
     }
 }
 
-/// The trial read of `init`, directly and through the gate: a GET of a missing file, and outside S3 a HEAD of the
-/// folder.
+/// The read with which `init` tests its configuration, both directly and through the gate: a GET of a missing file,
+/// and outside S3 a HEAD of the folder.
 pub(super) async fn read_direct_and_via_gate(
     trial_read: &TrialRead,
     port: &InternalPort,
@@ -193,7 +193,7 @@ impl<'u> HttpLocation<'u> {
         Ok(location)
     }
 
-    /// Reads a file that doesn't exist. The response is short, and that of S3 differs from that of any other store.
+    /// Reads a file that doesn't exist. The response is short, and it tells S3 apart from any other store.
     pub(super) async fn read(&self, login: &HttpStoreLogin) -> io::Result<Response<Bytes>> {
         self.request(login, "GET", MISSING_FILE).await
     }
@@ -246,7 +246,8 @@ impl<'u> HttpLocation<'u> {
         login.send(stream, head, b"").await
     }
 
-    /// The trial read for this location. `host` is the job's `Host` field, unless that is `hold`'s local port.
+    /// The read with which `init` tests this location's listener. `host` is the job's `Host` field, unless that is the
+    /// local port of `fencegate hold`.
     pub(super) fn trial_read(&self, listener: &str, via: &str, host: Option<String>) -> TrialRead {
         TrialRead {
             listener: listener.into(),

@@ -1,6 +1,9 @@
 //! All that `init`, `lock-down`, `verify` and `bypass` must know about a kind of store: the trait [`StoreDriver`], and a
 //! folder that implements it for each kind.
 //!
+//! These commands set up a gate for a *job*: a user's program that writes under a lock. `init` builds a *draft* of the
+//! configuration. A *lock-down* closes the store to direct writes. `verify` writes a temporary [`ScratchObject`].
+//!
 //! `sql/` has the code that PostgreSQL and MySQL share. S3 has no scheme of its own, so `http/` inspects the server
 //! first, and passes buckets on to `s3/`.
 
@@ -142,13 +145,14 @@ pub(super) trait ScratchObject {
     /// Makes a write that [`ScratchObject::is_unchanged`] would notice.
     async fn change(&mut self, gate: &TargetGate, token: &HolderTokens) -> Result<(), ClientError>;
 
-    /// Whether the object still has its first content. If the protocol allows it, the read has no token, because
-    /// another rule could match the read and raise another mark.
+    /// Whether the object still has its first content. If the protocol allows it, the read has no token. Otherwise
+    /// another rule could match the read, and store the token as the highest of another resource.
     async fn is_unchanged(&mut self, token: &HolderTokens) -> Result<bool, ClientError>;
 
     async fn remove(&mut self, token: &HolderTokens) -> Result<(), ClientError>;
 
-    /// Checks that each other spelling of the object's name is fenced or refused. It raises no further mark.
+    /// Checks that each other spelling of the object's name is fenced or refused. It changes the highest token of no
+    /// further resource.
     async fn check_spellings(&mut self, _token: &HolderTokens) -> Result<CheckOutcome, ClientError> {
         Ok(CheckOutcome::Unknown(spelling::ONLY_ONE.into()))
     }
@@ -167,7 +171,7 @@ pub(super) trait ScratchObject {
         )
     }
 
-    /// Checks that an upload has no effect if it is cut before its commit point.
+    /// Checks that an upload has no effect if it is aborted before its last byte.
     async fn check_cut_upload(&mut self, _token: &HolderTokens) -> Result<CheckOutcome, ClientError> {
         Ok(CheckOutcome::Unknown("only HTTP has uploads".into()))
     }
@@ -204,8 +208,8 @@ pub(super) enum FirstWrite {
     Object,
     /// The gate has accepted the token, but there is no object. The text says why.
     Nothing(&'static str),
-    /// The gate has granted claims in place of a PUT. The status is the store's response to a PUT. It is `None`
-    /// for an exact path, which gets no PUT.
+    /// In place of a PUT, the gate has accepted requests that only it judges (`http/claims.rs`). The status is the
+    /// store's response to a PUT. It is `None` for an exact path, which gets no PUT.
     Claim(Option<hyper::StatusCode>),
 }
 
@@ -220,7 +224,7 @@ pub(super) struct AnonymousClient<'s> {
     pub host: Option<&'s str>,
 }
 
-/// Whether a [`AnonymousClient`] was let in. An error means that this is unknown.
+/// Whether an [`AnonymousClient`] was let in. An error means that this is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AnonymousAccess {
     Admitted,

@@ -1,5 +1,6 @@
-//! The check `spellings` of `fencegate verify`. If the store takes two spellings of a name for the same data, both
-//! must have the same fence. The check only asks the gate which fence a spelling would get, so it raises no mark.
+//! The check `spellings` of `fencegate verify`. If the store treats two spellings of a name as the same data, the gate
+//! must fence both as the same resource. The check only asks the gate which resource a spelling would get, so it changes
+//! no stored token.
 
 use crate::clients::ClientError;
 use crate::setup::outcome::CheckOutcome;
@@ -46,5 +47,6 @@ pub(super) fn other_case(name: &str) -> String {
     }
 }
 
+/// The hint for a spelling with other letter case.
 pub(super) const FOLD: &str = "the store ignores letter case, so set fold_case: true in the rule";
 pub(super) const ONLY_ONE: &str = "a name has only one spelling in this protocol";

@@ -1,4 +1,5 @@
-//! One step of a lock-down, which closes a store to direct writes, and the code that assembles its shell script.
+//! One step of a *lock-down*, which closes a store to writes that don't pass the gate. `fencegate lock-down` prints or
+//! runs such steps. This file also assembles their shell scripts.
 //!
 //! A step that runs on the gate's host is a script, which can run again after each change. Any other step is a text,
 //! whose indented lines are for the store's administrator.

@@ -1,7 +1,8 @@
 //! Lets `fencegate verify` check a rule that fences one exact path, such as `/state` or `/orders/{id}`.
 //!
-//! A scratch file below that path would not have its fence, and the path itself has real data. So `verify` writes
-//! nothing there, and only sends claims: requests that the gate judges like writes, but doesn't forward.
+//! `verify` normally writes a temporary (*scratch*) file below the URL's path. Such a rule would not fence that file,
+//! and the path itself has real data. So `verify` writes nothing there, and only sends *claims*: requests that the gate
+//! judges like writes, but doesn't forward.
 
 use crate::hold::ReportQueryError;
 use crate::report::GateReport;
@@ -25,7 +26,8 @@ pub(super) async fn narrow(
     else {
         return target;
     };
-    // A rule that matches the path but gives no fence also counts. It explains more than the lack of a rule below.
+    // A rule that matches the path also counts if it refuses the write for its own reason. That reason tells the
+    // user more than the lack of a rule below the path does.
     let has_rule =
         |report: &GateReport| is_fenced(report) || below.refusal.is_some() && report.refusal != below.refusal;
     if !write_at(&target.gates[0], request_target)

@@ -1,7 +1,7 @@
 //! The first phase of `fencegate verify`: turns the arguments into *targets*. A target is one folder, bucket or
 //! database, with the gates in front of it and its `--store`.
 //!
-//! Each gate is asked for a *report* on what it would do with a write there. That raises no mark.
+//! Each gate is asked for a *report* on what it would do with a write there. That changes no stored token.
 
 use std::collections::HashSet;
 
@@ -37,6 +37,7 @@ pub(crate) struct TargetSearch<'s> {
     pub guards: &'s [NamedGuard],
     /// A text that identifies the locks and their services. It has no passwords.
     pub locks: &'s str,
+    /// `--accept-claims`: the user accepts that requests which only the gate judges replace real writes.
     pub accepts_claims: bool,
 }
 
@@ -237,7 +238,8 @@ async fn reports(gate: &TargetGate, subject: &str) -> Result<[GateReport; 2], Re
     })
 }
 
-/// The `--store` arguments that the target's gate leads to. If the gate confirms none of them, their order decides.
+/// The `--store` arguments that the target's gate leads to. If the gate confirms none of them, the first fitting
+/// argument is chosen, preferably one that no earlier target has.
 async fn stores_of<'s>(
     target: &VerifyTarget,
     stores: &'s [StoreServers],

@@ -26,9 +26,10 @@ pub(crate) struct TargetFindings<'p> {
     pub outcomes: BTreeMap<VerifyCheck, CheckOutcome>,
     /// Whether a gate has shown that a server of `--store` is its upstream.
     pub(super) has_upstream: bool,
-    /// The scratch object, if it could not be removed.
+    /// The temporary file, key or table that `verify` has written, if it could not be removed.
     pub leftover: Option<String>,
-    /// Whether claims have replaced the writes, because the path is exact or the store accepted no scratch file.
+    /// Whether *claims* have replaced the writes: requests that the gate judges like writes, but doesn't forward. That
+    /// happens if the rule fences one exact path, or if the store accepts no temporary file.
     pub is_by_claims: bool,
 }
 
@@ -40,7 +41,7 @@ pub(crate) enum VerifyConclusion {
     NoLateWrite,
     /// Each gate refuses a late write, but this check has no result although the arguments ask for it.
     Incomplete(VerifyCheck),
-    /// Claims have replaced writes. A store that accepted no scratch file may be read-only, so the user must
+    /// Claims have replaced writes. A store that accepted no temporary file may be read-only, so the user must
     /// accept that.
     ByClaims {
         is_accepted: bool,

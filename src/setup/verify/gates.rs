@@ -1,5 +1,6 @@
-//! The checks of `fencegate verify` that need only the gates' own reports. `gate` checks that a rule fences the
-//! target. `proof` checks that the gate has the rights to end an old holder's session at the store.
+//! The checks of `fencegate verify` that need only the gates' own reports on what they would do. The check `gate` shows
+//! that a rule fences the target (a folder, bucket or database). The check `proof` shows that the gate has the rights
+//! to end an old lock holder's session at the store.
 
 use crate::clients::with_step_timeout;
 use crate::report::{GateReport, ProofStatus};

@@ -1,8 +1,10 @@
-//! `fencegate verify`: shows on the user's own store that a late write is refused, and checks the gate's
-//! assumptions about that store. The checks run for each *target*: a folder, a bucket or a database behind a gate.
+//! `fencegate verify`: shows on the user's own store that a late write (one with an old token) is refused, and checks
+//! the gate's assumptions about that store. The checks run for each *target*: a folder, a bucket or a database behind
+//! a gate.
 //!
-//! 1. It asks each gate which marks a write would raise (`find.rs`, `gates.rs`), so that the user can confirm that.
-//! 2. It acquires the lock twice, and writes a scratch file, key or table with both tokens (`writes.rs`).
+//! 1. It asks each gate which *marks* (the highest tokens of resources) a write would raise (`find.rs`, `gates.rs`).
+//!    The user has to confirm that, because a higher mark shuts out older lock holders.
+//! 2. It acquires the lock twice, and writes a temporary (*scratch*) file, key or table with both tokens (`writes.rs`).
 //! 3. It tries the gate without a login (`strangers.rs`), and the store directly (`rights.rs`, `direct.rs`).
 
 mod direct;

@@ -1,8 +1,9 @@
 //! Gives `fencegate verify` a resource of its own under a rule with `scope: transaction`.
 //!
-//! Under such a rule each row, such as an order, has its own mark. When the gate forgets a mark, the mark lifts
-//! the *floor*: the lowest token for all forgotten resources. A token from the wrong lock service would then shut
-//! out all real holders. So `verify` writes to its own resource wherever the rule allows that.
+//! Under such a rule each row, such as an order, has its own *mark* (its highest token), and the gate forgets unused
+//! marks. A forgotten mark lifts the *floor*: the lowest token that all forgotten resources accept. A token of `verify`
+//! from the wrong lock service would then shut out all real holders. So `verify` writes to its own resource wherever
+//! the rule allows that.
 //!
 //! The gate recognizes that resource by its name, and never forgets its mark. So all runs with one lock use the
 //! same name.
@@ -21,7 +22,8 @@ pub(super) fn is_own(resource: &ReportedResource) -> bool {
     resource.name.contains(VERIFY_INFIX)
 }
 
-/// Turns a database gate's report on a login with a token into the report on a transaction of `verify`.
+/// Adapts a database gate's report. The report is about a login with a token, and afterwards it describes a
+/// transaction of `verify`, with the resource `own`.
 pub(super) fn add_to(report: &mut GateReport, own: &str) {
     let Some(wanted) = &report.per_transaction else {
         return;

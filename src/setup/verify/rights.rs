@@ -1,5 +1,5 @@
-//! The check `rights` of `fencegate verify`: the job must have no more rights through the gate than the store
-//! gives it now. Only S3 has this check.
+//! The check `rights` of `fencegate verify`: the job (the user's program) must have no more rights through the gate
+//! than the store gives it now. Only S3 has this check.
 
 use crate::clients::with_step_timeout;
 use crate::setup::outcome::CheckOutcome;

@@ -1,6 +1,6 @@
-//! The check `stranger` of `fencegate verify`: the gate should refuse an anonymous client, which lacks the job's
-//! login. Otherwise such a client can raise marks. If the gate lets it in, the check tries the same client at the
-//! store.
+//! The check `stranger` of `fencegate verify`: the gate should refuse an anonymous client. Otherwise such a client can
+//! send a high token, which raises the resource's mark (its highest token) and shuts out the real lock holder. If the
+//! gate lets the client in, the check tries the same client at the store.
 
 use crate::clients::{ClientError, with_step_timeout};
 use crate::endpoint::Endpoint;

@@ -1,5 +1,5 @@
-//! The checks of `fencegate verify` that use its two tokens. The main one is `late-write`: it creates a scratch
-//! file, key or table with the newer token, and the gate must then refuse a write with the older token.
+//! The checks of `fencegate verify` that use its two tokens. The main one is `late-write`: it creates a temporary
+//! (*scratch*) file, key or table with the newer token, and the gate must then refuse a write with the older token.
 
 use std::time::Duration;
 
@@ -16,7 +16,9 @@ pub(super) struct WriteChecks<'w> {
     old: &'w HolderTokens,
     new: &'w HolderTokens,
     scratch: Box<dyn ScratchObject + 'w>,
+    /// Whether the scratch object may exist at the store, so that it has to be removed.
     may_exist: bool,
+    /// Whether requests that only the gate judges have replaced the writes.
     is_by_claims: bool,
 }
 

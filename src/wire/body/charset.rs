@@ -176,8 +176,8 @@ pub(super) fn transcode_utf16(
     Ok(Some(transcoded))
 }
 
-/// Whether a store that ignores letter case takes one name for the other. For Go, the long s and the Kelvin sign are
-/// cases of `s` and `k`. For Java, the Turkish letters are cases of `i`.
+/// Whether a store that ignores letter case treats the two names as equal. For Go, the long s and the Kelvin sign are
+/// cases of `s` and `k`. For Java, the Turkish dotted and dotless i are cases of `i`.
 pub(super) fn is_same_ignoring_case(name: &str, other: &str) -> bool {
     name.chars().map(fold_case).eq(other.chars().map(fold_case))
 }

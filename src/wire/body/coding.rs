@@ -33,7 +33,7 @@ pub(super) fn inflate(
             coding,
         ));
     };
-    // This includes a second member of gzip, which only some stores read.
+    // This also refuses a second gzip stream after the first, which only some stores read.
     if !rest.is_empty() {
         let end = bytes.len() - rest.len();
         return Err(UnreadableBodyError::new(format_args!(

@@ -85,7 +85,8 @@ impl<'t, 's> SelectorEvaluator<'t, 's> {
                 // After `//`, one element can be inside another. Their children are then out of order.
                 next.sort_unstable_by_key(|cursor| cursor.node());
             }
-            // If no document has the path, the body lacks the field. It is not a batch in which some items lack it.
+            // If no JSON document in the body has the path, there are no values. `Absent` is only for a batch in
+            // which some items lack the value.
             if !before.contains(&SelectorStep::Each)
                 && next.iter().all(|cursor| matches!(cursor, TreeCursor::Absent(_)))
             {

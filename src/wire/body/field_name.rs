@@ -24,7 +24,7 @@ pub(super) enum NameRelation {
     Same,
     /// It names something inside the field, as `id[x]` does.
     Inside,
-    /// Only some stores take it for the field.
+    /// Only some stores treat it as the same field.
     Similar,
     Other,
 }

@@ -37,8 +37,8 @@ pub(super) fn read(
     Ok(tree)
 }
 
-/// Whether the body begins like JSON or XML, also with a comment or in UTF-16. `[id]=7` doesn't, because JSON has a `=`
-/// only in a string.
+/// Whether the body begins like JSON or XML, also with a comment or in UTF-16. The form `[id]=7` doesn't count, because
+/// JSON has a `=` only in a string.
 pub(super) fn begins_like_a_document(source: &[u8]) -> bool {
     match charset::without_bom(source).trim_ascii_start() {
         [b'{' | b'<' | 0, ..] | [b'/', b'*' | b'/', ..] => true,

@@ -1,5 +1,6 @@
 //! Parses the header fields that say how to read a request's body or one part of a multipart form, such as
-//! `Content-Type` with its parameters. Forms on which web frameworks disagree are refused.
+//! `Content-Type` with its parameters. Spellings on which web frameworks, such as PHP and Ruby's Rack, disagree are
+//! refused.
 
 use std::iter;
 

@@ -214,7 +214,7 @@ impl ParsedBody {
         SelectorEvaluator::new(&self.tree, self.transcoded.as_deref().unwrap_or(content))
     }
 
-    /// Whether the body is JSON or XML with the `Content-Type` of a form. Many clients send that type for every body.
+    /// Whether the body is JSON or XML, but has a form's `Content-Type`. Many clients send that type for every body.
     fn is_mislabelled_document(&self, content: &[u8]) -> bool {
         self.media_kind == MediaKind::UrlEncoded && form::begins_like_a_document(content)
     }

@@ -1,7 +1,8 @@
 //! Parses a request's body as `multipart/form-data`, so that rules can select its fields.
 //!
-//! The parsers of stores differ on almost every mistake in the framing and in the name of a part. So both must be
-//! well formed in all parts. The content of a part that no rule selects may be anything.
+//! The parsers of stores, such as PHP's and that of Ruby's Rack, differ on almost every mistake in the framing or in
+//! the name of a part. So the framing and the names must be well formed in all parts. The content of a part that no
+//! rule selects may be anything.
 
 use memchr::memmem;
 
@@ -51,7 +52,7 @@ enum MultipartSection {
     Epilogue,
 }
 
-/// What begins after the delimiter in `source[start..end]`. Returns `None` if every parser takes it for content.
+/// What begins after the delimiter in `source[start..end]`. `None` if every parser reads these bytes as content.
 fn section_after(
     source: &[u8],
     start: usize,

@@ -73,8 +73,9 @@ impl BodySelector {
         &self.text
     }
 
-    /// Whether both are JSON, and have the same steps up to their last `[*]`. Their values then pair by position.
-    /// Without any `[*]`, they pair by document, but a key that no document has gives no values at all.
+    /// Whether both selectors are for JSON, and have the same steps up to their last `[*]`. Their values then pair by
+    /// position, as with `$.orders[*].shop` and `$.orders[*].id`. Without any `[*]`, the values pair by document (line
+    /// of JSON Lines), but a key that no document has gives no values at all.
     pub(crate) fn walks_with(&self, other: &BodySelector) -> bool {
         self.format == BodyFormat::Json && other.format == BodyFormat::Json && self.walk() == other.walk()
     }
@@ -83,6 +84,7 @@ impl BodySelector {
         &self.steps
     }
 
+    /// The steps up to and including the last `[*]`.
     fn walk(&self) -> &[SelectorStep] {
         let last = self.steps.iter().rposition(|step| *step == SelectorStep::Each);
         &self.steps[..last.map_or(0, |last| last + 1)]

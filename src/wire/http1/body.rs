@@ -46,13 +46,13 @@ pub enum BodyPiece {
 /// An error in a body's framing. The start of the next message is then unknown, so the connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BodyFramingError {
-    /// A chunk's line or its end.
+    /// A chunk's size line is malformed, or the CRLF after its payload.
     #[error("a malformed chunk: {0}")]
     Chunk(&'static str),
-    /// A trailer field that is malformed or must not stand there.
+    /// A trailer field is malformed, or is not allowed in trailers.
     #[error("a malformed trailer section: {0}")]
     Trailer(&'static str),
-    /// The trailer section is longer than a head may be.
+    /// The trailer section is longer than a header section may be.
     #[error("the trailer section is too long")]
     TrailersTooLong,
     /// The connection ended before the body did.
@@ -72,7 +72,7 @@ enum BodyReaderState {
         digits: u8,
         size: u64,
     },
-    /// Blanks after a size, which only a lenient reader takes.
+    /// Spaces or tabs after a chunk's size. Only a lenient reader accepts them.
     Blanks {
         size: u64,
     },
@@ -105,6 +105,7 @@ impl BodyReaderState {
 pub struct BodyReader {
     state: BodyReaderState,
     trailer_bytes_max: usize,
+    /// The bytes of chunk extensions so far, to enforce `EXTENSIONS_MAX`.
     extension_bytes: u32,
     leniency: Leniency,
 }
@@ -149,7 +150,7 @@ impl BodyReader {
         }
     }
 
-    /// How many of the next bytes are payload for sure, without any framing between them.
+    /// How many of the next bytes are certain to be payload, without any framing between them.
     #[must_use]
     pub fn payload_ahead(&self) -> usize {
         match self.state {
@@ -271,7 +272,8 @@ impl BodyReader {
         })
     }
 
-    /// Reads the trailer section, which starts at `at`. An earlier call has looked at its first `seen` bytes.
+    /// Reads the trailer section, which starts at `at`. An earlier call has searched its first `seen` bytes for the
+    /// end.
     fn trailers(&mut self, buf: &[u8], at: usize, seen: usize) -> Result<BodyPiece, BodyFramingError> {
         let section = &buf[at..];
         if section.starts_with(b"\r\n") {
@@ -306,7 +308,7 @@ impl BodyReader {
 /// Checks a whole trailer section, with the empty line that ends it.
 ///
 /// # Errors
-/// [`BodyFramingError`] for a malformed field, and for a field that must not stand there.
+/// [`BodyFramingError`] for a malformed field, and for a field that is not allowed in trailers.
 pub fn check_trailers(section: &[u8]) -> Result<(), BodyFramingError> {
     let mut room = [httparse::EMPTY_HEADER; TRAILERS_MAX];
     let fields = match httparse::parse_headers(section, &mut room) {

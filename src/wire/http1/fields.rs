@@ -13,7 +13,7 @@ use crate::base::field::{is_named, overridden_by, same_variable};
 /// The most fields that a Connection field may name. Real clients name two or three.
 const NAMED_MAX: usize = 32;
 
-/// What one pass over the fields of a head found.
+/// The result of one pass over the header fields of a message.
 #[derive(Debug, Default)]
 pub(super) struct HopFields<'b> {
     pub host: Option<&'b str>,
@@ -22,21 +22,21 @@ pub(super) struct HopFields<'b> {
     pub close: bool,
     pub keep_alive: bool,
     pub expect_continue: bool,
-    /// Upgrade names another protocol than `h2c` and TLS.
+    /// `Upgrade` names a protocol other than `h2c` and TLS.
     pub wants_upgrade: bool,
     pub has_forwarded_proto: bool,
     /// NTLM or Negotiate: the connection as a whole is authenticated.
     pub connection_auth: bool,
-    /// The fields that Connection names.
+    /// The field names that are listed in `Connection`.
     pub named: SmallVec<[&'b str; 4]>,
     /// The indexes of the fields that are not forwarded, in ascending order.
     pub dropped: SmallVec<[u16; 8]>,
-    /// Content-Length had other whitespace than one space. The field is among the dropped ones, and is
-    /// written anew.
+    /// `Content-Length` had whitespace other than one space before its value. The gate drops that line, and writes
+    /// the field again in standard form.
     pub restates_length: bool,
 }
 
-/// Which end wrote the head.
+/// Whether the fields belong to a request or to a response.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MessageSide {
     Request,
@@ -88,8 +88,9 @@ fn kind(name: &str) -> HopFieldKind {
     }
 }
 
-/// Whether a field must not stand in trailers: it frames, routes, authenticates, ends at this hop, or says
-/// which part, place, path or method is meant. Some backends merge trailers into the head's fields.
+/// Whether a field is forbidden in trailers, because some backends merge trailers into the header fields. This applies
+/// to fields for framing, routing and authentication, to hop-by-hop fields, and to fields that change which range,
+/// destination, path or method the request means.
 pub(super) fn is_forbidden_in_trailers(name: &str) -> bool {
     const OF_THE_HEAD: [&str; 4] = ["trailer", "content-encoding", "content-range", "destination"];
     match kind(name) {
@@ -104,7 +105,8 @@ pub(super) fn bad(detail: &'static str) -> HeadError {
     HeadError { status: 400, detail }
 }
 
-/// Reads the fields of the head `raw`. Line ends have been checked.
+/// Reads the header fields. `raw` is the head (start line and fields) that they were parsed from. The caller has
+/// checked its line ends.
 pub(super) fn read_fields<'b>(
     raw: &'b [u8],
     fields: &[Header<'b>],
@@ -241,7 +243,7 @@ impl<'b> HopFields<'b> {
         Ok(false)
     }
 
-    /// Adds the fields that Connection names to those that end at this hop.
+    /// Adds the fields that `Connection` names to `dropped`.
     fn drop_named(&mut self, fields: &[Header<'b>]) {
         if self.named.is_empty() {
             return;
@@ -274,7 +276,7 @@ impl<'b> HopFields<'b> {
     }
 }
 
-/// Whether a field has other whitespace around its value than one space before it. That is allowed, but
+/// Whether a field has any whitespace around its value, apart from one space before it. HTTP allows that, but
 /// backends have read a length with a tab beside it in different ways.
 fn has_more_space(raw: &[u8], fields: &[Header<'_>], index: usize) -> bool {
     let field = &fields[index];
@@ -303,7 +305,7 @@ pub(super) fn is_valid_connection(value: &[u8]) -> bool {
     HopFields::default().take_connection(value).is_ok()
 }
 
-/// Whether a Connection field is forbidden to remove this field from the request.
+/// Whether the gate has to forward this field, so that `Connection` must not name it.
 fn must_be_forwarded(name: &str) -> bool {
     name.eq_ignore_ascii_case("authorization")
         || matches!(
@@ -337,6 +339,7 @@ fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
         .filter(|element| !element.is_empty())
 }
 
+/// Returns the text if all its bytes are allowed in an HTTP token (RFC 9110, 5.6.2). This is not a fencing token.
 pub(super) fn token(text: &[u8]) -> Option<&str> {
     let is_token = |b: &u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(b);
     let text = std::str::from_utf8(text).ok()?;

@@ -12,7 +12,7 @@ const BLANK_LINES_MAX: usize = 4;
 /// Fields that fit without an allocation.
 const INLINE_FIELDS: usize = 64;
 
-/// Fields in one head, unless the caller sets another limit.
+/// The most fields in one head, unless the caller sets another limit.
 const FIELDS_MAX: usize = 1000;
 
 /// Finds the end of the head at the start of `buf`: the index after its empty line. An earlier call has seen
@@ -36,7 +36,7 @@ pub fn find_head_end(buf: &[u8], from: usize) -> Option<usize> {
     })
 }
 
-/// Whether no head can begin with this byte. A CR or LF can, as the start of a blank line.
+/// Whether this byte is impossible as the first byte of a head. CR and LF are possible: they start a blank line.
 fn begins_no_head(first: u8) -> bool {
     !first.is_ascii_graphic() && first != b'\r' && first != b'\n'
 }
@@ -107,8 +107,8 @@ pub(super) fn line_end(raw: &[u8], fields: &[Header<'_>], index: usize) -> usize
         .map_or(raw.len() - 2, |next| line_start(raw, next))
 }
 
-/// Whether each line of the head ends with CRLF, and the head with an empty line. Only bare LFs are left to
-/// look for, because `httparse` takes a CR only before an LF.
+/// Whether each line of the head ends with CRLF, and the head with an empty line. It is enough to look for bare LFs,
+/// because `httparse` has already refused any CR without an LF.
 pub(super) fn ends_lines_with_crlf(raw: &[u8], fields: &[Header<'_>]) -> bool {
     raw.ends_with(b"\r\n\r\n")
         && fields

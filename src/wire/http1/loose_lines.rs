@@ -7,7 +7,7 @@ pub(super) fn write_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     write_text_line(out, value);
 }
 
-/// Writes a space for each control byte, and ends the line.
+/// Appends `text` and a CRLF. Each control byte other than a tab is replaced by a space.
 pub(super) fn write_text_line(out: &mut Vec<u8>, text: &[u8]) {
     let is_forbidden = |byte: u8| byte.is_ascii_control() && byte != b'\t';
     out.extend(
@@ -35,6 +35,7 @@ pub(super) fn without_blanks(text: &[u8]) -> &[u8] {
     last.map_or(&[], |last| &text[start..=last])
 }
 
+/// Whether the line starts with a space or tab, and so continues the field of the previous line.
 pub(super) fn is_folded(line: &[u8]) -> bool {
     line.first().is_some_and(is_blank)
 }

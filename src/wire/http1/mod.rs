@@ -1,8 +1,9 @@
-//! The HTTP/1.1 codec, without I/O. It finds, parses and writes the heads of messages, and parses bodies incrementally.
-//! `httparse` does the tokenising. This module decides the framing, and which fields are forwarded.
+//! The HTTP/1.1 codec, without I/O. It finds, parses and writes the head of a message (its start line and header
+//! fields), and parses bodies incrementally. `httparse` does the tokenising. This module decides the framing, and which
+//! fields are forwarded.
 //!
-//! A message that could be parsed in two ways is refused. Otherwise the backend could see another request than the
-//! gate has fenced, as in request smuggling.
+//! A message that could be parsed in two ways is refused. Otherwise the backend could see a different request from the
+//! one that the gate has checked, as in request smuggling.
 //!
 //! A request goes through [`find_head_end`], [`parse_request`] and [`write_request_head`], and its body through a
 //! [`BodyReader`]. A response goes through [`find_head_end`], [`parse_response`] and [`write_response_head`].

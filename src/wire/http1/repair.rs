@@ -1,4 +1,5 @@
-//! Repairs the malformed head of an old server's HTTP/1 response, after the strict parser has refused it.
+//! Repairs the head (status line and header fields) of an old server's HTTP/1 response, after the strict parser has
+//! refused it.
 //!
 //! Only defects that both HAProxy and nginx pass on are repaired. The strict parser then reads the result, so a client
 //! never sees a defect. Requests are never repaired, because the store might read them in another way than the gate.
@@ -9,7 +10,7 @@ use super::loose_lines::{
 };
 use super::response::ResponseError;
 
-/// The same head in its plain form. It says `Connection: close`, because such a server may also be wrong about
+/// Returns the head in standard form. `Connection: close` is added, because such a server may also be wrong about
 /// where its response ends.
 ///
 /// # Errors

@@ -1,6 +1,6 @@
-//! Parses the head of an HTTP/1 request. It refuses a head that is malformed or that a backend could parse in
-//! another way, and extracts what the gate needs to forward the request. Paths and tokens are checked later, in
-//! `decide/rules/`.
+//! Parses the head of an HTTP/1 request: its request line and header fields. It refuses a head that is malformed or
+//! that a backend could parse in another way, and extracts what the gate needs to forward the request. Paths and
+//! fencing tokens are checked later, in `decide/rules/`.
 
 use httparse::{Header, Request, Status};
 
@@ -33,14 +33,14 @@ pub struct RequestHead<'h, 'b> {
     pub host: &'b str,
     /// The client authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
-    /// The violation for which [`parse_request`] would have refused this head.
+    /// A defect that `ViolationPolicy::Record` has let pass. [`parse_request`] would have refused this head.
     pub(crate) violation: Option<HeadViolation>,
     pub(super) raw: &'b [u8],
     pub(super) hop_fields: HopFields<'b>,
 }
 
 impl RequestHead<'_, '_> {
-    /// Whether a Connection field names this field, so that it would end at this hop.
+    /// Whether a `Connection` field names this field, which makes it hop-by-hop.
     #[must_use]
     pub fn connection_names(&self, field: &str) -> bool {
         self.hop_fields.names(field)
@@ -50,8 +50,7 @@ impl RequestHead<'_, '_> {
 /// Reads the head of a request: `head` is what [`find_head_end`](super::find_head_end) delimited.
 ///
 /// # Errors
-/// [`HeadError`] for a head that is malformed, has two readings, or asks for something that isn't served
-/// here.
+/// [`HeadError`] for a head that is malformed or ambiguous, or that asks for something that the gate doesn't support.
 pub fn parse_request<'h, 'b>(
     head: &'b [u8],
     storage: &'h mut HeaderStorage<'b>,
@@ -125,6 +124,7 @@ pub(crate) fn parse_request_with<'h, 'b>(
     })
 }
 
+/// Translates an error of `httparse` into the status and text of the refusal.
 fn token_error(raw: &[u8], error: httparse::Error) -> HeadError {
     use httparse::Error;
     let (status, detail) = match error {

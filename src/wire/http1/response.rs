@@ -1,6 +1,6 @@
-//! Parses the head of a backend's HTTP/1 response, as strictly as a request's. If it is refused here and
-//! `repair.rs` can't repair it, the response counts as lost. The gate then can't know whether the write has taken
-//! effect.
+//! Parses the head (status line and header fields) of a backend's HTTP/1 response, as strictly as a request's. If the
+//! head is refused here and `repair.rs` can't repair it, the response counts as lost. The gate then can't know whether
+//! the write has taken effect.
 
 use httparse::{Header, ParserConfig, Response, Status};
 
@@ -24,8 +24,10 @@ pub struct ResponseHead<'h, 'b> {
     pub keep_alive: bool,
     /// The backend authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
-    /// The status that the gate adds for a client that has named its lock's holder: whether the write was fenced.
+    /// Whether the write was fenced. The gate adds this field for a client that has named the holder of its lock.
     pub(crate) fencing: Option<FencingStatus>,
+    /// Whether the rules counted the request as a read or a write. The gate adds this field if the method suggests
+    /// the opposite.
     pub(crate) access: Option<RequestAccess>,
     pub(super) raw: &'b [u8],
     pub(super) hop_fields: HopFields<'b>,
@@ -88,7 +90,7 @@ pub struct ResponseError(pub &'static str);
 /// [`find_head_end`](super::find_head_end) delimited.
 ///
 /// # Errors
-/// [`ResponseError`] for a head that is malformed or has two readings.
+/// [`ResponseError`] for a head that is malformed or ambiguous.
 pub fn parse_response<'h, 'b>(
     head: &'b [u8],
     method: &str,

@@ -74,7 +74,7 @@ fn is_port(text: &str) -> bool {
     })
 }
 
-/// Whether the Host and the authority of a target that is a whole URL name the same place.
+/// Whether the `Host` field and the authority of an absolute URL name the same host and port.
 pub(super) fn same_authority(host: &str, authority: &str, default_port: &str) -> bool {
     let bare = |text: &'_ str| text.strip_suffix(default_port).map_or(text.len(), str::len);
     host[..bare(host)].eq_ignore_ascii_case(&authority[..bare(authority)])

@@ -1,5 +1,5 @@
-//! Writes the heads and chunks of the HTTP/1 messages that the gate forwards. Field lines are copied byte for byte, in
-//! their order. Hop-by-hop fields are left out.
+//! Writes the heads (start line and header fields) and the chunks of the HTTP/1 messages that the gate forwards. Field
+//! lines are copied byte for byte, in their order. Hop-by-hop fields are left out.
 
 use httparse::Header;
 
@@ -19,8 +19,8 @@ pub struct ForwardedFields<'a> {
     pub via: &'a str,
 }
 
-/// Appends the head as it goes to the backend. Without `pass_upgrade`, a request for an upgrade is left out. The
-/// backend gets HTTP/1.1, which needs a Host field. That is `localhost` if the client has named no host.
+/// Appends the head as it goes to the backend. `Upgrade` is left out unless `pass_upgrade` is set. The backend gets
+/// HTTP/1.1, which needs a `Host` field. If the client has named no host, the gate sends `Host: localhost`.
 pub fn write_request_head(
     out: &mut Vec<u8>,
     head: &RequestHead<'_, '_>,
@@ -80,8 +80,7 @@ fn write_upgrade(out: &mut Vec<u8>, fields: &[Header<'_>]) {
     out.extend_from_slice(b"Connection: Upgrade\r\n");
 }
 
-/// Copies all field lines but the dropped ones, whose indexes are ascending. Lines that stand together are
-/// copied at once.
+/// Copies all field lines except those in `dropped`, which holds ascending indexes. Adjacent lines are copied at once.
 fn copy_lines(out: &mut Vec<u8>, raw: &[u8], fields: &[Header<'_>], dropped: &[u16]) {
     let Some(first) = fields.first() else { return };
     let mut start = line_start(raw, first);
@@ -99,8 +98,8 @@ pub struct ResponseOptions {
     pub client: HttpVersion,
     /// The gate closes the connection after this response.
     pub close: bool,
-    /// How the body is framed towards the client: [`ResponseHead::framing_for`]. [`BodyFraming::UntilClose`] goes
-    /// with `close`.
+    /// How the body is framed towards the client: [`ResponseHead::framing_for`]. [`BodyFraming::UntilClose`] requires
+    /// `close`.
     pub body: BodyFraming,
 }
 

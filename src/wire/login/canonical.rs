@@ -30,7 +30,7 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Whether this is a spelling of a parameter's name.
+/// Whether `written` is the query parameter `name`, after percent-decoding and ignoring case.
 pub(super) fn is_named(written: &str, name: &str) -> bool {
     let decoded = percent_decode_str(written).map(|byte| byte.to_ascii_lowercase());
     decoded.eq(name.bytes().map(|byte| byte.to_ascii_lowercase()))
@@ -162,7 +162,7 @@ fn write_encoded(out: &mut Vec<u8>, byte: u8) {
     }
 }
 
-/// Whether some byte is wanted. There is no early exit, so that the compiler can check many bytes at once.
+/// Whether any byte satisfies `is_wanted`. There is no early exit, so that the compiler can check many bytes at once.
 fn has_any(text: &str, is_wanted: impl Fn(u8) -> bool) -> bool {
     text.bytes().fold(false, |found, byte| found | is_wanted(byte))
 }

@@ -44,7 +44,7 @@ pub(crate) enum HttpLoginError {
     Missing,
     /// The text says what is wrong, or how to correct it.
     Malformed(&'static str),
-    /// The store would get a field that the signature lacks, or lose one that it has.
+    /// The store would get a header field that is not signed, or would not get a field that is signed.
     Unsigned,
     /// The signature's time is too far from the present.
     Skewed,
@@ -52,7 +52,8 @@ pub(crate) enum HttpLoginError {
 }
 
 impl<'a> HttpLogin<'a> {
-    /// Parses the login of a request. `buffer` is a buffer that the requests of a connection share.
+    /// Parses the login of a request. The text that a signature covers is built in `buffer`, which the requests of a
+    /// connection reuse.
     #[inline]
     pub(crate) fn read(
         request: LoginRequestHead<'a>,
@@ -129,7 +130,8 @@ impl<'a> LoginRequestHead<'a> {
             .map_err(|_| INCOMPLETE)
     }
 
-    /// The value of a parameter that must not be repeated. Each spelling of its name has the same signature.
+    /// The value of a query parameter that must not be repeated. The name also matches in percent-encoded form,
+    /// because that form has the same signature.
     fn parameter(&self, name: &str) -> Result<Option<&'a str>, HttpLoginError> {
         let named = self
             .parameters()
@@ -138,7 +140,8 @@ impl<'a> LoginRequestHead<'a> {
     }
 }
 
-/// Whether a field has this name. Most senders of a signature spell the name as they sign it.
+/// Compares field names, ignoring case. The exact comparison comes first, because most clients send a name as they
+/// sign it.
 #[inline]
 fn is_same(written: &str, name: &str) -> bool {
     written.len() == name.len() && (written == name || written.eq_ignore_ascii_case(name))

@@ -1,6 +1,6 @@
 //! Parses and verifies AWS Signature Version 4, in the field `Authorization` or in a presigned URL. S3 clients log
-//! in at the gate with it. Only the head is checked: the body's hash is signed as the client states it, and is not
-//! recomputed.
+//! in at the gate with it. Only the request line and the header fields are checked. The gate takes the body's hash as
+//! the client states it, and doesn't recompute it.
 
 use std::borrow::Cow;
 use std::hint::black_box;
@@ -20,6 +20,7 @@ pub(crate) struct SigV4Signature<'a> {
     /// The offset of `DAY` in `credential`.
     scope_at: usize,
     signed_text: &'a [u8],
+    /// The signature itself, in hexadecimal.
     hex: &'a [u8; 64],
     /// In seconds since 1970.
     made_at: i64,
@@ -38,6 +39,7 @@ pub(crate) struct SigV4Key {
 /// The parts of a signature, from the field `Authorization` or from a presigned URL.
 struct SigV4Parts<'a> {
     credential: Cow<'a, str>,
+    /// The names of the signed header fields, with `;` between them.
     names: Cow<'a, str>,
     hex: &'a str,
     time: Cow<'a, str>,
@@ -127,7 +129,7 @@ impl<'a> SigV4Signature<'a> {
         }
     }
 
-    /// The key with which the owner of this secret would have signed.
+    /// Derives the signing key from a client's secret, for the day, region and service of this signature.
     pub(crate) fn key_of(&self, secret: &str) -> SigV4Key {
         let first = hmac::Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes());
         let next = |key, part: &str| hmac::Key::new(HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
@@ -225,7 +227,7 @@ fn hex(hash: &[u8]) -> [u8; 64] {
     hex
 }
 
-/// Both limits are those of S3.
+/// This limit and the next are the same as in S3.
 const SKEW_SECONDS_MAX: i64 = 15 * 60;
 const LIFETIME_SECONDS_MAX: u32 = 7 * 24 * 3600;
 const FOR_S3: &str = "/s3/aws4_request";

@@ -11,9 +11,11 @@ use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY};
 use super::canonical::{is_of_amazon, loses_a_field};
 use super::{HttpLoginError, INCOMPLETE, LoginRequestHead};
 
+/// The signature in a presigned URL, and the text that it must be computed from.
 pub(crate) struct SigV2Url<'a> {
     pub(crate) access_key: Cow<'a, str>,
     signed_text: &'a [u8],
+    /// The signature itself: an HMAC-SHA1 of `signed_text`.
     tag: Vec<u8>,
     /// In seconds since 1970.
     ends_at: i64,
@@ -98,5 +100,6 @@ fn write_resource(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<()
 }
 
 const CONTENT_FIELDS: [&str; 2] = ["content-md5", "content-type"];
+/// The query parameters that the signature covers.
 const SIGNED: &str = "acl delete partNumber response-cache-control response-content-disposition response-content-encoding \
     response-content-language response-content-type response-expires tagging uploadId uploads versionId";

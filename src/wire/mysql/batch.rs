@@ -20,17 +20,19 @@ use crate::wire::sql::ReservedNames;
 pub(crate) struct MysqlBatches {
     /// The client has pipelined a command at least once. Until then, its queries are not parsed for batches.
     is_used: bool,
-    /// All commands without a response are plain.
+    /// All unanswered commands are plain, so another command may join them.
     is_open: bool,
     /// Whether each prepared statement is plain. The server limits how many there are.
     prepared: BTreeMap<u32, bool>,
     /// Whether the statement that the last command prepares is plain.
     preparing: Option<bool>,
+    /// The id of the statement that was prepared last.
     latest: u32,
 }
 
 impl MysqlBatches {
-    /// Whether more of the command that begins with `piece` has to come, because a batch may follow it.
+    /// Whether the gate has to wait for the rest of the command that begins with `piece`. A batch may follow this
+    /// command, but only if the gate has seen all of it.
     #[inline]
     pub fn needs_more(&self, piece: &[u8], conversation: &MysqlConversation) -> bool {
         self.is_used && conversation.in_transaction() && len_of(piece).is_some_and(|len| piece.len() < len)
@@ -65,8 +67,8 @@ impl MysqlBatches {
         self.is_open = false;
     }
 
-    /// Decides about client bytes that are [`ClientInput::Early`]. Returns a whole command as a piece if it may join the
-    /// batch.
+    /// Decides about a command that the client has sent before the previous response ([`ClientInput::Early`]). If the
+    /// command may join the batch, it is returned as one piece, to be forwarded at once.
     pub fn next(
         &mut self,
         bytes: &[u8],
@@ -83,7 +85,7 @@ impl MysqlBatches {
         let Some(command) = bytes.get(..len) else {
             return ClientInput::Incomplete;
         };
-        // Any other command is read again when the server has answered the batch.
+        // A command that can't join is read again when the server has answered the batch.
         self.is_open = self.is_plain(command, statements, conversation, names)
             && matches!(
                 statements.read_start(command, conversation, names),
@@ -108,7 +110,7 @@ impl MysqlBatches {
             // With a flag, the response may be a cursor.
             [COM_STMT_EXECUTE, _, _, _, _, flags, ..] => flags & CURSOR_FLAGS == 0 && is_prepared(),
             [COM_STMT_BULK_EXECUTE, ..] => is_prepared(),
-            // A value for the next execution. It gets no response, unless it is shorter than this.
+            // This sends a value for the next execution. It gets no response, unless it is shorter than this pattern.
             [COM_STMT_SEND_LONG_DATA, _, _, _, _, _, _, ..] => true,
             _ => false,
         }

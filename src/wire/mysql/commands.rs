@@ -1,7 +1,9 @@
-//! Classifies the commands of a MySQL client, for rules with `scope: transaction`. There the gate has to see where
-//! a transaction begins and ends, and which statement sets its token. So each command is reduced to *steps* such as
-//! begin, commit, set a variable, or other work (see `wire/steps.rs`). The steps of a prepared statement apply to
-//! each execution, so they are remembered.
+//! Classifies the commands of a MySQL client, for rules with `scope: transaction`, under which a token counts for one
+//! transaction. The gate then has to see where a transaction begins and ends, and which statement sets its token. So
+//! each command is reduced to *steps* such as begin, commit, set a variable, or other work (see `wire/steps.rs`). The
+//! steps of a prepared statement apply to each execution, so they are remembered.
+//!
+//! A `piece` is the part of a client's packet that has arrived and would be forwarded next.
 
 use std::collections::HashMap;
 
@@ -21,11 +23,13 @@ use crate::wire::steps::{HarmlessStatements, MessageSteps, SqlOperand, SqlStep, 
 /// What one session has prepared.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MysqlCommands {
+    /// The session uses query attributes, which change the layout of `COM_STMT_EXECUTE`.
     has_attributes: bool,
     /// The prepared statements, by their ids. The server limits how many there are.
     prepared: HashMap<u32, MysqlPrepared>,
     /// The steps of the statement that the last command prepares.
     preparing: Option<Vec<SqlStep>>,
+    /// The id of the statement that was prepared last.
     latest: u32,
     /// The texts of prepared statements, for refusals. A text has an empty name until the server has given it an id.
     texts: PreparedTexts,
@@ -62,7 +66,8 @@ impl MysqlCommands {
     }
 
     /// Reads the piece that [`SqlConversation::peek`] has found. `None` if more of the command has to come first.
-    /// Until [`MysqlCommands::record_sent`], the start of a command may be read again.
+    /// Until [`MysqlCommands::record_sent`], the start of a command may be read again. `more` holds the statements
+    /// that the configuration lists as harmless.
     ///
     /// # Errors
     /// The gate can't tell what the command sets.
@@ -129,8 +134,8 @@ impl MysqlCommands {
         }
     }
 
-    /// Replaces the *markers* in the command that begins with `piece` by spaces. A marker is text that makes a token's
-    /// statement fail at a server without a gate.
+    /// Replaces the *markers* in the command that begins with `piece` by spaces. A marker is a few words that a client
+    /// adds to the statement that sets its token, so that the statement fails if it bypasses the gate.
     pub fn remove_markers(
         statements: &mut MysqlStatements,
         piece: &mut [u8],
@@ -147,7 +152,8 @@ impl MysqlCommands {
         }
     }
 
-    /// For a refusal: the statement of the command that begins with `piece`, if it is known.
+    /// The statement of the command that begins with `piece`, shortened for the text of a refusal. `None` if the
+    /// statement is not known.
     pub fn outline(
         &self,
         statements: &mut MysqlStatements,
@@ -297,7 +303,7 @@ impl MysqlCommands {
         })
     }
 
-    /// A parameter's type, and whether it has no sign.
+    /// Reads a parameter's type, and whether it is unsigned.
     fn take_type(&self, rest: &mut PayloadReader<'_>) -> Result<(u8, bool), MalformedError> {
         let kind = rest.take(2)?;
         if self.has_attributes {
@@ -335,7 +341,7 @@ fn as_text(kind: u8, is_unsigned: bool, value: &[u8]) -> Option<Vec<u8>> {
         1 | 2 | 3 | 8 | 9 if is_unsigned || value.last()? & 0x80 == 0 => {
             PayloadReader(value).number(value.len()).ok()?
         }
-        // JavaScript sends each number like this. A larger one may have been rounded.
+        // A double. JavaScript sends every number as one. From 2^53 on, it may have been rounded.
         5 => {
             let number = f64::from_le_bytes(value.try_into().ok()?);
             (number.fract() == 0.0 && (0.0..EXACT_MAX).contains(&number)).then_some(number as u64)?

@@ -28,14 +28,15 @@ pub struct MysqlConversation {
     flags: u64,
     /// An error has come since these flags.
     has_failed: bool,
+    /// See `SqlConversation::is_interrupted`.
     is_interrupted: bool,
-    /// The next packet is the OK for a statement of the gate.
+    /// The next packet is the OK for a statement that the gate itself has sent.
     is_own_due: bool,
     /// The id and the number of parameters of the statement that the last `COM_STMT_PREPARE` has made.
     prepared: Option<(u32, u16)>,
-    /// The number of commands of a batch that wait behind the present one. Each gets a plain result.
+    /// The number of pipelined commands that wait behind the present one. Each expects an ordinary result.
     queued: u16,
-    /// The last command was sent behind another one.
+    /// The last command was sent before the previous one was answered.
     is_batch: bool,
 }
 
@@ -67,7 +68,7 @@ enum ExpectedPacket {
     Binlog,
 }
 
-/// How far a message has come.
+/// How much of a message is still to be transferred.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct PacketProgress {
     /// The bytes of the present packet that are still to come.
@@ -142,7 +143,7 @@ impl MysqlConversation {
         self.is_own_due = true;
     }
 
-    /// Whether a backslash in a string takes the next byte with it.
+    /// Whether a backslash in a string escapes the next byte.
     pub(super) fn has_escapes(&self) -> bool {
         self.flags & NO_BACKSLASH_ESCAPES == 0
     }
@@ -167,8 +168,8 @@ impl MysqlConversation {
         self.prepared
     }
 
-    /// Whether the server works inside a transaction, and can get a further command of a batch. An error may have ended
-    /// the transaction, and doesn't say so.
+    /// Whether another command may join the batch: the server is working inside a transaction, and the queue is not
+    /// full. After an error this is false, because an error doesn't say whether it has ended the transaction.
     pub(super) fn has_room(&self) -> bool {
         self.is_responding() && self.in_transaction && !self.has_failed && self.queued < QUEUED_MAX
     }
@@ -459,7 +460,7 @@ fn packet_start(bytes: &[u8]) -> Option<(usize, u8, &[u8])> {
 /// The status flags of an OK packet end here at the latest.
 const START_MAX: usize = 21;
 
-/// The most commands in one round trip of a batch. A new holder may have to wait for all of them.
+/// The most commands in one round trip of a batch. A client with a higher token may have to wait for all of them.
 const QUEUED_MAX: u16 = 1024;
 
 const LOCAL_FILE: u8 = 0xFB;

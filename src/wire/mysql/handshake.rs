@@ -89,7 +89,7 @@ pub struct LoginPacket {
     changed_charset: Option<Vec<u8>>,
 }
 
-/// The part of the first login that holds for the whole session.
+/// The part of the first login that stays valid for the whole session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SessionCapabilities {
     capabilities: u32,
@@ -165,8 +165,8 @@ impl LoginPacket {
     /// Checks that the server reads the names of the user and the database as the gate does.
     ///
     /// # Errors
-    /// The server would convert them from another character set, or take quotes away. One database could
-    /// then have two names, and so two fences.
+    /// The server would convert them from another character set, or strip quotes. One database could then have two
+    /// names, and the gate would compare the tokens for each name separately.
     pub fn check_names(&self) -> Result<(), MalformedError> {
         let collation = self.collation();
         let is_utf8 = matches!(collation, [33 | 45 | 46 | 83 | 192..=215 | 224..=247 | 255, rest @ ..] if matches!(rest, [] | [0]));
@@ -379,6 +379,7 @@ fn attributes(
     Ok(all)
 }
 
+/// The text with its length before it: MySQL's length-encoded string.
 fn counted(text: &[u8]) -> Vec<u8> {
     let len = text.len().to_le_bytes();
     match text.len() {
@@ -388,6 +389,7 @@ fn counted(text: &[u8]) -> Vec<u8> {
     }
 }
 
+/// The capability flags without those that the gate can't follow. `SSL` is set according to `tls`.
 fn known(capabilities: u32, tls: bool) -> [u8; 4] {
     let kept = capabilities & !(COMPRESSION | OPTIONAL_METADATA | EXTENSION | SSL);
     (if tls { kept | SSL } else { kept }).to_le_bytes()
@@ -409,6 +411,7 @@ pub(crate) const ASKS_FOR_PASSWORD: [u8; 2] = [MORE_DATA, 4];
 pub(crate) const ASKS_FOR_KEY: [u8; 1] = [2];
 
 pub(super) const NONCE: usize = 20;
+/// The length of the payload with which a client asks for TLS. A login begins with the same fields.
 pub(super) const TLS_REQUEST: usize = 32;
 const ATTRIBUTES_MAX: usize = 1000;
 

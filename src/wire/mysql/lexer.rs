@@ -33,6 +33,7 @@ pub struct MysqlLexer {
     pub is_inexact: bool,
     state: MysqlLexerState,
     is_variable: bool,
+    /// The next byte is the second one of a two-byte character.
     is_in_pair: bool,
     /// Inside `/*! … */`.
     is_conditional: bool,
@@ -43,7 +44,7 @@ enum MysqlLexerState {
     #[default]
     Between,
     Word,
-    /// After a sign that may be the first of two.
+    /// After a sign that may be the first of two, as in `--`, `/*` or `@@`.
     After(u8),
     /// After `--`, which begins a comment only before white space.
     Dashes,
@@ -95,7 +96,7 @@ impl MysqlLexer {
         }
     }
 
-    /// The lexeme that has ended, if this byte doesn't belong to it.
+    /// If this byte doesn't belong to the present lexeme, returns that lexeme, which has then ended.
     #[inline]
     fn end_before(&self, byte: u8) -> Option<MysqlLexeme> {
         let or_variable = |lexeme| {
@@ -122,7 +123,7 @@ impl MysqlLexer {
         }
     }
 
-    /// Takes a byte. Returns it if it is a lexeme of its own.
+    /// Consumes a byte. If the byte is a sign that forms a lexeme by itself, returns that lexeme.
     #[inline]
     fn take(&mut self, byte: u8) -> Option<MysqlLexeme> {
         self.state = match (self.state, byte) {

@@ -1,5 +1,5 @@
-//! The MySQL handshake for a *report query*: a connection on which `hold` or `verify` only asks the gate whether a
-//! write would be fenced (see `wire/report.rs`).
+//! The MySQL handshake for a *report query*: a connection on which `fencegate hold` or `fencegate verify` only asks the
+//! gate whether it would check the token of a write (see `wire/report.rs`).
 //!
 //! Such a connection must not reach the server, which would count it as a failed login or as an error of the host.
 //! But in MySQL the server speaks first, so the gate normally connects to it before the client says anything. A

@@ -22,9 +22,10 @@ struct MysqlScanState {
     depth: usize,
     /// The role of a variable after the next comma.
     list: VariableRole,
+    /// The role of a variable that comes as the next lexeme.
     role: VariableRole,
-    /// The name of the reserved variable that the last lexemes were, perhaps followed by a colon. The flag says
-    /// whether a `=` would assign to it.
+    /// Set if the previous lexeme was a variable with a reserved name, or a colon after such a variable. It holds the
+    /// name, and whether a `=` would assign to the variable.
     variable: Option<(Vec<u8>, bool)>,
     /// The next word may name the client's character set.
     is_before_charset: bool,
@@ -169,7 +170,7 @@ impl MysqlScanState {
         } else if self.depth == 0 && BEFORE_CHARSET.into_iter().any(|word| text.is(word)) {
             self.is_before_charset = true;
         } else if text.is("sql_mode") {
-            // The second time, the new mode is computed from the present one.
+            // A second `sql_mode` in the statement reads the present mode, and the new mode is computed from it.
             let is_first = self.ansi_quotes.is_none();
             syntax.has_escapes = is_first || syntax.has_escapes && lexer.syntax.has_escapes;
             self.ansi_quotes = Some(self.ansi_quotes.is_some_and(|has| has || lexer.has_ansi_quotes));
@@ -183,5 +184,6 @@ impl MysqlScanState {
     }
 }
 
+/// The values of `sql_mode` that include `ANSI_QUOTES`.
 const WITH_ANSI_QUOTES: [&str; 6] = ["ansi", "db2", "maxdb", "mssql", "oracle", "postgresql"];
 const BEFORE_CHARSET: [&str; 4] = ["names", "character", "charset", "character_set_client"];

@@ -17,6 +17,7 @@ use crate::wire::sql::{ClientEncoding, ReservedNames, contains};
 /// Scans the commands of one session for reserved names.
 #[derive(Clone, Debug, Default)]
 pub struct MysqlStatements {
+    /// The session uses query attributes: named values that precede the text of a query.
     has_attributes: bool,
     encoding_of_login: ClientEncoding,
     scanner: MysqlScanner,
@@ -200,7 +201,7 @@ fn may_matter(sql: &[u8]) -> bool {
     memchr(b'@', sql).is_some() || contains(sql, b"set") && may_set_syntax()
 }
 
-/// Takes a value of this type, in the binary form.
+/// Takes a value in MySQL's binary protocol. `kind` is its type code, such as 3 for `MYSQL_TYPE_LONG`.
 pub(super) fn take_value<'a>(rest: &mut PayloadReader<'a>, kind: u8) -> Result<&'a [u8], MalformedError> {
     match kind {
         6 => rest.take(0),

@@ -1,6 +1,7 @@
-//! Reduces MySQL statements to *steps* (see `wire/steps.rs`), for rules with `scope: transaction`. It recognises
-//! transaction control, settings, and the statements with which drivers and pools open and check a connection.
-//! These need no token. Every other statement counts as *work*, which may write.
+//! Reduces MySQL statements to *steps* such as begin, commit or set a variable (see `wire/steps.rs`). Rules with
+//! `scope: transaction` need them, because there a token counts for one transaction. This file recognises transaction
+//! control, settings, and the statements with which drivers and pools open and check a connection. These need no token.
+//! Every other statement counts as *work*, which may write.
 
 use std::sync::LazyLock;
 
@@ -14,7 +15,8 @@ use crate::wire::steps::{
     each_statement, eat, eat_alias,
 };
 
-/// The steps of a text, and the text from its first [`SqlStep::Work`] on. `more` are further harmless statements.
+/// Returns the steps of a text, and the rest of the text from its first [`SqlStep::Work`] on. `more` holds the
+/// statements that the configuration lists as harmless.
 pub(super) fn recognise<'a>(
     sql: &'a [u8],
     lexer: MysqlLexer,
@@ -68,7 +70,8 @@ fn has_conditional_comment(sql: &[u8]) -> bool {
             .any(|start| memmem::find(sql, *start).is_some())
 }
 
-/// See [`blank_markers`]. The marker is `fencegate = ON,` in a `SET`, before a variable with a reserved name.
+/// Removes the words that make a token's statement fail if it bypasses the gate (see [`blank_markers`]). In MySQL, this
+/// marker is `fencegate = ON,` in a `SET`, before a variable that carries a token or a resource.
 pub(super) fn without_markers(
     sql: &[u8],
     lexer: MysqlLexer,
@@ -109,6 +112,7 @@ pub(in crate::wire) fn lexer(
     items(lexer)
 }
 
+/// Turns the lexer into a function that consumes and returns one `SqlLexeme` at each call.
 fn items(mut lexer: MysqlLexer) -> impl FnMut(&mut &[u8]) -> Option<SqlLexeme> {
     lexer.restart();
     move |bytes| {
@@ -125,6 +129,7 @@ fn items(mut lexer: MysqlLexer) -> impl FnMut(&mut &[u8]) -> Option<SqlLexeme> {
     }
 }
 
+/// The steps of one statement. `None` if it is not recognised, and so counts as work.
 fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlStep>> {
     let items = without_limits(items).unwrap_or(items);
     let (verb, mut rest) = items.split_first()?;
@@ -175,7 +180,7 @@ fn without_limits(mut rest: &[SqlLexeme]) -> Option<&[SqlLexeme]> {
     }
 }
 
-/// Whether this is Hibernate's query for MariaDB's sequences, which has one part for each.
+/// Whether this is Hibernate's query for MariaDB's sequences: a `UNION` with one `SELECT` for each sequence.
 fn describes_sequences(items: &[SqlLexeme]) -> bool {
     items.split(|item| item.is("union")).all(|mut part| {
         eat(&mut part, &["all"]);
@@ -263,7 +268,7 @@ fn sets_session(rest: &[SqlLexeme]) -> bool {
 }
 
 /// Whether these lexemes can run no code of the database: they have no subquery and no stored function. They have no
-/// user variable either, because its name could be reserved.
+/// user variable either, because it could be a variable that carries a token or a resource.
 fn is_plain(items: &[SqlLexeme]) -> bool {
     items
         .iter()
@@ -278,7 +283,7 @@ fn is_plain(items: &[SqlLexeme]) -> bool {
         })
 }
 
-/// Whether what follows `SELECT` is nothing but settings of the server.
+/// Whether a `SELECT` reads only system variables, such as `@@version`. `rest` follows the keyword.
 fn reads_settings(mut rest: &[SqlLexeme]) -> bool {
     let take_word = |rest: &mut &[SqlLexeme]| {
         rest.split_off_first()

@@ -27,19 +27,20 @@ pub(crate) enum FrontendMessage<'m> {
     Other,
 }
 
-/// Finds where the values of a Bind end, in a message that comes in pieces.
+/// Finds where the parameter values of a Bind end, when the message arrives in pieces. Each value is a 4-byte length
+/// followed by that many bytes.
 #[derive(Default)]
 pub(crate) struct BoundValues {
-    /// How many values have not begun.
+    /// The number of values whose length has not been read yet.
     count: u16,
-    /// What has come of the next value's length.
+    /// The bytes of the next value's length field that have arrived so far.
     length: Vec<u8>,
-    /// What is left of the present value.
+    /// How many bytes of the present value are still to come.
     left: usize,
 }
 
 impl BoundValues {
-    /// Takes all that precedes the first value from `body`.
+    /// Consumes the format codes and the number of values from `body`, which then starts at the first value.
     pub(crate) fn begin(body: &mut &[u8]) -> Option<BoundValues> {
         let take_count = |body: &mut &[u8]| Some(u16::from_be_bytes(*body.split_off(..2)?.first_chunk()?));
         let formats = take_count(body)?;
@@ -50,7 +51,8 @@ impl BoundValues {
         })
     }
 
-    /// The start of the next piece that still belongs to the values and their lengths.
+    /// Consumes the next piece of the message. Returns the prefix of `piece` that consists of values and their length
+    /// fields. That is the whole piece, unless the last value ends in it.
     pub(crate) fn within<'p>(&mut self, piece: &'p [u8]) -> &'p [u8] {
         let mut at = 0;
         loop {

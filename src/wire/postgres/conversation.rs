@@ -1,5 +1,5 @@
 //! Follows a PostgreSQL session, and counts the responses that the server still owes. While it owes one, a
-//! statement may still take effect, so a new holder has to wait.
+//! statement may still take effect, so a client with a higher token has to wait.
 //!
 //! A *batch* is a Query, a FunctionCall, or messages of the extended protocol up to a Sync. The server
 //! answers each batch with at least one message and then ReadyForQuery. A Sync alone is no batch, and a
@@ -25,7 +25,7 @@ pub struct PostgresConversation {
     receiving: usize,
     /// Batches that were sent whole and have no ReadyForQuery yet.
     owed: u64,
-    /// The server may join batches, so `owed` may never reach zero.
+    /// The server may answer several batches with one ReadyForQuery, so `owed` may never reach zero.
     may_owe_less: bool,
     /// A batch has begun, and its Sync was not sent yet.
     needs_sync: bool,
@@ -39,6 +39,7 @@ pub struct PostgresConversation {
     has_failed: bool,
     /// The last batch with a response has committed or prepared a transaction. It may have begun another one since.
     has_committed: bool,
+    /// See `SqlConversation::is_interrupted`.
     is_interrupted: bool,
     copy: CopyInState,
     /// The status in the last ReadyForQuery, if a transaction is open.
@@ -76,7 +77,7 @@ impl PostgresConversation {
         }
     }
 
-    /// For a session that the gate can't read. It is in flight until the server has closed it.
+    /// For a session that the gate can't read. It counts as working until the server has closed the connection.
     #[must_use]
     pub fn encrypted() -> Self {
         Self {
@@ -136,7 +137,7 @@ impl PostgresConversation {
         self.copy == CopyInState::Data && !self.has_failed
     }
 
-    /// Whether it is not known how many ReadyForQuery will come.
+    /// Whether the gate has lost count of the ReadyForQuery messages that will come.
     pub(crate) fn is_uncounted(&self) -> bool {
         self.may_owe_less
     }
@@ -148,8 +149,8 @@ impl PostgresConversation {
         self.owed > 0 && self.copy == CopyInState::Nothing && !is_awaited
     }
 
-    /// How many whole batches the server works on, and how many Executes behind them. `None` if a wait for them might
-    /// never end, because the server waits for the client, or may have skipped some.
+    /// The number of unanswered whole batches, and of unanswered Executes after them. `None` if a wait for these
+    /// responses might never end, because the server waits for the client, or may have skipped some messages.
     #[inline]
     pub(super) fn unanswered(&self) -> Option<(u64, u32)> {
         let is_known = !self.may_owe_less && self.copy == CopyInState::Nothing && !self.is_skipping();

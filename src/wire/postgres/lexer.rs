@@ -32,6 +32,7 @@ pub struct PostgresLexer {
     pub escapes: StringEscapes,
     syntax: StringSyntax,
     state: PostgresLexerState,
+    /// The next byte is the second one of a two-byte character.
     is_in_pair: bool,
     /// The delimiter of a string in dollar quotes.
     tag: Vec<u8>,
@@ -68,7 +69,7 @@ enum PostgresLexerState {
     Backslash,
     /// After a quote, which ends the lexeme unless it is doubled.
     Quote(u8),
-    /// Behind a string. After a line break, another string continues it.
+    /// In the white space after a string. If a line break and another string follow, both form one string.
     Gap {
         has_newline: bool,
         dashes: u8,
@@ -131,7 +132,7 @@ impl PostgresLexer {
         }
     }
 
-    /// Takes at once the bytes that can't end the present word or string.
+    /// A fast path: consumes in one step all bytes that can't end the present word or string.
     #[inline]
     fn take_run(&mut self, bytes: &mut &[u8]) {
         let end = match self.state {

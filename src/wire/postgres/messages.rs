@@ -1,7 +1,10 @@
-//! Classifies the messages of a PostgreSQL client, for rules with `scope: transaction`. There the gate has to see
-//! where a transaction begins and ends, and which statement sets its token. So each message is reduced to *steps*
-//! such as begin, commit, set a setting, or other *work* (see `wire/steps.rs`). The steps of a Parse apply to each
-//! Bind, so they are remembered.
+//! Classifies the messages of a PostgreSQL client, for rules with `scope: transaction`, under which a token counts for
+//! one transaction. The gate then has to see where a transaction begins and ends, and which statement sets its token.
+//! So each message is reduced to *steps* such as begin, commit, set a setting, or *work*, which is anything that may
+//! write (see `wire/steps.rs`). The steps of a Parse apply to each Bind, so they are remembered.
+//!
+//! A `piece` is the part of a client's message that has arrived and would be forwarded next. A *reserved name* is a
+//! setting from which the gate reads tokens or resources, such as `fencegate.token`.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -24,9 +27,11 @@ use crate::wire::steps::{HarmlessStatements, MessageSteps, SqlOperand, SqlStep, 
 pub(crate) struct PostgresMessages {
     /// The server's prepared statements, except those whose only step is work.
     prepared: HashMap<Vec<u8>, PreparedEntry>,
+    /// Counts each use of a statement, so that the least recently used ones can be evicted.
     uses: u64,
     texts: PreparedTexts,
-    /// Each Parse since the server was last idle. The first ones succeed, and the others fail or are skipped.
+    /// Each Parse whose result is not recorded yet, in order. Once one of them fails, the later ones fail or are
+    /// skipped too.
     unconfirmed: Vec<(Vec<u8>, Option<Arc<PreparedSteps>>)>,
     /// How many Parse messages had succeeded before those in `unconfirmed`.
     parsed: u64,
@@ -56,7 +61,8 @@ struct PreparedSteps {
 
 impl PostgresMessages {
     /// Reads the piece that [`SqlConversation::peek`] has found. `None` if more of the message has to come first.
-    /// Until [`PostgresMessages::record_sent`], the start of a message may be read again.
+    /// Until [`PostgresMessages::record_sent`], the start of a message may be read again. `more` holds the statements
+    /// that the configuration lists as harmless.
     ///
     /// # Errors
     /// The gate can't tell what the message sets.
@@ -142,8 +148,8 @@ impl PostgresMessages {
         }
     }
 
-    /// Replaces the *markers* in the message that begins with `piece` by spaces. A marker is text that makes a token's
-    /// statement fail at a server without a gate.
+    /// Replaces the *markers* in the message that begins with `piece` by spaces. A marker is a few words that a client
+    /// adds to the statement that sets its token, so that the statement fails if it bypasses the gate.
     pub fn remove_markers(
         piece: &mut [u8],
         conversation: &PostgresConversation,
@@ -156,7 +162,8 @@ impl PostgresMessages {
         }
     }
 
-    /// For a refusal: the statement of the message that begins with `piece`, if it is known.
+    /// The statement of the message that begins with `piece`, shortened for the text of a refusal. `None` if the
+    /// statement is not known.
     pub fn outline(
         &self,
         piece: &[u8],
@@ -193,7 +200,7 @@ impl PostgresMessages {
         self.portal = None;
     }
 
-    /// Takes the results of all Parse messages, if the server has answered them.
+    /// Records the outcome of each Parse in `unconfirmed` that the server has answered.
     pub fn confirm(&mut self, conversation: &PostgresConversation) {
         let succeeded = (conversation.parsed() - self.parsed) as usize;
         let is_idle = conversation.activity() == ServerActivity::Idle;
@@ -280,6 +287,8 @@ impl PostgresMessages {
         Ok(found.map_or(Ok((steps, takes_name)), Err))
     }
 
+    /// Scans a piece of a text. Returns why the gate can't let the text pass, if there is a reason, and whether the
+    /// text takes the name of a setting from a parameter.
     fn scan(
         &mut self,
         piece: &[u8],
@@ -313,7 +322,7 @@ impl PostgresMessages {
                         all.filter(|(name, _)| released.as_ref().is_none_or(|released| released == *name));
                     named.for_each(|(_, entry)| entry.is_released = true);
                 }
-                // The statement PREPARE can give a free name to any work.
+                // SQL's `PREPARE` can reuse a released name for any statement, so the old entry must go.
                 ScanFinding::Prepares(name, _) => self
                     .prepared
                     .retain(|other, entry| *other != name || !entry.is_released),
@@ -368,7 +377,7 @@ impl PreparedSteps {
     }
 }
 
-/// Where a Query or a Parse has its text, as far as it has come.
+/// The range of `piece` that holds the SQL text of a Query or a Parse, as far as the text has arrived.
 fn text_in(piece: &[u8]) -> Option<Range<usize>> {
     let body = piece.get(HEADER..)?;
     let start = match piece[0] {

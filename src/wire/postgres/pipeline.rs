@@ -14,15 +14,16 @@ use super::statements::take_name;
 use super::{HEADER, PostgresConversation};
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 
-/// What one session has sent.
+/// Tracks which statements and portals of one session may commit.
 #[derive(Debug, Default)]
 pub(crate) struct PostgresPipeline {
+    /// The effect of the unnamed prepared statement.
     unnamed: CommitEffect,
     /// The named statements that are not plain. SQL's `PREPARE` makes only plain ones.
     named: Vec<(NameHash, CommitEffect)>,
     /// There were more such statements than `named` can hold, so every named statement may commit.
     has_overflowed: bool,
-    /// The portal of the last Bind. Any other one may commit.
+    /// The portal of the last Bind. The Execute of any other portal is assumed to commit.
     portal: (NameHash, CommitEffect),
     block: TransactionBlock,
 }
@@ -36,7 +37,7 @@ enum CommitEffect {
     MayCommit,
 }
 
-/// Whether the server will be in a transaction block when it has run all that it has got.
+/// Whether the server will be in a transaction block after it has run all messages that it has received.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum TransactionBlock {
     #[default]
@@ -51,7 +52,8 @@ enum TransactionBlock {
 struct NameHash(u64);
 
 impl PostgresPipeline {
-    /// Whether the message that begins with `piece` may commit, and the server has not answered the earlier ones.
+    /// Whether the message that begins with `piece` has to be held back: it may commit, and the server has not
+    /// answered the earlier messages.
     #[inline]
     pub fn commits_ahead(&self, piece: &[u8], conversation: &PostgresConversation) -> bool {
         let Some((batches, executes)) = conversation.unanswered().filter(|_| !conversation.is_sending())

@@ -21,7 +21,7 @@ pub struct SettingAssignment {
     pub way: AssignmentKind,
 }
 
-/// The value of an [`SettingAssignment`].
+/// The value of a [`SettingAssignment`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum AssignedValue {
@@ -37,7 +37,7 @@ pub enum AssignedValue {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum AssignmentKind {
-    /// `SET` or `RESET`. In its message, at most other statements of these two kinds come before it.
+    /// `SET` or `RESET`, with nothing but other `SET` and `RESET` statements before it in its message.
     Leading,
     /// `SET` or `RESET` further on in its message.
     Later,
@@ -49,13 +49,13 @@ pub enum AssignmentKind {
     Function,
 }
 
-/// What a statement does that the session has to know.
+/// Something that a statement does, and that the gate has to know to follow the session's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ScanFinding {
     Assigns(SettingAssignment),
-    /// It sets a name that can depend on these parameters. Bit 0 stands for `$1`.
+    /// It sets a setting whose name can come from a parameter. Each such parameter has a bit: bit 0 stands for `$1`.
     TakesName(u64),
-    /// It is `PREPARE` with this name. The statement sets a name that can depend on the parameters.
+    /// It is a `PREPARE` with this name. The second field has the bits of `TakesName` for the prepared statement.
     Prepares(Vec<u8>, u64),
     /// It is `EXECUTE` with this name. The second field is a string among its arguments that may be a reserved name.
     Executes(Vec<u8>, Option<Vec<u8>>),
@@ -80,18 +80,19 @@ pub struct PostgresScanner {
 #[derive(Clone, Debug, Default)]
 struct PostgresScanState {
     verb: Option<PostgresVerb>,
-    /// The first lexemes behind the verb. In `ALTER`, those behind `SET`.
+    /// The first lexemes after the verb. In `ALTER`, the first lexemes after `SET`.
     head: Option<Vec<StoredLexeme>>,
-    /// What the lexemes before this one were.
+    /// The keyword just before the present lexeme, if it is one that matters.
     after: PrecedingKeyword,
     /// The start of the first argument of a `set_config` that is being read.
     argument: Option<Vec<StoredLexeme>>,
-    /// The parameters that are names for `set_config`.
+    /// A bit for each parameter that gives `set_config` the name of the setting. Bit 0 stands for `$1`.
     parameters: u64,
     /// It sets a name that only the server can compute.
     computes_name: bool,
-    /// A string that may become a reserved name.
+    /// A string in the statement that is a reserved name, or from which the server may compute one.
     mention: Option<Vec<u8>>,
+    /// The name of the prepared statement that an `EXECUTE` runs.
     executes: Option<Vec<u8>>,
 }
 
@@ -432,7 +433,7 @@ fn by_function(name: &[u8]) -> ScanFinding {
     ScanFinding::Assigns(SettingAssignment::by_function(name))
 }
 
-/// The bit of a parameter. A parameter without a bit of its own has all bits.
+/// The bit that stands for the parameter with these digits. From `$64` on, a parameter sets all bits.
 fn bit_of(digits: &[u8]) -> u64 {
     let number = str::from_utf8(digits)
         .ok()

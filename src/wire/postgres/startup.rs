@@ -79,7 +79,7 @@ impl StartupMessage {
                     "the startup packet has user, database or options twice",
                 ));
             }
-            // The server cuts longer names, so that one database could have many names.
+            // The server truncates longer names, so one database could have many names.
             if matches!(name, b"user" | b"database") && value.len() > 63 {
                 return Err(MalformedError(
                     "the name of the user or the database has more than 63 bytes",
@@ -114,7 +114,7 @@ impl StartupMessage {
         )
     }
 
-    /// The settings of the session: those in `options`, and those that are parameters of their own.
+    /// The settings of the session: those inside `options`, and those that are sent as separate startup parameters.
     #[must_use]
     pub fn settings(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         let options = options(self.parameter(b"options"));

@@ -2,8 +2,8 @@
 //! they set: the settings from which the gate reads tokens or resources, such as `fencegate.token`.
 //!
 //! A Query assigns its values at once. The text of a Parse assigns them with each Bind, so such statements are
-//! remembered. A long message is read in pieces. Its last piece is read before the server gets it, so the gate can
-//! still stop it.
+//! remembered. A long message is read and forwarded in pieces. Its last piece is read before the server gets it, so the
+//! gate can still stop the message.
 
 mod prepared;
 
@@ -25,7 +25,7 @@ pub struct PostgresStatements {
     /// The text whose rest is still to come.
     text: Option<PendingText>,
     prepared: PreparedStatements,
-    /// The portal that the last Bind has made of a statement that only assigns.
+    /// The portal of the last Bind, if its statement does nothing but assign reserved names.
     portal: Option<Vec<u8>>,
     may_change_syntax: bool,
 }
@@ -49,7 +49,7 @@ pub enum MessageEffect {
     Any,
     /// It changes no data.
     None,
-    /// It describes or completes the messages before it.
+    /// It only describes or completes earlier messages, as Describe and Sync do, and adds no effect to theirs.
     AsBefore,
 }
 
@@ -108,7 +108,7 @@ impl PostgresStatements {
             None => Err(MalformedError(
                 "the name of a statement or of a setting stands too far from the start of its message",
             )),
-            // The rest of a message belongs to the flight of its beginning.
+            // A message is admitted once, at its start. Its unread rest may run any statement.
             Some(result) if missing > 0 && !matches!(kind, b'B' | b'E' | b'C' | b'D') => {
                 Ok(Some(PostgresScanResult {
                     effect: MessageEffect::Any,
@@ -317,6 +317,7 @@ impl PostgresScanResult {
     }
 }
 
+/// Turns an `AssignmentKind::Leading` into `Later`.
 fn make_later(finding: &mut ScanFinding) {
     if let ScanFinding::Assigns(assignment) = finding {
         assignment.make_later();
@@ -335,8 +336,8 @@ fn call(mut body: &[u8], names: &ReservedNames) -> Option<PostgresScanResult> {
     })
 }
 
-/// The wanted values of a Bind or a FunctionCall. `body` begins with their formats. Text looks the same in both
-/// formats.
+/// The values of a Bind or a FunctionCall whose bits are set in `wanted` (bit 0 is the first value). `body` begins with
+/// the format codes. These are skipped, because a text looks the same in both formats.
 fn values(mut body: &[u8], wanted: u64) -> Option<Vec<&[u8]>> {
     let mut all = Vec::new();
     if wanted == 0 {

@@ -1,6 +1,7 @@
-//! Reduces PostgreSQL statements to *steps* (see `wire/steps.rs`), for rules with `scope: transaction`. It
-//! recognises transaction control, settings, and the statements with which drivers and pools open, check and reset
-//! a connection. These need no token. Every other statement counts as *work*, which may write.
+//! Reduces PostgreSQL statements to *steps* such as begin, commit or set a setting (see `wire/steps.rs`). Rules with
+//! `scope: transaction` need them, because there a token counts for one transaction. This file recognises transaction
+//! control, settings, and the statements with which drivers and pools open, check and reset a connection. These need no
+//! token. Every other statement counts as *work*, which may write.
 
 use std::sync::LazyLock;
 
@@ -12,7 +13,8 @@ use crate::wire::steps::{
     each_statement, eat, eat_alias,
 };
 
-/// The steps of a text, and the text from its first [`SqlStep::Work`] on. `more` are further harmless statements.
+/// Returns the steps of a text, and the rest of the text from its first [`SqlStep::Work`] on. `more` holds the
+/// statements that the configuration lists as harmless.
 pub(super) fn recognise<'a>(
     sql: &'a [u8],
     syntax: StringSyntax,
@@ -27,7 +29,8 @@ pub(super) fn recognise<'a>(
     (steps, work)
 }
 
-/// See [`blank_markers`]. The marker is the schema in `fencegate.set_config('NAME', …)`, with a reserved name.
+/// Removes the words that make a token's statement fail if it bypasses the gate (see [`blank_markers`]). In PostgreSQL,
+/// this marker is the schema in `fencegate.set_config('NAME', …)`, where `NAME` carries a token or a resource.
 pub(super) fn without_markers(
     sql: &[u8],
     syntax: StringSyntax,
@@ -75,6 +78,7 @@ pub(in crate::wire) fn lexer(syntax: StringSyntax) -> impl FnMut(&mut &[u8]) -> 
     }
 }
 
+/// The steps of one statement. `None` if it is not recognised, and so counts as work.
 fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlStep>> {
     let (verb, rest) = items.split_first()?;
     let known = match &verb.text[..] {

@@ -60,8 +60,8 @@ pub enum RespError {
 /// The longest line that holds a number: 64 bits, a sign, and some room.
 const NUMBER_BYTES_MAX: usize = 32;
 
-/// The line at the start of `bytes`, without its type byte, and the index behind it; `None` if the line is
-/// not whole yet.
+/// The line at the start of `bytes`, without its type byte, and the index after the line. `None` if the line is
+/// incomplete. `wrong` is the error for a line that is too long.
 fn number_line(bytes: &[u8], wrong: RespError) -> Result<Option<(&[u8], usize)>, RespError> {
     let looked_at = &bytes[..bytes.len().min(NUMBER_BYTES_MAX + 1)];
     let Some(at) = memchr::memchr(b'\r', looked_at) else {
@@ -78,9 +78,8 @@ fn number_line(bytes: &[u8], wrong: RespError) -> Result<Option<(&[u8], usize)>,
     }
 }
 
-/// The fast path for nearly all lines: the number in the line at the start of `bytes`, behind its type byte,
-/// and the index behind the line. `None` for a line that is not whole, and for a rare or malformed number:
-/// these are for [`number_line`].
+/// The fast path for lines such as `$5\r\n`: returns the number after the type byte, and the index after the line.
+/// `None` if the line is incomplete, or if its number is unusual or malformed. The caller then uses [`number_line`].
 #[inline]
 fn plain_line(bytes: &[u8]) -> Option<(usize, usize)> {
     // Most numbers have one digit or two.

@@ -9,7 +9,7 @@ use super::{NUMBER_BYTES_MAX, RespError, number, number_line, plain_line};
 /// Follows the replies of one connection.
 #[derive(Debug, Default)]
 pub struct ReplyParser {
-    /// The values that are not whole yet, from the outermost inwards. Empty between two replies.
+    /// The aggregates (arrays, maps and the like) that are not complete, outermost first. Empty between two replies.
     open: Vec<OpenAggregate>,
     state: ReplyParserState,
     /// The first bytes of the current line, without its type.
@@ -17,12 +17,12 @@ pub struct ReplyParser {
     /// Whether the last byte of the current line was a CR.
     cr: bool,
     frame: ReplySummary,
-    /// The depths of open values that are no elements: an attribute, which belongs to the value behind it, or
-    /// a push, which may come between any two elements.
+    /// The depths of the open values that don't count as elements of their aggregate. These are RESP3's attributes,
+    /// which belong to the next value, and its pushes, which may come between any two elements.
     asides: Vec<usize>,
 }
 
-/// What is still to come of a value that holds others.
+/// What is still to come of an aggregate or of a streamed string.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum OpenAggregate {
     /// This many elements.
@@ -61,8 +61,8 @@ const ERROR_BYTES_MAX: usize = 256;
 const DEPTH_MAX: usize = 10_000;
 
 impl ReplyParser {
-    /// Reads on to the end of the current reply. Gives how many of the bytes belong to the reply, and whether
-    /// it ends with them. After its end [`ReplyParser::frame`] tells what it was.
+    /// Reads up to the end of the current reply. Returns how many of the bytes belong to the reply, and whether the
+    /// reply ends with them. After its end, [`ReplyParser::frame`] describes the reply.
     ///
     /// # Errors
     /// [`RespError`]: the rest of the connection can't be read.
@@ -124,7 +124,7 @@ impl ReplyParser {
         &self.frame
     }
 
-    /// Whether no byte of another reply has come.
+    /// Whether the parser is between two replies: no byte of the next reply has arrived.
     #[must_use]
     pub fn is_between(&self) -> bool {
         self.open.is_empty() && self.state == ReplyParserState::Type && self.asides.is_empty()
@@ -136,7 +136,7 @@ impl ReplyParser {
         self.frame.head.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 
-    /// Reads on in a line. Gives how many bytes belong to the line, and whether a value ends with them.
+    /// Continues to read a line. Returns how many bytes belong to the line, and whether a value ends with them.
     fn read_line(&mut self, kind: u8, bytes: &[u8]) -> Result<(usize, bool), RespError> {
         let end = memchr::memchr(b'\n', bytes);
         let taken = end.map_or(bytes.len(), |end| end + 1);
@@ -220,7 +220,7 @@ impl ReplyParser {
         Ok(false)
     }
 
-    /// Ends a value without a length. The innermost open value must be such a one.
+    /// Ends a streamed value. Fails unless the innermost open value is of the kind `open`.
     fn leave(&mut self, open: OpenAggregate) -> Result<bool, RespError> {
         match self.open.pop() == Some(open) {
             true => Ok(true),
@@ -232,7 +232,7 @@ impl ReplyParser {
     fn close(&mut self) -> Result<bool, RespError> {
         loop {
             if self.asides.last() == Some(&self.open.len()) {
-                // The element is still to come.
+                // An attribute or a push has ended. It is no element, so the element is still to come.
                 self.asides.pop();
                 if self.open.is_empty() {
                     self.frame = ReplySummary::default();
@@ -252,8 +252,8 @@ impl ReplyParser {
     }
 }
 
-/// The fast path for short replies: the length of the reply at the start of `bytes`, if it is whole and is
-/// one line or one text. All other replies, and malformed ones, are for [`ReplyParser`].
+/// The fast path for short replies. Returns the length of the reply at the start of `bytes`, if the reply is complete
+/// and is one line or one bulk string. All other replies, and malformed ones, need a [`ReplyParser`].
 #[inline]
 #[must_use]
 pub fn short_reply(bytes: &[u8]) -> Option<usize> {
@@ -299,8 +299,8 @@ impl ReplySummary {
         self.is_broken_off
     }
 
-    /// Whether this is the text of an error that aborts a blocking command. The error about a module's command
-    /// comes in a script or a transaction.
+    /// Whether this is the text of an error that aborts a blocking command. The server sends the error about a
+    /// module's blocking command if that command runs in a script or a transaction.
     pub(crate) fn breaks_off(error: &[u8]) -> bool {
         const OF_MODULE: &[u8] = b"ERR Blocking module command";
         // Redis 6 puts the script's name and line before the error.

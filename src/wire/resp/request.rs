@@ -1,9 +1,9 @@
 //! A streaming parser for the commands of a Redis client. A command is an array of bulk strings, or an inline
 //! command (one line of text). Its *words* are its name and its arguments.
 //!
-//! A command that fits the buffer is read whole. A command with a value that is too large for the buffer is
-//! read as far as it has come ([`CommandParser::known`]), and then followed to its end without being kept
-//! ([`CommandParser::pass`]).
+//! A command that fits the buffer is read whole. If a value is too large for the buffer, only the start of the command
+//! is parsed ([`CommandParser::known`]). The rest is streamed: the parser only looks for the command's end, and keeps
+//! nothing ([`CommandParser::pass`]).
 
 use std::ops::Range;
 
@@ -22,9 +22,9 @@ pub struct CommandParser {
     state: CommandParserState,
     /// How many words the current command has.
     count: usize,
-    /// Where the words stand that have come: counted from the command's first byte, or for a line in `typed`.
+    /// The positions of the words that have arrived: in the command's bytes, or in `typed` for an inline command.
     words: Vec<Range<usize>>,
-    /// The words of a line, unquoted.
+    /// The words of an inline command, unquoted.
     typed: Vec<u8>,
     /// How far the current command has been read.
     at: usize,
@@ -35,14 +35,14 @@ enum CommandParserState {
     /// Nothing of a command has been read, or it has been read whole.
     #[default]
     Start,
-    /// In a line whose end has not come up to `at`.
+    /// In an inline command. Its first `at` bytes have no line end.
     Line,
     /// Before a word's length.
     Length,
     /// In a word of this many bytes.
     Word(u64),
-    /// The command is followed and not kept. `bytes` of the current word are to come, with its line end, and
-    /// `words` after it. If `bytes` is zero, the next thing is a length.
+    /// The command is being streamed. `bytes` is what remains of the current word and its line end, and `words` is the
+    /// number of words after it. If `bytes` is zero, a word's length comes next.
     Passing { bytes: u64, words: usize },
 }
 
@@ -201,8 +201,8 @@ impl CommandParser {
         }
     }
 
-    /// The words of the command that [`CommandParser::read`] has found, or those that have come of a command that
-    /// is not whole. `buf` is the buffer that `read` was called with last.
+    /// The words of the command that [`CommandParser::read`] has found. For an incomplete command, these are the words
+    /// that have arrived. `buf` is the buffer that `read` was called with last.
     pub fn words<'b>(&'b self, buf: &'b [u8]) -> impl ExactSizeIterator<Item = &'b [u8]> + Clone {
         let text = if self.is_line() { &self.typed[..] } else { buf };
         self.words.iter().map(|place| &text[place.clone()])
@@ -215,7 +215,7 @@ impl CommandParser {
         self.words.get(index).map(|place| &text[place.clone()])
     }
 
-    /// All that has come behind one of [`CommandParser::words`], in a command that has `len` bytes so far.
+    /// The bytes after the word with this index, in a command of which `len` bytes have arrived.
     pub(crate) fn behind<'b>(&'b self, buf: &'b [u8], len: usize, index: usize) -> Option<&'b [u8]> {
         let text = if self.is_line() {
             &self.typed[..]
@@ -225,14 +225,14 @@ impl CommandParser {
         text.get(self.words.get(index)?.end..)
     }
 
-    /// Whether the command that was read last is a line. The backend gets such a command as an array.
+    /// Whether the command that was read last is an inline command. The backend gets such a command as an array.
     #[must_use]
     pub fn is_line(&self) -> bool {
-        // An array's words start behind its own first line.
+        // After an array, `at` is always past the array's first line. An inline command resets it to 0.
         self.at == 0
     }
 
-    /// What is known of an array that is not whole yet; `None` before its first line is.
+    /// What is known of an incomplete array. `None` until its first line, with the number of words, has arrived.
     #[must_use]
     pub fn known(&self) -> Option<PartialCommand> {
         matches!(
@@ -326,8 +326,8 @@ fn length(bytes: &[u8]) -> Result<Option<(u64, usize)>, RespError> {
     }
 }
 
-/// Checks the line end behind a word, as far as it is in `next`. Before `next`, `left` bytes of the word and
-/// its line end were to come.
+/// Checks the CRLF after a word, as far as it lies in `next`. `left` is the number of bytes from the start of `next` to
+/// the end of that CRLF.
 fn check_end(next: &[u8], left: u64) -> Result<(), RespError> {
     let text = usize::try_from(left - 2.min(left)).unwrap_or(usize::MAX);
     let end = next.get(text..).unwrap_or_default();

@@ -1,5 +1,6 @@
-//! Turns a parsed log line into an event of one resource, for `fencegate fences history`: a raise, a reset, a
-//! refusal, or a gap in which the log may have missed a change of the mark.
+//! Turns a parsed log line into an event of one resource, for `fencegate fences history`. The main events are changes
+//! of the resource's mark (its highest token): a *raise* to a higher token, or a *reset* by an operator. Others are
+//! refusals, and gaps in which the log may have missed such a change.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -15,19 +16,21 @@ pub(super) struct HistoryEvent {
     pub(super) token: Option<String>,
     /// The mark before a raise or a reset.
     pub(super) before: Option<String>,
+    /// The client or operator that has caused the event.
     pub(super) by: Option<String>,
     /// The client's own statement of its name and its lock, and its login.
     pub(super) client: ClientLabels,
     /// For a stale token: the labels of the client that has raised the mark.
     raiser: ClientLabels,
-    /// Whether a read has caused this raise, or the raise that has shut out this write.
+    /// For a raise: whether a read has caused it. For a refused write: whether a read has raised the mark above its
+    /// token.
     pub(super) by_read: bool,
     detail: String,
-    /// Whether this is a gap for raises that the log has only counted. They may be of any resource.
+    /// Whether this gap stands for raises that the log has counted but not listed. They may be of any resource.
     pub(super) is_sum_of_raises: bool,
 }
 
-/// A client's own statement, and its login.
+/// The holder's name and the lock that a client has stated itself, and its login.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClientLabels {
     pub(super) holder: Option<String>,
@@ -106,6 +109,7 @@ impl HistoryEvent {
         }))
     }
 
+    /// The event for a line about the whole gate, and not about one resource.
     fn of_gate(line: &ParsedLogLine) -> Option<HistoryEvent> {
         let (kind, text) = match line.message.as_str() {
             record::READY => (HistoryEventKind::Gate, "started"),

@@ -14,8 +14,8 @@ pub(super) struct LegacyTranslator {
 }
 
 impl LegacyTranslator {
-    /// Rewrites the line with the present message. Returns whether raises may be missing around it, because the first
-    /// release logged none.
+    /// Rewrites the line with the present message. Returns true if the line is from the first release. That release
+    /// didn't log the raises of a resource's token, so the history has a gap there.
     pub(super) fn translate(&mut self, line: &mut ParsedLogLine) -> bool {
         match line.message.as_str() {
             MARKS_READ | STOPPING => return true,
@@ -63,6 +63,7 @@ const STOPPING: &str = "stopping: no new connections, what is under way is finis
 const RESETTING: &str = "an operator resets a fence";
 const RESETTING_SINCE_0_1_0: &str = "an operator is resetting a fence";
 
+/// Each earlier message, with the present one.
 const MESSAGES: [(&str, &str); 8] = [
     (
         "the store is new and empty: this is only safe if this backend was never fenced before",

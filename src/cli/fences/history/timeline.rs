@@ -1,7 +1,7 @@
 //! For `fencegate fences history`: sorts the events of one resource, and finds its holder at a given time.
 //!
-//! The log line of each change of a mark also names the previous mark. So if a change is missing from the logs, for
-//! whatever reason, the next change reveals the gap.
+//! The holder is the client that has last changed the resource's mark (its highest token). The log line of each change
+//! also names the previous mark. So if a change is missing from the logs, the next change reveals the gap.
 
 use serde::Serialize;
 

@@ -1,5 +1,5 @@
-//! One entry of the in-memory table of fences, and the key that finds it. A gate may hold millions of entries, so
-//! each takes at most 48 bytes.
+//! One entry of the in-memory table of fences, and the key that finds it. A fence is the state of one resource, above
+//! all its mark (its highest token). A gate may hold millions of entries, so each takes at most 48 bytes.
 //!
 //! The key is a 112-bit keyed hash of the resource's name. The name itself would take twice the memory. Two
 //! names with the same hash would share the higher mark. That refuses too many writes, never too few. The
@@ -63,8 +63,8 @@ impl<S> FenceEntry<S> {
         )
     }
 
-    /// Whether the highest token has only been used for reading: it came with a read that may belong to any lock, and
-    /// no write has presented it since.
+    /// Whether the highest token has only been used for reading. It came with a read, whose token may be from another
+    /// resource's lock, and no write has presented it since.
     #[inline]
     pub(crate) fn is_only_read(&self) -> bool {
         self.only_read.load(Relaxed)

@@ -1,4 +1,5 @@
-//! The hash index of the table of fences. It maps a hash to an entry's *number*, which is its position in its shard.
+//! The hash index of the in-memory table that has the state of each resource. It maps a hash to an entry's *number*,
+//! which is the entry's position in its shard.
 //!
 //! Each fenced request does a lookup, so a reader takes no lock and writes nothing. The index uses linear probing.
 //! A removal shifts later numbers back into the gap and leaves no tombstone, but a reader can miss a number while
@@ -147,6 +148,7 @@ impl IndexSlots {
         self.0[at].store(tag(hash) | number, Ordering::Release);
     }
 
+    /// Removes a number, and closes the gap with the numbers that follow it.
     fn take(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
         let slot = |at: usize| self.0[at].load(Ordering::Relaxed);
         let steps = |from: usize, to: usize| (to + self.0.len() - from) % self.0.len();
@@ -168,6 +170,7 @@ impl IndexSlots {
     }
 }
 
+/// The bits of a hash that a slot keeps beside the number.
 fn tag(hash: u64) -> u32 {
     hash as u32 & !NUMBER_MASK
 }

@@ -1,10 +1,10 @@
-//! The in-memory table of all fences: a concurrent map from a resource to its [`FenceEntry`]. Each fenced request looks up
-//! its fences here.
+//! The in-memory table of all fences: a concurrent map from a resource to its [`FenceEntry`]. A fence is the state of
+//! one resource, above all its *mark* (its highest durable token). Each fenced request looks up its fences here.
 //!
 //! A request with the current token finds its fence in an index, without a lock and without reference counting
-//! ([`FenceTable::get_unpinned`]). All other users *pin* the fence: a second map, which has locks, counts them. An *unmarked*
-//! fence has no mark yet. It is only in that map, and stays only while it is in use, because writes without a token
-//! can name any number of resources. A fence keeps its address when it gets its mark.
+//! ([`FenceTable::get_unpinned`]). All other users *pin* the fence: they are counted in a second map, `pins`, which has
+//! locks. A fence without a mark (*unmarked*) is only in `pins`. It stays only while it is in use, because writes
+//! without a token can name any number of resources. A fence keeps its address when it gets its mark.
 //!
 //! A fence with a mark stays until [`FenceTable::remove`]. The memory of an entry is never freed, but is reused for another
 //! resource. So a reference without a pin stays valid, and the generation of the entry's fast path shows whether it
@@ -39,7 +39,8 @@ pub struct FenceTable<S> {
     /// The fences that are pinned or unmarked. A key enters and leaves the index only under this map's lock.
     pins: DashMap<ResourceKey, PinCount, BuildHasherDefault<IdentityHasher>>,
     secret: (u64, u64),
-    /// Whether a new fence admits nothing until the gate has joined its resource, that is, recorded its use in the ledger.
+    /// Whether a new fence starts as *unjoined*. It then admits nothing until the gate has joined its resource, that is,
+    /// has recorded its use where the other active gates see it.
     begins_unjoined: bool,
 }
 
@@ -163,7 +164,7 @@ impl<S> FenceTable<S> {
     }
 
     /// Makes the fence unjoined if nothing has used it since the last call. Returns true if it is unjoined then, or
-    /// absent. An unjoined fence without a mark is removed from the table. With `evicts`, one with a mark is too.
+    /// absent. An unjoined fence is removed from the table if it has no mark, or if `evicts` is set.
     pub(crate) fn leave(&self, key: ResourceKey, evicts: bool, is_idle: impl FnOnce(&S) -> bool) -> bool {
         let locked = self.pins.entry(key);
         let shard = self.shard(key);
@@ -222,7 +223,7 @@ impl<S> FenceTable<S> {
             .count()
     }
 
-    /// The keys of the fences that may have no mark. The time for this doesn't grow with the marks.
+    /// The keys of the fences that may have no mark. This doesn't walk through the fences in the index.
     pub(crate) fn unmarked_keys(&self) -> Vec<ResourceKey> {
         let unmarked = self.pins.iter().filter(|pins| !pins.is_indexed);
         unmarked.map(|pins| *pins.key()).collect()
@@ -327,7 +328,7 @@ impl<S> std::fmt::Debug for FenceHandle<'_, S> {
     }
 }
 
-/// Collects the ledger's marks at a start. The indexes are made at the end, each in one pass and in the right
+/// Collects the stored marks when the gate starts. The indexes are made at the end, each in one pass and in the right
 /// size (`cargo bench --bench peers -- marks`).
 #[derive(Debug)]
 pub struct FenceTableBuilder<S>(FenceTable<S>);

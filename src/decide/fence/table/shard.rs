@@ -1,5 +1,5 @@
-//! One shard of the in-memory table of fences. It has the entries, a list of the free ones, and a hash index of
-//! those that have a mark.
+//! One shard of the in-memory table that has an entry for each resource. The shard has the entries, a list of the free
+//! ones, and a hash index of the entries that have a mark (a stored highest token).
 //!
 //! An entry is addressed by its *number*, which is its position in the shard. Entries never move and are only reused,
 //! so a reader needs no lock.

@@ -1,9 +1,9 @@
-//! Tracks the clients that wait for a raise, and whose connections can probe for orphaned sessions. An *orphaned
-//! session* is an old connection to the store whose writes may still take effect. A *probe* asks the store whether it
-//! still exists.
+//! Tracks the clients that wait for a *raise* (the change of a resource to their higher token), and whose connections
+//! can probe for orphaned sessions. An *orphaned session* is an old connection to the store whose writes may still take
+//! effect. A *probe* asks the store whether that session still exists.
 //!
-//! A gate may learn of an orphan late: after the orphan's time is over, and after the new holder has logged in. The
-//! session may still be alive, so the raise must wait for the next probe on that holder's connection.
+//! A gate may learn of an orphan late: after the timed wait for it is over, and after the new lock holder has logged
+//! in. The session may still be alive, so the raise must wait for the next probe on that holder's connection.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -49,7 +49,7 @@ impl ClientProber {
     }
 }
 
-/// All [`ClientProber`]s of one keeper.
+/// All [`ClientProber`]s that belong to one registry of orphans.
 #[derive(Debug, Default)]
 pub(crate) struct ClientProbers(Mutex<Vec<Weak<ClientProber>>>);
 

@@ -7,14 +7,13 @@
 //! A session's *homes* are the upstream with the recorded URL, and each upstream whose server has turned out to be the
 //! session's. Only at a home does a failed probe say something about the session. A session is *stray* if the gate
 //! has none of its homes.
-//! has none of its homes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{NoProofReason, ProbeFinding};
 
-/// The URLs of the upstreams whose listeners use proof.
+/// The URLs of the upstreams whose listeners ask the store about old sessions (`upstream.proof`).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProofUpstreams {
     pub(crate) all: BTreeSet<String>,
@@ -30,7 +29,7 @@ pub(super) struct ServerSearch {
 
 #[derive(PartialEq, Eq, Debug)]
 enum SearchResult {
-    /// The upstream is a home. `sees` says that the last probe there has shown what has become of the session.
+    /// The upstream is a home. `sees` is true if the last probe there gave a definite answer about the session.
     Home { sees: bool },
     /// The upstream leads to another server.
     Elsewhere,

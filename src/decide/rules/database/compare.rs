@@ -1,5 +1,6 @@
 //! Compares the rules of a database listener with each other. `fencegate check` uses this to warn about rules that
 //! can never match. A reload uses it to learn whether the new rules rename resources or refuse more sessions.
+//! The traits [`RuleList`] and [`AnyRule`] say what each method means.
 
 use super::{DatabaseRule, DatabaseRules, LoginSource, ResourceNaming, patterns_in};
 use crate::decide::rules::fold::folded;
@@ -99,6 +100,7 @@ impl AnyRule for DatabaseRule {
 }
 
 impl DatabaseRule {
+    /// Where the rule reads the tokens that it removes from the login before the server sees it.
     fn stripped(&self) -> impl Iterator<Item = &LoginSource> {
         let fences = self.fences.iter().filter(|fence| fence.strip);
         fences.map(|fence| &fence.token)

@@ -1,8 +1,8 @@
 //! Reads a *fence list*: one SQL setting with which a transaction names several resources and their tokens, such as
 //! `order/7=34,order/9=35`. Only rules with `scope: transaction` accept it.
 //!
-//! The guard inside the database searches the same value for `,NAME=`. Both must find the same entries, so the gate
-//! trims no spaces, and a name must percent-encode `,` and `=`.
+//! The guard, which is SQL code that checks tokens inside the database, searches the same value for `,NAME=`. The gate
+//! must find the same entries as the guard, so it trims no spaces, and a name must percent-encode `,` and `=`.
 
 use percent_encoding::percent_decode;
 
@@ -19,7 +19,7 @@ impl DatabaseRule {
         NAMES.into_iter().any(is_same) && !self.settings().any(|(read, _)| is_same(read))
     }
 
-    /// The list that a transaction has presented.
+    /// The fence list that the client has sent for this transaction, if any.
     pub(super) fn fence_list<'a>(&self, login: &'a DatabaseLogin) -> Option<&'a [u8]> {
         let mut lists = login.settings.iter().filter(|(name, _)| self.is_fence_list(name));
         let (_, list) = lists.next()?;
@@ -27,7 +27,8 @@ impl DatabaseRule {
         Some(if lists.next().is_none() { list } else { b"" })
     }
 
-    /// Claims each resource of the list, on behalf of the first fence that lets the client name its resource.
+    /// Adds each resource of the list, with its token, to `claims`. The settings are those of the rule's first fence
+    /// that lets the client name any resource.
     pub(super) fn claim_listed(&self, list: &[u8], from: &ClientIdentity<'_>, claims: &mut RequestClaims) {
         let mut fences = self.fences.iter().enumerate();
         let Some((index, fence)) = fences.find(|(_, fence)| fence.takes_any_name()) else {
@@ -69,7 +70,7 @@ impl DatabaseFence {
     }
 }
 
-/// Each resource, with the text of its token.
+/// Parses a fence list into resource names and the texts of their tokens. `None` if it is malformed or too long.
 fn entries(list: &[u8]) -> Option<Vec<(String, &str)>> {
     let list = str::from_utf8(list).ok().filter(|list| list.len() <= BYTES_MAX)?;
     let entries = list.split(',').map(|entry| {
@@ -81,6 +82,7 @@ fn entries(list: &[u8]) -> Option<Vec<(String, &str)>> {
     entries.collect()
 }
 
+/// The names under which a client can send a fence list.
 const NAMES: [&str; 2] = ["fencegate.fences", "fencing_fences"];
 const BYTES_MAX: usize = 1024;
 const MALFORMED: &str = "write the fences as RESOURCE=TOKEN,RESOURCE=TOKEN in at most 1024 bytes, with %25, %2C and %3D \

@@ -1,5 +1,6 @@
-//! Reads the *labels* of a database login: the name of the token's lock, the tokens of several locks, and the name
-//! of the holder. PostgreSQL clients send them as startup options, and MySQL clients as connection attributes.
+//! Reads the *labels* of a database login. These are optional values that a client sends beside its token: the name of
+//! the token's lock, the tokens of several locks, and the name of the lock's holder. PostgreSQL clients send them as
+//! startup options, and MySQL clients as connection attributes.
 
 use super::{DatabaseLogin, DatabaseRule, LoginField, LoginSource, ResourceNaming};
 use crate::decide::rules::{ClientLocks, LockMappings, RawFieldValue};
@@ -16,8 +17,8 @@ pub(crate) enum LoginLabel {
 }
 
 impl LoginLabel {
-    /// The label with this name. `hold` sends PostgreSQL the names with `fencing.`, because gates before version
-    /// 0.3 refuse a login with an unknown name that begins with `fencegate.`.
+    /// The label with this name. `fencegate hold` uses the prefix `fencing.` for PostgreSQL, because gates before
+    /// version 0.3 refuse a login with an unknown name that begins with `fencegate.`.
     pub(crate) fn named(name: &[u8]) -> Option<LoginLabel> {
         let word = ["fencegate.", "fencing.", "fencing_"].iter().find_map(|prefix| {
             let (start, word) = name.split_at_checked(prefix.len())?;
@@ -69,6 +70,7 @@ impl DatabaseRule {
         })
     }
 
+    /// What the login says about the client's locks. `guards` says which lock guards which resource.
     pub(super) fn locks<'a>(&self, login: &'a DatabaseLogin, guards: &'a LockMappings) -> ClientLocks<'a> {
         ClientLocks {
             guards,

@@ -5,6 +5,7 @@ use super::{DatabaseFence, DatabaseRule, ResourceNaming};
 use crate::decide::rules::fold::folded;
 
 impl DatabaseRule {
+    /// Whether the rule's `user` has no wildcard.
     pub(crate) fn takes_one_user(&self) -> bool {
         !self.user.contains(['*', '?'])
     }

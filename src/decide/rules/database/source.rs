@@ -20,7 +20,7 @@ pub enum LoginField {
     Setting(String),
     /// The user's name.
     User,
-    /// A TLV of the PROXY header.
+    /// The type-length-value field of this type in the PROXY protocol's header.
     Tlv(u8),
 }
 
@@ -49,6 +49,7 @@ impl LoginSource {
         }
     }
 
+    /// Whether the source is the whole value of a setting, and not a part that a pattern finds in it.
     pub(super) fn is_whole_setting(&self) -> bool {
         matches!(self.field, LoginField::Setting(_)) && self.pattern.is_none()
     }

@@ -1,6 +1,6 @@
-//! The parts of the database rules for `scope: transaction`. There a token counts for one transaction only, and the
-//! client sends tokens and resource names as separate statements. The gate adds each of them to a [`DatabaseLogin`], and the
-//! functions here say whether that login is complete.
+//! The parts of the database rules for `scope: transaction`. With that scope, a token counts for one transaction only,
+//! and the client sends tokens and resource names in separate SQL statements. The gate collects these values in a
+//! [`DatabaseLogin`], as if they had come with the login. The functions here say whether all values have arrived.
 
 use super::{DatabaseFence, DatabaseLogin, DatabaseRule, DatabaseRules, LoginLabel, ResourceNaming};
 use crate::decide::rules::{MissingTokenPolicy, RawFieldValue, RawToken, TokenScope};
@@ -40,6 +40,7 @@ impl DatabaseRule {
             || self.tokens(login).any(|token| token != RawToken::Nothing)
     }
 
+    /// Whether the client has sent the tokens of several locks. That is another list than the fence list.
     fn has_list(&self, login: &DatabaseLogin) -> bool {
         login.label_value(LoginLabel::Tokens, Some(self)) != RawFieldValue::Nothing
     }

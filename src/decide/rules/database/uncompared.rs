@@ -1,5 +1,5 @@
-//! Detects a database session that sends a token which no fence compares, for example because of a typing error in a
-//! rule. Its client believes that it is fenced, so the gate explains which rule was probably meant.
+//! Detects a database session whose token is never checked, for example because of a typing error in a rule. The
+//! client believes that it is fenced, so the gate explains which rule was probably meant (a [`NearMiss`]).
 
 use super::{DatabaseLogin, DatabaseRule, DatabaseRules, LoginField, LoginLabel};
 use crate::decide::rules::near_miss::{NearMiss, distance, nearest};
@@ -41,6 +41,7 @@ impl DatabaseRules {
     }
 }
 
+/// Whether clients commonly send a token under this name.
 fn is_usual(name: &[u8]) -> bool {
     let mut usual = ["fencegate.token", "fencing.token", "fencing_token"].into_iter();
     usual.any(|usual| name.eq_ignore_ascii_case(usual.as_bytes()))

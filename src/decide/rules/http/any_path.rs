@@ -25,7 +25,7 @@ impl HttpRules {
     }
 
     /// Whether the listener is lenient and no rule depends on the path. Rules of earlier configurations count too,
-    /// because requests are fenced under their names until the rename is finished.
+    /// because requests are still fenced under the resource names that those rules gave.
     #[cold]
     fn takes_any_path(&self) -> bool {
         let mut lists = once(self).chain(self.former.iter().map(Arc::as_ref));

@@ -1,5 +1,5 @@
 //! The conditions `json`, `xml` and `form` in an HTTP rule's `match`. Each selects values in the request's body and
-//! compares them with a pattern. A rule can so tell the calls of an API that has only one URL apart.
+//! compares them with a pattern. This lets rules distinguish the calls of an API that has only one URL.
 
 use super::condition::ValuePattern;
 use super::query::TextMatch;

@@ -109,7 +109,7 @@ impl NamedCapture {
         ))
     }
 
-    /// Whether both take their values from the same elements of one list, so that the values pair by position.
+    /// Whether both captures take their values from the same elements of one list, so that the values pair by position.
     pub(super) fn pairs_with(&self, other: &NamedCapture) -> bool {
         match (&*self.sources, &*other.sources) {
             ([IdSource::Body(mine)], [IdSource::Body(theirs)]) => mine.walks_with(theirs),
@@ -117,7 +117,7 @@ impl NamedCapture {
         }
     }
 
-    /// The formats in which it reads a body.
+    /// The formats in which the capture reads a body.
     pub(crate) fn formats(&self) -> impl Iterator<Item = BodyFormat> {
         self.sources.iter().filter_map(|source| match source {
             IdSource::Body(selector) => Some(selector.format()),
@@ -125,7 +125,7 @@ impl NamedCapture {
         })
     }
 
-    /// The header fields that it reads.
+    /// The header fields that the capture reads.
     pub(super) fn headers(&self) -> impl Iterator<Item = &str> {
         self.sources.iter().filter_map(|source| match source {
             IdSource::Header(name) => Some(&**name),

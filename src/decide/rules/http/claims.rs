@@ -11,8 +11,8 @@ use crate::base::field::same_variable;
 use crate::decide::rules::verdict::{ExtractedClaim, ObjectionKind, RequestClaims, RuleObjection};
 
 impl HttpRule {
-    /// Claims the resources that the fence with this index names for this path. If the path gives no name, `unnamed`
-    /// replaces the text of the objection.
+    /// Adds the claims of the rule's fence with this index. If `path` gives no resource name, the request gets an
+    /// objection, and `unnamed`, if set, replaces the usual text of that objection.
     #[inline]
     pub(super) fn claim(
         &self,
@@ -49,7 +49,8 @@ impl HttpRule {
         }
     }
 
-    /// Claims the resource of one combination of ids, under each reading of the query.
+    /// Claims the resource that one combination of ids names. A `+` in the query can mean a space or itself, so there
+    /// may be a claim for each meaning.
     #[inline(always)] // a call costs the usual request more than the work
     fn claim_name(
         &self,

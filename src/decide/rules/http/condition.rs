@@ -25,7 +25,9 @@ pub struct RequestConditions {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HostPattern {
     text: Box<str>,
+    /// The host and its port, without the leading `*.`.
     name: Box<str>,
+    /// The pattern starts with `*.`, so it matches the subdomains of `name`.
     below: bool,
 }
 
@@ -125,6 +127,7 @@ impl RequestConditions {
     }
 }
 
+/// Compares a request with one condition on a header field. `index` is the condition's position, for the result.
 fn header(
     view: &RequestView<'_>,
     name: &str,
@@ -154,6 +157,7 @@ fn header(
     }
 }
 
+/// Like [`header`], for a condition on a query field.
 fn query_field(
     view: &RequestView<'_>,
     name: &str,
@@ -303,6 +307,7 @@ impl ValuePattern {
     }
 }
 
+/// Compares a value with the pattern `written`. The result is `Near` if only some backends would see a match.
 fn compare(written: &str, value: &str, fold_case: bool) -> TextMatch {
     let pattern = fold(written);
     if fits(written, value) || (fold_case && fits(&pattern, &fold(value))) {

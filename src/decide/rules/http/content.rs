@@ -1,5 +1,5 @@
-//! The body of an HTTP request, as far as the gate has read it. The rules first see only the head. The gate reads the
-//! body only if a rule needs it, and then runs the rules again.
+//! The body of an HTTP request, as far as the gate has read it. The rules first see only the head (the request line and
+//! the header fields). The gate reads the body only if a rule needs it, and then runs the rules again.
 
 use crate::wire::body::LazyBody;
 
@@ -14,7 +14,8 @@ pub(crate) enum RequestContent<'a> {
     Unread,
     /// The gate has stopped reading the body at a limit.
     OverLimit,
-    /// The request only claims a resource, and has no body. Its query fields stand in for the values of a body.
+    /// The request has no body, because it only presents a token for a resource. Its query fields stand in for the
+    /// values of a body.
     InQuery,
 }
 

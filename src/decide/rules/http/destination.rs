@@ -1,9 +1,9 @@
 //! Checks the *second path* of an HTTP write, such as the target of a copy or a move. It is in a header field such as
 //! WebDAV's `Destination`, or in the query.
 //!
-//! The tokens of a write count only for the resources that its rule claims. So the write passes only if its second
-//! path belongs to one of these resources, or has no fence. Otherwise a client could write to a resource without
-//! its token.
+//! A write's tokens count only for the resources that it *claims*, which are those that its rule names. So the write
+//! passes only if its second path belongs to one of these resources, or is not fenced. Otherwise a client could write
+//! to a resource without that resource's token.
 
 use std::collections::BTreeSet;
 
@@ -37,9 +37,9 @@ impl HttpRules {
         })
     }
 
-    /// Claims the resources of all second paths that the rule `found` reads, and checks these paths. Also
-    /// checks the `Destination`, if the write has one (`is_destination`), and the fields of other rules. The
-    /// scratch must have the claims for the write's own path already.
+    /// Claims the resources of the second paths that the write's rule (`found`) reads. Then checks these paths, the
+    /// `Destination` if the write has one (`is_destination`), and the paths in the fields that other rules read.
+    /// `scratch` must have the claims for the write's own path already.
     pub(super) fn check_second_paths(
         &self,
         view: &RequestView<'_>,
@@ -132,8 +132,8 @@ impl HttpRules {
         }
     }
 
-    /// Reads the path in a field into the scratch, and returns the request as if it were for that
-    /// path. `None` if the request doesn't have the field.
+    /// Reads the path in a field into `scratch.destination`, and returns the request as if it were for that path.
+    /// `None` if the request doesn't have the field.
     pub(super) fn read_second_path<'a>(
         &self,
         view: &RequestView<'a>,
@@ -158,6 +158,7 @@ impl HttpRules {
         Ok(Some(RequestView { query, ..*view }))
     }
 
+    /// The rule that matches the second path in `scratch.destination`.
     fn rule_of(
         &self,
         second: &RequestView<'_>,

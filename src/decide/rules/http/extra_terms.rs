@@ -118,7 +118,7 @@ impl HttpRules {
         !self.is_safe(method) || self.former.http.has_own_methods && self.rules.iter().any(is_write)
     }
 
-    /// False if a rule's own `safe_methods` could make a request a write that was a read under `before`.
+    /// Whether every read under the rules `before` is surely still a read. A rule's own `safe_methods` can change that.
     pub(super) fn has_reads_of(&self, before: &HttpRules) -> bool {
         fn match_key(rule: &HttpRule) -> impl PartialEq {
             let head = (

@@ -13,6 +13,7 @@ use crate::base::field::same_variable;
 /// Why a resource could not be named.
 pub(super) type NamingError = (Reason, &'static str);
 
+/// Parses the value of `Host`. It is an error if another header field names a different host.
 pub(super) fn host<'a>(host: &'a str, fields: &[Header<'_>]) -> Result<HostPort<'a>, NamingError> {
     let host = HostPort::read(host).ok_or(bad(
         "the rule names its resource by the host, and the Host field is missing or can't be read",

@@ -16,7 +16,7 @@ use crate::decide::rules::index::IndexField;
 use crate::decide::rules::verdict::{DetailedObjection, ObjectionKind, RuleObjection};
 use crate::decide::rules::{AnyRule, RuleMode};
 
-/// The rule that the verdict on a request belongs to, and whether the request is a write.
+/// The rule that decides about a request, and whether the request is a write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MatchedRule<'r> {
     pub(crate) rule: Option<&'r HttpRule>,
@@ -28,7 +28,7 @@ pub(crate) struct MatchedRule<'r> {
 struct DeferredRefusals<'r> {
     /// The rules whose path has a typed capture, such as `{id:int}`, for which the request has a value of another type.
     other_types: Vec<(&'r HttpRule, &'r PathCapture)>,
-    /// The first rule that only observes, and can't read the body. It must not hide a rule that enforces.
+    /// The first rule with `mode: observe` that can't read the body. It must not hide a later rule that enforces.
     observer: Option<(&'r HttpRule, InvalidValueError)>,
 }
 
@@ -120,6 +120,7 @@ impl HttpRule {
     }
 
     #[cold]
+    /// This rule's refusal of a request that matches it only as some stores read the request.
     fn uncertain(&self, head_match: HeadMatch, view: &RequestView<'_>) -> Box<DetailedObjection> {
         let (reason, detail) = match head_match {
             HeadMatch::Parameters => (Reason::AmbiguousPath, PARAMETERS),

@@ -55,6 +55,7 @@ impl HttpRule {
         self.path.extra.is_some() || self.path.has_types() || self.fences.is_empty()
     }
 
+    /// The checks after the head has matched: the spelling of the path, the types of its ids, and the body.
     fn fit_further(&self, view: &RequestView<'_>, segments: &PathSegments) -> RuleMatch<'_> {
         if self.exempts(view) && !self.path.is_spelled_plainly(segments, self.fold_case) {
             return RuleMatch::OtherSpelling;

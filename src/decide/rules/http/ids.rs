@@ -1,6 +1,6 @@
 //! Combines the ids that a rule's named `captures` find in one HTTP request. A batch can have many values for each
 //! capture, and each combination names one resource. Values from the same elements of a JSON list pair by position.
-//! All other captures multiply.
+//! Otherwise every value of one capture is combined with every value of the others.
 
 use std::borrow::Cow;
 
@@ -15,6 +15,7 @@ use crate::decide::rules::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 #[derive(Debug)]
 pub(super) struct CapturedIds<'a> {
     columns: SmallVec<[IdColumn<'a>; 1]>,
+    /// The number of combinations.
     count: usize,
 }
 

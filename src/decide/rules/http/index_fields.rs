@@ -11,6 +11,7 @@ use super::{HostPattern, HttpRule, query};
 use crate::base::field::same_variable;
 use crate::decide::rules::index::{IndexField, IndexValue, PatternSketch, RuleConstraints};
 
+/// What a request must look like so that the rule can match it.
 pub(super) fn of(rule: &HttpRule) -> RuleConstraints {
     let mut constraints = RuleConstraints::in_parts(&rule.path.sketch(), b'/');
     let hosts: Vec<PatternSketch> = rule.conditions.hosts.iter().map(sketch_host).collect();
@@ -44,6 +45,7 @@ fn sketch_host(pattern: &HostPattern) -> PatternSketch {
     }
 }
 
+/// The request's value for one field of the index.
 pub(super) fn field_value<'a>(
     view: &RequestView<'a>,
     segments: &'a PathSegments,

@@ -1,8 +1,9 @@
 //! The entry point of the HTTP rules. It finds the rule of a request, and extracts the request's *claims*: the
-//! resources that it names, each with its token. The gate then compares these with the marks.
+//! resources that it names, each with its token. The gate then compares these with the marks (each resource's highest
+//! token). A reason to refuse the request is recorded as an *objection*.
 //!
-//! [`HttpRules::extract`] runs for every request. Once the buffers in its [`RuleScratch`] have grown, it allocates only for
-//! ambiguous paths and for case folding of non-ASCII names.
+//! [`HttpRules::extract`] runs for every request. It works in the *scratch*, a [`RuleScratch`] with reusable buffers.
+//! Once these have grown, it allocates only for ambiguous paths and for case folding of non-ASCII names.
 
 use httparse::Header;
 
@@ -32,7 +33,7 @@ pub enum HttpVerdict<'r> {
     Fenced {
         /// The rule that matches the request.
         rule: &'r HttpRule,
-        /// Whether the request is a write. Reads are never flights.
+        /// Whether the request is a write. The gate tracks only writes while they are in flight.
         write: bool,
     },
     /// The request must not reach the backend.
@@ -54,8 +55,8 @@ pub struct HttpDenial<'r> {
 }
 
 impl HttpDenial<'_> {
-    /// Whether the request is refused even if the rule only observes. If the rule is uncertain, the request
-    /// could belong to another rule, which enforces.
+    /// Whether the request is refused even if the rule has `mode: observe`. That is so, for example, if the match is
+    /// uncertain, because the request could belong to another rule, which enforces.
     #[must_use]
     pub fn binds(&self) -> bool {
         self.binds
@@ -150,7 +151,7 @@ impl HttpRules {
         }
     }
 
-    /// Judges the path in the scratch under one method.
+    /// Finds and applies the rule for the path in the scratch and the method in `view`.
     #[inline(always)] // the request's usual way calls it only once
     pub(super) fn find_and_apply_rule(
         &self,
@@ -268,6 +269,7 @@ impl HttpRules {
             .collect()
     }
 
+    /// The request's path, and the rest of the request in the form that the rules read.
     pub(super) fn request_view<'a>(
         &'a self,
         request: &HttpRuleInput<'a>,
@@ -356,7 +358,7 @@ fn refuse_override(special: &SpecialFields<'_>, bound: bool) -> Result<(), RuleO
     }
 }
 
-/// Refuses a request that asks the backend for another path, if `bound` is true. That means that the request writes,
+/// Refuses a request that asks the backend for another path, if `bound` is true. `bound` says that the request writes,
 /// carries a token, or matches a rule.
 fn refuse_other_path(
     special: &SpecialFields<'_>,

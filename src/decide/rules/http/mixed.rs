@@ -1,8 +1,8 @@
 //! A segment of a path pattern that has both fixed text and captures, such as `order_{id}_{part}`.
 //!
 //! A capture matches at least one character, and ends where the next fixed text first appears. The last fixed text
-//! must be at the end of the segment. So the captures of a segment are unambiguous, and the pattern still matches
-//! every segment that could be split in some way to match it.
+//! must be at the end of the segment. So `order_1_a_b` gives `id` = `1` and `part` = `a_b`. This makes the captures
+//! unambiguous, and it rejects no segment that another way of splitting would accept.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -105,6 +105,7 @@ impl MixedSegment {
 /// A part of a path, and the fixed texts that it is compared with.
 struct SegmentMatcher<'m, 't> {
     texts: &'m [Box<str>],
+    /// The text from the request's path.
     found: Cow<'t, str>,
     fold_case: bool,
 }

@@ -2,8 +2,9 @@
 //! resources they name and where their tokens are. This file has the types; `judge.rs` applies them to a request.
 //!
 //! A request is refused here if a backend could read it in another way than fencegate. Otherwise one resource
-//! could have two names, and so two fences. Two resources with the same name share a fence, which refuses too
-//! many writes, never too few. [`ResourceTemplate`] makes that unlikely, but can't exclude it.
+//! could have two names, and a stale token could pass under the second name. The opposite case is safe: if two
+//! resources get the same name, the gate refuses too many writes, never too few. [`ResourceTemplate`] makes that
+//! unlikely, but can't exclude it.
 
 mod any_path;
 mod body_condition;
@@ -236,7 +237,7 @@ impl HttpRule {
     }
 
     /// Whether the rule matches reads. A rule that would compare no token of a read leaves reads to later rules.
-    /// That is so if it denies or passes, or if all of its fences are for second paths (see `destination.rs`).
+    /// That is so if it denies or passes, or if all of its fences are for second paths, such as the target of a copy.
     fn matches_reads(&self) -> bool {
         self.fences.iter().any(|fence| fence.path_from.is_none())
     }

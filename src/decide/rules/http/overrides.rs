@@ -27,7 +27,8 @@ impl HttpRules {
         options.allows_override || options.reads_forms || found.is_some_and(HttpRule::needs_more_checks)
     }
 
-    /// Adds the claims under the request's other methods. `taken` is the result for its own method.
+    /// Adds the claims (resources with their tokens) that the request makes under its override methods. `taken` is the
+    /// result for its own method.
     #[inline(never)]
     pub(super) fn apply_overrides<'r>(
         &'r self,
@@ -53,9 +54,9 @@ impl HttpRules {
         Ok(taken)
     }
 
-    /// The override methods of the request; `None` if the gate can't read them. Unless the listener allows
-    /// overrides, this records an objection. The methods are returned anyway, because the objecting rule may only
-    /// observe.
+    /// The override methods of the request; `None` if the gate can't read them. Unless the listener allows overrides,
+    /// this also records an objection (a reason to refuse the request). The methods are returned anyway, because the
+    /// objection has no effect if its rule has `mode: observe`.
     fn other_methods(
         &self,
         found: Option<&HttpRule>,

@@ -57,7 +57,8 @@ pub(super) fn read_query(
         .map(percent::encoded)
         .collect();
     path::read(&segments.join("/"), paths, into).map_err(|_| NOT_A_PATH)?;
-    // Backends differ on whether a + is a space. So its segment moves to the tail, which no rule compares.
+    // Backends differ on whether a + is a space. So the segments from the first + on move to the path's tail, which
+    // is the part that no rule compares (see `url/path.rs`).
     if let Some((before, _)) = value.split_once('+') {
         let before = query::decode(before, PlusMeaning::Space).ok_or(NOT_A_PATH)?;
         let firm = prefix.matches('/').count() + before.matches('/').count() - 1;

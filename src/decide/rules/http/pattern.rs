@@ -170,7 +170,7 @@ impl PathPattern {
         self.fit_segments(path.count(), tail, segment, fold_case) == HeadMatch::Matches
     }
 
-    /// The fixed segments with which all of its paths begin.
+    /// The fixed segments with which every matching path begins.
     pub(crate) fn fixed_start(&self) -> String {
         let texts = self.segments.iter().map_while(|segment| match segment {
             PatternSegment::Literal(text) => Some(&**text),
@@ -237,7 +237,7 @@ impl PathPattern {
         long_enough && self.segments.iter().enumerate().all(covers) && self.covers_types(other)
     }
 
-    /// The pattern without its first slash, for the index.
+    /// The pattern without its first slash, in the simplified form that the rule index takes.
     pub(super) fn sketch(&self) -> PatternSketch {
         let mut sketch = PatternSketch::default();
         for (index, segment) in self.segments.iter().enumerate() {
@@ -282,8 +282,8 @@ impl PathPattern {
         self.fit_segments(segments.count(), tail, |i| segments.at(i), fold_case)
     }
 
-    /// Compares the pattern with the `firm` segments of a path and its tail. `url/path.rs` says why the result is
-    /// the same for every backend.
+    /// Compares the pattern with a path that has `firm` firm segments, followed by `tail`. `at` gives the firm segment
+    /// with an index. `url/path.rs` says why the result is the same for every backend.
     pub(super) fn fit_segments<'p>(
         &self,
         firm: usize,
@@ -319,6 +319,7 @@ impl PathPattern {
         }
     }
 
+    /// Compares the first `count` segments of the pattern with those of the path, one by one.
     fn fit_each<'p>(&self, count: usize, at: impl Fn(usize) -> &'p str, fold_case: bool) -> HeadMatch {
         let mut fit = HeadMatch::Matches;
         for (i, segment) in self.segments[..count].iter().enumerate() {
@@ -376,7 +377,7 @@ fn fit_literal(literal: &str, found: &str, fold_case: bool) -> HeadMatch {
     }
 }
 
-/// Compares `start{*rest}end` with the firm segments from its place on, and the tail after them.
+/// Compares the pattern `start{*rest}end` with the end of a path: the segments in the range `firm`, then the tail.
 fn fit_rest<'p>(
     mixed: &MixedSegment,
     firm: Range<usize>,

@@ -19,11 +19,11 @@ pub(super) enum QueryField<'q> {
 /// How a text from a request compares with a text of a rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum TextMatch {
-    /// Every backend takes both for the same.
+    /// Every backend treats both texts as equal.
     Same,
-    /// Some backends could take both for the same.
+    /// Some backends could treat both texts as equal.
     Near,
-    /// No backend takes both for the same.
+    /// No backend treats both texts as equal.
     Other,
 }
 

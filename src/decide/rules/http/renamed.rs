@@ -1,6 +1,6 @@
 //! Finds the resource names that an HTTP request had under the rules of earlier configurations. After a reload that
-//! renames a resource, the new name has no mark yet. So the token is also compared with the marks of the old names
-//! (see `rules/former.rs`).
+//! renames a resource, the new name has no mark (stored highest token) yet. So the token is also compared with the
+//! marks of the old names (see `rules/former.rs`). Each old name, with its token, becomes a [`FormerClaim`].
 //!
 //! The earlier rules only supply names. The current rules decide everything else: which clients may write, which
 //! methods are writes, and which paths are accepted.
@@ -19,8 +19,8 @@ use crate::decide::rules::RuleScratch;
 use crate::decide::rules::verdict::{FormerClaim, ObjectionKind, RuleObjection};
 
 impl HttpRules {
-    /// Adds the earlier names of the request's own path and of its second paths. The scratch has the claims
-    /// that `rule` has made.
+    /// Adds the earlier names of the request's own path, and of its second paths such as the target of a copy.
+    /// `scratch` must already have the current names that `rule` has given.
     pub(super) fn add_former_names(
         &self,
         rule: &HttpRule,
@@ -74,8 +74,8 @@ impl HttpRules {
         claims
     }
 
-    /// Adds the names from earlier rules with another `s3`, which saw another path in the request. The scratch has all
-    /// other claims, and `rule` is the one that the verdict belongs to.
+    /// Adds the names from earlier rules that had another `s3` setting, and so saw another path in the request.
+    /// `scratch` must have all other claims already. `rule` is the rule that decides about the request.
     #[cold]
     pub(crate) fn add_names_of_other_s3(
         &self,
@@ -125,7 +125,8 @@ impl HttpRules {
         }
     }
 
-    /// Claims the resources of one path. `field` is the header field that has it, if it is a second path.
+    /// Adds to `claims` the resources that these (earlier) rules name for one path. If it is a second path, `field` is
+    /// the header field that holds it.
     fn name_path(
         &self,
         view: &RequestView<'_>,
@@ -181,8 +182,9 @@ impl HttpRules {
 }
 
 impl HttpRule {
-    /// Copies the tokens that were chosen from the client's list of tokens to the earlier names. In a batch, each
-    /// id keeps its token. If old and new ids don't correspond, the lowest token counts for all.
+    /// Gives the earlier names their tokens, if the client has sent a list with the tokens of several locks. An earlier
+    /// name gets the token that was chosen for the current name, so in a batch each id keeps its token. If the old and
+    /// the new ids don't correspond, the lowest token counts for all.
     fn lend_tokens(&self, view: &RequestView<'_>, scratch: &RuleScratch, earlier: &mut [FormerClaim]) {
         let tokens = self.tokens_by_name(view, scratch).unwrap_or_default();
         let lowest = tokens.iter().copied().min().flatten();

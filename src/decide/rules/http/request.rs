@@ -1,5 +1,5 @@
 //! The input and the output of matching an HTTP rule: the parts of a request that rules read, and the result of
-//! comparing one rule with the request's head.
+//! comparing one rule with the request's head (its request line and header fields).
 
 use httparse::Header;
 

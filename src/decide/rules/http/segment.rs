@@ -92,7 +92,7 @@ impl PatternSegment {
         }
     }
 
-    /// Whether some segment could fit both, in any letter case.
+    /// Whether some segment could match both patterns, in any letter case.
     pub(super) fn may_overlap(&self, other: &PatternSegment) -> bool {
         match (self, other) {
             (PatternSegment::Literal(a), PatternSegment::Literal(b)) => folds_to_same(a, b),
@@ -102,13 +102,13 @@ impl PatternSegment {
         }
     }
 
-    /// Whether some segment could start as both do, in any letter case.
+    /// Whether some segment could begin with the fixed starts of both patterns, in any letter case.
     pub(super) fn starts_like(&self, other: &PatternSegment) -> bool {
         let mut pairs = folded(self.outer_texts().0).zip(folded(other.outer_texts().0));
         pairs.all(|(a, b)| a == b)
     }
 
-    /// Whether some segment could end as both do, in any letter case.
+    /// Whether some segment could end with the fixed ends of both patterns, in any letter case.
     pub(super) fn ends_like(&self, other: &PatternSegment) -> bool {
         let backwards = |text| folded(text).rev();
         let mut pairs = backwards(self.outer_texts().1).zip(backwards(other.outer_texts().1));

@@ -37,8 +37,8 @@ pub(super) fn check_readable(body: &LazyBody<'_>, formats: &[BodyFormat]) -> Res
 }
 
 impl<'a> RequestView<'a> {
-    /// The values that a selector finds. A form's selector also searches the query. A request that only claims a
-    /// resource has no body, and then the query field `stand_in` supplies the values.
+    /// The values that a selector finds. A form's selector also searches the query. A request that only presents a
+    /// token for a resource has no body, and then the query field `stand_in` supplies the values.
     pub(super) fn select(
         &self,
         selector: &BodySelector,

@@ -2,11 +2,11 @@
 //!
 //! The placeholders are the captures of the path, the rule's named captures, `{host}`, `{header.NAME}` and
 //! `{query.NAME}`. A capture of one segment never has a slash, so a slash between two such captures keeps names apart.
-//! Other placeholders can hold any text, so two resources can get the same name. They then share a fence, which
-//! refuses too many writes, never too few.
+//! Other placeholders can hold any text, so two resources can get the same name. They then count as one resource, so
+//! the gate refuses too many writes, never too few.
 //!
 //! But one resource must never get two names. So a request is refused if backends could read it in different ways.
-//! Only a `+` in the query is too common for that: such a request claims the names of both readings.
+//! Only a `+` in the query is too common for that. It can mean a space or itself, so both names are fenced.
 
 use std::borrow::Cow;
 
@@ -215,6 +215,7 @@ impl ResourceTemplate {
     }
 }
 
+/// Parses a placeholder that is not one of the rule's named captures.
 fn read_source(name: &str, pattern: &PathPattern) -> Result<TemplatePart, String> {
     if name == "host" {
         return Ok(TemplatePart::Host);
@@ -275,7 +276,7 @@ fn part_of<'s>(
     ))
 }
 
-/// The segments that a capture stands in.
+/// The text of the path's segments in which a capture lies.
 pub(super) fn segments_of<'s>(
     capture: &PathCapture,
     segments: &'s PathSegments,

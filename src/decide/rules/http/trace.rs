@@ -55,7 +55,7 @@ impl HttpRules {
         Some(format!("rule {} {}", step.rule.name, step.explanation))
     }
 
-    /// Each id with a type or a named capture that the rule finds, and its place: `7, from json $.id`.
+    /// Describes each id that the rule finds in a typed or a named capture, with its source: `7, from json $.id`.
     pub(crate) fn describe_ids(
         &self,
         rule: &HttpRule,

@@ -1,5 +1,5 @@
 //! Checks the typed captures of a path pattern, as in `/orders/{id:int}`. A type gives all spellings of an id the same
-//! name, so `/orders/007` and `/orders/7` share a fence. A value of another type doesn't match the rule.
+//! name, so `/orders/007` and `/orders/7` are the same resource. A value of another type doesn't match the rule.
 
 use std::borrow::Cow;
 
@@ -63,7 +63,7 @@ impl PathPattern {
             })
     }
 
-    /// Whether the fixed text of `other` stands where this pattern needs an id, and can't be one.
+    /// Whether the patterns share no path, because `other` has fixed text that is no id where this one needs an id.
     pub(super) fn types_exclude(&self, other: &PathPattern) -> bool {
         let whole = self.typed.iter().filter(|own| own.is_whole());
         whole

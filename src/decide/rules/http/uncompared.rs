@@ -1,5 +1,5 @@
-//! Detects an HTTP write that sends a token which no fence compares, for example because of a typing error in a rule.
-//! Its client believes that it is fenced, so the gate explains which rule was probably meant.
+//! Detects an HTTP write whose token is never checked, for example because of a typing error in a rule. The client
+//! believes that it is fenced, so the gate explains which rule was probably meant (a [`NearMiss`]).
 
 use super::path::PathSegments;
 use super::request::{HeadMatch, HttpRuleInput, RequestView, split_target};
@@ -32,7 +32,7 @@ impl HttpRules {
             || fences.any(|fence| fence.token.find_token(request).is_some_token())
     }
 
-    /// Says why no fence compares the token. `extract` judges the request once more.
+    /// Says why the token is not checked. The closure `extract` must run the rules on the request once more.
     pub(crate) fn near_miss(
         &self,
         request: &HttpRuleInput<'_>,

@@ -44,8 +44,8 @@ pub(super) struct FieldAnchor {
     is_end: bool,
 }
 
-/// The bytes at the start or the end of a value, from the outside inwards and in lower case. [`END_OF_VALUE`] follows a
-/// whole value. A value meets a constraint only if its key begins with the constraint's key.
+/// The bytes at the start or the end of a value, in lower case. The bytes of an end are reversed. [`END_OF_VALUE`]
+/// follows if the key has the whole value. A value meets a constraint only if its key begins with the constraint's key.
 pub(super) type IndexKey = Box<[u8]>;
 
 /// A pattern as bytes. Bytes that never occur in UTF-8 stand for its wildcards.
@@ -79,13 +79,13 @@ impl PatternSketch {
         self.text(&fold(text.into()))
     }
 
-    /// Adds bytes that the client chooses, and that have no separator.
+    /// Appends a wildcard for any bytes but the separator.
     pub(crate) fn gap(mut self) -> PatternSketch {
         self.0.push(GAP);
         self
     }
 
-    /// Adds bytes that the client chooses.
+    /// Appends a wildcard for any bytes.
     pub(crate) fn any(mut self) -> PatternSketch {
         self.0.push(ANY);
         self
@@ -153,7 +153,7 @@ impl RuleConstraints {
         self.0.iter().map(|(anchor, keys)| (anchor, &keys[..]))
     }
 
-    /// The keys of which a value must have one; `None` for any value.
+    /// The keys that are allowed at this anchor: a value must have one of them. `None` if any value is allowed.
     pub(super) fn at(&self, anchor: &FieldAnchor) -> Option<&[IndexKey]> {
         self.iter()
             .find_map(|(own, keys)| (own == anchor).then_some(keys))

@@ -25,6 +25,7 @@ pub(crate) struct RuleIndex {
 }
 
 #[derive(Clone, Debug)]
+/// The rules of a node that have a constraint at one anchor, with a branch for each text that they require there.
 struct IndexFork {
     anchor: FieldAnchor,
     /// Sorted by their keys.
@@ -41,7 +42,7 @@ struct IndexBranch {
 
 /// Up to this many rules, a linear search is no slower than a fork.
 pub(crate) const FEW: usize = 8;
-/// These bound the time to build the tree, and the forks that a request can meet.
+/// The limits on depth and forks bound the time to build the tree, and the number of forks that a lookup visits.
 const DEPTH_MAX: usize = 6;
 const FORKS_MAX: usize = 16;
 
@@ -98,6 +99,7 @@ impl RuleIndex {
         self.lowest(&pick, meets)
     }
 
+    /// The lowest position for which `fits` is true. `pick` chooses the branches to enter at each fork.
     fn lowest(
         &self,
         pick: &impl Fn(&IndexFork, NodeVisitor<'_>),

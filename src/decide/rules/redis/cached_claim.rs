@@ -1,6 +1,6 @@
-//! A fast path for Redis commands with one key. Most keys of a connection match the same rule, so their claims differ
-//! only in the resource's name. The claim of one command is therefore cached. For the next commands, only the rule and
-//! the name have to be found.
+//! A fast path for Redis commands with one key. The rules turn a key into a *claim*: a resource with the connection's
+//! token. Most keys of a connection match the same rule, so their claims differ only in the resource's name. The claim
+//! of one command is therefore cached. For the next commands, only the rule and the name have to be found.
 
 use super::{CommandKey, RedisRuleInput, RedisRules, RedisScratch};
 use crate::decide::rules::ClientLocks;
@@ -12,8 +12,8 @@ use crate::decide::rules::verdict::{MergedClaim, RequestClaims, Verdict};
 pub(crate) struct CachedClaim(MergedClaim<'static>);
 
 impl RedisRules {
-    /// The claim to cache, from the `claims` of a command with one key. `None` if another key could change more of the
-    /// claim than the resource's name.
+    /// The claim to cache, from the `claims` of a command with one key. `None` if the claim for another key could
+    /// differ in more than the resource's name.
     pub(crate) fn cacheable_claim(
         &self,
         input: &RedisRuleInput<'_>,

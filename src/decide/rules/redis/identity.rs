@@ -21,8 +21,8 @@ pub enum RedisTokenCarrier {
     Fence,
 }
 
-/// The tokens of a connection. Fences can differ in pattern and format, and so read different tokens in the same text.
-/// So there is one *slot* for each way to read it.
+/// The tokens of a connection. A rule's *fence* names a resource and says how its token is read. Fences can differ in
+/// pattern and format, and so find different tokens in the same text. So there is one *slot* for each way to read it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConnectionTokens {
     slots: Vec<TokenSlot>,
@@ -47,7 +47,7 @@ struct CarrierText {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct TokenSlot {
     presented: PresentedToken,
-    /// The labels that came with the token. A list can also come without one.
+    /// The labels that came with the token. A list of tokens for several locks can also come without a single token.
     labels: Option<Arc<TokenLabels>>,
     /// The carrier that has filled the slot; `None` if the slot is empty.
     from: Option<RedisTokenCarrier>,
@@ -74,7 +74,7 @@ impl PresentedToken {
     }
 }
 
-/// A new text for an [`ConnectionTokens`]. It takes effect when the server has accepted the name.
+/// A new text for [`ConnectionTokens`], already parsed. A new name takes effect when the server has accepted it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TokenChange {
     text: CarrierText,
@@ -145,7 +145,7 @@ impl ConnectionTokens {
             || self.labels().any(|labels| labels.tokens.is_some())
     }
 
-    /// Whether both present the same tokens, through whichever carrier.
+    /// Whether both connections present the same tokens, through whichever carrier.
     pub(crate) fn has_tokens_of(&self, other: &ConnectionTokens) -> bool {
         (0..self.slots.len().max(other.slots.len())).all(|slot| {
             let [own, others] = [self, other].map(|identity| {
@@ -236,7 +236,7 @@ impl ConnectionTokens {
     }
 
     /// The labels that apply after this change. A text that only repeats the current token keeps that token's labels,
-    /// because a job under `hold` may also send the lock's token itself.
+    /// because a command that `fencegate hold` runs may send the same token again by itself, without the labels.
     fn labels_after(&self, change: &TokenChange) -> Option<Arc<TokenLabels>> {
         if change.text.labels.is_some() || self.has_other_token(change) {
             return change.text.labels.clone();
@@ -254,9 +254,10 @@ impl ConnectionTokens {
         change.found.iter().enumerate().any(is_new)
     }
 
-    /// Records that a text was refused. If it has another token or lock than the current one, see [`ConnectionTokens::fail`].
+    /// Records that a text was refused. If it has another token or lock than the current one, the connection's
+    /// commands are refused from here on (see [`ConnectionTokens::fail`]).
     pub(crate) fn refuse(&mut self, change: &TokenChange) {
-        // The text was meant for the connection, and a transaction is aborted by the refusal.
+        // The refusal aborts an open transaction, so the failure must be recorded for the connection itself.
         self.end_transaction();
         if !self.is_repeated_by(change) {
             self.fail(change.text.carrier);
@@ -378,6 +379,7 @@ fn labels_in(name: &[u8]) -> Result<TokenLabels, &'static str> {
     })
 }
 
+/// Finds the token in a carrier's text. `pattern` is the fence's own pattern, if it has one.
 fn find<'a>(carrier: RedisTokenCarrier, pattern: Option<&TokenPattern>, text: &'a [u8]) -> RawToken<'a> {
     match (carrier, pattern) {
         (RedisTokenCarrier::Fence, _) => RawToken::One(text.into()),

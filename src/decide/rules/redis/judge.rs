@@ -1,6 +1,6 @@
 //! The entry point of the Redis rules. It finds the rule for each key of a command, and extracts the command's
-//! *claims*: the resources that its keys belong to, each with the connection's token. The gate then compares these with
-//! the marks.
+//! *claims*: the resources that its keys belong to, each with the connection's token. The claims are collected in the
+//! *scratch*, a reusable [`RedisScratch`]. The gate then compares them with the marks (each resource's highest token).
 
 use super::identity::{ConnectionTokens, PresentedToken};
 use super::keys::KeyCaptures;

@@ -1,8 +1,8 @@
 //! The patterns by which Redis rules match keys, such as `orders:{id}*`. Their captures fill the resource's name.
 //!
-//! A capture matches at least one byte. Before a colon, a `*` or the end of the pattern, it runs to the next colon.
-//! Before any other fixed text, it ends where that text first appears. A text that ends the pattern must be at the end
-//! of the key. So the captures of a key are unambiguous.
+//! A capture matches at least one byte. If a colon, a `*` or the end of the pattern follows it, it runs to the key's
+//! next colon. If any other fixed text follows it, it ends where that text first appears. A text that ends the pattern
+//! must be at the end of the key. So the captures of a key are unambiguous.
 
 mod template;
 
@@ -319,6 +319,7 @@ fn is_capture_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
+/// Appends one character of fixed text. Unless it is a colon, a capture directly before it then runs up to this text.
 fn push(parts: &mut Vec<KeyPatternPart>, c: char) {
     if let Some(last @ KeyPatternPart::Capture) = parts.last_mut().filter(|_| c != ':') {
         *last = KeyPatternPart::CaptureToText;

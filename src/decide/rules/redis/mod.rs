@@ -69,7 +69,8 @@ impl RedisRules {
         self
     }
 
-    /// A subset of the rules. It has all that can match a write without keys, and one for each slot and scope.
+    /// A subset of the rules. It has every rule that can match a write without keys, and at least one rule for each
+    /// [`RedisFence::slot`] and each `scope`.
     fn samples(&self) -> impl Iterator<Item = &RedisRule> {
         self.former.shortcuts.samples(&self.rules)
     }
@@ -126,7 +127,7 @@ pub struct RedisRule {
     pub fences: Box<[RedisFence]>,
 }
 
-/// One fence of a rule.
+/// One fence of a rule: a resource, and how its token is read.
 #[derive(Clone, Debug)]
 pub struct RedisFence {
     /// How the resource is named.

@@ -1,6 +1,6 @@
 //! Finds the resource names that the keys of a Redis command had under the rules of earlier configurations. After a
-//! reload that renames a resource, the new name has no mark yet. So the token is also compared with the marks of the
-//! old names (see `rules/former.rs`).
+//! reload that renames a resource, the new name has no mark (stored highest token) yet. So the token is also compared
+//! with the marks of the old names (see `rules/former.rs`).
 
 use super::judge::NO_KEY;
 use super::keys::KeyCaptures;
@@ -12,7 +12,7 @@ use crate::decide::rules::client_locks::TokenChoice;
 use crate::decide::rules::verdict::{ExtractedClaim, Verdict};
 
 impl RedisRules {
-    /// Adds the earlier names of all keys. The scratch has the claims that the current rules have made.
+    /// Adds the earlier names of all keys to `scratch`, which must already have the names from the current rules.
     pub(super) fn add_former_names<'k>(
         &self,
         input: &RedisRuleInput<'_>,
@@ -32,6 +32,7 @@ impl RedisRules {
         }
     }
 
+    /// Adds the names that one list of earlier rules gives to a key. `key` is `None` for a write without keys.
     fn add_names_of(
         &self,
         earlier: &RedisRules,
@@ -62,7 +63,7 @@ impl RedisRules {
             let mut name = String::new();
             let locks = ClientLocks::of(labels, &self.former.guards);
             if locks.has_list() {
-                // The earlier name gets the token that the list has for the present one.
+                // The client has sent the tokens of several locks. The earlier name gets the current name's token.
                 successor
                     .resource
                     .fill(key.name, &captured, rule.fold_case, &mut name);
@@ -107,8 +108,8 @@ impl RedisRules {
 }
 
 impl RedisRule {
-    /// The fence that has replaced the fence `index` of the rule `old`, with its own index. It must read the same
-    /// token, or else a token that no earlier fence read. Any other token comes from another lock.
+    /// The fence of this rule that has replaced the fence `index` of the rule `old`, and its index in this rule. It
+    /// must read the old fence's token, or else a token that no old fence read. Any other token is another lock's.
     fn successor(&self, old: &RedisRule, index: usize) -> Option<(usize, &RedisFence)> {
         let replaced = &old.fences[index];
         let reads_same = |fence: &RedisFence| fence.pattern == replaced.pattern;

@@ -1,9 +1,9 @@
 //! Decides how long a token counts that a Redis client presents with the command `FENCE`: for the connection, or for
 //! one `MULTI` transaction.
 //!
-//! If a listener has a rule with `scope: transaction`, a `FENCE` in a transaction belongs to that transaction: it
-//! counts for all rules there, and the connection has its earlier token again afterwards. A connection's own token
-//! never counts for such a rule.
+//! If a listener has a rule with `scope: transaction`, a `FENCE` in a transaction belongs to that transaction. Its
+//! token counts for all rules until the transaction ends, and then the connection has its earlier token again. A token
+//! that was presented outside a transaction never counts for a rule with `scope: transaction`.
 
 use std::collections::HashSet;
 
@@ -104,7 +104,7 @@ impl RedisRules {
         self.samples().filter(|rule| !rule.fences.is_empty())
     }
 
-    /// Whether a connection's token could count under `before`, where it doesn't under these rules.
+    /// Whether a connection's token could count for some rule in `before`, but no longer counts in these rules.
     pub(super) fn narrows_scope(&self, before: &RedisRules) -> bool {
         fn names(rules: &RedisRules) -> HashSet<&str> {
             let all = rules.rules.iter();
@@ -125,8 +125,8 @@ impl RedisRules {
 }
 
 impl RedisRule {
-    /// Objects to a write of a connection whose token this rule ignores. Its client believes that it is fenced, so
-    /// `missing` must not let it pass.
+    /// The reason to refuse a write whose connection has a token that this rule ignores. The client believes that it
+    /// is fenced, so the rule's `missing` setting must not let the write pass.
     pub(super) fn object_to_ignored(
         &self,
         fence: &RedisFence,

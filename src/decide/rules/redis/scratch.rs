@@ -1,5 +1,6 @@
-//! The reusable buffers in which the Redis rules collect the claims of a command, so that a command needs no
-//! allocation. This file also converts the internal verdict into the public types that other crates read.
+//! The reusable buffers in which the Redis rules collect the *claims* of a command: its resources, each with the
+//! connection's token. With them a command needs no allocation. This file also converts the internal verdict (pass,
+//! refuse, or compare the tokens) into the public types that other crates read.
 
 use smallvec::SmallVec;
 
@@ -87,7 +88,8 @@ impl RedisScratch {
         self.claims().next().filter(|_| self.shown.len() == 1)
     }
 
-    /// Fills the public parts. A rule that only observes and would refuse the command shows no claims.
+    /// Fills the public fields and returns the verdict. If a rule that only observes would refuse the command, that
+    /// rule's claims are left out.
     pub(super) fn publish(&mut self) -> RedisVerdict {
         let claims = &self.claims;
         let objections = claims

@@ -176,6 +176,7 @@ impl CommandTable {
     }
 
     #[inline]
+    /// Finds a command by its first word, without looking for a subcommand.
     fn top(&self, name: &[u8]) -> Option<&CommandSpec> {
         match packed(name) {
             Some(name) => self.short.get(&name),
@@ -184,8 +185,8 @@ impl CommandTable {
     }
 }
 
-/// A name of up to eight bytes as a number, in lower case. Numbers are found faster than texts. A name that
-/// ends with a NUL has none, because it would equal the name without the NUL.
+/// A name of up to eight bytes as a number, in lower case. Numbers are found faster than texts. `None` for a name that
+/// ends with a NUL, because its number would equal that of the name without the NUL.
 #[inline]
 fn packed(name: &[u8]) -> Option<u64> {
     if name.len() > 8 || matches!(name, [] | [.., 0]) {
@@ -241,8 +242,8 @@ impl CommandSpec {
         matches!(&*self.name, "eval" | "evalsha" | "fcall") || self.writes() && looks_like_script
     }
 
-    /// The key of every call, if the command always has exactly one. [`CommandSpec::touched`] then gives the same
-    /// for each call.
+    /// The key of every call, if the command always has exactly one. [`CommandSpec::touched`] then finds this key in
+    /// each call.
     #[must_use]
     pub fn one_key(&self) -> Option<SingleKeyCommand> {
         let write = self.writes();
@@ -300,8 +301,8 @@ impl CommandSpec {
         KeyLookup::Keys(keys)
     }
 
-    /// Whether the server calls the command a write, but says of each key of a call that it is only read. All
-    /// keys then count as written. `changes` says for each key whether the server calls it written.
+    /// Whether the server calls the command a write, but reports every key of a call as only read. All keys then count
+    /// as written. `changes` says for each key whether the server reports it as written.
     pub(crate) fn understates(&self, mut changes: impl Iterator<Item = bool>) -> bool {
         self.flags.write && !changes.any(|changes| changes)
     }
@@ -376,8 +377,8 @@ impl CommandSpec {
     }
 }
 
-/// `CONFIG SET` names no key. But with a limit on its memory, the server can delete any of them. Before version 7,
-/// the table has only `config`.
+/// Reports the keys as unknown for a `CONFIG SET` that changes the memory limit or its policy. The command names no
+/// key, but it can make the server evict any key. Before version 7, the table has only `config`, and no `config set`.
 fn find_evicted(words: &[&[u8]], count: usize) -> Result<(), KeyLookup> {
     let evicts = |name: &&[u8]| is_keyword(name, b"maxmemory") || is_keyword(name, b"maxmemory-policy");
     match words {

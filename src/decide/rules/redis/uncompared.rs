@@ -1,5 +1,5 @@
-//! Explains a Redis write whose connection has a token which no fence compares, for example because of a typing error
-//! in a rule. Its client believes that it is fenced, so the gate names the rule that was probably meant.
+//! Explains a Redis write whose connection has a token that is never checked, for example because of a typing error
+//! in a rule. The client believes that it is fenced, so the gate names the rule that was probably meant.
 
 use super::keys::KeyCaptures;
 use super::{CommandKey, RedisRule, RedisRuleInput, RedisRules};
@@ -7,7 +7,7 @@ use crate::decide::rules::near_miss::{BYTES_MAX, NearMiss, distance, nearest};
 use crate::decide::rules::verdict::RequestClaims;
 
 impl RedisRules {
-    /// Says why no fence compares the token of a command with these keys and claims.
+    /// Says why the token is not checked. `claims` is what the rules have extracted from the command with these keys.
     pub(crate) fn near_miss<'k>(
         &self,
         input: &RedisRuleInput<'_>,

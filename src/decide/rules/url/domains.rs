@@ -1,5 +1,6 @@
 //! Finds the bucket in the host name of an S3 request. A client can name the bucket in the host (`lake.s3.example.com`)
-//! or in the path, and both must lead to the same fence. A host that stores could read in different ways is refused.
+//! or in the path (*path style*). Both must lead to the same resource. A host that stores could read in different ways
+//! is refused.
 
 use std::net::Ipv4Addr;
 
@@ -50,7 +51,7 @@ impl S3Domains {
         names
     }
 
-    /// Whether both find the same bucket in each host that neither refuses.
+    /// Whether both lists of domains find the same bucket in each host that neither refuses.
     pub(crate) fn agree_with(&self, other: &S3Domains) -> bool {
         self.0
             .iter()
@@ -61,7 +62,7 @@ impl S3Domains {
             })
     }
 
-    /// Two domains of which the first is below the second.
+    /// Two domains of which the first is a subdomain of the second.
     pub(crate) fn nested(&self) -> Option<(&str, &str)> {
         self.0.iter().find_map(|name| {
             let above = self.0.iter().find(|above| bucket_below(name, above).is_some())?;

@@ -1,5 +1,5 @@
 //! Decodes the path of an HTTP request, and refuses every path that a backend could read in another way. Otherwise a
-//! stale holder could reach a fenced resource under a spelling that the rules map to another one.
+//! client with a stale token could reach a fenced resource under a spelling that the rules map to another resource.
 //!
 //! [`read`] decodes a path into segments, or says why the path is ambiguous. [`readings`] lists what a
 //! backend could make of an ambiguous path, so that the caller can find out whether a rule could match it.

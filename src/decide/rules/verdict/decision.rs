@@ -1,6 +1,8 @@
-//! The queries on [`RequestClaims`], after a protocol has recorded all claims and objections of a request. The main one is
-//! [`RequestClaims::verdict`]: pass, refuse, or compare the tokens with the marks. A *claim* is a resource with its token, and
-//! an *objection* is a reason to refuse the request.
+//! The queries on [`RequestClaims`], after a protocol has recorded all claims and objections of a request. A *claim* is
+//! a resource with its token, and an *objection* is a reason to refuse the request. The main query is
+//! [`RequestClaims::verdict`]: pass, refuse, or compare the tokens with the marks (each resource's highest token).
+//!
+//! A rule either *enforces*, or only *observes*: then it counts what it would refuse, and lets the request pass.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Adds claims for the names that a request's resources had under the rules of earlier configurations. After a reload
-//! that renames a resource, the new name has no mark yet. So the token is also compared with the marks of the old names
-//! (see `rules/former.rs`).
+//! Adds claims (resources with their tokens) for the names that a request's resources had under the rules of earlier
+//! configurations. After a reload that renames a resource, the new name has no mark (stored highest token) yet. So the
+//! token is also compared with the marks of the old names (see `rules/former.rs`).
 
 use std::collections::HashSet;
 
@@ -29,7 +29,7 @@ impl RequestClaims {
         earlier: &[FormerClaim],
     ) {
         let mut unclaimed: HashSet<&str> = earlier.iter().map(|old| &*old.resource).collect();
-        // Only a new name can be the successor of an old one. An unchanged fence has the token of another lock.
+        // Only a claim with a new name can replace an old one. An unchanged name has the token of another lock.
         let mut successors: Vec<_> = self
             .all()
             .filter(|new| !unclaimed.contains(new.resource))

@@ -18,9 +18,9 @@ use crate::decide::rules::{MissingTokenPolicy, RuleMode};
 pub(crate) struct MergedClaim<'c> {
     /// The resource's name.
     pub(crate) resource: &'c str,
-    /// The lowest token that came for it.
+    /// The lowest token that the request presents for the resource.
     pub(crate) token: Option<Token>,
-    /// The strictest `missing` of the claims without a token.
+    /// What happens to a write without a token: the strictest `missing` setting among the claims that have none.
     pub(crate) missing: MissingTokenPolicy,
     pub(crate) format: TokenFormat,
     /// The smallest `max_step`.
@@ -48,7 +48,7 @@ impl MergedClaim<'_> {
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct ClaimTerms {
     token: Option<Token>,
-    /// The highest token that came.
+    /// The highest token among the merged claims.
     pub(super) highest: Token,
     missing: MissingTokenPolicy,
     format: TokenFormat,
@@ -60,7 +60,7 @@ pub(super) struct ClaimTerms {
     pub(super) mode: RuleMode,
     write: bool,
     pub(super) is_own_read: bool,
-    /// The token was read for a name of earlier rules.
+    /// The claim is for a name that the resource had under the rules from before a reload.
     is_former: bool,
     has_two_tokens: bool,
 }
@@ -90,6 +90,7 @@ impl ClaimTerms {
     }
 
     #[inline]
+    /// The full claim on the resource with this name.
     pub(super) fn on<'c>(&self, resource: &'c str) -> MergedClaim<'c> {
         MergedClaim {
             resource,
@@ -285,8 +286,8 @@ fn hash(name: &str) -> u64 {
     hasher.finish()
 }
 
-/// The largest number of resources that a request may name. The time for its check grows with them, and other
-/// clients wait.
+/// The largest number of resources that a request may name. The time to check a request grows with this number, and
+/// other clients wait meanwhile.
 pub const RESOURCES_MAX: usize = 10_000;
 /// The number of claims up to which a search without the index is faster.
 const FEW: usize = 16;

@@ -1,12 +1,13 @@
-//! Decides about a request of any protocol, before any mark is read: pass, refuse, or compare with the marks.
+//! Decides about a request of any protocol, before any mark (a resource's highest token) is read. The request passes,
+//! is refused, or has its tokens compared with the marks.
 //!
 //! A protocol matches its own rules, and records the result in [`RequestClaims`]: the matching rules, the *claims* (each a
 //! resource with its token) and the *objections* (reasons to refuse). This module applies the settings `locks`,
 //! `action`, `reads`, `missing`, `allow`, `mode` and `unmatched`, merges the claims on each resource, and gives one
 //! [`Verdict`].
 //!
-//! The strictest setting wins, and the order of the claims never changes the verdict. Rules that only observe are
-//! judged in the same way, but separately from the rules that enforce.
+//! The strictest setting wins, and the order of the claims never changes the verdict. A rule that only *observes*
+//! counts what it would refuse. Such rules are judged in the same way as the rules that *enforce*, but separately.
 
 mod decision;
 mod former;
@@ -45,7 +46,7 @@ pub(crate) enum Verdict {
     Refuse(RuleObjection),
 }
 
-/// What a protocol has found in a request for one fence of a rule.
+/// What a protocol has found in a request for one of a rule's fences, each of which names a resource and its token.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ExtractedClaim<'a> {
     pub(crate) rule: &'a RuleTerms,
@@ -104,8 +105,11 @@ pub(crate) struct RequestClaims {
     /// The claims on some resource contradict each other.
     has_conflict: bool,
     meets_enforcing_rule: bool,
+    /// A rule with `action: pass` matches a part of the request.
     meets_passing_rule: bool,
+    /// The request writes something under a rule with `action: pass`.
     writes_exempt: bool,
+    /// The request writes something that no rule matches.
     writes_unmatched: bool,
     /// A rule that enforces lets a write pass without its token.
     lacks_token: bool,
@@ -185,7 +189,7 @@ impl RequestClaims {
         }
     }
 
-    /// Clears the record of an unmatched write, because rules match its keys in another reading.
+    /// Clears the record of an unmatched write, because rules match its keys if these are read in another way.
     pub(super) fn forget_unmatched(&mut self) {
         self.writes_unmatched = false;
     }
@@ -233,7 +237,7 @@ impl RequestClaims {
         self.object(objection);
     }
 
-    /// Keeps the text for an objection that the caller is going to raise.
+    /// Stores the text of an objection without applying the objection. The caller does that later.
     #[cold]
     pub(super) fn record_detail(&mut self, detailed: DetailedObjection) -> RuleObjection {
         self.details

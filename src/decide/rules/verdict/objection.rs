@@ -1,6 +1,6 @@
-//! An *objection* is a reason for which the rules refuse a request, whatever the marks are. This file lists the
-//! kinds of objections, says which of them apply even under a rule that only observes, and ranks them. The client
-//! gets the most severe one.
+//! An *objection* is a reason for which the rules refuse a request, before its tokens are compared with the marks (each
+//! resource's highest token). This file lists the kinds of objections, and says which of them apply even under a rule
+//! with `mode: observe`, which otherwise only counts refusals. It also ranks them: the client gets the most severe one.
 
 use crate::base::Reason;
 use crate::decide::rules::{RuleMode, RuleTerms};
@@ -11,7 +11,7 @@ pub(crate) struct RuleObjection {
     pub(crate) kind: ObjectionKind,
     /// The index of the rule that objects, if there is one.
     pub(crate) rule: Option<usize>,
-    /// The index of the offending claim, if the objection is about a single claim.
+    /// The index of the offending claim (a resource with its token), if the objection is about a single claim.
     pub(crate) claim: Option<usize>,
     fence: usize,
     mode: RuleMode,
@@ -27,11 +27,12 @@ pub(crate) struct DetailedObjection {
 /// What is wrong with a request. The texts are for people: no decision reads them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ObjectionKind {
-    /// The rule's `allow` excludes this client, and the gate logs in for its clients or the rule has `action: pass`.
+    /// The rule's `allow` excludes this client even without a token. That happens if the gate logs in to the store
+    /// for its clients, or if the rule has `action: pass`.
     Excluded,
     /// The store could read the request in a way that fits another rule.
     Uncertain(Reason, &'static str),
-    /// The rule is certain, but can't read the request or name its resource.
+    /// It is certain which rule matches, but that rule can't read the request or name its resource.
     Unreadable(Reason, &'static str),
     /// The rule can't read a typed id, a capture or a body. Unlike with `Unreadable`, a rule that only observes
     /// lets the request pass for every [`Reason`].

@@ -1,5 +1,6 @@
-//! Adjusts the verdict at a listener with `mode: observe`. Refusals are waived, so the request passes. One [`ObservingRule`]
-//! records what the same listener would do if it enforced, for logs and metrics.
+//! Adjusts the rules' result for a request at a listener with `mode: observe`. The reasons to refuse it (*objections*)
+//! are waived, so the request passes. One [`ObservingRule`] records what the same listener would do if it enforced, for
+//! logs and metrics.
 
 use super::{ObjectionKind, ObservingRule, RequestClaims, RuleObjection, most_severe};
 use crate::base::Reason;
@@ -29,8 +30,8 @@ impl RequestClaims {
         if self.refusal.is_some_and(binds) {
             return;
         }
-        // The rules' objections come first, because an objection that refuses in every mode usually ends the
-        // extraction.
+        // The observing rules' objections go before `refusal`. An objection that refuses in every mode usually ends
+        // the checks of a request, so the others were found first.
         let of_rules = self.observers().filter_map(|observer| observer.objection);
         let objection = violation.or_else(|| most_severe(&self.resources, of_rules.chain(self.refusal)));
         let is_unmatched =

@@ -1,5 +1,6 @@
 //! The gates' shared knowledge of which servers of a store were primaries, so that no gate goes back to an old one
-//! after a failover. It is stored beside the marks, in the metadata list `primaries`. This module does no I/O.
+//! after a failover. It is stored durably beside the resources' highest tokens, in the metadata list `primaries`. This
+//! module does no I/O.
 //!
 //! An entry applies to each listener that names one of its hosts, so it stays valid when a host is replaced. A
 //! listener that only has the same name may reach the same servers at other addresses. Such a listener takes only
@@ -30,6 +31,7 @@ pub(crate) struct KnownPrimaries {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct PrimaryRecord {
     pub(crate) url: String,
+    /// What the server reports to identify itself. It is the same under all of the server's addresses.
     pub(crate) identity: String,
     pub(crate) timeline: Option<u64>,
 }
@@ -135,7 +137,8 @@ impl KnownPrimaries {
 }
 
 impl PrimaryRecord {
-    /// Either field is enough, because a server can get another address, and some get a new identity at each start.
+    /// The same URL or the same identity is enough. A server can get another address, and some servers get a new
+    /// identity at each start.
     pub(crate) fn is_same_server(&self, other: &PrimaryRecord) -> bool {
         self.url == other.url || self.identity == other.identity
     }

@@ -1,5 +1,6 @@
-//! Synchronizes a listener's knowledge of primaries ([`KnownPrimaries`]) with the metadata list `primaries`, which is stored
-//! beside the marks. Other gates and later runs learn from that list which servers are old primaries.
+//! Synchronizes a listener's knowledge of primaries ([`KnownPrimaries`]) with the metadata list `primaries`, which is
+//! stored durably beside the resources' highest tokens. Other gates and later runs learn from that list which servers
+//! are old primaries.
 //!
 //! The search for the primary waits only for the first read of the list. After that, it follows a failover even
 //! while the list can't be saved.

@@ -3,7 +3,7 @@
 //! The primary is the only host that takes writes. But an old primary can come back after a failover and take
 //! writes too, and the gate must not use it. A writable host counts as an old primary in two cases:
 //!
-//! - Another host has a higher PostgreSQL timeline.
+//! - Another host has a higher PostgreSQL timeline, which counts the promotions.
 //! - A gate has switched from it to another host, and no gate has seen it read-only since.
 
 use std::collections::HashMap;
@@ -19,7 +19,7 @@ use crate::observe::UpstreamState;
 pub(crate) struct ServerRole {
     /// Identifies the server. Two addresses of one server give the same value.
     pub(crate) identity: String,
-    /// For a server that takes no writes: the sign that shows this.
+    /// For a server that takes no writes: what shows this, such as a read-only setting.
     pub(crate) replica: Option<&'static str>,
     pub(crate) timeline: Option<PostgresTimeline>,
     /// For a node of a Redis Cluster: whether the cluster serves its keys.
@@ -59,6 +59,7 @@ struct WritableHost {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
+/// What speaks against using a host that takes writes.
 enum WriterPast {
     Clean,
     /// The host has taken writes at the same time as another. If it stops answering, it may still do so.
@@ -102,8 +103,8 @@ impl PolledHost {
 }
 
 impl HostHistory {
-    /// [`HostHistory::choose`] with the shared knowledge of all gates, which it also updates. A poll from before `since` may
-    /// be older than what another gate has seen, so only its timeline is added to `known`.
+    /// Like [`HostHistory::choose`], but also reads and updates `known`, the shared knowledge of all gates. A poll from
+    /// before `since` may be older than what another gate has seen, so only its timeline is added to `known`.
     pub(super) fn choose_with(
         &mut self,
         hosts: &[PolledHost],
@@ -224,6 +225,7 @@ impl HostHistory {
         is_complete.then(|| UpstreamStatus::of(UpstreamState::Primary, Some(&hosts[chosen].url), errors))
     }
 
+    /// Updates the history with the latest response of the host with the index `at`.
     fn learn(&mut self, at: usize, host: &PolledHost) {
         let role = match host.response() {
             Some(Ok(role)) => role.clone(),

@@ -97,7 +97,7 @@ async fn watch_single_server<M: PolledServer<Answer = ServerRole>>(
                 )
             }
             Err(down @ PollError::Down) => (UpstreamState::NoPrimary, Some(down.of(&upstream.url))),
-            // The gate needs no right to poll a single server. `Protocol::try_login` finds a wrong login.
+            // Polling a single server is optional, so a failure is no error. `Protocol::try_login` finds a wrong login.
             Err(_) => (UpstreamState::Unknown, None),
         };
         search_handle.report(UpstreamStatus::of(state, Some(&upstream.url), error));

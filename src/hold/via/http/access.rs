@@ -1,9 +1,9 @@
-//! Decides whether an HTTP request of the job is a write. `hold` needs that, because only failed writes count against
-//! the job.
+//! Decides whether an HTTP request of the job (the user's command that `hold` runs) is a write. `hold` needs to know,
+//! because only failed writes change the job's exit code.
 //!
-//! The method suggests the answer, but the gate's rules decide, so its response can correct the assumption. A request
-//! may get no response. So under `--strict`, the gate also lists before the job the *writing reads*: the paths on which
-//! a method that usually reads may write.
+//! `hold` first guesses from the method. But the gate's rules decide, so the gate's response can correct the guess.
+//! A request may get no response. So under `--strict`, `hold` asks the gate for its *writing reads* before the job
+//! starts. These are the paths on which a method that usually reads, such as GET, may write.
 
 use parking_lot::Mutex;
 

@@ -1,6 +1,6 @@
-//! Classifies an HTTP request of the job for `hold --strict` and `--exact`: whether it reads or writes, and a
-//! fingerprint by which a repetition of a failed write is recognised. Values that differ between two tries, such
-//! as signatures and dates, are left out of the fingerprint.
+//! Classifies an HTTP request of the job (the user's command) for `hold --strict` and `--exact`. These options need to
+//! know whether the job has repeated a failed write. So this file says whether a request reads or writes, and gives a
+//! write a fingerprint. Values that differ between two tries, such as signatures and dates, are left out of it.
 
 use std::net::IpAddr;
 
@@ -46,8 +46,8 @@ pub(super) fn effect(head: &RawHttpHead, target: &JobRequestTarget, is_write: bo
     }
 }
 
-/// The fingerprint of a write's head, for `--exact`. An exact repetition has the same. `None` if the request is no
-/// write.
+/// The fingerprint of a write's request line and header fields, for `--exact`. An exact repetition has the same
+/// fingerprint. `None` if the request is no write.
 pub(super) fn head_of_write(head: &RawHttpHead, is_write: bool) -> Option<WriteFingerprint> {
     let target = target(head);
     effect(head, &target, is_write).fingerprint()?;
@@ -93,6 +93,7 @@ fn is_folder(head: &RawHttpHead, target: &JobRequestTarget) -> bool {
     !path.contains('?') && (is_bucket || is_empty && path.ends_with('/'))
 }
 
+/// The prefixes of the query parameters that differ between two tries.
 const CHANGING: [&str; 6] = [
     "x-amz-",
     "x-goog-",
@@ -101,7 +102,9 @@ const CHANGING: [&str; 6] = [
     "expires=",
     "uploadid=",
 ];
+/// A header field may differ between two tries if its name has one of these words.
 const PER_ATTEMPT_WORDS: &str = "authorization auth signature token cookie nonce dpop date time timestamp timeout deadline \
     request requestid correlation invocation idempotency attempt retry client agent referer \
     trace traceparent tracestate baggage b3 datadog newrelic accept connection keep te expect upgrade http2 if";
+/// The header fields with a digest of the body.
 const DIGESTS: [&str; 3] = ["content-md5", "x-amz-content-sha256", "x-amz-checksum-crc32"];

@@ -1,5 +1,5 @@
 //! Sets the header fields with the token, its lock and its holder on each HTTP request that `hold` forwards to a gate.
-//! They replace any such fields that the job has sent.
+//! They replace any such fields that the job (the user's command) has sent.
 //!
 //! There is one exception. A request may carry another token in another field, for example from a nested `hold` with
 //! another `--header`. Then the fields about that token's lock stay, and this `hold` adds its own locks to the list.
@@ -10,7 +10,8 @@ use crate::hold::DEFAULT_HEADER;
 use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, PresentedTokens, is_holder};
 use crate::hold::via::LocalPort;
 
-/// Removes the job's own token, and sets only the holder. This is for a command under `--follow` that doesn't lead yet.
+/// Removes a token that the job has sent itself, and sets only the holder. This is for `--follow`, while the job
+/// doesn't lead its election yet and so has no token.
 pub(super) fn withhold(head: &mut RawHttpHead, port: &LocalPort) {
     if head.field(&port.header).is_some() {
         for field in [&port.header, NAME_FIELD, LIST_FIELD] {
@@ -22,6 +23,7 @@ pub(super) fn withhold(head: &mut RawHttpHead, port: &LocalPort) {
     }
 }
 
+/// Sets the fields with the tokens `own`, their locks and their holder.
 pub(super) fn present(head: &mut RawHttpHead, own: &PresentedTokens, port: &LocalPort) {
     let has = |field: &str| head.field(field).is_some();
     let is_from_hold = head.field(HOLDER_FIELD).is_some_and(is_holder);

@@ -1,4 +1,5 @@
-//! The head of an HTTP request or response, kept as raw lines so that `hold` can edit single fields while it relays.
+//! The head (the first line and the header fields) of an HTTP request or response. It is kept as raw lines, so that
+//! `hold` can edit single fields while it relays between the user's command and a gate.
 //!
 //! A line that is not edited is forwarded byte for byte, even a malformed one. So the gate checks what the client has
 //! really sent.
@@ -26,6 +27,7 @@ impl RawHttpHead {
         RawHttpHead { start, lines }
     }
 
+    /// The bytes to send.
     pub(super) fn written(&self) -> Vec<u8> {
         [self.start.clone(), self.lines.concat()].concat()
     }
@@ -84,8 +86,8 @@ impl RawHttpHead {
         }
     }
 
-    /// A description with the method and the path, and whether the method writes. A claim counts with the method
-    /// that it names.
+    /// A description with the method and the path, and whether the method writes. A claim is a HEAD request that only
+    /// presents the token. It counts with the method that its field `fencegate-claim` names.
     pub(super) fn describe(&self) -> (String, bool) {
         let claimed = self.field("fencegate-claim").filter(|_| self.method() == "HEAD");
         let method = claimed.unwrap_or(self.method());
@@ -130,6 +132,7 @@ impl RawHttpHead {
         }
     }
 
+    /// The word of the first line with this index.
     fn word(&self, at: usize) -> &str {
         let word = self.start.trim_ascii().split(|byte| *byte == b' ').nth(at);
         word.and_then(|word| str::from_utf8(word).ok())

@@ -1,7 +1,7 @@
 //! Translates URLs between a local port of `hold` and the gate behind it.
 //!
-//! The job knows the store as `http://127.0.0.1:PORT`, but the store sees the gate's name in `Host` and writes it into
-//! its own URLs. So requests get the gate's name, and responses get the local port.
+//! The user's command knows the store as `http://127.0.0.1:PORT`, but the store sees the gate's name in `Host` and
+//! writes it into its own URLs. So requests get the gate's name, and responses get the local port.
 
 use std::net::SocketAddr;
 

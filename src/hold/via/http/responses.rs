@@ -1,4 +1,5 @@
-//! Forwards a gate's HTTP responses to the job, and reports the outcome of each request for the job's exit code.
+//! Forwards a gate's HTTP responses to the job (the user's command that `hold` runs), and reports the outcome of each
+//! request for the job's exit code.
 //!
 //! URLs that name the gate are rewritten to the local port of `hold`, in header fields and in WebDAV bodies. A client
 //! that followed the original URLs would bypass `hold`, and write without a token.
@@ -95,6 +96,7 @@ fn take_request(
     Some(meta)
 }
 
+/// Reports whether the response says that a gate has checked the token.
 fn report_fencing(head: &RawHttpHead, status: u16, session: &RelaySession<'_, HttpRequestMeta>) {
     let port = session.port;
     let fencing = head
@@ -116,7 +118,7 @@ fn report_fencing(head: &RawHttpHead, status: u16, session: &RelaySession<'_, Ht
     }
 }
 
-/// Corrects `hold`'s assumption whether the request is a write. Only a response that has passed the gate's rules can.
+/// Corrects `hold`'s assumption whether the request is a write, if the gate has applied its rules to the request.
 fn report_access(head: &RawHttpHead, session: &RelaySession<'_, HttpRequestMeta>) {
     let reported = head.field(ACCESS_FIELD).and_then(RequestAccess::named);
     if (reported.is_some() || head.field(FENCING_FIELD).is_some())
@@ -132,7 +134,7 @@ fn report_access(head: &RawHttpHead, session: &RelaySession<'_, HttpRequestMeta>
 fn outcome(head: &RawHttpHead, status: u16, port: &LocalPort) -> RequestOutcome {
     if let Some(reason) = head.field("fencegate-reason") {
         let own = port.term.presented();
-        // The gate knows the resource's lock, and has compared the token: so a newer holder has this very lock.
+        // If both sides name the lock, the gate has compared tokens of this very lock. So a newer holder has it.
         let is_lost = own.and_then(lock_names).is_some() && head.field("fencegate-lock").is_some();
         return RequestOutcome::Refused(port.refused(refusal(reason, head, own), is_lost));
     }
@@ -151,6 +153,7 @@ fn outcome(head: &RawHttpHead, status: u16, port: &LocalPort) -> RequestOutcome 
     }
 }
 
+/// The failure for a response that a proxy in front of the gate has sent.
 fn of_proxy(status: u16) -> RequestFailure {
     let kind = match status {
         429 | 503 => RefusalKind::Temporary,

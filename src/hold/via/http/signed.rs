@@ -1,4 +1,5 @@
-//! Handles the job's HTTP requests whose signature covers `Host`, as those of S3 do.
+//! Handles HTTP requests whose signature covers `Host`, as those of S3 do. They come from the user's command, and
+//! `hold` relays them through a local port to a gate.
 //!
 //! `hold` normally replaces its local port in `Host` with the gate's name. If the client has signed for the local port,
 //! `Host` has to stay. A proxy, rule or store that routes by name then fails, and this file explains that to the user.
@@ -27,6 +28,7 @@ pub(in crate::hold::via) struct SignedRequests {
     opened_at: i64,
     /// The signatures of presigned URLs that named the gate before `hold` rewrote them to the local port.
     for_gate: Mutex<HashSet<String>>,
+    /// Whether the gate is reached only with its own name in `Host`. This is tested at the first signed request.
     routes_by_name: OnceCell<bool>,
 }
 
@@ -128,8 +130,8 @@ pub(super) fn covers(head: &RawHttpHead, field: &str) -> bool {
         .any(|name| name.trim().eq_ignore_ascii_case(field))
 }
 
-/// Whether this signature is in an argument or variable of `hold`, and so older than the port. Its date has only
-/// whole seconds.
+/// Whether this signature is in an argument or variable of `hold`, and so older than the port. The signature's date
+/// doesn't always show that, because it has only whole seconds.
 fn is_inherited(signature: &str) -> bool {
     let mut texts = env::args_os().chain(env::vars_os().map(|(_, value)| value));
     texts.any(|text| text.to_string_lossy().contains(signature))
@@ -175,4 +177,5 @@ const WORKAROUNDS: &str = ". Give --via an address that takes every name. Or kee
 /// The status that stands for any response of the gate to a query.
 const FROM_GATE: u16 = 204;
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
+/// The most signatures in `for_gate`.
 const KEPT_MAX: usize = 100_000;

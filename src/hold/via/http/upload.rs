@@ -1,5 +1,5 @@
-//! Forwards an HTTP request of the job with its body. Under `--strict`, it also reports the body of a write piece by
-//! piece. That data is hashed, so that a repetition of a failed write can be recognised.
+//! Forwards an HTTP request with its body from the user's command to a gate. Under `hold --strict`, it also reports
+//! the body of a write piece by piece. That data is hashed, so that a repetition of a failed write can be recognised.
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use crate::hold::via::direction::{BrokenSide, RelayDirection};
 use crate::hold::via::session::RelaySession;
 use crate::wire::http1::{BodyFraming, BodyPiece, BodyReader};
 
+/// Follows the body of one write, and reports its data to the session.
 pub(super) struct UploadTracker<'s> {
     session: &'s RelaySession<'s, HttpRequestMeta>,
     body: BodyReader,
@@ -27,6 +28,7 @@ struct AwsChunkScanner {
     left: u64,
     /// The hexadecimal chunk size at the start of the current line.
     size: u64,
+    /// The size has been read, and the rest of its line is skipped.
     is_behind_size: bool,
 }
 

@@ -1,6 +1,7 @@
-//! Reads the MySQL commands that the job sends after its login, and reports each as a request for the verdict on the
-//! job's writes. It tracks prepared statements. Under `--strict` it also reports the text, values and files of each
-//! write, so that a repetition can be recognised.
+//! Reads the MySQL commands that the job (the user's command that `hold` runs) sends after its login. It reports each
+//! as a request, so that `hold` can tell in the end whether the job's writes have reached the store. It also tracks
+//! prepared statements. Under `--strict` it reports the text, values and files of each write, so that a repetition of
+//! a failed write can be recognised.
 
 use super::LOGIN;
 use crate::hold::verdict::{ConnectionEvent, JobRequest, RequestEffect, StreamHasher};
@@ -23,7 +24,7 @@ pub(super) struct MysqlCommandTracker {
     rest: MysqlPayloadRest,
 }
 
-/// The meaning of the bytes that follow the already reported start of the latest command.
+/// A long command is reported from its first bytes. This says what the bytes after those are.
 #[derive(Default)]
 enum MysqlPayloadRest {
     Statement,

@@ -1,5 +1,6 @@
-//! Follows the MySQL responses that a gate sends to the job, and reports how each command has ended: committed,
-//! inside a transaction, failed or refused. `hold` decides the job's exit code from these reports.
+//! Follows the MySQL responses that a gate sends to the job (the user's command that `hold` runs). It reports how each
+//! command has ended: committed, inside a transaction, failed or refused. `hold` decides the job's exit code from
+//! these reports.
 
 use parking_lot::Mutex;
 

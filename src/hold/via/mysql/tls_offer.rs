@@ -1,4 +1,5 @@
-//! Decides whether a local port of `hold` offers TLS to a MySQL client. The port has only a self-signed certificate.
+//! Decides whether a local port of `hold` offers TLS to a MySQL client in the user's command. The port relays to a
+//! gate, and has only a self-signed certificate.
 //!
 //! MariaDB's newer programs insist on TLS, but accept any certificate at 127.0.0.1, so they get the offer. Other
 //! clients don't. Many of them work without TLS if none is offered, but would refuse our certificate, because
@@ -73,8 +74,8 @@ pub(super) fn checks_after_login(login: &LoginPacket) -> bool {
     !attributes.any(|(name, value)| name == b"_server_host" && value == b"127.0.0.1")
 }
 
-/// Whether the client has `--ssl-ca`, in its arguments or in `~/.my.cnf`. That file counts unless the arguments
-/// exclude it.
+/// Whether the client names a certificate authority: `--ssl-ca` in its arguments or in `~/.my.cnf`. That file counts
+/// unless the arguments exclude it.
 fn names_authority(client: &RelaySocket, port: &LocalPort) -> bool {
     let peer = client.stream.peer_address();
     let line = peer.and_then(|peer| peer::command_line(peer, port.id.number));

@@ -1,8 +1,9 @@
-//! Groups the job's PostgreSQL messages into requests, and reports them for the verdict on the job's writes. A
-//! request is a simple query, or all messages of the extended protocol up to a Sync.
+//! Groups the PostgreSQL messages of the job (the user's command that `hold` runs) into requests. It reports them, so
+//! that `hold` can tell in the end whether the job's writes have reached the store. A request is a simple query, or all
+//! messages of the extended protocol up to a Sync.
 //!
-//! Under `--strict`, the text, values and COPY data of each write are reported too, so that a repetition can be
-//! recognised.
+//! Under `--strict`, the text, values and COPY data of each write are reported too, so that the repetition of a failed
+//! write can be recognised.
 
 use super::OwnQueryResult;
 use crate::hold::verdict::{ConnectionEvent, JobRequest, RequestEffect, WriteFingerprint};
@@ -24,7 +25,7 @@ pub(super) struct PostgresRequestTracker {
     rest: PostgresMessageRest,
 }
 
-/// The meaning of the bytes that follow the already reported start of the current message.
+/// A long message is reported from its first bytes. This says what the bytes after those are.
 #[derive(Default)]
 enum PostgresMessageRest {
     #[default]

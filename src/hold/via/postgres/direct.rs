@@ -1,4 +1,4 @@
-//! Supports a job that is configured with libpq's `sslnegotiation=direct`.
+//! Supports a job (the user's command that `hold` runs) that is configured with libpq's `sslnegotiation=direct`.
 //!
 //! The URL that `hold` gives the job for its local port has `sslmode=disable`, and libpq refuses that combination. So
 //! the setting is removed from the environment, or overridden in the URL.
@@ -16,7 +16,8 @@ pub(super) fn is_in_environment() -> bool {
     variable(VARIABLE).is_some_and(|value| value == "direct")
 }
 
-/// Overrides the setting in the URL if a service file has it. Each client that can read that file knows the option.
+/// Overrides the setting in the URL if a service file has it. That is safe, because a client that accepts the option in
+/// that file also accepts it in a URL.
 pub(in crate::hold::via) fn overrule_service(local_url: String) -> String {
     let query = local_url.split_once('?').unwrap_or_default().1;
     let turns_tls_off = query.split('&').any(|option| option == "sslmode=disable");

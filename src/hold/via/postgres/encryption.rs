@@ -1,5 +1,5 @@
 //! Answers a PostgreSQL client's requests for encryption at a local port of `hold`, and keeps SCRAM's channel binding
-//! from breaking the login.
+//! from breaking the login. The client belongs to the job, which is the user's command that `hold` runs.
 //!
 //! Most clients get no TLS. With TLS they would tell the server that they support channel binding, and a server
 //! that has TLS itself takes that for a downgrade attack. Two kinds of clients do get TLS:
@@ -69,6 +69,7 @@ pub(super) async fn negotiate(mut client: RelaySocket, port: &LocalPort) -> Opti
     Some(NegotiatedClient { client, tls: None })
 }
 
+/// Serves a client that begins with a TLS handshake (`sslnegotiation=direct`).
 async fn accept_direct(mut client: RelaySocket, port: &LocalPort) -> Option<NegotiatedClient<'_>> {
     let tls = TlsAttempt::begin(&client, port).await;
     let failure = if !may_terminate_tls(port) {

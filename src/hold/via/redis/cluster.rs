@@ -1,4 +1,5 @@
-//! Rewrites the node addresses in Redis Cluster replies that `hold` relays to the job.
+//! Rewrites the node addresses in Redis Cluster replies. `fencegate hold` relays these from a gate to the user's
+//! command, and adds the lock's token to the command's requests.
 //!
 //! These replies name the gate's listeners. A client that connected there directly would have no token. So each address
 //! is replaced with a local port of `hold` that leads to that listener.
@@ -45,6 +46,7 @@ impl ClusterAddressRewriter {
 }
 
 fn translate(listing: AddressListing, value: &[u8], port: &LocalPort, out: &mut Vec<u8>) {
+    // Under `--catch`, the client keeps using the original addresses, and `hold` intercepts its `connect` calls.
     if port.is_caught() {
         return out.extend_from_slice(value);
     }
@@ -99,4 +101,5 @@ pub(super) async fn check_gate(gate: &mut opening::RelaySocket) -> io::Result<()
 }
 
 const NO_PORT: &str = "no local port can be opened";
+/// How long [`check_gate`] waits for the reply.
 const PROBE_MAX: Duration = Duration::from_secs(10);

@@ -1,7 +1,8 @@
-//! Tracks the Redis commands that the job sends on one connection through `hold`.
+//! Tracks the Redis commands that the job (the user's command that `hold` runs) sends on one connection to a gate.
 //!
-//! It classifies each command for the verdict on the job's writes, and follows the connection's state: `MULTI`,
-//! `SELECT` and `CLIENT REPLY`. It also builds the `FENCE` commands that give the gate the token.
+//! It classifies each command, so that `hold` can tell in the end whether the job's writes have reached the store. It
+//! follows the connection's state: `MULTI`, `SELECT` and `CLIENT REPLY`. It also builds the `FENCE` commands that give
+//! the gate the token.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -94,15 +95,16 @@ impl RedisCommandTracker {
         self.is_in_transaction
     }
 
-    /// The selected database, if the next commands can be reported in bulk as a series. For that, the token must
-    /// be sent, replies must be on, and no transaction may be open.
+    /// The selected database, if the next commands can be reported in bulk as a series (see `series.rs`). For that,
+    /// the token must be sent, replies must be on, and no transaction may be open.
     pub(super) fn database_of_series(&self) -> Option<u64> {
         let is_usual =
             !(self.fence.is_empty() || self.replies_off || self.skips_next || self.is_in_transaction);
         is_usual.then_some(self.database)
     }
 
-    /// The metadata for all commands with this one's name, if they only read or write and so can be part of a series.
+    /// The metadata for every command with this name. `None` unless such commands only read or write, and so can be
+    /// part of a series.
     pub(super) fn meta_in_series(command: &JobRedisCommand<'_>) -> Option<RedisCommandMeta> {
         let name = upper(&command.words, 0);
         let (request, meta) = RedisCommandTracker::default().request(&name, command);
@@ -225,8 +227,8 @@ pub(super) fn token_commands(presented: &PresentedTokens) -> String {
         "{SKIP}FENCE REPORT ON\r\n{ASK_FOR_OUTAGES}{SKIP}FENCE {token} {}\r\n",
         presented.labels()
     );
-    // Gates before version 0.3 refuse the long form, and take this one. Newer ones keep the labels, because the
-    // token is the same.
+    // Gates before version 0.3 refuse the form with labels (the lock and the holder), and take this short one. Newer
+    // gates keep the labels, because the token is the same.
     if presented.list().is_none() {
         commands += &format!("{SKIP}FENCE {token}\r\n");
     }
@@ -280,6 +282,7 @@ pub(super) const SUBSCRIPTIONS: [&str; 6] = [
 ];
 /// With some arguments, these get no reply, list servers, or wait for data.
 const DEPEND_ON_ARGUMENTS: [&str; 3] = ["REPLCONF", "CLUSTER", "XREADGROUP"];
+/// Asks the gate to send a push message with the reason before it closes the connection in an outage.
 pub(super) const ASK_FOR_OUTAGES: &str = "CLIENT REPLY SKIP\r\nFENCE REPORT OUTAGES\r\n";
 const SKIP: &str = "CLIENT REPLY SKIP\r\n";
 /// The commands that change no key. All others count as writes.

@@ -1,5 +1,5 @@
-//! Classifies a Redis command of the job for `hold --strict`: whether it reads, writes or only sets the connection up.
-//! A write also gets a fingerprint, by which a repetition of a failed write is recognised.
+//! Classifies a Redis command that the user's command sends under `hold --strict`: whether it reads, writes or only
+//! sets the connection up. A write also gets a fingerprint, by which a repetition of a failed write is recognised.
 
 use sha1::{Digest, Sha1};
 

@@ -1,4 +1,5 @@
-//! Reads the Redis replies that a gate sends to the job through `hold`, and matches each with its command.
+//! Reads the Redis replies that a gate sends to the job (the user's command that `hold` runs), and matches each with
+//! its Redis command.
 //!
 //! It reports the outcome of each command for the job's exit code, and removes the replies that the client doesn't
 //! expect. A refusal of the gate is always a whole reply, and never nested in another.

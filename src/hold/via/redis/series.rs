@@ -1,6 +1,7 @@
-//! The fast path for long Redis pipelines through `hold`. It finds runs of commands that only read or write, and change
-//! nothing about the connection. Such a run is reported as one [`RequestSeries`] of raw bytes. `hold` only has to find the end
-//! of each command, and parses the commands later if a failure makes that necessary.
+//! The fast path for long Redis pipelines that `hold` relays from the user's command to a gate. It finds *series*: runs
+//! of commands that only read or write, and change nothing about the connection. A series is reported as one
+//! [`RequestSeries`] of raw bytes. `hold` only has to find the end of each command, and parses the commands later if a
+//! failure makes that necessary.
 
 use super::commands::{RedisCommandMeta, RedisCommandTracker};
 use super::effect::parts;
@@ -106,7 +107,9 @@ impl SeriesParser for RedisSeriesParser {
     }
 }
 
-/// The longest command in a series. Its bytes are kept until it is answered, and a longer one is smaller when parsed.
+/// The longest command in a series. A series keeps a command's bytes until it is answered, so a longer command takes
+/// less memory if it is parsed at once.
 const COMMAND_MAX: usize = 2048;
+/// A series ends once it has this many bytes.
 const SERIES_MAX: usize = 64 * 1024;
 const NAMES_MAX: usize = 16;

@@ -1,5 +1,6 @@
-//! A Redis command of the job, split into its words (the name and the arguments). The functions here find its first
-//! key and the data to hash, which `hold` needs to describe a write and to recognise its repetition.
+//! A Redis command that `hold` relays from the job (the user's command), split into its words: the name and the
+//! arguments. The functions here find its first key and the data to hash. `hold` needs these to describe a write, and
+//! to recognise the repetition of a failed write.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,7 @@
-//! Decides from the writes of a Kubernetes Lease whether the job of `hold --follow` waits, leads, or has ended its
-//! term. A term is one unbroken period as the Lease's holder. Only the job's first term gets a token: the
-//! `resourceVersion` of its first write. This file does no I/O.
+//! Decides from the writes of a Kubernetes Lease whether the job of `fencegate hold --follow` waits, leads, or has
+//! ended its term. The job is the user's process, which competes for the Lease itself. A term is one unbroken period as
+//! the Lease's holder. Only the job's first term gets a fencing token: the `resourceVersion` of the term's first write.
+//! This file does no I/O.
 
 use crate::locks::kubernetes::record::LeaseRecord;
 use crate::locks::kubernetes::term::rule::{ElectorStyle, has_ended};
@@ -11,6 +12,7 @@ pub(super) struct TermTracker {
     identity: IdentityPattern,
     /// The identity of an earlier process that also matches `--identity`. That process may still be running.
     predecessor: Option<String>,
+    /// The predecessor has written the Lease since the start, so it is still running.
     has_met_predecessor: bool,
     /// All writes up to this version of the cluster have been applied.
     version: u64,
@@ -19,6 +21,7 @@ pub(super) struct TermTracker {
     style: ElectorStyle,
     /// The process's token, which is the version of the first write of its term.
     token: Option<u64>,
+    /// Why the process can no longer lead. Only the first reason is kept.
     end_reason: Option<String>,
 }
 
@@ -46,7 +49,7 @@ impl TermTracker {
         self.last = state;
     }
 
-    /// The identity of the earlier process, if that has written the Lease since the start.
+    /// The predecessor's identity, if the predecessor has written the Lease since the start.
     pub(super) fn living_predecessor(&self) -> Option<&str> {
         self.predecessor.as_deref().filter(|_| self.has_met_predecessor)
     }
@@ -95,7 +98,8 @@ impl TermTracker {
         self.last = state;
     }
 
-    /// Jumps to a later state when the writes in between are unknown. Ends the candidacy if the gap leaves a doubt.
+    /// Jumps to a later state when the writes in between are unknown. If a term may have begun or ended in the gap, the
+    /// process counts as ended.
     pub(super) fn skip_to(&mut self, version: u64, state: Option<LeaseRecord>) {
         let both = self.last.as_ref().zip(state.as_ref());
         let is_one_term = both.is_some_and(|(last, new)| self.style.proves_one_term(last, new));

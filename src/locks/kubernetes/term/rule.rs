@@ -1,9 +1,10 @@
 //! Decides whether two states of a Kubernetes Lease belong to the same term, which is one holder's unbroken period.
-//! `hold --follow`, `watch` and `confirm` all use this rule. This file does no I/O.
+//! `fencegate hold --follow` and a gate's settings `watch` and `confirm` all use this rule. This file does no I/O.
 //!
 //! Kubernetes doesn't say what a renewal may change, and the election libraries (electors) differ. So a write continues
 //! the term unless [`has_ended`] says otherwise. If writes between two records are unknown, there may be no proof either
-//! way. `hold` then ends its job and the gate raises no mark, so the gate never refuses a token that `hold` still uses.
+//! way. In that case `hold` ends the user's command, while the gate goes on accepting its token. So the gate never
+//! refuses a token that `hold` still uses.
 
 use chrono::{DateTime, TimeDelta};
 
@@ -24,7 +25,7 @@ pub(in crate::locks::kubernetes) fn has_ended(earlier: &LeaseRecord, later: &Lea
 pub(in crate::locks::kubernetes) enum ElectorStyle {
     /// An acquisition changes `acquireTime` or `leaseTransitions`.
     Usual,
-    /// A renewal has raised `leaseTransitions`, as in fabric8 5.12.
+    /// The elector raises `leaseTransitions` at renewals too, as the Java client fabric8 5.12 does.
     CountsRenewals,
     /// The acquisition has left `acquireTime` as it was. A second acquisition may leave no trace at all.
     InheritsTime,

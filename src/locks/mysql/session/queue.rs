@@ -2,8 +2,8 @@
 //! backup tools give up while a long query runs.
 //!
 //! The server forgets a waiter at the end of each statement. So waiters keep their order with *slots*: further named
-//! locks, numbered from 1. A new waiter acquires the slot behind the last one, and moves up slot by slot. Only the first
-//! waits for the lock itself. Slots decide only the order: a lock that stays free goes to any waiter.
+//! locks, numbered from 1. A new waiter acquires the slot behind the last one, and moves up slot by slot. Only the
+//! waiter in slot 1 waits for the lock itself. Slots decide only the order: a lock that stays free goes to any waiter.
 
 use mysql_async::Error;
 use mysql_async::prelude::FromRow;
@@ -28,7 +28,8 @@ struct MysqlWaiter {
     slot: Option<u32>,
     /// How many probes in a row have found the lock free while the queue didn't move.
     free_probes: u32,
-    /// The last two owners that were not writing their token. At the first probe, an owner may not have begun that yet.
+    /// The owners at the last two probes that found the owner not writing its token. An owner is checked twice, because
+    /// at the first probe it may not have begun to write yet.
     holders: [Option<u64>; 2],
 }
 
@@ -76,6 +77,7 @@ impl MysqlLockSession {
         })
     }
 
+    /// Tries a lock that was free, but only if a token could be written afterwards.
     async fn acquire_free(&mut self, progress: &AcquireProgress) -> Result<LockProbe, LockError> {
         sql::record_write_start(progress);
         if self.write(TEST_WRITE).await?.is_some() {
@@ -85,7 +87,8 @@ impl MysqlLockSession {
         self.probe(NOTHING).await
     }
 
-    /// Waits a second for the next slot, or from slot 1 for the lock. The result counts only the lock as granted.
+    /// Waits up to a second for the next slot, or in slot 1 for the lock. `is_granted` is true only for the lock
+    /// itself.
     async fn move_up(&mut self, waiter: &mut MysqlWaiter) -> Result<LockProbe, LockError> {
         let next = match waiter.slot {
             Some(1) => return self.probe("GET_LOCK({name}, 1)").await,
@@ -156,13 +159,16 @@ fn name_of(slot: u32) -> String {
 
 /// The number of slots. Further waiters contend for the last slot, in no order.
 const SLOTS: u32 = 32;
+/// After this many probes that find the lock free, a waiter passes the waiters ahead of it.
 const FREE_PROBES_MAX: u32 = 2;
 /// The first value is 1 if the request was granted, 0 if not, and 2 if this connection had the lock before.
 const PROBE: &str =
     "SELECT IF(IS_USED_LOCK({name}) <=> CONNECTION_ID(), 2, {request}), IS_USED_LOCK({name}), {is_writable}";
+/// The `{request}` for a probe that only reads.
 const NOTHING: &str = "0";
 /// Tests whether the token can be written. It needs access to the table and the row, and changes nothing.
 pub(super) const TEST_WRITE: &str = "UPDATE fencegate_locks SET epoch = epoch WHERE name = {key}";
+/// Finds the connections that are writing a token or the record of a run.
 const COUNTING: &str = "SELECT 1 FROM information_schema.processlist WHERE (info LIKE 'INSERT INTO fencegate_locks %' \
     OR info LIKE 'UPDATE fencegate_runs %')";
 const SHARED: &str = "this new connection holds the lock already: a proxy shares it with others";

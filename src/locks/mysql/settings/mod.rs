@@ -42,6 +42,7 @@ struct MysqlSettingSources<'a> {
     url: &'a LockUrl,
     options: UrlOptions,
     variables: VariableLookup<'a>,
+    /// The text of `~/.my.cnf`. Empty if the file is missing or can't be used.
     my_cnf: String,
     is_legacy_url: bool,
 }
@@ -264,6 +265,7 @@ fn mode_of(word: &str) -> Result<DatabaseTlsMode, MysqlUrlError> {
 
 /// The options that a legacy URL may have. Every version knows them.
 pub(super) const LEGACY_OPTIONS: [&str; 2] = ["ssl-mode", "ssl-ca"];
+/// The spellings of one option, separated by spaces. Such lists leave out `-` and `_`, and are in lower case.
 const SOCKET: &str = "socket unixsocket socketpath localsocket";
 const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
 const CHECKS_NAME: &str = "sslverifyidentity sslcheckhostname sslverifyservercert";

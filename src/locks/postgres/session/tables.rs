@@ -166,6 +166,7 @@ pub(super) fn literal(text: &str) -> String {
     format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex(text.as_bytes()))
 }
 
+/// PostgreSQL's SQL for the placeholders in the shared statements.
 const PLACEHOLDERS: [(&str, &str); 12] = [
     ("{locks}", "{schema}fencegate_locks"),
     ("{leases}", "{schema}fencegate_leases"),
@@ -183,6 +184,7 @@ const PLACEHOLDERS: [(&str, &str); 12] = [
     ("{engine}", ""),
     ("{own_user}", "quote_ident(current_user)"),
 ];
+/// The process id of a session that holds the advisory lock, or NULL.
 const OCCUPANT: &str =
     "(SELECT min(pid) FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1
     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())

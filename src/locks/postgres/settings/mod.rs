@@ -1,8 +1,9 @@
 //! Turns a lock's PostgreSQL URL into connection settings. It accepts the URLs of libpq and of drivers such as pgjdbc,
 //! psycopg, pgx and Prisma. A service file and libpq's environment variables supply missing values.
 //!
-//! Two versions of `hold` must never use different locks for one URL. So variables can't change the address of a *fixed*
-//! URL, which has both a host and the lock's name. A *legacy* URL, which every version accepts, also keeps its TLS checks.
+//! Two versions of `fencegate hold` must never use different locks for one URL, so two kinds of URL have special rules.
+//! A *fixed* URL has both a host and the lock's name, and variables can't change its address. A *legacy* URL is one
+//! that every version accepts, and all versions make the same TLS checks for it.
 
 mod error;
 mod option_names;
@@ -231,6 +232,7 @@ impl<'a> PostgresSettingSources<'a> {
         }
     }
 
+    /// Gives each server its password: the one from the URL or the options, or else the one from `.pgpass`.
     fn find_passwords(
         &self,
         servers: &mut [PostgresAddress],

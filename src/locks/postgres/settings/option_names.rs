@@ -17,6 +17,7 @@ pub(super) const ALWAYS: [(&str, &str); 7] = [
     ("sslcert", "PGSSLCERT"),
     ("sslkey", "PGSSLKEY"),
 ];
+/// Like [`ALWAYS`], but these variables are ignored for a legacy URL.
 pub(super) const UNLESS_LEGACY: [(&str, &str); 11] = [
     ("options", "PGOPTIONS"),
     ("applicationname", "PGAPPNAME"),
@@ -30,6 +31,7 @@ pub(super) const UNLESS_LEGACY: [(&str, &str); 11] = [
     ("requireauth", "PGREQUIREAUTH"),
     ("requirepeer", "PGREQUIREPEER"),
 ];
+/// Like [`ALWAYS`], but these variables are ignored for a fixed URL.
 pub(super) const UNLESS_FIXED: [(&str, &str); 4] = [
     ("host", "PGHOST"),
     ("hostaddr", "PGHOSTADDR"),

@@ -1,6 +1,6 @@
 //! Derives the TLS settings of a lock in PostgreSQL: the mode, the CA, the client's certificate, and channel binding.
 //! They come from the URL's options, libpq's variables, and the files in `~/.postgresql`. A *legacy* URL is one that
-//! every version of fencegate accepts, and it keeps the checks that it has always had.
+//! every version of fencegate accepts. All versions must make the same TLS checks for it.
 
 use std::path::PathBuf;
 

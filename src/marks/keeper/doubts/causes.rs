@@ -1,7 +1,8 @@
 //! Remembers why a write is *in doubt* (may still take effect) although its response was not lost. The store may go on
 //! working after it has answered, or after it has closed a TCP session.
 //!
-//! New holders wait for such a write, and these causes explain the wait to operators. No decision depends on them.
+//! The requests of a new lock holder wait for such a write, for the configured time `settle_after`. These causes
+//! explain the wait to operators. No decision depends on them.
 
 use std::collections::HashMap;
 use std::sync::Arc;

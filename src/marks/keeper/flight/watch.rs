@@ -1,7 +1,8 @@
-//! Wakes the task of a *flight* (an admitted request) when a higher token shuts one of its fences.
+//! Wakes the task of a *flight* (an admitted request) when a higher token comes for one of its resources. That token
+//! *shuts* the resource's fence: the fence admits the older token no more.
 //!
 //! A flight that is still sending then learns at once that it is *cut*: it may not send its last byte. A flight that
-//! has *committed*, and so may have sent that byte, learns that a raise is waiting for it.
+//! has *committed*, and so may have sent that byte, learns that the request with the higher token is waiting for it.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -28,7 +29,8 @@ impl<'k> FlightWatch<'k> {
         self
     }
 
-    /// Turns this into the registration of a flight that has committed early, and that the end of a stop can still cut.
+    /// Turns this into the registration of a flight that has committed early, but that the end of a graceful shutdown
+    /// can still cut.
     pub(crate) fn of_exposed(mut self) -> FlightWatch<'k> {
         self.kind = WaiterKind::Exposed;
         self

@@ -1,9 +1,9 @@
-//! One *rename barrier*. A reload of the configuration can rename a resource while writes under its old name are still
-//! unsettled. The barrier connects the old name's fence to the new name, so that a higher token under the new name
-//! waits for these writes.
+//! One *rename barrier*. A reload of the configuration can rename a resource while writes under its old name may still
+//! take effect. The barrier connects the old name's fence (its state in memory) to the new name, so that a higher token
+//! under the new name waits for these writes.
 //!
-//! A thread polls the barrier with [`RenameBarrier::poll`] until the writes have settled. If a new holder has to wait for long,
-//! the barrier interrupts the old requests.
+//! A thread calls [`RenameBarrier::poll`] until the writes have *settled*, and so can't take effect any more. If a new
+//! lock holder has to wait for long, the barrier interrupts the old requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(super) struct RenameBarrier<'k> {
     keeper: &'k Arc<Keeper>,
     old: Fence<'k>,
     new_name: NewName,
-    /// The new name's fence. While it is pinned, the gate stays joined to it, so raises at other gates wait too.
+    /// The new name's fence. While it is pinned here, the gate counts as a user of it, so other gates wait too.
     new: Option<Fence<'k>>,
     format: TokenFormat,
     /// The lowest token with which a write can still land under the old name.
@@ -80,7 +80,8 @@ impl<'k> RenameBarrier<'k> {
         }
     }
 
-    /// Checks the old fence, and returns false if its writes have settled. `blocked` are the resources whose raises wait.
+    /// Checks the old fence, and returns false if its writes have settled. `has_old_work` says whether a request from
+    /// before the reload is still under way. `blocked` are the resources whose higher tokens wait.
     pub(super) fn poll(&mut self, has_old_work: bool, blocked: &BTreeSet<Arc<str>>) -> bool {
         let slot = self.old.active();
         let fast_path = &self.old.door;
@@ -109,6 +110,7 @@ impl<'k> RenameBarrier<'k> {
         self.old.key()
     }
 
+    /// Starts to record in a shared ledger that this gate uses the new name. It doesn't wait.
     fn join(&self) {
         if let (Some(new), NewName::Exactly(name)) = (&self.new, &self.new_name) {
             let mut fetch = MarkFetch::new(self.keeper, new, name, self.format);
@@ -116,6 +118,7 @@ impl<'k> RenameBarrier<'k> {
         }
     }
 
+    /// Whether the new name has seen a higher token than that of the old writes.
     fn is_overtaken(&self, blocked: &BTreeSet<Arc<str>>) -> bool {
         let is_higher = |name: &Arc<str>| self.keeper.fences.highest_seen(name) > self.token;
         match &self.new_name {

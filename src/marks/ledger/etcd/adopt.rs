@@ -1,7 +1,10 @@
-//! What the `fencegate store` commands do with a key prefix in etcd, without becoming its owner: read it, or adopt it.
+//! What the `fencegate store` commands do with the key prefix in etcd under which gates keep their marks (each
+//! resource's highest token). The commands read the prefix or adopt it. They never become its *owner*, the gate that
+//! admits writes.
 //!
-//! Gates refuse a prefix that was restored from an older copy, because marks may be missing. By *adopting* the
-//! prefix, an operator accepts the marks as they are.
+//! Gates refuse a prefix that was restored from an older copy, because marks may be missing. By *adopting* the prefix,
+//! an operator accepts the marks as they are. The key *marker* says how the last run has ended, and the key *identity*
+//! says which etcd cluster the prefix belongs to.
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use tokio::runtime::Runtime;
@@ -105,7 +108,7 @@ impl PrefixReader {
             .block_on(metadata::all(&self.cluster, self.view.revision))
     }
 
-    /// The floors.
+    /// The floors: the lowest valid tokens for resources whose marks were deleted.
     pub(crate) fn floors(&self) -> Result<Floors, EtcdOpenError> {
         let held = self
             .runtime
@@ -164,7 +167,7 @@ pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<Ado
         let before = before.unwrap_or_else(|| IdentityValue::new(prefix_state.origin.cluster, now));
         let adopted = before.adopted(prefix_state.origin.cluster, now);
         let unclean = settled_in(found.unwrap_or_default().settle_after.max(settle_after));
-        // The copy doesn't show whether the last owner of the lost history has stopped. So the next owner must
+        // The restored copy doesn't show whether the last owner before the restore has stopped. So the next owner must
         // wait for a whole lease.
         let owner_ttl = marker.value.owner_ttl().unwrap_or_default();
         let owner_ttl = owner_ttl.max(cluster.settings.owner_ttl);
@@ -176,8 +179,8 @@ pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<Ado
             TxnOp::put(record.clone(), values::write_adoption(reason, by, now), None),
         ];
         if prefix_state.are_all_active() {
-            // The usage records of the copy say nothing about the lost history. The next gate treats the prefix
-            // as if a single owner had crashed.
+            // The copy's records of which gate uses which resource are outdated. The next gate treats the prefix as if
+            // a single owner had crashed.
             writes.extend(all::delete_group_keys(keys));
         }
         let transaction = Txn::new()

@@ -1,8 +1,10 @@
-//! The ledger's client for an etcd cluster. A request goes to one member after the other, until one answers in time.
-//! The `etcd-client` crate could balance the requests itself, but then a member that hangs would keep its share.
+//! The client for the etcd cluster in which gates keep their marks (each resource's highest token). A request goes to
+//! one member after the other, until one answers in time. The `etcd-client` crate could balance the requests itself,
+//! but then a member that hangs would keep its share.
 //!
 //! Responses from another *history* are dropped here: from another cluster, or from a restored copy that may lack
-//! marks. One request may reach several members, so each write must compare something that its own success changes.
+//! marks. A *stamp*, a key that each important write also updates, shows such a restore. One request may reach several
+//! members, so each write must compare something that its own success changes.
 
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
@@ -172,7 +174,7 @@ impl EtcdCluster {
     }
 
     /// Sends a transaction whose loss in a restore must be noticed. It checks that etcd has the newest known
-    /// [stamp](super::stamps), and writes the next one. If the known stamp was deleted as surplus, the transaction is
+    /// [stamp](super::stamps), and writes the next one. If a cleanup has deleted the known stamp, the transaction is
     /// refused once, although `when` holds.
     pub(super) async fn write(&self, mut parts: TxnParts) -> Result<TxnResponse, EtcdError> {
         let key = self.stamp_key.clone();

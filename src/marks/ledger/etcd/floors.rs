@@ -1,9 +1,9 @@
-//! The etcd key that holds all floors, and the transaction that writes it and deletes idle marks. A *floor* is the
-//! lowest token that is accepted for resources whose marks were deleted (forgotten).
+//! The etcd key that holds all floors, and the transaction that writes it and deletes unused marks. A *mark* is a
+//! resource's highest token. A *floor* is the lowest token that is accepted for resources whose marks were deleted.
 //!
-//! Every transaction that writes marks compares this key's revision. In etcd, a deleted mark looks like one that
-//! never existed. So without that comparison, a resource's first raise could time out, take effect after the
-//! resource was forgotten, and leave a mark below the forgotten one.
+//! Every transaction that writes marks compares this key's revision. The reason is that in etcd a deleted mark looks
+//! like one that never existed. Without that comparison, the write of a resource's first mark could time out, take
+//! effect after a later mark was deleted, and so leave a mark below the deleted one.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(super) struct StoredFloors {
     pub(super) floors: Floors,
     /// The revision of the key `floors`. Zero if there is no such key.
     pub(super) revision: Revision,
-    /// The prefix's identity. The transaction that writes the first floor also raises the identity's format.
+    /// The value of the key `identity`. The transaction that writes the first floor also raises its format version.
     identity: Option<IdentityValue>,
 }
 
@@ -97,8 +97,8 @@ impl StoredFloors {
             .is_some_and(|floor| floor.mark.token >= token)
     }
 
-    /// The comparisons that each transaction of the owner starts with: the owner's key and the floors are unchanged.
-    /// Also returns the reads of both keys, for the case that the transaction is refused.
+    /// The comparisons that each transaction of the owner (the one active gate) starts with: its key `owner` and the
+    /// floors are unchanged. Also returns the reads of both keys, for the case that the transaction is refused.
     pub(super) fn guards(&self, keys: &PrefixKeys, term: Revision) -> (Vec<Compare>, Vec<TxnOp>) {
         let when = vec![
             Compare::create_revision(keys.owner(), CompareOp::Equal, term.0),

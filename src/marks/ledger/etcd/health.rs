@@ -1,5 +1,6 @@
 //! A shared view of whether etcd answers and whether other gates serve. Client sessions and the graceful shutdown
-//! consult it. It outlasts this gate's terms as an owner. It is only a hint: no fenced write is admitted because of it.
+//! consult it. It exists for the whole process, also while this gate is a standby. It is only a hint: no fenced write
+//! is admitted because of it.
 
 use std::sync::Arc;
 

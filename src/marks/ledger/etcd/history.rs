@@ -1,12 +1,12 @@
 //! Decides whether a response of etcd continues the *history* that this gate knows: the same cluster, a revision that
 //! only grows, and the same identity of the key prefix. This file does no I/O.
 //!
-//! An etcd that was restored from an older copy lacks marks, and so does another cluster at the same address.
-//! No program can tell which marks are missing. So this gate ignores such an etcd until an operator has *adopted* it
-//! with `fencegate store adopt`.
+//! An etcd that was restored from an older copy lacks marks (the highest tokens of resources), and so does another
+//! cluster at the same address. No program can tell which marks are missing. So this gate ignores such an etcd until an
+//! operator has *adopted* it with `fencegate store adopt`.
 //!
-//! A restore that keeps the cluster id shows only in a lower revision, or in the [stamps](super::stamps). So only a
-//! gate that was already running notices it.
+//! A restore that keeps the cluster id shows only in a lower revision, or in the [stamps](super::stamps): keys that
+//! each important write also updates. So only a gate that was already running notices it.
 
 use super::stamps::{RollbackError, Stamp};
 use super::values::{IdentityValue, format_cluster_id};

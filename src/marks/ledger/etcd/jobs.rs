@@ -1,5 +1,6 @@
-//! The jobs that [`super::EtcdLedger`] sends to the agent's thread, which does all I/O with etcd. Each job carries the
-//! callback or channel of its caller, so the caller also gets an error if the job is dropped.
+//! The jobs that [`super::EtcdLedger`] sends to the *agent*, the thread that does all I/O with etcd. They read or
+//! change the marks, each resource's highest token. Each job carries the callback or channel of its caller, so the
+//! caller also gets an error if the job is dropped.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -12,7 +13,7 @@ use crate::marks::ledger::{
     AuditEntry, CommitCallback, FloorChange, LedgerError, MarkChange, NamedMarks, RaisedBy, notify_callers,
 };
 
-/// A request to the agent's thread. The keeper limits how many raises wait at once, which bounds the queue.
+/// A request to the agent's thread. The queue is bounded, because only a limited number of requests may wait for it.
 pub(super) enum AgentJob {
     Change(QueuedChange),
     Floors(FloorChange, WaitingCaller),
@@ -30,7 +31,7 @@ pub(super) enum AgentJob {
 
 /// Why the task that runs the jobs has returned.
 pub(super) enum WriterExit {
-    /// The term has ended, for this reason.
+    /// The term (the period in which this gate may admit writes) has ended, for this reason.
     Over(String),
     /// The ledger was closed, with this result. The caller gets the result after the cleanup.
     Closed(SyncSender<Result<(), LedgerError>>, Result<(), LedgerError>),

@@ -1,5 +1,6 @@
-//! Renews and revokes etcd leases. A standby gate also measures the lease on the owner's key, if the owner has not
-//! recorded its length. After a take-over, that length tells how long the old owner may still send writes.
+//! Renews and revokes etcd leases. The *owner*, the one gate that admits writes, holds the key `owner` with a lease,
+//! and records the lease's length in the key `marker`. If it has not, a standby gate asks etcd for that length. After a
+//! take-over, the length tells how long the old owner may still send writes.
 
 use std::cell::Cell;
 use std::time::Duration;

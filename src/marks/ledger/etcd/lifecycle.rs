@@ -1,9 +1,11 @@
-//! The main loop of the [`super::EtcdAgent`], which manages this gate's ownership of the marks in etcd. It runs on its own
-//! thread, so that nothing delays the renewal of a lease.
+//! The main loop of the [`super::EtcdAgent`], which manages this gate's *ownership* of the marks in etcd. The marks are
+//! each resource's highest token, and only their owner may admit writes. The loop has its own thread, so that nothing
+//! delays the renewal of a lease.
 //!
-//! The agent polls etcd as a standby. When the key prefix has no owner, it takes over, reads the marks, and serves
-//! until its *term* (one period of ownership) ends. Then it is a standby again. With `store.active: all` it registers
-//! among the active gates instead of taking over.
+//! The agent polls etcd as a standby. When the gates' key prefix has no owner, it takes over, reads the marks, and
+//! serves until its *term* (one period of ownership) ends. Then it is a standby again. With `store.active: all` it
+//! registers among the active gates instead of taking over. The key `marker` tells each owner how the previous run has
+//! ended.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -257,6 +259,7 @@ impl AgentLifecycle {
         goes_on
     }
 
+    /// Reports that a term has begun, and hands its ledger to the rest of the gate.
     fn announce(&self, ledger: EtcdLedger, marks: NamedMarks, found: RunMarker, answered_at: Instant) {
         self.set_role(OwnershipRole::Owner, Some(self.cluster.settings.instance.clone()));
         let _gone = self.events.send(OwnershipEvent::Elected {

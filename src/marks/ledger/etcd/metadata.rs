@@ -1,8 +1,10 @@
-//! Stores the metadata lists ([`MetadataStore`]) in etcd, each in a key `memo:NAME`. They are small JSON lists that gates keep
-//! beside the marks, such as the id of the marks.
+//! Stores the metadata lists ([`MetadataStore`]) in etcd, each in a key `memo:NAME`. These are small JSON lists that
+//! gates keep beside the marks (each resource's highest token). [`MetadataList`] names them. One example is the id that
+//! identifies this set of marks.
 //!
-//! Their requests share the agent's thread and connections. But they change neither the preferred member of etcd nor
-//! what the agent knows about etcd's history.
+//! Their requests use the thread and the connections of the *agent*, which does a gate's I/O with etcd. Like all
+//! responses, theirs are refused if they come from another cluster or a restored copy. But they change neither the
+//! preferred member of etcd nor the latest revision that the agent knows ([`KnownHistory`]).
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -31,7 +33,7 @@ struct EtcdMetadata {
     requests: UnboundedSender<(Txn, SyncSender<Result<TxnResponse, EtcdError>>)>,
 }
 
-/// Returns the metadata lists, and a function that spawns their task on the agent's thread. The task ends with it.
+/// Returns the metadata lists, and a function that spawns their task. The task ends with the thread that calls it.
 pub(super) fn open(cluster: Arc<EtcdCluster>) -> (MetadataStore, impl FnOnce() -> JoinHandle<()> + Send) {
     let (requests, mut queue) = unbounded_channel();
     let keys = cluster.keys.clone();
@@ -46,7 +48,7 @@ pub(super) fn open(cluster: Arc<EtcdCluster>) -> (MetadataStore, impl FnOnce() -
     (metadata, start)
 }
 
-/// Opens the metadata lists of a prefix for a program without an agent. Their thread ends when they are dropped.
+/// Opens the metadata lists for a `fencegate store` command. They get a thread, which ends when they are dropped.
 pub(crate) fn open_metadata(settings: EtcdLedgerSettings) -> Result<MetadataStore, EtcdOpenError> {
     settings.check()?;
     let (metadata, start) = open(Arc::new(EtcdCluster::new(settings)));
@@ -63,7 +65,7 @@ pub(super) async fn all(cluster: &EtcdCluster, revision: i64) -> Result<Metadata
     Ok(all)
 }
 
-/// Refuses a prefix unless it has marks with this id.
+/// Refuses a key prefix unless it has marks with this id. A prefix without the key `marker` was never used.
 pub(super) async fn check_id(
     cluster: &EtcdCluster,
     prefix_state: &PrefixState,

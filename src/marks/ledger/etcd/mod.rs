@@ -1,5 +1,6 @@
-//! The ledger in etcd, for marks that several gates share below one key prefix. Either all gates are active (`all/`),
-//! or one at a time owns the prefix and may admit writes (`one/`). The files in this folder serve both modes.
+//! The ledger in etcd: the durable storage of the *marks* (each resource's highest token) that several gates share
+//! below one key prefix. Either all gates are active (`all/`), or one at a time *owns* the prefix and may admit writes
+//! (`one/`). The files in this folder serve both modes.
 //!
 //! An [`EtcdAgent`] waits on its own thread until the prefix has no owner. Then one transaction makes this gate the owner.
 //! The agent reads the marks, and hands out an [`EtcdLedger`] that works only for this *term* (period of ownership).
@@ -375,7 +376,8 @@ pub struct EtcdLedger {
     loaded_raises: Mutex<Vec<(String, Arc<RaiseRecord>)>>,
 }
 
-/// The writer of this gate's recovery record ([`RecoveryRecord`]). It depends on `store.active`.
+/// Records this gate's sessions, so that others wait less after its crash ([`RecoveryRecord`]). It depends on
+/// `store.active`.
 enum RecoveryRecorder {
     One(OwnerSessions),
     All(GroupLedgerHandle),

@@ -1,5 +1,5 @@
-//! Reads many keys from etcd, one page at a time: all marks for a new owner, some marks for an operator, and the
-//! audit trail.
+//! Reads many keys from etcd, one page at a time: all marks (each resource's highest token) for a gate that has just
+//! become their owner, some marks for an operator, and the audit trail.
 //!
 //! A new owner reads at one fixed revision, which is no older than the transaction that made it the owner. So a
 //! member that lags behind can't answer with fewer marks.
@@ -357,7 +357,7 @@ pub(super) async fn next_audit(cluster: &EtcdCluster) -> Result<u64, EtcdError> 
     Ok(last.map_or(0, |last| last + 1))
 }
 
-/// How many pages follow the first one. etcd visits each key about half as often.
+/// How many pages follow the first one. On average, etcd then visits each key about `PAGES / 2` times.
 const PAGES: i64 = 8;
 /// The size of the first page, and the least size of the others.
 const PAGE_MIN: i64 = 2000;

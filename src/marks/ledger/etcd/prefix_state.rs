@@ -1,8 +1,11 @@
-//! Polls the control keys of a prefix in etcd: `owner`, `marker` (how the last run has ended), `identity` (which
-//! cluster the prefix belongs to) and the [stamps](super::stamps). A gate does that before it serves, and while it serves.
+//! Polls the control keys below the gates' key prefix in etcd. A gate does that before it serves, and while it serves.
 //!
-//! With each poll the gate decides whether it trusts etcd. If it finds that an older copy was restored, it records that
-//! in `identity`, so that the other gates stop too.
+//! The keys are `owner` (which gate may admit writes), `marker` (how the last run has ended), `identity` (which cluster
+//! the prefix belongs to) and the [stamps](super::stamps), which reveal lost writes.
+//!
+//! With each poll the gate decides whether etcd continues the *history* that it knows. If it finds that an older copy
+//! was restored, it records that in `identity`. The other gates then stop too, until an operator *adopts* (accepts) the
+//! copy.
 
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnResponse};
 

@@ -1,5 +1,5 @@
-//! Warns before etcd's database reaches its quota, because no mark can be raised after that. One full member stops
-//! the writes of all, so each member is polled.
+//! Warns before etcd's database reaches its quota. After that no higher token can be stored, so new lock holders can't
+//! begin. One full member stops the writes of all, so each member is polled.
 //!
 //! A member's status has the quota only since etcd 3.6, and some versions show the status only to `root`. The fallback
 //! is the member's `/metrics`, which has the size and the quota, unless it is served at another address.

@@ -1,5 +1,6 @@
-//! The JSON field `raiser` in the etcd value of a mark or a pending change. It tells operators where the token came
-//! from: which client, at which gate, and when. Older versions of the gate ignore it.
+//! The JSON field `raiser` in the etcd values that hold a resource's highest token: its *mark*, and a *pending change*
+//! of the mark. The field tells operators where the token came from: which client, at which gate, and when. Older
+//! versions of the gate ignore it.
 //!
 //! Every gate replaces a value as a whole. So the field always belongs to the token beside it, and a gate that doesn't
 //! know the field drops it with its next write.
@@ -14,15 +15,17 @@ use crate::observe::statement::{ClientStatement, readable};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct RaiserValue {
-    /// A client's address, `operator` or `watch`.
+    /// A client's address, `operator`, or `watch` (the gate itself, after the lock service has shown a holder gone).
     by: String,
     at_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     gate: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     login: Option<Box<str>>,
+    /// The name that the client has given for itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     says: Option<Box<str>>,
+    /// The lock that the client claims to hold.
     #[serde(skip_serializing_if = "Option::is_none")]
     says_lock: Option<Box<str>>,
 }

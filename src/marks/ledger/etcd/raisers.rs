@@ -1,5 +1,6 @@
-//! Reads the *raiser* of marks and pending changes in etcd: the client, operator or lock watch that the token came
-//! from. The raiser is only shown to people, and no decision depends on it.
+//! Reads the *raiser* that etcd has beside a resource's highest token (its *mark*, or a *pending change* of the mark).
+//! The raiser says where the token came from: a client, an operator, or the gate's watch of a lock service. It is only
+//! shown to people, and no decision depends on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

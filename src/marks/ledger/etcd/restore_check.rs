@@ -1,8 +1,9 @@
 //! Polls etcd once a second while this gate serves, to detect that etcd was restored from an older copy.
 //!
-//! A gate that writes would notice the restore in its next transaction. The poll lets an idle gate notice it too, and
-//! learns the other gates' [stamps](super::stamps), which reveal lost writes. Once in each term as an owner, this task
-//! also deletes the stamps that are no longer needed.
+//! A gate that writes would notice the restore in its next transaction. The poll lets an idle gate notice it too. It
+//! also reads the other gates' [stamps](super::stamps): keys that they update with each important write, and that so
+//! reveal lost writes. Each time that the gate begins to serve, this task also deletes the stamps that are no longer
+//! needed.
 
 use std::time::Duration;
 

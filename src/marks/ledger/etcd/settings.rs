@@ -1,5 +1,5 @@
-//! The settings of the ledger in etcd, from the configuration's `store` section: endpoints, key prefix, lease, login
-//! and TLS. The timeouts of requests and renewals are derived here too.
+//! The settings for keeping the marks (each resource's highest token) in etcd, from the configuration's `store`
+//! section: endpoints, key prefix, lease, login and TLS. The timeouts of requests and renewals are derived here too.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct EtcdLedgerSettings {
     pub endpoints: Vec<String>,
     /// The prefix of all keys, with a slash at its end. Only gates that are to share their marks may share it.
     pub prefix: String,
-    /// The lease on the owner's key, in whole seconds. etcd may make it longer.
+    /// The lease of the gate that may admit writes, in whole seconds. etcd may make it longer.
     pub owner_ttl: Duration,
     /// The user to log in as.
     pub login: Option<EtcdLedgerLogin>,

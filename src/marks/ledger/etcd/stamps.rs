@@ -6,8 +6,8 @@
 //! that put has the key at a lower revision, or not at all.
 //!
 //! Later writes to the copy can't hide that. Only one process puts the key, and each of its writes first checks its
-//! newest stamp. Unlike `owner` and `turn:ID`, the key outlasts the gate's term as an owner. It is deleted only if
-//! [`STAMPS_KEPT`] other stamps are newer.
+//! newest stamp. Unlike the keys `owner` and `turn:ID`, this key stays when the gate stops serving. It is deleted only
+//! if [`STAMPS_KEPT`] other stamps are newer.
 
 use std::cmp::Reverse;
 

@@ -1,6 +1,6 @@
-//! A gate's *term*: the time from the etcd transaction that made it the owner of the marks, until it loses the
-//! ownership or gives it up. Before each fenced byte is sent, [`OwnerTerm::owned`] checks that the term is still valid.
-//! [`LeaseRenewer`] extends that validity by renewing the lease.
+//! A gate's *term*: the time from the etcd transaction that made it the *owner*, a gate that may admit writes, until it
+//! loses the ownership or gives it up. Before each byte of a fenced request is sent, [`OwnerTerm::owned`] checks that
+//! the term is still valid. [`LeaseRenewer`] extends that validity by renewing the lease.
 //!
 //! A renewal is valid for the lease's time to live, counted from before the request was sent. It counts only if the
 //! same member then shows that the owner's key still belongs to this term. A former leader of etcd could answer both
@@ -27,7 +27,7 @@ use crate::base::{Clock, Moment};
 use crate::decide::owner::{LeaseValidity, OwnerOverlap, Revision, ValidityChange};
 use crate::marks::ledger::submit_barrier::SubmitBarrier;
 
-/// The state of one term. The agent's thread shares it with the threads that forward requests.
+/// The state of one term. The agent's thread, which talks to etcd, shares it with the threads that forward requests.
 #[derive(Debug)]
 pub(super) struct OwnerTerm {
     /// The id in the owner's key.
@@ -111,7 +111,8 @@ impl OwnerTerm {
         boot_now().0 < self.valid_until.load(Ordering::Acquire)
     }
 
-    /// The lease length to record in the marker now. After the term's end it covers only earlier owners, not this gate.
+    /// How long the next owner would have to wait for writes, for the key `marker`. After the term's end it covers only
+    /// earlier owners, and not this gate.
     pub(super) fn lease_to_record(&self) -> Duration {
         match self.end_reason() {
             None => self.overlap.to_record(self.lease.ttl, self.clock.now()),
@@ -152,8 +153,9 @@ impl OwnerTerm {
         }
     }
 
-    /// Returns the reason why `renewing` has ended. If a stop has ended the term first, this never returns. The stop
-    /// deletes the key that renewals check, and its task must not be cancelled before etcd has answered.
+    /// Awaits `renewing`, and returns the reason why it has ended. If a graceful stop has ended the term first, this
+    /// never returns. Such a stop deletes the key that renewals check, and its task must not be cancelled before etcd
+    /// has answered.
     pub(super) async fn lost_by(&self, renewing: impl Future<Output = String>) -> String {
         let reason = renewing.await;
         if self.end_reason().is_some() {
@@ -276,7 +278,7 @@ impl LeaseRenewer<'_> {
             let at = cursor.at();
             let renewal = async {
                 // A renewal without a response may still arrive and keep the lease alive. Then no gate could admit
-                // writes. So long after the expiry, a member gets a renewal only once it has answered a read.
+                // writes. Therefore, long after the expiry, a member gets a renewal only once it has answered a read.
                 if is_long_expired {
                     let answered = self.still_owner(at, DEADLINE).await;
                     let is_silent =

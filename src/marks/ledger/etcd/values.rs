@@ -1,5 +1,8 @@
-//! The ledger's keys in etcd, and the encoding of their values: small JSON objects with a format number. Later
+//! The keys that gates keep in etcd, and the encoding of their values: small JSON objects with a format number. Later
 //! releases must still read them. `contributing/marks.md` describes each key. This file does no I/O.
+//!
+//! A *mark* is a resource's highest token, and a *floor* is the lowest valid token for resources whose marks were
+//! deleted. The *owner* is the gate that may admit writes. By an *adoption*, an operator accepts a restored copy.
 
 use std::time::Duration;
 
@@ -73,7 +76,7 @@ impl PrefixKeys {
         format!("{}session:", self.prefix)
     }
 
-    /// The stamp of the process `id`.
+    /// The stamp of the process `id`: a key that it updates with each important write, so that a restore is noticed.
     pub(super) fn stamp(&self, id: &str) -> String {
         format!("{}stamp:{id}", self.prefix)
     }

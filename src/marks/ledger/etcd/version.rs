@@ -1,5 +1,5 @@
 //! Logs a warning for versions of etcd that are unsupported, or whose leader can revoke healthy leases after a pause or
-//! a slow disk. That bug doesn't break the fencing, but it can move the ownership to another gate without need.
+//! a slow disk. That bug doesn't break the fencing, but it can make another gate take over without need.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Decides when the file of the marks is compacted, by copying it to a new one. The embedded database redb reuses the
-//! space of deleted marks, but seldom returns it to the file system.
+//! Decides when the file of the marks (each resource's highest token) is compacted, by copying it to a new one. The
+//! embedded database redb reuses the space of deleted marks, but seldom returns it to the file system.
 
 /// Estimates how many bytes a mark takes in a file without unused space.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl CompactionPolicy {
 const BYTES_PER_MARK_MIN: u64 = 128;
 /// Is added to the number of marks, so that a file of up to 4 MiB is never copied.
 const SPARE_MARKS: u64 = 8192;
-/// A file with more marks is never copied, because raises wait during a copy.
+/// A file with more marks is never copied, because new lock holders have to wait during a copy.
 const COPIED_MARKS_MAX: u64 = 250_000;
 
 #[cfg(test)]

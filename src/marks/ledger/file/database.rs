@@ -1,5 +1,10 @@
-//! The file ledger's tables in the embedded database redb: create, open and verify, commit, read and copy. Each commit
-//! also writes the *head* record, with the commit's number and a digest of all records, which each start verifies.
+//! The tables in the embedded database redb that hold a gate's *marks*, each resource's highest token: create, open and
+//! verify, commit, read and copy. The other tables have the audit trail, the *floors* (the lowest valid tokens where
+//! marks were deleted), and the *journal* of the resources in use.
+//!
+//! Each commit also writes the *head* record. It has the commit's number, a digest of all records, which each start
+//! verifies, and the *marker*, which says whether the gate has stopped cleanly. The *witness*, outside of redb, is the
+//! number of the latest acknowledged commit.
 //!
 //! Nothing here retries, and nothing panics, whatever the disk holds: every call of redb goes through [`call_redb`].
 

@@ -1,15 +1,16 @@
-//! The file of the marks, as a storage backend for the embedded database redb. The first page is our own, and redb
-//! sees the rest as its whole file.
+//! The file of the marks (each resource's highest token), as a storage backend for the embedded database redb. The
+//! first page is our own, and redb sees the rest as its whole file.
 //!
 //! Our page has three things:
 //!
-//! - The header, with the format number. The format becomes 3 before the first floor is written, and stays so.
+//! - The header, with the format number. The format becomes 3 before the first floor (a minimum token that replaces
+//!   deleted marks) is written, and stays so.
 //! - The *witness*: the number of the latest acknowledged commit. If the newest commit is damaged, redb falls back to
 //!   the one before, which could lower a mark. The witness reveals that. It is written after the commit's fsync, and
-//!   reaches the disk with the next commit, or with an fsync in idle time. So a raise never waits for a second fsync.
+//!   reaches the disk with the next commit, or with an fsync in idle time. So no request waits for a second fsync.
 //! - A slot for the *marker*, which says that a run of the gate has not stopped cleanly. It is used if the disk has no
-//!   room for a commit: see [`MarksFile::mark_unclean`]. Otherwise the slot *declares* that the journal of the resources in
-//!   use is complete: see [`MarksFile::declare`]. In format 3, the slot itself says whether it is in use.
+//!   room for a commit: see [`MarksFile::mark_unclean`]. Otherwise the slot *declares* that the *journal*, the list of
+//!   the resources in use, is complete: see [`MarksFile::declare`]. In format 3, the slot says whether it is in use.
 //!
 //! After the first failed system call, nothing more is written to the file. It is unknown what a failed write or fsync
 //! has left on the disk, and redb must not overwrite that while it cleans up.
@@ -59,6 +60,7 @@ pub(super) struct FirstPage {
 pub(super) struct PageMarker {
     /// The number of the latest commit when the marker was written. A later commit replaces the marker.
     pub(super) sequence: u64,
+    /// How long the next run must wait for this run's writes, in milliseconds.
     pub(super) settle_ms: u64,
 }
 
@@ -194,9 +196,10 @@ impl MarksFile {
     /// Declares that the journal has everything that this run has used. `settle_ms` is that of the head record. Like
     /// the witness, this reaches the disk with a later fsync.
     ///
-    /// An older version keeps no journal, so its run must void the declaration. But with a full disk it can run without
-    /// any commit, and it writes nothing at all if the head already has its wait. So the declaration looks like a
-    /// marker with a longer wait, which every version has to overwrite or clear before it admits a write.
+    /// An older version of fencegate keeps no journal, so a run of that version must void the declaration. But with a
+    /// full disk it can run without any commit, and it writes nothing at all if the head record's wait is long enough.
+    /// So the declaration looks like a marker with a longer wait, which every version has to overwrite or clear before
+    /// it admits a write.
     pub(super) fn declare(&self, settle_ms: u64) -> Result<(), MarksFileError> {
         let marker = PageMarker {
             sequence: DECLARATION,

@@ -1,5 +1,6 @@
-//! The errors of the ledger in a folder. [`MarksFileError`] is used inside the ledger. If the ledger can't be opened, it
-//! becomes an [`FileOpenError`], whose text tells the operator what to do.
+//! The errors of the ledger in a folder, where a gate stores its marks (each resource's highest token).
+//! [`MarksFileError`] is used inside the ledger. If the ledger can't be opened, it becomes a [`FileOpenError`], whose
+//! text tells the operator what to do.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,7 @@ pub enum FileOpenError {
         /// The file's format.
         found: u32,
     },
-    /// There is no room to write the marker of this run.
+    /// There is no room to record that this run has begun.
     #[error("{}: no room on the device ({what}); free some space and start again", .file.display())]
     Full {
         /// The file of the marks, or its folder.

@@ -1,10 +1,11 @@
-//! The ledger's folder, with the file `marks` and the file `lock`, which keeps a second gate out. A new file of marks
-//! gets its final name only when it is complete and on the disk.
+//! The folder in which a gate stores its marks (each resource's highest token). It has the file `marks`, and the file
+//! `lock`, which keeps a second gate out. A new file of marks gets its final name only when it is complete and on the
+//! disk.
 //!
 //! The file `lock` also holds two facts. The text "initialised" shows that the folder was used before, so that lost
-//! marks are not mistaken for a first start. One more byte after it is the *journal flag*. After a crash, the journal of
-//! the resources in use is trusted only with that flag. A full file system that can't even overwrite a page can still
-//! truncate that byte.
+//! marks are not mistaken for a first start. One more byte after it is the *journal flag*. The journal lists the
+//! resources in use, and after a crash it is trusted only with that flag. The flag is a byte at the end, because a full
+//! file system that can't even overwrite a page can still truncate a file.
 
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};

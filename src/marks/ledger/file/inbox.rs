@@ -1,5 +1,6 @@
-//! The queue of events for the file ledger's *journal*, which records the resources and sessions in use for the next
-//! start after a crash. Events wait here in order, until the ledger's thread takes them into a commit.
+//! The queue of events for the *journal* in the file of the marks. The journal records the resources and sessions in
+//! use, so that only these have to wait for old writes after a crash. Events wait here in order, until the thread that
+//! writes the file takes them into a commit.
 
 use std::sync::atomic::AtomicBool;
 
@@ -17,12 +18,13 @@ pub(super) struct JournalInbox {
     pub(super) keeps_journal: AtomicBool,
 }
 
-/// The queue is bounded: the keeper limits the calls that wait, and all other events are taken within a second.
+/// The queue is bounded: only a limited number of callers may wait, and all other events are taken within a second.
 #[derive(Default)]
 pub(super) struct InboxQueue {
     pub(super) events: Vec<JournalEvent>,
+    /// The callers that wait until these events are stored.
     pub(super) waiting: Vec<CommitCallback>,
-    /// The ledger's thread lowers the cover and takes the events while holding the same mutex. So its commit includes
+    /// The writing thread reduces the cover and takes the events while holding the same mutex. So its commit includes
     /// every event that was acknowledged at once under the old cover.
     pub(super) cover: CrashCover,
     pub(super) is_closed: bool,
@@ -34,7 +36,7 @@ pub(super) struct InboxQueue {
 pub(super) enum CrashCover {
     #[default]
     Nothing,
-    /// Joins, because the journal says that all resources are in use.
+    /// Joins (a resource comes into use), because the journal already says that all resources are in use.
     Uses,
     /// All events, because the next start won't trust the journal.
     Everything,

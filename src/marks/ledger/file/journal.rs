@@ -1,9 +1,10 @@
-//! The *journal*: a table beside the marks that lists the resources, stores and sessions which this run of the gate
-//! uses. After a crash, the next run reads it as [`UncleanRunRecord`], and only new holders of these resources have to wait.
+//! The *journal*: a table in the gate's database file that lists the resources, stores and sessions which this run of
+//! the gate uses. After a crash, the next run reads it as [`UncleanRunRecord`]. Then only new lock holders of these
+//! resources have to wait for old writes.
 //!
-//! The contents are the union of all entries. A commit adds one entry, or replaces all entries by one. The head record
-//! has a checksum over the entries. Older versions ignore the table, and write heads without that checksum. A journal
-//! that doesn't match the head is no error: all resources then count as used.
+//! The contents are the union of all entries. A commit adds one entry, or replaces all entries by one. The *head*, a
+//! record that each commit writes, has a checksum over the entries. Older versions ignore the table, and write heads
+//! without that checksum. A journal that doesn't match the head is no error: all resources then count as used.
 
 use std::collections::HashSet;
 
@@ -33,6 +34,7 @@ pub(super) struct JournalEntry(Vec<u8>);
 pub(super) struct JournalEntryFields<R, S> {
     pub(super) are_all_used: bool,
     pub(super) is_complete: bool,
+    /// The stores, each with the resources that it can write.
     pub(super) reaches: Vec<R>,
     pub(super) sessions: Vec<S>,
 }

@@ -1,8 +1,9 @@
 //! The in-memory state of the *journal*, which records the resources and sessions in use for the next start after a
 //! crash. It computes the edit that each commit makes to the journal. This file uses neither a disk nor a clock.
 //!
-//! Additions go into the next commit. Removals wait until the journal is rewritten, at most once a second. With very
-//! many resources or joins, the journal *overflows*: it says that all resources are in use, and joins need no commit.
+//! Additions go into the next commit. A *join*, which says that a resource comes into use, is such an addition.
+//! Removals wait until the journal is rewritten, at most once a second. With very many resources or joins, the journal
+//! *overflows*: it says that all resources are in use, and joins need no commit.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use crate::decide::proof::{
 /// One call of [`crate::marks::ledger::SessionRecorder`] or [`crate::marks::ledger::UsageRecorder`].
 #[derive(Debug)]
 pub(super) enum JournalEvent {
-    /// From now on a keeper reports all that it uses.
+    /// From now on the keeper, which admits the requests, reports all that it uses.
     Begin,
     RecordReaches(Vec<UpstreamReach>),
     Record(u64, StoreSession),
@@ -30,7 +31,9 @@ pub(super) enum JournalEvent {
 #[derive(Debug)]
 pub(super) struct JournalState {
     has_begun: bool,
+    /// What earlier runs that have not stopped cleanly were using.
     leftovers: Option<UncleanRunRecord>,
+    /// The stores of this run, each with the resources that it can write.
     reaches: Vec<UpstreamReach>,
     sessions: BTreeMap<u64, SessionRecord>,
     used: HashSet<ResourceId>,
@@ -43,9 +46,11 @@ pub(super) struct JournalState {
     due: Option<Instant>,
     /// The delay before such a rewrite. It grows while commits fail.
     delay: Duration,
-    /// Whether one of `new_uses` came from a join. A raise needs its commit anyway, so only joins are rate-limited.
+    /// Whether one of `new_uses` came from a join. A higher token needs a commit anyway, so only joins are
+    /// rate-limited.
     has_joins: bool,
-    /// The rate limiter for commits that joins cause: the moment at which those so far are within the rate.
+    /// The rate limiter for the commits that joins cause. At this moment, the commits so far are within the allowed
+    /// rate.
     within_rate_at: Instant,
     overflow: Option<JournalOverflow>,
 }

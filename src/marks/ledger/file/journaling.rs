@@ -1,10 +1,11 @@
-//! How the file ledger's thread maintains the *journal*, which records the resources and sessions in use for the next
-//! start after a crash. The thread takes the queued events into each commit, and answers their callers.
+//! How the thread that writes the file of the marks maintains the *journal*. The journal records the resources and
+//! sessions in use, so that only these have to wait for old writes after a crash. The thread takes the queued events
+//! into each commit, and answers their callers.
 //!
-//! The next start trusts the journal only while the file's first page *declares* it complete: see [`MarksFile::declare`](super::disk::MarksFile::declare). If
-//! a commit fails, the thread revokes the declaration, which needs no disk space. Then every resource waits after a
-//! crash, so requests can go on without a record. The next successful commit has all that was missed, and declares the
-//! journal again.
+//! The next start trusts the journal only while the file's first page *declares* it complete: see
+//! [`MarksFile::declare`](super::disk::MarksFile::declare). If a commit fails, the thread revokes the declaration,
+//! which needs no disk space. Then every resource waits after a crash, so requests can go on without a record. The next
+//! successful commit has all that was missed, and declares the journal again.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -124,6 +125,7 @@ impl FileWriter {
         notify_callers(waiting, &Err(LedgerError::Closed));
     }
 
+    /// Which events need not wait for a commit, given what the journal says.
     fn cover_of_journal(&self) -> CrashCover {
         if self.journal.overflows() {
             CrashCover::Uses
@@ -134,7 +136,7 @@ impl FileWriter {
 
     /// Makes sure that the next start won't trust the journal. Returns true if that is durable.
     fn revoke(&mut self) -> bool {
-        // Without a marker of this run, no fenced write may be sent anyway.
+        // While the file doesn't record that this run has begun, no fenced write may be sent anyway.
         if !self.shared.marked.load(Ordering::Relaxed) {
             return false;
         }

@@ -1,8 +1,10 @@
-//! Group commit for the file ledger: while it is busy, a small commit waits (lingers) a moment for more changes.
+//! Group commit for the file in which a gate stores each resource's highest token. While the writing thread is busy, a
+//! small commit waits (lingers) a moment for more changes.
 //!
-//! The clients that one commit has answered send their next raises one after the other. If the first of them started a
-//! commit alone, the others would wait for two commits. So a commit waits for as many changes as the last one had, but
-//! for no longer than the last one took. A single client never waits, and neither does a change at an idle ledger.
+//! The clients that one commit has answered send their next higher tokens one after the other. If the first of them
+//! started a commit alone, the others would wait for two commits. So a commit waits for as many changes as the last one
+//! had, but for no longer than the last one took. A single client never waits, and neither does a change after idle
+//! time.
 
 use std::time::{Duration, Instant};
 

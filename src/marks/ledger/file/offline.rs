@@ -1,5 +1,8 @@
 //! Access to the ledger in a folder while no gate runs on it, for commands such as `store export` and `store import`.
 //! The ledger is either read without any change, or changed in one transaction. A lock keeps gates out meanwhile.
+//!
+//! The *ledger* has the *marks* (each resource's highest token), the *floors* (the lowest valid tokens where marks were
+//! deleted), and the *marker*, which says whether the last run of a gate has stopped cleanly.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -94,8 +97,8 @@ impl OfflineLedger {
         let OfflineLedger { folder, store, head } = self;
         let progress = ProgressLine::start("saving the marks", Some(changes.len()));
         let changes = changes.iter().inspect(|_| progress.advance());
-        // The marks may come from a run that the journal knows nothing of. Without its checksum, the journal
-        // counts only for its sessions.
+        // The marks may come from a run that the journal (the list of resources in use) knows nothing of. So drop
+        // the journal's checksum. The next start then uses only its sessions, and counts all resources as used.
         let head = HeadRecord {
             journal: None,
             ..head.marked(marker)

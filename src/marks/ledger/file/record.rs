@@ -1,8 +1,9 @@
-//! The binary encoding of the file ledger's records: marks, floors, audit entries, and the *head* record that sums up
-//! each commit. This file does no I/O.
+//! The binary encoding of the records in a gate's database file: marks (each resource's highest token), floors (the
+//! lowest valid tokens where marks were deleted), audit entries, and the *head* record that sums up each commit. This
+//! file does no I/O.
 //!
-//! To *seal* a record is to append a checksum over its key and value. The head has a digest of each table, so a start
-//! also detects a record that is missing.
+//! To *seal* a record is to append a checksum over its key and value, and to *open* it is to verify and decode it. The
+//! head has a digest of each table, so a start also detects a record that is missing.
 
 use std::hash::Hasher as _;
 use std::time::Duration;
@@ -36,7 +37,7 @@ impl TableDigest {
 }
 
 /// The record that each commit writes beside its changes. It has the number of the commit, the digests of all
-/// records, and the run's marker (`clean` and `settle_ms`).
+/// records, and the *marker* (`clean` and `settle_ms`), which tells the next start how this run has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct HeadRecord {
     /// Grows by one with each commit.
@@ -45,10 +46,12 @@ pub(super) struct HeadRecord {
     pub(super) audits: TableDigest,
     /// The hash of the record with all floors, if there is one.
     pub(super) floors: Option<u128>,
-    /// The checksum of the journal. Older versions write none, so their commits invalidate the journal.
+    /// The checksum of the journal, which lists the resources in use. Older versions write none, so their commits
+    /// invalidate the journal.
     pub(super) journal: Option<u64>,
     /// True if the run that wrote this head left nothing in flight.
     pub(super) clean: bool,
+    /// How long the next run must wait for this run's writes if `clean` is false, in milliseconds.
     pub(super) settle_ms: u64,
 }
 

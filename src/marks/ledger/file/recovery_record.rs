@@ -1,8 +1,9 @@
-//! The file ledger's recovery record: it implements [`SessionRecorder`] and [`UsageRecorder`], so that after a crash only new holders
-//! of the resources in use have to wait.
+//! Implements [`SessionRecorder`] and [`UsageRecorder`] for a gate that stores its tokens in a file. They record the
+//! sessions and resources in use, so that after a crash only new lock holders of these resources have to wait.
 //!
-//! Each call queues an event for the journal, and a waiting caller is answered after the next commit. While a durable
-//! flag makes all resources wait after a crash anyway ([`CrashCover`]), the caller is answered at once.
+//! Each call queues an event for the *journal*, the table that holds this record. A waiting caller is answered after
+//! the next commit. While a durable flag makes all resources wait after a crash anyway ([`CrashCover`]), the caller is
+//! answered at once.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
@@ -15,7 +16,7 @@ use crate::decide::proof::{ResourceId, SettledParts, StoreSession, UncleanRunRec
 use crate::marks::ledger::{CommitCallback, LedgerError, SessionRecorder, UsageRecorder};
 
 impl FileLedger {
-    /// Starts to record the resources in use. From now on the caller must join each resource before it uses it.
+    /// Starts to record the resources in use. From now on the caller must report (*join*) a resource before it uses it.
     pub(super) fn begin_record(&self) {
         let has_begun = &self.shared.inbox.has_begun;
         if !has_begun.load(Ordering::Acquire) {
@@ -55,7 +56,7 @@ impl SessionRecorder for FileLedger {
     fn record_reaches(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError> {
         let event = JournalEvent::RecordReaches(reaches.to_vec());
         if !self.shared.marked.load(Ordering::Acquire) {
-            // No write was sent so far, and the commit that records the first join includes the reaches.
+            // No write was sent so far, and the commit that records the first join includes the reaches (the stores).
             self.post(event, None);
             return Ok(());
         }

@@ -1,5 +1,5 @@
-//! Opens the file of the marks again after a failed commit, and checks that it holds what was acknowledged. A file that
-//! can't be trusted any more is copied into a new one.
+//! Opens the file of the marks (each resource's highest token) again after a failed commit, and checks that it holds
+//! what was acknowledged. A file that can't be trusted any more is copied into a new one.
 
 use super::database::MarksDatabase;
 use super::disk::{MarksFile, drop_page_cache};
@@ -8,8 +8,9 @@ use super::folder::LockedFolder;
 use super::record::HeadRecord;
 use crate::marks::ledger::RunMarker;
 
-/// Reads the whole database again, and checks that it has one of the `known` heads. With `needs_new_file`, it is copied to a
-/// new file, which gets that marker and replaces `disk`.
+/// Reads the whole database again, and checks that its *head*, the record that sums up the latest commit, is among the
+/// `known` ones. If `needs_new_file` is set, the database is copied to a new file, which replaces `disk`. The value is
+/// this run's marker (the record that it has not stopped cleanly), and the new file gets it.
 pub(super) fn reopen(
     folder: &LockedFolder,
     disk: &mut MarksFile,

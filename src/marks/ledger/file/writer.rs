@@ -1,5 +1,7 @@
-//! The file ledger's thread. It collects the queued changes into one durable commit, and then calls each `done`.
-//! After a failure it reopens the database, or finds that this is impossible.
+//! The thread that writes the file ledger, the database of the marks (each resource's highest token). It collects the
+//! queued changes into one durable commit, and then calls each caller's callback. After a failure it reopens the
+//! database, or finds that this is impossible. Each commit also writes the *marker*, which tells the next start whether
+//! this run has stopped cleanly, and updates the *journal* of the resources in use.
 //!
 //! It acknowledges nothing that is not durable. After a failed write or fsync it doesn't trust the file, because the
 //! kernel may have dropped pages that never reached the disk. So it reads the file from the disk again, compares it
@@ -53,12 +55,13 @@ impl FileLedgerShared {
         }
     }
 
+    /// Takes the open database out. Later reads get the error `instead`.
     fn take(&self, instead: LedgerError) -> Option<MarksDatabase> {
         std::mem::replace(&mut *self.store.write(), Err(instead)).ok()
     }
 }
 
-/// A request to the ledger's thread. The keeper limits how many raises wait at once, which bounds the queue.
+/// A request to the ledger's thread. The queue is bounded, because only a limited number of requests may wait for it.
 pub(super) enum FileJob {
     Change(MarkChange, CommitCallback),
     /// The journal's inbox has got its first event, or the first one that a caller waits for.
@@ -74,8 +77,8 @@ pub(super) struct FileWriter {
     pub(super) folder: LockedFolder,
     /// The file that must be at the ledger's path. It stays open and locked during an outage.
     pub(super) disk: MarksFile,
-    /// The latest head record that was acknowledged. The database must hold exactly this head, or that of the one
-    /// commit that was attempted after it.
+    /// The latest acknowledged head, the record that sums up a commit. The database must hold exactly this head, or
+    /// that of the one commit that was attempted after it.
     pub(super) head: HeadRecord,
     /// This run's marker, which each commit writes. It tells the next start how long to wait after a crash.
     pub(super) marker: RunMarker,
@@ -230,7 +233,7 @@ impl FileWriter {
                 if let Ok(old) = old {
                     old.abandon(&MarksFileError::Broken("replaced by a new file".into()));
                 }
-                // The commit of that rewrite declares the journal valid in the new file.
+                // Cause a commit soon, because only a commit declares the journal valid in the new file.
                 self.journal.rewrite_soon(Instant::now());
             }
             Err((error, true)) => {
@@ -466,8 +469,8 @@ pub(super) fn declare(
 const BATCH_MAX: usize = 4096;
 /// The longest time that a commit waits for the other changes of a pipeline, if their thread isn't scheduled.
 const SUBMIT_WAIT_MAX: Duration = Duration::from_millis(100);
-/// If no job comes for this long after a commit, the commit's witness is synced. So the next raise doesn't have to
-/// wait for that.
+/// If no job comes for this long after a commit, the commit's witness (its number in the file's first page) is synced.
+/// The delay keeps that fsync from holding up a commit that follows at once.
 const WITNESS_SYNC_DELAY: Duration = Duration::from_millis(20);
 /// The time between two attempts at a commit that no caller has requested: see [`FileWriter::needs_commit`].
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

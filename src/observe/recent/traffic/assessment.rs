@@ -150,8 +150,8 @@ fn warnings(listener: &ListenerTraffic) -> Vec<String> {
     warnings
 }
 
-/// Warns of the resources of one fence whose names look unlike the others. The form with many names counts as the
-/// usual one, or else the form with the plainest ids.
+/// Warns of resources whose names look unlike the others of the same rule and fence. Each of `forms` has the names
+/// with one form of ids. The form with many names counts as the usual one, or else the form with the plainest ids.
 fn unlike_resources(forms: &[SimilarNames]) -> Option<String> {
     let plain_ids = |form: &SimilarNames| {
         form.ids

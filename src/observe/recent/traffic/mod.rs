@@ -1,6 +1,7 @@
-//! Counts the requests that one listener has observed, refused or left unmatched, for `fencegate traffic`. Requests are
-//! grouped into *kinds*: those of one kind differ only in their ids, and have the same outcome. The counts are in memory
-//! only, a flood evicts its own entries, and no decision depends on them.
+//! Counts the requests that one listener has refused, has matched with no rule, or has let through under `mode:
+//! observe`. `fencegate traffic` shows the counts. Requests are grouped into *kinds*: the requests of one kind differ
+//! only in their ids, and have the same outcome. The counts are in memory only, and no decision depends on them. A
+//! client that floods the table evicts only its own entries.
 //!
 //! Each thread counts in a table of its own, so that requests don't wait for each other. A report adds the tables up.
 
@@ -44,7 +45,8 @@ pub(crate) struct TrafficRecorder {
     slowest_write_ms: AtomicU64,
 }
 
-/// The target of a request, without its ids: see [`shape`]. A rule's pattern can stand in place of a shape.
+/// The target of a request, with placeholders for its ids, as in `/orders/{id:int}` (see [`shape`]). A rule's own
+/// pattern can stand in place of such a text.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum RequestSubject<T> {
@@ -114,7 +116,7 @@ impl TrafficRecorder {
         }
     }
 
-    /// Whether a request with these claims is counted if it goes through.
+    /// Whether a request is counted if it goes through. `claims` are its resources and tokens, as the rules found them.
     #[inline]
     pub(crate) fn counts(&self, claims: &RequestClaims) -> bool {
         !claims.is_only_enforced() && (self.only_observes || !claims.is_exempt())
@@ -330,7 +332,7 @@ impl fmt::Display for RequestSubject<String> {
 
 /// How many kinds a thread keeps, and how many a report has for one listener.
 const KINDS_MAX: usize = 2048;
-/// For how many forms of names a thread keeps examples.
+/// The most groups of [`SimilarNames`] that a thread keeps.
 const FORMS_MAX: usize = 512;
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub struct ListenerTraffic {
     pub(crate) slowest_write_ms: Option<u64>,
     /// The number of requests whose kinds didn't fit into the report.
     pub(crate) left_out: u64,
-    /// The open sessions that the rules have only seen before the report began.
+    /// The number of open sessions that began before the report did, so that the report lacks them.
     pub(crate) older_sessions: usize,
     /// The kinds that are obstacles to enforcing come first.
     pub(crate) kinds: Vec<KindOfRequest>,
@@ -54,13 +54,14 @@ pub(crate) struct KindOfRequest {
     pub(crate) enforcing: EnforcedOutcome,
     /// The word for the reason of a refusal.
     pub(crate) reason: Option<String>,
+    /// Whether the requests have reached the store. Under `mode: observe`, they do even if enforcing refuses them.
     pub(crate) forwarded: bool,
     pub(crate) count: u64,
     pub(crate) last_client: IpAddr,
     pub(crate) last_at: String,
 }
 
-/// What enforcing does with a request.
+/// What the gate would do with a request under `mode: enforce`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum EnforcedOutcome {
@@ -71,7 +72,7 @@ pub(crate) enum EnforcedOutcome {
     Admit,
 }
 
-/// The resources of one fence whose names have ids of the same forms.
+/// Resource names from one fence of a rule whose ids have the same forms, such as `order/7` and `order/8`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SimilarNames {
     pub(super) rule: String,
@@ -234,5 +235,5 @@ impl SimilarNames {
     }
 }
 
-/// So many names of one form are kept. A form with more names is a usual one.
+/// The most names of one form that are kept. A form with more names counts as usual, and gets no warning.
 const NAMES_MAX: usize = 8;

@@ -45,6 +45,7 @@ pub(crate) enum ShapedText<'a> {
 enum ShapeChunk<'a> {
     /// What the client has sent. It is UTF-8.
     Sent(&'a [u8]),
+    /// Text of the gate or of a rule, which needs no escapes.
     Own(&'a str),
     Separator(u8),
     Id(IdForm),
@@ -75,7 +76,7 @@ impl<'a> ShapedText<'a> {
     }
 }
 
-/// Returns whether all segments had room.
+/// Passes the shape of each segment to `put`. Returns false if it has left segments out, because the shape got too long.
 #[inline]
 fn write_segments<'a>(text: &'a [u8], separator: u8, put: &mut impl FnMut(ShapeChunk<'a>)) -> bool {
     let mut len = 0;

@@ -1,5 +1,6 @@
-//! The second step of an HTTP request: compares its tokens with the marks. A request with a higher token waits here
-//! until older writes have settled. The result is a flight, the permit to send the request to the store, or a refusal.
+//! The second step of an HTTP request: compares its tokens with the marks (each resource's highest token). A request
+//! with a higher token waits here until the writes with older tokens have ended. The result is a refusal, or a flight:
+//! the permit to send the request to the store.
 
 use std::sync::Arc;
 
@@ -74,7 +75,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         Ok(entered.flight)
     }
 
-    /// Counts a request that is observed or unmatched, and reports what enforcing would refuse.
+    /// Counts a request whose rule only observes, or that no rule matches. Reports it if enforcing would refuse it.
     #[inline(never)]
     fn observe(&mut self, keeper: &Keeper, plan: &RequestPlan<'a>) {
         let claims = &self.space.scratch.claims;

@@ -22,16 +22,16 @@ use crate::protocols::http::side::{AfterRequest, ClientSide, PullOutcome};
 use crate::wire::delete_objects;
 use crate::wire::http1::{BodyFraming, BodyPiece, BodyReader, HttpVersion};
 
-/// A request that is judged again when its body has come.
+/// A request that is judged again when its body has arrived.
 pub(super) struct AwaitedBody<'a> {
     /// The head as the client has sent it.
     pub(super) head: Vec<u8>,
     pub(super) login: Option<CheckedHttpLogin<'a>>,
-    /// Where the body begins in the outbox.
+    /// Where the body begins in the outbox, the buffer of bytes for the backend.
     pub(super) body_at: usize,
 }
 
-/// A limit at which the gate has stopped collecting. The body can still go on to the store, if its rule only observes.
+/// A limit at which the gate has stopped buffering. If the rule only observes, the body is still sent to the store.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum BodyLimit {
     Size,
@@ -46,8 +46,8 @@ enum ReceiveBodyError {
 }
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
-    /// Reads the body into the outbox, and ends the request unless the rules let it through. Returns the body's share of
-    /// the budget.
+    /// Reads the body into the outbox, and ends the request unless the rules let it through. Returns the body's share
+    /// of the memory budget (`body_budget.rs`).
     pub(super) async fn await_body(
         &mut self,
         plan: &mut RequestPlan<'a>,

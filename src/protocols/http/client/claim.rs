@@ -1,7 +1,8 @@
 //! Handles two kinds of HEAD request that the gate answers itself. Neither reaches the store.
 //!
-//! - With `Fencegate-Claim: METHOD`, a client claims a resource before it begins to work on it. The gate judges the
-//!   request as if it had that method, and waits for older writes.
+//! - With `Fencegate-Claim: METHOD`, a client *claims* a resource: it presents its token before it begins to work,
+//!   which shuts out older lock holders. The gate judges the request as if it had that method, and waits for older
+//!   writes.
 //! - With `Fencegate-Question: METHOD`, a client only asks for a report on what the gate would do with such a request.
 //!   No token is compared. See `wire/report.rs`.
 //!
@@ -25,7 +26,7 @@ use crate::report::{GateReport, WritingRead};
 use crate::wire::http1::RequestHead;
 use crate::wire::report::{FENCING_FIELD, QUESTION_FIELD, REPORT_FIELD};
 
-/// The method that a request claims a resource for; `None` if the request is no claim.
+/// The method in `Fencegate-Claim` or `Fencegate-Question`. `None` for an ordinary request.
 pub(super) fn method<'b>(
     head: &RequestHead<'_, 'b>,
     rules: &HttpRules,
@@ -57,7 +58,8 @@ pub(super) fn is_report_query(request: &HttpRuleInput<'_>) -> bool {
         .any(|field| field.name.eq_ignore_ascii_case(QUESTION_FIELD))
 }
 
-/// Builds the report on what the gate would do with this request. `scratch` holds the request's claims.
+/// Builds the report on what the gate would do with this request. `scratch` holds the resources and tokens that the
+/// rules have found in it.
 #[cold]
 pub(super) fn report(
     gate: &HttpGate,
@@ -114,9 +116,9 @@ impl<S: ClientSide> RequestHandler<'_, S> {
         self.answer_with(fields, facts).await
     }
 
-    /// Answers that the claim holds, and names the resources: older writes on them have settled, and later
-    /// ones are refused. If the write would go through without a fence, no resource is named. The response also
-    /// tells if the rule only observes.
+    /// Answers that the claim has succeeded, and names the resources. Writes with older tokens on them have ended, and
+    /// further ones are refused. If the write would go through unchecked, no resource is named. The response also says
+    /// if the rule only observes.
     pub(super) async fn grant(&mut self, facts: RequestFacts, rule: Option<&HttpRule>) -> AfterRequest {
         let claims = self.space.scratch.claims();
         let names: Vec<String> = claims.map(|claim| encoded(claim.resource)).collect();

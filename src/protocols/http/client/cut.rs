@@ -7,7 +7,8 @@ use crate::protocols::http::exchange::{CutWrite, ExchangeError, lose};
 use crate::protocols::http::side::{AfterRequest, ClientSide};
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
-    /// Refuses the request, and meanwhile waits for the backend. If that wait fails, the write is in doubt.
+    /// Refuses the request, and meanwhile waits for the backend. If that wait fails, the write is recorded as in doubt:
+    /// it may still take effect.
     pub(super) async fn end_cut_write(
         &mut self,
         plan: &RequestPlan<'a>,

@@ -1,5 +1,8 @@
 //! The third step of an HTTP request, after its tokens were accepted: gets a connection to the backend, and relays the
 //! request and its response. If a pooled connection turns out to be closed, the request is retried on a new one.
+//!
+//! The request's *flight* is its permit to reach the backend. A higher token can *cut* the flight, which stops the
+//! request.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
@@ -71,6 +74,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
     }
 
     #[inline]
+    /// The request's right to the connections that are reserved for lock holders.
     fn priority(&self, plan: &RequestPlan<'a>, flight: &Flight<'_>) -> ReservePriority {
         let claims = &self.space.scratch.claims;
         if flight.is_fenced_write() || plan.raised {
@@ -103,7 +107,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         Ok(conn)
     }
 
-    /// Puts the gate's secrets, if it has any, on the head in the outbox.
+    /// Adds the gate's secrets, if it has any, to the request head that waits in the outbox for the backend.
     fn authorize(&mut self, plan: &RequestPlan<'a>) -> Result<(), HttpRefusal> {
         if let Some(secret) = self.gate.settings.referer_for(plan.facts.write, plan.rule) {
             referer::add(secret, &mut self.space.outbox);

@@ -1,5 +1,6 @@
-//! The first step of an HTTP request: parses its head, checks the login, applies the rules, and writes the head that
-//! the backend will get. The result is a [`RequestPlan`]. Nothing here waits, reads a mark or sends a byte.
+//! The first step of an HTTP request: parses its head (request line and headers), checks the login, applies the rules,
+//! and writes the head that the backend will get. The result is a [`RequestPlan`]. Nothing here waits or sends a byte.
+//! The rules only extract the request's resources and tokens. `admit.rs` compares the tokens afterwards.
 
 #![expect(clippy::result_large_err, reason = "the callers take it apart at once")]
 
@@ -43,7 +44,8 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         let mut plan = incoming.plan(&*self.side, self.space)?;
         drop(head);
 
-        // The body is opened before any mark is raised or any byte is sent, because a malformed request must cause neither.
+        // The start of the body is parsed here already. A malformed request must not change a resource's highest token,
+        // and no byte of it may be sent.
         let chunks = plan.chunks.as_deref_mut();
         open_request(self.side, chunks, &plan.facts, &mut self.space.outbox, self.gate)
             .map_err(|rejection| HeadRejection::refused(rejection, plan.facts, plan.rule))?;
@@ -61,7 +63,7 @@ pub(super) struct IncomingRequest<'a, 'r, 'h> {
     /// The target without its query, which can hold a token or a signature.
     path: &'h str,
     pub(super) facts: RequestFacts,
-    /// Why the request's `Fencegate-Claim` is malformed.
+    /// Why the request's `Fencegate-Claim` is malformed. See `claim.rs` for this field.
     bad_claim: Option<&'static str>,
     pub(super) is_report_query: bool,
 }
@@ -108,8 +110,8 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         }
     }
 
-    /// Runs all checks. The first one that fails decides the response. On success the scratch holds the claims, and
-    /// the outbox holds the head.
+    /// Runs all checks. The first one that fails decides the response. On success, `space.scratch` holds the request's
+    /// resources and tokens, and the outbox holds the head.
     fn plan(
         &self,
         side: &impl ClientSide,
@@ -149,7 +151,8 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
                 body_at: outbox.len(),
             }));
         } else if plan.facts.write {
-            // A request that has come whole nearly always leaves by one system call.
+            // A request that has arrived completely is nearly always sent by one system call. So it doesn't matter
+            // which of its bytes completes the write.
             plan.facts.body_end = match side.has_come(self.facts.framing) {
                 true => BodyEnd::Unknown,
                 false => BodyEnd::of(self.head),
@@ -253,7 +256,8 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         }
     }
 
-    /// Whether the gate's secrets can be put on the head in the outbox. Returns the rewriter of a signed body.
+    /// Checks that the gate's secrets can be added to the head in the outbox. If the client has signed the chunks of
+    /// its body, this returns the rewriter that removes those signatures.
     #[inline]
     fn check_signable(
         &self,

@@ -1,4 +1,6 @@
-//! Turns the verdict of the rules on an HTTP request into a [`RequestPlan`] or a refusal. No mark is read yet.
+//! Part of the first step of an HTTP request. The rules have extracted its claims (each a resource with its token), and
+//! have given a verdict such as pass, compare or refuse. This file turns that verdict into a [`RequestPlan`] or a
+//! refusal. No token is compared yet.
 //!
 //! If a rule needs the request's body, the request is judged twice: first by its head, and again when the body has arrived.
 
@@ -80,7 +82,7 @@ impl<'a> IncomingRequest<'a, '_, '_> {
     }
 
     /// Checks that this client may send such a request now. After a reload, the new rules may count a request as a
-    /// write that these rules count as a read.
+    /// write although this request's older rules count it as a read.
     #[inline]
     fn check_access(
         &self,
@@ -207,7 +209,8 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         let RequestWorkspace { outbox, scratch, .. } = &mut *self.space;
         let login = awaited.login.as_ref();
         let judged = match limit {
-            // The body may have taken long. Meanwhile a newer holder may have written under other names.
+            // A reload has made the rules stricter while the body arrived. The new rules may name the resources
+            // differently, and a newer lock holder may already have written under those names.
             _ if self.gate.sessions.is_overruled() => {
                 Err(incoming.refuse(HttpRefusal::new(Reason::Draining, RELOADED), plan.rule))
             }
@@ -222,7 +225,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         if plan.facts.write {
             plan.facts.body_end = BodyEnd::of(&head);
         }
-        // The gate has asked for the body already.
+        // If the body has begun, the gate has already sent its own `100 Continue`.
         plan.facts.expect_continue &= self.side.first_byte().is_none();
         Ok(())
     }

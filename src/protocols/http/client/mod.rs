@@ -1,18 +1,22 @@
-//! Handles one HTTP request, from its head to the end of its response. HTTP/1.1 and HTTP/2 look the same here: both
-//! are a [`ClientSide`].
+//! Handles one HTTP request, from its head (request line and headers) to the end of its response. HTTP/1.1 and HTTP/2
+//! look the same here: both are a [`ClientSide`].
 //!
 //! [`RequestHandler::handle`] leads each request through three steps:
 //!
 //! 1. `head.rs` reads the head, checks the login and asks the rules. `judge.rs` makes a `RequestPlan` of their verdict.
-//! 2. `admit.rs` compares the tokens with the marks. The result is a flight: the permit to send the request.
+//! 2. `admit.rs` compares the tokens with the marks (each resource's highest token). The result is a flight: the permit
+//!    to send the request.
 //! 3. `forward.rs` sends the request to the backend, and its response to the client.
 //!
-//! `claim.rs` answers requests that only claim a resource. `body.rs` collects a body that the rules have to see.
-//! `refusal.rs` tells the client why its request doesn't go through. `cut.rs` follows a cut write to its end.
-//! `warn.rs` notices gaps in the configuration. `peer.rs` finds the client behind a proxy.
-//! `traffic.rs` counts the kinds of requests.
+//! The other files handle special cases:
 //!
-//! Rare steps are boxed with `Box::pin`. Their futures are large, and would otherwise enlarge that of every request.
+//! - `claim.rs` answers requests that only present a token. `body.rs` buffers a body that the rules have to see.
+//! - `refusal.rs` tells the client why its request is refused. `cut.rs` finishes a write that was stopped in the
+//!   middle.
+//! - `warn.rs` notices gaps in the configuration. `peer.rs` finds the client behind a proxy. `traffic.rs` counts
+//!   requests.
+//!
+//! Rare steps are boxed with `Box::pin`. Their futures are large, and would otherwise enlarge every request's future.
 
 mod admit;
 mod body;
@@ -77,7 +81,8 @@ impl<S: ClientSide> RequestHandler<'_, S> {
         if let Some(report) = plan.report.take() {
             return Box::pin(self.answer_report_query(plan.facts, &report)).await;
         }
-        // Before the tokens are compared, because a request that can't be signed must not raise a mark.
+        // This check comes before the comparison of tokens, because a request that can't be signed must not raise a
+        // mark.
         if let Err(rejection) = self.check_role() {
             return Box::pin(self.refuse_plan(&plan, rejection)).await;
         }
@@ -113,7 +118,7 @@ impl<S: ClientSide> RequestHandler<'_, S> {
         Some(tracked)
     }
 
-    /// Whether the listener's role, if it has one, has credentials that are still valid.
+    /// If the gate signs with an AWS role, checks that the role's credentials are still valid.
     fn check_role(&self) -> Result<(), HttpRefusal> {
         match &self.gate.listener.role {
             Some(role) => role.check(SystemTime::now()).map_err(HttpRefusal::from),
@@ -143,6 +148,7 @@ pub struct RequestWorkspace {
     pub alarm: DeadlineTimer,
     /// Bytes for the backend.
     pub outbox: ByteBuf,
+    /// Holds the resources and tokens that the rules have found in the current request.
     scratch: RuleScratch,
     /// A backend connection that was authenticated for this client. No other client may use it.
     dedicated_conn: Option<UpstreamConn>,
@@ -150,7 +156,8 @@ pub struct RequestWorkspace {
     path: String,
     /// The first line of the current request, for the log.
     log_info: RequestLogInfo,
-    /// How the client has named the gate in the current request, if that is a write or the listener has a site.
+    /// The gate's address as the client has named it. It is set only for a write, or if the listener has
+    /// `upstream.host`.
     origin: RequestOrigin,
     /// A buffer for checking a login.
     login: Vec<u8>,
@@ -173,9 +180,9 @@ impl RequestWorkspace {
 struct RequestPlan<'a> {
     facts: RequestFacts,
     rule: Option<&'a HttpRule>,
-    /// The request was the first one to present its token.
+    /// The request has raised a mark: it was the first one to present its token.
     raised: bool,
-    /// The request is a write whose token no fence compares.
+    /// Set if the request is a write that carries a token which no rule compares. The operator gets a warning.
     uncompared: Option<UncomparedWrite>,
     /// The rules have to see the request's body.
     awaited: Option<Box<AwaitedBody<'a>>>,

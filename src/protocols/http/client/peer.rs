@@ -47,8 +47,8 @@ impl ConnectedPeer {
             // The future is large, and each connection would need room for it.
             let accepting = gate.accept_from_proxy(socket, address, limits.max_header_bytes, timeout, idle);
             let (stream, origin) = Box::pin(accepting).await?;
-            // HAProxy names no address for its health checks, but also for a client at a Unix socket. That client
-            // must not have the proxy's rights.
+            // HAProxy sends no address for its health checks, and none for a client at a Unix socket either. Such a
+            // client must not get the proxy's rights, so it counts as unknown.
             (
                 stream,
                 origin.announced.map_or(UNKNOWN_CLIENT, |_| origin.client()),

@@ -29,7 +29,7 @@ pub(super) struct RefusedRequest<'a> {
     pub(super) rule: Option<&'a HttpRule>,
 }
 
-/// Why a request is refused by its head.
+/// Why a request is refused when only its head (request line and headers) has been read.
 pub(super) enum HeadRejection<'a> {
     Refused(RefusedRequest<'a>),
     LoginFailed(LoginFailure<'a>, RequestFacts),
@@ -62,14 +62,14 @@ impl<'a> HeadRejection<'a> {
     }
 }
 
-/// Why the rules refuse the request whose claims are in the scratch, if they do.
+/// The refusal for the request, if the verdict of the rules in `scratch` is to refuse it.
 #[inline]
 pub(super) fn by_rules(gate: &HttpGate, scratch: &RuleScratch, rule: Option<&HttpRule>) -> Option<Refusal> {
     let Verdict::Refuse(objection) = scratch.claims.verdict() else {
         return None;
     };
     let keeper = gate.current_keeper.get();
-    // A standby instance doesn't say what is wrong with a token: only the active one knows the marks.
+    // A standby instance doesn't say what is wrong with a token. Only the active instance knows the highest tokens.
     Some(match rule {
         Some(_) if !keeper.is_owner() => Refusal::not_owner(&keeper),
         _ => Refusal::from_objection(objection, &scratch.claims),
@@ -117,8 +117,8 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         .await
     }
 
-    /// Gives the gate's own response. If the client is still sending its body, the connection closes after the
-    /// answer.
+    /// Counts and logs the refusal, and sends the gate's own response. If the client is still sending its body, the
+    /// connection closes after the response.
     pub(super) async fn refuse(&mut self, refused: RefusedRequest<'a>) -> AfterRequest {
         let RefusedRequest {
             mut rejection,
@@ -184,7 +184,8 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
             request_id,
             ..refusal.event(&self.gate.listener.name, self.peer.address, &keeper)
         };
-        // Without a resource, the rule's pattern would hide which path is wrong.
+        // A refusal without a resource is counted under its own path. The rule's pattern would hide which path is
+        // wrong.
         let subject = self.subject(rule.filter(|_| refusal.resource.is_some()));
         self.gate
             .count_kind_of_refusal(subject, rule.map(|rule| rule.index), write, &event);

@@ -8,7 +8,8 @@ use crate::decide::rules::{HttpRuleInput, RequestContent, RuleScratch};
 use crate::observe::UncomparedWrite;
 use crate::protocols::http::HttpGate;
 
-/// Whether this is a write whose token no fence compares. The scratch has its claims.
+/// A sample for the warning, if this is a write that carries a token which no rule compares. `scratch` holds the result
+/// of the rules.
 #[inline]
 pub(super) fn uncompared(
     gate: &HttpGate,

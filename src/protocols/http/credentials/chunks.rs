@@ -16,12 +16,12 @@ const CODING: &[u8] = b"aws-chunked";
 /// The size of the buffer between the client and the outbox.
 const INBOX_MAX: usize = 64 * 1024;
 
-/// The body of such an upload, on its way from the client to the outbox.
+/// The body of such an upload, on its way from the client to the outbox (the buffer of bytes for the store).
 #[derive(Debug)]
 pub(crate) struct SignedChunks {
     /// The bytes that were read from the client. Its memory is released between two calls of [`SignedChunks::relay`].
     inbox: ByteBuf,
-    /// Takes off the chunks of HTTP, which some clients put around those of S3.
+    /// Removes HTTP's chunked encoding, which some clients put around S3's own chunks.
     outer: Option<BodyReader>,
     rewriter: AwsChunkedRewriter,
     checksum: Option<TrailerChecksum>,
@@ -29,7 +29,8 @@ pub(crate) struct SignedChunks {
 }
 
 impl SignedChunks {
-    /// If this head announces signed chunks, it is changed to announce the new body.
+    /// `None` unless the request's headers announce signed chunks. If they do, they are changed to announce the new
+    /// body.
     pub(super) fn of(head: &mut EditableHead<'_>) -> Result<Option<Box<SignedChunks>>, HttpRefusal> {
         refuse_other_trailers(head)?;
         let has_trailer = match head
@@ -88,8 +89,8 @@ impl SignedChunks {
         self.checksum.map(TrailerChecksum::name)
     }
 
-    /// Whether the head must not leave yet. An empty object has no last byte that could be held back, so its
-    /// head waits for the end of the client's body.
+    /// Whether the request's headers must not be sent yet. The gate normally holds back the last byte of an upload, so
+    /// that it can still stop the write. An empty object has no last byte, so its headers wait for the end of the body.
     pub(crate) fn holds_head(&self) -> bool {
         self.holds_head
     }

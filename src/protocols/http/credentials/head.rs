@@ -1,5 +1,5 @@
-//! An editable copy of a request's head, for a listener that replaces the client's credentials with its own. Parsing
-//! the head already removes the client's credentials, from the header fields and from the query.
+//! An editable copy of a request's head (its request line and headers), for a listener that replaces the client's
+//! credentials with its own. Parsing the head already removes the client's credentials, from the headers and the query.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,6 @@
-//! Hides the details of an S3 error. When a store refuses a signature, it repeats the signature and the
-//! session token, as text and in hex. So only the texts of a few known elements stay, and all other text
-//! becomes `*`. The length stays the same, so the body can be streamed.
+//! Hides the details of an S3 error from the client, when the gate has added its own secrets to the request. A store
+//! that refuses a signature repeats the signature and the session token, as text and in hex. So only the texts of a few
+//! known elements stay, and all other text becomes `*`. The length stays the same, so the body can be streamed.
 
 /// How far the XML of an error has been read.
 #[derive(Debug, Default)]

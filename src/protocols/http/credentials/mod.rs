@@ -1,7 +1,7 @@
 //! Replaces a client's credentials with the gate's own, on an HTTP listener with `upstream.credentials`.
 //!
-//! It edits the request's head in the outbox, the buffer of bytes for the backend. That head is always HTTP/1.1, also
-//! for a client that speaks HTTP/2.
+//! It edits the request's head (request line and headers) in the outbox, the buffer of bytes for the backend. That head
+//! is always HTTP/1.1, also for a client that speaks HTTP/2.
 //!
 //! `head.rs` takes the client's credentials out, `s3.rs` signs, `chunks.rs` takes the client's signatures out
 //! of a body, and `mask.rs` hides what an S3 error repeats of the signed request.
@@ -37,7 +37,7 @@ pub enum UpstreamAuth {
 
 impl UpstreamAuth {
     /// Checks that the request in the outbox may get the credentials. This comes before its tokens are
-    /// compared, because a refused request must not raise a mark.
+    /// compared, because a refused request must not change a resource's highest token.
     ///
     /// It is called once for a head, and makes the changes that must not be repeated. `host_bucket` is the
     /// bucket that the client's Host field names. If the result has [`SignedChunks`], the whole body must pass
@@ -96,6 +96,7 @@ impl UpstreamAuth {
         }
     }
 
+    /// Whether these are the keys of a MinIO user that an old `fencegate lock-down` has created with copied rights.
     pub(super) fn is_copied_user(&self) -> bool {
         match self {
             UpstreamAuth::S3(S3Signer {

@@ -1,5 +1,6 @@
-//! Signs requests for S3 with the signer of the AWS SDK. The body is never hashed: the signature has the
-//! hash that the client has sent, and the store compares the body with it.
+//! Signs a client's S3 request with the gate's own keys (`upstream.credentials.s3`), using the signer of the AWS SDK.
+//! The body is never hashed: the signature has the hash that the client has sent, and the store compares the body with
+//! it.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -144,9 +145,9 @@ fn take_body_hash(head: &mut EditableHead<'_>) -> Result<String, HttpRefusal> {
     }
 }
 
-/// Refuses requests that could get keys, which some stores hand out at their S3 address: by STS, by `CreateSession`,
-/// or by an admin API. Forms are refused too: a form is a request to STS, or an upload with the client's signature in
-/// its body.
+/// Refuses requests with which a client could obtain access keys. Some stores hand out keys at their S3 address: by
+/// STS, by `CreateSession`, or by an admin API. Forms are refused too: a form is a request to STS, or an upload with
+/// the client's signature in its body.
 fn refuse_other_services(head: &EditableHead<'_>, path: &str) -> Result<(), HttpRefusal> {
     let has_form_type = |(name, value): &(&str, Cow<'_, [u8]>)| {
         name.eq_ignore_ascii_case("content-type")

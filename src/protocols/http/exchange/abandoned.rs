@@ -1,8 +1,8 @@
-//! Reports a fenced write whose client has disconnected while its response has not ended.
+//! Reports a write with a token whose client has disconnected before the end of the store's response.
 //!
 //! The store may still be working on the write, so the gate keeps reading the response, and new lock holders wait. A
 //! streaming response to a POST may never end. Only an operator can know that such a request changes nothing, so the
-//! gate names it in the log and in `fences show`.
+//! gate names it in the log and in the output of `fencegate fences show`.
 
 use std::time::Instant;
 

@@ -2,8 +2,9 @@
 //! received enough to apply it.
 //!
 //! After a TCP reset, the gate would never learn when the backend has finished. So the gate only half-closes the
-//! connection. The write has settled when the backend has responded, or has closed its side too. The second case is
-//! needed because MinIO never responds to a body that ends inside its checksum.
+//! connection. The write has *settled* (can no longer take effect) when the backend has responded, or has closed its
+//! side too. The second case is needed because MinIO never responds to a body that ends inside its checksum. If neither
+//! happens, the write is *in doubt*: it may still take effect, and new lock holders have to wait.
 
 use std::future::poll_fn;
 use std::io;
@@ -23,6 +24,7 @@ use crate::wire::http1::{
 #[derive(Debug)]
 pub(crate) struct CutWrite<'k> {
     pub(super) conn: UpstreamConn,
+    /// The write's permit to reach the backend. New lock holders wait for it.
     pub(super) flight: Flight<'k>,
 }
 

@@ -51,7 +51,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         let facts = self.request.facts;
         let is_chunked = facts.framing == BodyFraming::Chunked;
         let framing_max = match facts.payload {
-            // Unless the write is exposed, the gate holds back the last byte of the data.
+            // Unless the write is exposed (see `tail.rs`), the gate has held back the last byte of the data.
             _ if !self.is_exposed || self.chunks.is_some() || self.kernel_has_unsent() => return Ok(false),
             PayloadEncoding::EmptyAwsChunks => return Ok(true),
             PayloadEncoding::AwsChunks => AWS_END_MAX,
@@ -75,7 +75,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     }
 
     fn fail_early_success(&mut self) -> ExchangeError<'k> {
-        // The backend acts on a part of a body, so the write has passed its commit point.
+        // The backend acts on a part of a body, so the gate can no longer stop this write.
         self.is_exposed = true;
         if let Some(flight) = &mut self.flight {
             let _is_cut_already = flight.commit();
@@ -84,7 +84,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     }
 }
 
-/// Whether these last bytes of a body have more than framing.
+/// Whether these last bytes of a body contain data, and not only framing.
 fn has_data(rest: &[u8], is_chunked: bool, payload: PayloadEncoding) -> bool {
     match (is_chunked, payload) {
         (true, PayloadEncoding::AwsChunks) => {
@@ -99,7 +99,7 @@ fn precedes_last_chunk(rest: &[u8]) -> bool {
     memmem::rfind(rest, b"\r\n0").is_some_and(|at| at > 0)
 }
 
-/// `None` if the bytes begin in the middle of a chunk.
+/// The payload of these last bytes of a chunked body. `None` if they begin in the middle of a chunk.
 fn without_chunks(rest: &[u8]) -> Option<Vec<u8>> {
     let mut rest = rest.strip_prefix(CRLF).unwrap_or(rest);
     let mut reader = BodyReader::new(BodyFraming::Chunked, rest.len());

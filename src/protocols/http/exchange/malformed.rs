@@ -1,5 +1,6 @@
-//! Handles a response of the backend that the gate's strict HTTP parser has rejected. A head with only one possible
-//! meaning is repaired and passed on. Otherwise the response counts as lost, and the gate names the defect.
+//! Handles a response of the backend that the gate's strict HTTP parser has rejected. If its head (status line and
+//! headers) has only one possible meaning, it is repaired and passed on. Otherwise the gate treats the response as
+//! lost, as if the connection had broken, and names the defect.
 
 use super::super::side::ClientSide;
 use super::{ExchangeError, HttpExchange};
@@ -40,7 +41,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         self.lose_malformed(format!("the body of the store's answer: {error}"))
     }
 
-    /// Gives the response up. A refusal is logged elsewhere, so this logs the defect only if the client is just reset.
+    /// Treats the response as lost. If the client gets an error response, the defect is logged with that response. If
+    /// the client's connection is only reset, the defect is logged here.
     fn lose_malformed(&mut self, defect: String) -> ExchangeError<'k> {
         let failure = self.lose_response(&defect);
         if matches!(failure, ExchangeError::Reset) {

@@ -3,12 +3,13 @@
 //!
 //! The request holds a flight, its permit to reach the backend. A new lock holder can cut (stop) a write until its
 //! commit point, just before the last byte is sent. After that point, the holder waits for the response. When the
-//! exchange ends, the flight is settled, cut, or in doubt because its response is lost. Dropping a flight is always safe.
+//! exchange ends, the flight is settled (the response has arrived), cut, or in doubt (the response is lost, so the
+//! write may still take effect). Dropping a flight is always safe.
 //!
-//! `request.rs` sends the request, and `tail.rs` holds back its end. `response.rs` passes the response on, `wait.rs` knows the
-//! time limits, `cut_write.rs` waits for the backend after a cut, and `tunnel.rs` relays an upgraded connection.
-//! `early_success.rs` checks a 2xx that comes before the end of a write. `abandoned.rs` names a write whose client has left.
-//! `malformed.rs` repairs a response, or names its defect.
+//! - `request.rs` sends the request, and `tail.rs` holds back its last bytes. `response.rs` passes the response on.
+//! - `wait.rs` has the timeouts. `cut_write.rs` waits for the backend after a cut.
+//! - `early_success.rs` checks a 2xx that comes before the end of a write. `malformed.rs` repairs a response.
+//! - `abandoned.rs` reports a write whose client has left. `tunnel.rs` relays an upgraded connection.
 
 mod abandoned;
 mod cut_write;
@@ -68,7 +69,7 @@ pub enum ExchangeError<'k> {
 /// The facts about a finished exchange that may have to be logged.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ExchangeSummary {
-    /// Why the gate has cut the client without a response of its own.
+    /// Why the gate has closed the client's connection without sending it an error.
     pub(super) cut_reason: Option<CutReason>,
     /// How long the backend had a fenced write.
     pub(super) write_took: Duration,
@@ -81,13 +82,14 @@ pub(super) struct ExchangeSummary {
 pub struct RequestInfo<'a> {
     /// The facts of its head.
     pub facts: RequestFacts,
-    /// Decides whether its connection is kept for holders afterwards.
+    /// Decides whether its backend connection is reserved for lock holders afterwards.
     pub(crate) priority: ReservePriority,
     /// The names of its resources, for events.
     pub names: &'a RuleScratch,
     /// The rule that matches the request.
     pub rule: Option<&'a HttpRule>,
-    /// How its client has named the gate. It is known only for a write, or if the listener has a site.
+    /// The gate's address as the client has named it. It is set only for a write, or if the listener has
+    /// `upstream.host`.
     pub origin: &'a RequestOrigin,
     /// Its method and its path, for the log.
     pub(super) log_info: &'a RequestLogInfo,
@@ -103,20 +105,20 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     outbox: &'a mut ByteBuf,
     /// Stands between the client and the outbox, if the body has to be rewritten.
     chunks: Option<&'a mut SignedChunks>,
-    /// The piece of the request that follows the outbox.
+    /// The part of the body that is sent after the outbox. It waits in a kernel pipe, for splice(2).
     spliced: SplicedPiece,
     request: RequestInfo<'a>,
     /// The backend's connection. `None` once it is dropped or back in the pool. It is declared before `flight`, so that
-    /// dropping the exchange resets the connection before the write's doubt begins.
+    /// dropping the exchange resets the connection first. Only then does the write's time in doubt begin to count.
     conn: Option<UpstreamConn>,
     /// The request's flight. `None` once it is settled or lost.
     flight: Option<Flight<'k>>,
     response: ResponseState,
     /// Hides the gate's credentials in the response's body.
     mask: Option<Box<S3ErrorMask>>,
-    /// Wakes this task when a fence of the flight shuts.
+    /// Wakes this task when a higher token arrives for one of the request's resources.
     watch: Option<FlightWatch<'k>>,
-    /// Wakes this task when this instance is no longer the owner.
+    /// Wakes this task when this instance is no longer the owner, the instance that may admit writes.
     expiry_waiter: Option<ExpiryWaiter>,
     /// The backend writes while the body arrives, so a newer holder doesn't cut the write once it has begun.
     commits_at_first_byte: bool,
@@ -128,7 +130,8 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     is_sent: bool,
     /// The backend has responded before it had the whole request, but it lacked only framing bytes.
     backend_has_data: bool,
-    /// The head waits a moment for its small body: see [`request::waits_for_small_body`].
+    /// The request's headers wait a moment, to be sent together with a small body: see
+    /// [`request::waits_for_small_body`].
     is_gathering: bool,
     /// The backend gets nothing more of the request, because it has answered already or takes nothing more.
     stop_sending: bool,
@@ -158,17 +161,17 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     /// These two extend the timeouts while the backend still reads the request, or the client still reads the response.
     backend_reader: SlowReader,
     client_reader: SlowReader,
-    /// Why the gate has cut the client without a response of its own.
+    /// Why the gate has closed the client's connection without sending it an error.
     cut_reason: Option<CutReason>,
-    /// When the response first had to wait for the client. The time after that says nothing about the backend.
+    /// When the response first had to wait for a slow client. Time after this point is not counted as the backend's.
     held_up_at: Option<Instant>,
     /// How long the backend had a fenced write, until its response or `response_timeout`. Otherwise zero.
     write_took: Duration,
     observed_redirect: Option<u16>,
 }
 
-/// The wait of a newer holder for the end of this response. The client's speed is measured in windows
-/// meanwhile.
+/// A newer lock holder that waits for the end of this response. Meanwhile the gate measures in short time windows how
+/// fast the client reads, and drops a client that is too slow.
 #[derive(Clone, Copy, Debug)]
 struct WaitingHolder {
     since: Instant,
@@ -182,7 +185,8 @@ struct WaitingHolder {
 enum ResponseState {
     /// Its head is still to come. The first `searched` bytes in the inbox don't hold its end.
     Head { searched: usize },
-    /// Its head is a 2xx, and stays in the inbox until it is known to be true.
+    /// Its head is a 2xx that came before the end of the write. It stays in the inbox until `early_success.rs` has
+    /// checked it.
     EarlySuccess,
     /// Its body is coming.
     Body {

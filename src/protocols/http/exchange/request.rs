@@ -1,7 +1,8 @@
-//! The request half of an HTTP exchange: reads the client's body into the outbox, and sends it to the backend.
+//! The request half of an HTTP exchange: reads the client's body into the outbox (the buffer of bytes for the backend),
+//! and sends it.
 //!
-//! Bytes leave only through [`UpstreamConn::send`] and [`UpstreamConn::send_spliced`]. These check the request's flight (its permit to
-//! reach the backend), so a write can't be completed after a higher token has arrived.
+//! Bytes leave only through [`UpstreamConn::send`], `send_front` and [`UpstreamConn::send_spliced`]. These check the
+//! request's flight (its permit to reach the backend), so a write can't be completed after a higher token has arrived.
 
 use std::io;
 use std::time::Instant;
@@ -19,7 +20,8 @@ use crate::base::ByteBuf;
 use crate::gate::upstream::{SendOutcome, UpstreamConn};
 use crate::wire::http1::BodyFraming;
 
-/// Moves the first part of the body to the outbox, as [`ClientSide::open`] does, but through the `chunks`.
+/// Moves the first part of the body to the outbox, as [`ClientSide::open`] does. If the body has signed chunks,
+/// `chunks` rewrites it on the way.
 ///
 /// # Errors
 /// The body is malformed.
@@ -39,8 +41,8 @@ pub(crate) fn open_request<S: ClientSide>(
     read_through_rewriter(chunks, side, outbox, |side, inbox| side.open(facts, inbox, gate))
 }
 
-/// Whether the head should leave together with its body. Many clients send the two apart. A backend that doesn't need
-/// the body could answer in between, and the gate could not trust that success.
+/// Whether the request's headers should be sent together with its body. Many clients send the two separately. A backend
+/// that doesn't need the body could answer in between, and the gate could not trust that success.
 pub(super) fn waits_for_small_body(facts: &RequestFacts) -> bool {
     facts.body_end == BodyEnd::Unknown
         && !facts.expect_continue
@@ -50,7 +52,8 @@ pub(super) fn waits_for_small_body(facts: &RequestFacts) -> bool {
 /// Less than `SPLICED_MIN`, because a body is spliced only behind its head.
 const GATHERED_MAX: u64 = 8 * 1024;
 
-/// Rewrites what `read` gets from the client. If the client's side is whole after that, so is the outbox.
+/// Rewrites into the outbox what `read` gets from the client. If that was the end of the client's body, the end of the
+/// new body is added too.
 #[cold]
 fn read_through_rewriter<S: ClientSide, T>(
     chunks: &mut SignedChunks,
@@ -93,7 +96,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         let from = self.side.unread()?;
         // The head is sent first. Until then the request may be retried on another connection, with only its outbox.
         if conn.sent() == 0 {
-            // If the head has to wait, the body is copied. Unread, it would wake this task again and again.
+            // If the head is blocked, the body is copied. Left in the socket, it would wake this task again and again.
             return (!self.was_blocked).then_some(PullOutcome::Blocked);
         }
         Some(
@@ -137,7 +140,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
                 Ok(true)
             }
             Ok(PullOutcome::Blocked) => Ok(false),
-            // Before its commit point, a write ends with its client.
+            // The write is incomplete, so it simply ends when its client leaves.
             Ok(PullOutcome::Gone) => Err(ExchangeError::Reset),
             Err(rejection) => Err(self.abort_request(rejection)),
         }
@@ -149,7 +152,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             return Ok(false);
         }
         if self.is_exposed {
-            // A flight that has committed no longer checks its token by itself.
+            // The flight has committed early (see `tail.rs`), so sending no longer checks its token.
             self.cut_if_stale()?;
         }
         let sendable = self.sendable();

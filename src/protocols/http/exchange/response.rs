@@ -1,7 +1,8 @@
 //! The response half of an HTTP exchange: reads the backend's response, and passes it to the client.
 //!
-//! A write is settled only when its whole response has arrived, and a new lock holder waits for that. So the gate reads
-//! the response to a write to its end, even if the client has left.
+//! A write is *settled* (known to be over) only when its whole response has arrived, and a new lock holder waits for
+//! that. So the gate reads the response to a write to its end, even if the client has left. The write's *flight* is its
+//! permit to reach the backend. A flight has *committed* once the backend may have enough bytes to apply the write.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -89,7 +90,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         }
     }
 
-    /// Reads the inbox as far as it goes.
+    /// Parses and passes on all response bytes that wait in the inbox of the backend's connection.
     pub(super) fn read_response(&mut self) -> TransferResult<'k> {
         while let Some(conn) = &mut self.conn {
             match &mut self.response {
@@ -207,7 +208,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         let in_doubt_statuses = &self.gate.settings.keys.upstream.in_doubt_statuses;
         let doubtful = in_doubt_statuses.contains(&head.status);
         if self.withhold_redirect(head, doubtful) && self.flight.is_none() {
-            // The write was cut, so the rest of the response settles nothing.
+            // The write was stopped before it could commit, so nobody waits for the rest of the response.
             self.conn = None;
             return ResponseState::Done;
         }

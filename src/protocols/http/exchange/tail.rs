@@ -1,9 +1,9 @@
 //! Holds back the last bytes of an upload, so that the backend can't complete the write before the gate has compared
 //! the token one last time. That comparison is the commit point (S5 in `contributing/design.md`).
 //!
-//! If [`BodyEnd`] knows which bytes complete the write, they stay in the outbox until the client has sent the whole
-//! request. Otherwise any byte may be enough, and the write is *exposed*: it commits early, so that a new lock holder
-//! waits for it, but the gate can still cut it.
+//! If [`BodyEnd`] knows which bytes complete the write, they stay in the outbox (the buffer for the backend) until the
+//! client has sent the whole request. Otherwise any byte may be enough, and the write is *exposed*. It then passes its
+//! commit point early, so that a new lock holder waits for it, but the gate can still stop sending the rest.
 
 use super::super::body_end::BodyEnd;
 use super::super::side::ClientSide;
@@ -20,14 +20,14 @@ const CHUNK_FRAMING_MAX: usize = 32;
 pub(super) enum SendableBytes {
     /// Everything. The backend needs the request's very last byte.
     All,
-    /// So many bytes of the outbox. The others are held back.
+    /// Only this many bytes of the outbox. The others are held back.
     Front(usize),
     /// Everything, and any part of it may be enough for the backend.
     Exposing,
 }
 
-/// Makes [`BodyEnd::NotBefore`] count from the beginning of the request, whose head is in `outbox`. Framing counts
-/// as payload there, so the number is never too large.
+/// Adds the length of the request's head, which is in `outbox`, to a [`BodyEnd::NotBefore`]. The number can then be
+/// compared with all bytes sent. Chunk framing counts as payload in that comparison, so the number is never too large.
 pub(super) fn with_head(end: BodyEnd, outbox: &[u8]) -> BodyEnd {
     let BodyEnd::NotBefore(length) = end else {
         return end;
@@ -104,11 +104,11 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
         self.request.facts.write && self.request.facts.framing == BodyFraming::Chunked
     }
 
-    /// How many more bytes the backend can get without having `end` bytes.
+    /// How many more bytes can be sent while the backend's total stays below `end`.
     fn bytes_before(&self, end: u64) -> usize {
         let Some(conn) = &self.conn else { return 0 };
         let before = usize::try_from((end - 1).saturating_sub(conn.sent())).unwrap_or(usize::MAX);
-        // `sent` counts too much after a part of a TLS record, and that record can't get shorter.
+        // After a partial write of a TLS record, `sent` counts too much. That record has to be completed as it is.
         before.max(conn.stream().sealed())
     }
 }

@@ -1,5 +1,6 @@
-//! An upgraded connection: relays bytes in both directions until both sides have ended. Nothing on it is
-//! fenced. An exchange comes here only on a listener with `upgrades: pass`, and after the backend's own 101.
+//! Relays an upgraded HTTP connection, such as a WebSocket, in both directions until both sides have ended. No token is
+//! checked on it. A request comes here only on a listener with `upgrades: pass` or `mode: observe`, and after the
+//! backend's own 101.
 
 use std::future::poll_fn;
 use std::io;
@@ -15,7 +16,7 @@ use crate::marks::keeper::Flight;
 use crate::observe::CutReason;
 
 impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
-    /// Runs the tunnel to its end. The 101 has answered the request, so its flight is settled.
+    /// Runs the tunnel to its end. The 101 has answered the request, so new lock holders no longer wait for it.
     pub(super) async fn tunnel(&mut self) -> Result<CompletedExchange, ExchangeError<'k>> {
         self.watch = None;
         if let Some(flight) = self.flight.take() {

@@ -1,5 +1,10 @@
-//! The waits and timeouts of an HTTP exchange. When no bytes can be moved, the exchange sleeps until a socket is ready,
-//! the client leaves, a higher token arrives, this gate stops being the owner, or the nearest timeout expires.
+//! The waits and timeouts of an HTTP exchange, which relays one request and its response. When no bytes can be moved,
+//! the exchange sleeps until a socket is ready, the client leaves, a higher token arrives, this gate stops being the
+//! owner (the instance that may admit writes), or the nearest timeout expires.
+//!
+//! The request's *flight* is its permit to reach the backend. A higher token *cuts* (stops) the flight before its
+//! commit point, which is just before the last byte is sent. After that point, the newer lock holder waits for the
+//! response.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
@@ -16,16 +21,16 @@ use crate::wire::http1::HttpVersion;
 /// The gate gives its own 100 if the backend has given none after this time. Some clients never send their
 /// body without it.
 const CONTINUE_AFTER: Duration = Duration::from_secs(1);
-/// How long a head waits for the next piece of its small body.
+/// How long a request's headers wait for the next piece of a small body, so that both are sent together.
 const GATHER_MAX: Duration = Duration::from_millis(100);
 /// The longest pause in a response to an incomplete write. The backend may be waiting for the rest of the write,
 /// which never comes.
 const EARLY_RESPONSE_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// While a newer holder waits for the end of a response, the client must take so many bytes in each window.
+/// While a newer holder waits for the end of a response, the client must read this many bytes in each `RAISE_WINDOW`.
 /// Otherwise it is dropped, and the rest of the response is read without it.
 const RAISE_WINDOW_BYTES: usize = 64 * 1024;
 const RAISE_WINDOW: Duration = Duration::from_millis(200);
-/// Even a fast client can't delay a newer holder for longer.
+/// Even a fast client can't delay a newer holder for longer than this.
 const RAISE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How often the gate checks whether the client of a read has left, while the backend is silent. A half-closed client
 /// looks like one that has left. So it gets its response only if the backend never pauses for this long.
@@ -41,7 +46,7 @@ enum ExchangeWakeup {
     TimedOut,
 }
 
-/// What a deadline is for. If two deadlines are equal, the first of these counts.
+/// What a deadline is for. If two deadlines are equal, the variant that is listed first wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum ExchangeTimer {
     /// The client must go on with its body.
@@ -65,7 +70,7 @@ enum ExchangeTimer {
 }
 
 impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
-    /// Waits until something can be moved, a fence shuts, or a time limit is over.
+    /// Waits until bytes can be moved, a higher token arrives, or a timeout expires.
     pub(super) async fn wait(&mut self) -> Result<(), ExchangeError<'k>> {
         self.watch_flight();
         let (deadline, limit) = self.deadline();
@@ -87,8 +92,9 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         }
     }
 
-    /// Only exchanges that have to wait register with their fences. Before the commit point a newer holder
-    /// cuts the flight at once. While the response's body comes, a newer holder waits for its end.
+    /// Registers to be woken by a higher token. Only an exchange that has to wait pays for this. The wakeup matters in
+    /// two phases: before the commit point, to cut the flight at once, and during the response's body, when a newer
+    /// holder waits for its end.
     fn watch_flight(&mut self) {
         let Some(flight) = &self.flight else { return };
         if self.expiry_waiter.is_none() {
@@ -165,7 +171,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             (ResponseState::Body { .. }, None) if self.wants_response() => {
                 (self.response_moved_at + response_timeout, ExchangeTimer::Body)
             }
-            // The client is late, not the backend, so the write is not in doubt.
+            // The client is late, not the backend, so this timeout doesn't lose the response.
             _ => reading(),
         };
         if self.is_gathering && !self.side.is_whole() {

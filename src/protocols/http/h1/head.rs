@@ -1,5 +1,5 @@
-//! Waits for the head of the next request on an HTTP/1.1 client connection. `idle_timeout` and `header_timeout` bound
-//! the wait, and an idle connection holds no buffers.
+//! Waits for the head (request line and headers) of the next request on an HTTP/1.1 client connection. `idle_timeout`
+//! and `header_timeout` bound the wait, and an idle connection holds no buffers.
 
 use std::future::poll_fn;
 use std::io;
@@ -25,7 +25,7 @@ pub(super) enum NextHead {
 /// An HTTP/2 client begins with these bytes, which look like a head on purpose (RFC 9113, 3.4).
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\n";
 
-/// A longer read would copy the start of a large body, which can go through the kernel instead.
+/// The most bytes of one read. A longer read would copy the start of a large body, which splice(2) can move instead.
 const READ_MAX: usize = 16 * 1024;
 
 impl Http1Connection<'_> {

@@ -20,7 +20,7 @@ use crate::net::{NetStream, linger};
 
 /// A connection being served.
 struct Http1Connection<'a> {
-    /// The gate of the current request, or of the next one.
+    /// The gate (the listener under one version of the configuration) for the current request, or for the next one.
     serving: Arc<GateOnCore<Http>>,
     idle: &'a IdleFlag,
     side: Http1Side,

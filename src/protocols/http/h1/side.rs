@@ -35,9 +35,10 @@ pub struct Http1Side {
     pub reply: ByteBuf,
     /// The piece of the response that follows `reply`.
     spliced: SplicedPiece,
-    /// The inbox begins with the head of the current request, of this length. Zero once the head was dropped.
+    /// The length of the current request's head (request line and headers) at the start of the inbox. Zero once the
+    /// head was dropped.
     head_len: usize,
-    /// `None` while the head is judged.
+    /// The request's body. `None` while the rules still look at the head.
     upload: Option<Http1Upload>,
     version: HttpVersion,
     /// How the body of the current response is framed.
@@ -113,7 +114,7 @@ impl ClientSide for Http1Side {
         let upload = Http1Upload::new(facts.framing, settings.keys.limits.max_header_bytes);
         let upload = self.upload.insert(upload);
         upload.feed(&mut self.inbox, outbox, settings)?;
-        // The next request of this core then finds the memory in the processor's cache.
+        // The buffer is released at once, so that the next request on this CPU core reuses it while it is still cached.
         if upload.is_done() || self.inbox.capacity() > 2 * BUF_MIN {
             self.inbox.release();
         }

@@ -12,7 +12,7 @@ use super::socket::WeakSocket;
 
 /// How many requests a client may have in flight on one connection.
 pub const STREAMS_MAX: u32 = 128;
-/// Up to this number, streams count as few.
+/// A connection with up to this many streams has "few" streams. With more, it has "many".
 const FEW: u32 = 4;
 /// How many bytes a client may send on one stream before the gate has read them.
 const WINDOW_OF_FEW: u32 = 128 * 1024;
@@ -25,10 +25,11 @@ const TOTAL_OF_MANY: u32 = TOTAL_OF_FEW + STREAMS_MAX * WINDOW_OF_MANY;
 /// How many bytes of a response may wait for the client, or of a request for the backend.
 const BUFFER_OF_FEW: usize = 64 * 1024;
 pub const BUFFER_OF_MANY: usize = 8 * 1024;
-/// Each head may have [`BUFFER_OF_MANY`] bytes. The larger heads of a connection share this many more.
-/// Compressed heads cost the client almost nothing, and no window limits them.
+/// Each request head (its decoded headers) may have [`BUFFER_OF_MANY`] bytes. The larger heads of a connection share
+/// this many more. The limit is needed because compressed headers cost the client almost nothing, and no window limits
+/// them.
 const HEAD_EXCESS_MAX: usize = 512 * 1024;
-/// A connection counts as one with few streams again after this time.
+/// How long a connection must have had few streams before its windows begin to change back.
 const CALM: Duration = Duration::from_secs(1);
 
 /// What the streams of one connection share.
@@ -138,8 +139,8 @@ pub struct FlowWindows {
 enum StreamLoad {
     Few,
     Many,
-    /// There are few streams again, but the client may still use the large total window. It has used it up
-    /// once it has sent `until` bytes in all.
+    /// There are few streams again, but the client may still use the large connection window. That window is used up
+    /// when the connection has received `until` bytes in total.
     Calming {
         until: u64,
     },
@@ -154,7 +155,7 @@ pub struct WindowChange {
 }
 
 impl FlowWindows {
-    /// The windows of a new connection.
+    /// The stream window and the connection window of a new connection.
     pub const FIRST: (u32, u32) = (WINDOW_OF_FEW, TOTAL_OF_FEW);
 
     pub fn new(now: Instant) -> FlowWindows {
@@ -164,7 +165,7 @@ impl FlowWindows {
         }
     }
 
-    /// The change that so many streams need. `received` is [`ConnectionBudget::received`].
+    /// The change of windows that `running` streams need, if any. `received` is [`ConnectionBudget::received`].
     pub fn follow(&mut self, running: usize, received: u64) -> Option<WindowChange> {
         let many = running > FEW as usize;
         if self.load == StreamLoad::Few && !many {

@@ -2,8 +2,9 @@
 //! needs: whether a path had a fragment (`#`), and when an unfinished header block began to arrive.
 //!
 //! The gate refuses a target with a fragment, but the h2 crate silently drops the fragment. So `hpack.rs` looks for it
-//! in the compressed headers. A mistake there could not let a write past a fence, because the gate always judges and
-//! forwards the request as the crate has read it.
+//! in the header block: the compressed headers of one request, in a HEADERS frame and any CONTINUATION frames. A
+//! mistake there could not let a stale write through, because the gate always judges and forwards the request as the
+//! crate has read it.
 
 use std::io;
 use std::time::Instant;
@@ -12,6 +13,7 @@ use super::hpack::HpackPathTable;
 
 /// The client's first bytes (RFC 9113, 3.4).
 const PREFACE_LEN: usize = 24;
+/// The length of a frame header.
 const HEADER_LEN: usize = 9;
 /// For a larger frame the h2 crate ends the connection.
 const FRAME_MAX: usize = HEADER_LEN + 16 * 1024;
@@ -28,14 +30,14 @@ pub const REFUSED: io::ErrorKind = io::ErrorKind::QuotaExceeded;
 /// Follows the frames of one connection.
 #[derive(Debug, Default)]
 pub struct FrameScanner {
-    /// How many of the next bytes hold no head.
+    /// How many of the next bytes need no scan: the preface, or the payload of a frame without a header block.
     skip: usize,
-    /// The beginning of a frame that has not come whole: its header, or a frame with a head.
+    /// The start of an incomplete frame: a part of its frame header, or a part of a HEADERS or CONTINUATION frame.
     part: Vec<u8>,
-    /// The beginning of a head that needs several frames.
+    /// The part of a header block that has arrived, if the block spans several frames.
     block: Vec<u8>,
     block_max: usize,
-    /// More frames of the current head must follow.
+    /// The current header block is incomplete, so CONTINUATION frames must follow.
     open: bool,
     since: Option<Instant>,
     table: HpackPathTable,
@@ -44,7 +46,7 @@ pub struct FrameScanner {
 }
 
 impl FrameScanner {
-    /// For a new connection. A compressed head may have `block_max` bytes.
+    /// For a new connection. A header block may have `block_max` bytes.
     pub fn new(block_max: usize) -> FrameScanner {
         FrameScanner {
             skip: PREFACE_LEN,
@@ -59,7 +61,7 @@ impl FrameScanner {
         found.map(|at| self.fragments.swap_remove(at)).is_some()
     }
 
-    /// Since when a head has been arriving, or a frame that may hold one.
+    /// When the incomplete header block, or an incomplete frame that may hold one, began to arrive.
     pub fn since(&self) -> Option<Instant> {
         self.since
     }
@@ -67,9 +69,10 @@ impl FrameScanner {
     /// Scans bytes that were just read from the client.
     ///
     /// # Errors
-    /// A head is far too large, or too many heads have a fragment. The connection must end.
+    /// A header block is far too large, or too many paths have a fragment. The connection must end.
     pub fn scan(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        // Whether a frame has ended outside of a head. If a head is arriving now, it began after that frame.
+        // Whether a frame has ended in this call and has left no header block open. A block that is incomplete at the
+        // end of the call then began after that frame, so its timer starts now.
         let mut began_anew = false;
         while !bytes.is_empty() {
             if self.skip > 0 {
@@ -85,7 +88,7 @@ impl FrameScanner {
                 bytes = &bytes[len..];
                 began_anew |= !self.open;
             } else {
-                // The header comes first, because it tells the frame's length.
+                // The frame header is completed first, because it has the frame's length.
                 let wanted = frame_len(&self.part).unwrap_or(HEADER_LEN) - self.part.len();
                 let (more, rest) = bytes.split_at(wanted.min(bytes.len()));
                 self.part.extend_from_slice(more);
@@ -103,7 +106,7 @@ impl FrameScanner {
         Ok(())
     }
 
-    /// Looks at `part` after it has grown. True if its frame is whole.
+    /// Processes `part` after it has grown. Returns true if its frame has ended.
     fn take_part(&mut self) -> io::Result<bool> {
         let Some(len) = frame_len(&self.part) else {
             return Ok(false);
@@ -121,7 +124,7 @@ impl FrameScanner {
         Ok(true)
     }
 
-    /// Takes a whole frame with a head, or a part of one.
+    /// Processes a complete HEADERS or CONTINUATION frame.
     fn take(&mut self, frame: &[u8]) -> io::Result<()> {
         let (header, payload) = frame.split_at(HEADER_LEN);
         let kind = header[3];
@@ -163,8 +166,8 @@ fn is_head(frame: &[u8]) -> bool {
     matches!(frame[3], HEADERS | CONTINUATION)
 }
 
-/// The compressed head in a payload, without padding and priority. For a malformed payload the h2 crate ends
-/// the connection.
+/// The header block in the payload of a HEADERS frame, without padding and priority. A malformed payload needs no error
+/// here, because the h2 crate ends the connection for it.
 fn block_of(mut payload: &[u8], flags: u8) -> &[u8] {
     let mut padding = 0;
     if flags & PADDED != 0

@@ -1,6 +1,6 @@
-//! Writes the head of an HTTP/2 request as a head of HTTP/1.1. The gate judges and forwards only this text,
-//! and `parse_request` reads it as strictly as any other head. This module refuses only what could change its
-//! meaning when it is written down. Fields with the same name end up next to each other.
+//! Writes the headers of an HTTP/2 request as an HTTP/1.1 *head*: a request line and header lines. The gate judges and
+//! forwards only this text, and `parse_request` reads it as strictly as any other head. So this module refuses only
+//! requests whose meaning could change in the conversion. Fields with the same name end up next to each other.
 
 use http::header::{CONTENT_LENGTH, COOKIE, HOST, HeaderName};
 use http::request::Parts;
@@ -95,7 +95,7 @@ fn write_fields(out: &mut Vec<u8>, headers: &HeaderMap) -> Result<(), HttpRefusa
     let mut has_cookies = false;
     for (name, value) in headers {
         if name == COOKIE {
-            // All of them, in the place of the first one.
+            // All cookies are joined into one field, at the position of the first one.
             if !std::mem::replace(&mut has_cookies, true) {
                 write_cookies(out, &mut headers.get_all(COOKIE).iter());
             }

@@ -9,7 +9,9 @@
 /// the table has 4096 bytes, and each entry counts as 32 bytes or more.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HpackPathTable {
+    /// The entries whose name is `:path`.
     paths: u128,
+    /// The entries that are a `:path` with a `#`.
     fragments: u128,
 }
 
@@ -22,7 +24,7 @@ const PATH: &[u8] = b":path";
 const PATH_CODED: &[u8] = &[0xb9, 0x58, 0xd3, 0x3f];
 
 impl HpackPathTable {
-    /// Reads a whole compressed head. True if its path has a `#`. Reading ends at a malformed field.
+    /// Reads a whole header block. Returns true if its path has a `#`. Reading ends at a malformed field.
     pub fn walk(&mut self, mut block: &[u8]) -> bool {
         let mut found = false;
         while let Some(has_fragment) = self.field(&mut block) {
@@ -98,7 +100,7 @@ fn string<'a>(block: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
 
 /// Whether a string in the Huffman code has a `#` (RFC 7541, appendix B).
 fn has_coded_hash(coded: &[u8]) -> bool {
-    // That code begins with nine ones. Most paths have no such run, and that is quick to see.
+    // The code of `#` begins with nine one-bits. Most paths have no such run, which is quick to check.
     let has_run = |pair: &[u8]| pair[0].trailing_ones() + pair[1].leading_ones() >= 9;
     if !coded.windows(2).any(has_run) {
         return false;
@@ -132,8 +134,8 @@ fn has_coded_hash(coded: &[u8]) -> bool {
 
 /// The length and the bits of the code of `#`.
 const HASH: (u32, u64) = (12, 0xffa);
-/// For each length, the number that follows its last code. Codes are sorted by their length and also by their
-/// bits, so the first entry that is greater than the next bits tells the length of the next code.
+/// For each code length in bits: the last code of that length, plus one. The Huffman code is canonical, so longer codes
+/// have higher values. The first entry that is greater than the next bits therefore gives the length of the next code.
 const CODES: [(u32, u64); 21] = [
     (5, 0xa),
     (6, 0x2e),

@@ -1,8 +1,8 @@
 //! A client connection that speaks HTTP/2. The h2 crate does the frames, the compression of headers, and the
 //! flow control. Each stream carries one request, and `streams.rs` runs them all in one task.
 //!
-//! `side.rs` is a stream as the rest of the gate sees it, and `head.rs` writes its head as HTTP/1.1.
-//! `fields.rs` translates the other fields.
+//! `side.rs` is a stream as the rest of the gate sees it. `head.rs` writes a request's headers as HTTP/1.1 text, and
+//! `fields.rs` translates trailers and response headers.
 //! `socket.rs` coalesces what the streams send. `frame_scanner.rs` and `hpack.rs` scan what the client sends.
 //! `budget.rs` and `queue.rs` bound the memory of a connection.
 
@@ -52,9 +52,9 @@ const SMALL_FRAMES_MAX: usize = 512 * 1024;
 /// A client that resets more streams than this before their responses, and more than half of all its streams, counts
 /// as a Rapid Reset attack (CVE-2023-44487). Its connection ends.
 const RESETS_MAX: u64 = 100;
-/// HTTP/2 counts so many bytes for each field beyond its text (RFC 9113, 6.5.2).
+/// HTTP/2 counts this many bytes for each field, in addition to its text (RFC 9113, 6.5.2).
 const FIELD_OVERHEAD: usize = 32;
-/// `parse_request` takes so many fields.
+/// The most header fields that `parse_request` accepts.
 const FIELDS_MAX: usize = 1000;
 /// How long a client may take to close a connection after it was told to.
 const GOAWAY_GRACE: Duration = Duration::from_secs(5);
@@ -120,7 +120,8 @@ pub async fn serve(
 /// A connection being served.
 struct Http2Connection {
     current_gate: CurrentGate<Http>,
-    /// The gate of the latest request. Its time limits hold for the connection.
+    /// The gate (the listener under one version of the configuration) of the latest request. Its timeouts apply to the
+    /// connection.
     gate: Arc<HttpGate>,
     peer: Arc<ConnectedPeer>,
     socket: CoalescingSocket,
@@ -161,7 +162,8 @@ impl Http2Connection {
             self.poll(cx, &mut connection)
         })
         .await;
-        // Now the streams see that their client has left. Writes that have committed still wait for their responses.
+        // The streams then see that their client has left. Writes that were already sent still wait for their
+        // responses.
         drop((connection, self.socket));
         while self.streams.next().await.is_some() {}
     }
@@ -246,7 +248,7 @@ impl Http2Connection {
             return Poll::Ready(());
         }
         if self.has_sent_goaway {
-            // A shutdown logs the connections that it cuts by itself.
+            // A shutdown writes its own log line for the connections that it closes.
             if connection.has_streams() && !self.gate.phase.is_draining() {
                 self.log_cut(CutReason::NotReading);
             }
@@ -263,7 +265,8 @@ impl Http2Connection {
     fn still_reads(&mut self, connection: &H2ServerConnection) -> bool {
         let timeout = self.gate.settings.keys.limits.idle_timeout;
         let info = self.budget.socket.tcp_info();
-        // Only the connection's own queue counts, or the responses to pings would keep it open.
+        // Only queued responses count as data that the client still reads. Otherwise the replies to its pings would
+        // keep the connection open.
         let is_behind = connection.has_streams() || info.is_some_and(|info| info.unsent > 0);
         is_behind && self.reader.stream_reads(info, self.idle_since, timeout)
     }
@@ -300,7 +303,7 @@ impl Http2Connection {
         }
         self.opened += 1;
         let has_fragment = self.socket.had_fragment(respond.stream_id().into());
-        // The request keeps this gate to its end.
+        // The request keeps this configuration until it ends, even across a reload.
         let serving = self.current_gate.get();
         if !Arc::ptr_eq(&serving.gate, &self.gate) {
             if !serving.gate.accepts_client_of(&self.gate, self.peer.host) {

@@ -65,7 +65,7 @@ impl SendQueueState {
 }
 
 impl QueuedData {
-    /// Adds a piece to the queue. Its memory goes back to the core afterwards.
+    /// Adds a piece to the queue. When the piece is dropped, its buffer is released for reuse on this CPU core.
     pub fn new(bytes: ByteBuf, queue: &mut SendQueue) -> QueuedData {
         let queue = queue.0.get_or_insert_default();
         queue.lock().waiting += bytes.len();

@@ -1,5 +1,6 @@
-//! Implements [`ClientSide`] for HTTP/2, on one stream of the h2 crate. It converts the request's body to HTTP/1.1 for
-//! the backend, and the response to HTTP/2. The code that judges and forwards a request sees only that trait.
+//! Implements [`ClientSide`] for HTTP/2, on one stream of the h2 crate. It converts the request's body to HTTP/1.1 in
+//! the outbox (the buffer of bytes for the backend), and the response to HTTP/2. The code that judges and forwards a
+//! request sees only that trait.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -25,7 +26,7 @@ use crate::wire::http1::{
     BodyFraming, ResponseHead, check_trailers, trailer_fields, write_chunk, write_last_chunk,
 };
 
-/// How long a client may read a response that came early, before its stream is reset.
+/// How long a client may read a response that came before the end of its request. After that, its stream is reset.
 const EARLY_RESPONSE: Duration = Duration::from_secs(1);
 /// Roughly the memory of an interim response, and of each of its fields, beyond their text.
 const INTERIM_OVERHEAD: usize = 256;
@@ -33,7 +34,7 @@ const INTERIM_OVERHEAD: usize = 256;
 /// A stream with a request.
 #[derive(Debug)]
 pub struct Http2Side<'s> {
-    /// The request's head in the form of HTTP/1.1.
+    /// The request line and the headers, as HTTP/1.1 text.
     head: ByteBuf,
     /// The body goes to the backend in chunks, because its length is unknown.
     is_chunked: bool,
@@ -57,7 +58,7 @@ pub struct Http2Side<'s> {
     reply: ByteBuf,
     /// The size of the next `reply`. It grows while the response fills it.
     reply_room: usize,
-    /// The response ends behind `reply`, with these trailers.
+    /// `Some` if the response ends after `reply`. It holds the trailers, which may be empty.
     end: Option<HeaderMap>,
     queue: SendQueue,
     budget: &'s ConnectionBudget,
@@ -144,7 +145,7 @@ impl<'s> Http2Side<'s> {
         let _late = tokio::time::timeout(EARLY_RESPONSE, over).await;
     }
 
-    /// Ends the stream so that its client can't take the response for whole.
+    /// Resets the stream, so that its client can't mistake the response for a complete one.
     pub fn reset(&mut self) {
         match std::mem::replace(&mut self.response, Http2ResponseState::Shut) {
             Http2ResponseState::Head(mut respond) => respond.send_reset(Reason::INTERNAL_ERROR),
@@ -191,7 +192,7 @@ impl<'s> Http2Side<'s> {
         !self.is_chunked && self.left == 0
     }
 
-    /// [`Self::feed`] before the end of the stream. It keeps no more than the body's last byte, because some
+    /// Like [`Self::feed`], before the end of the stream. It holds back at most the body's last byte, because some
     /// clients end a stream only while its window is open.
     fn feed_part(&mut self, outbox: &mut ByteBuf) {
         let last = self.has_last_byte().then(|| self.inbox.end().pop()).flatten();
@@ -287,7 +288,8 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn pull(&mut self, outbox: &mut ByteBuf, gate: &HttpGate) -> Result<PullOutcome, HttpRefusal> {
-        // The outbox has room again, so the piece that was too large has left it.
+        // `pull` is called when the outbox has room again. So the oversized piece has been sent, and the window can
+        // open.
         if self.withheld > 0 {
             outbox.release();
             self.open_window();

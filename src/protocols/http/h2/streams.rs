@@ -17,8 +17,9 @@ impl Future for StreamFuture {
     type Output = bool;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<bool> {
-        // Once the task has used up tokio's cooperative budget, no socket or timer is ready, and they wake a stream only
-        // after the next events. This stream would then be queued behind the busy streams each time.
+        // Once the task has used up tokio's cooperative budget, every socket and timer reports `Pending`, and wakes its
+        // stream only after the next I/O events. This stream would then be queued behind the busy streams each time. So
+        // it wakes itself at once instead.
         if !has_budget_remaining() {
             cx.waker().wake_by_ref();
             return Poll::Pending;

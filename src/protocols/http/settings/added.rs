@@ -113,7 +113,8 @@ fn refuse_beside_s3(
     }
 }
 
-/// Warns where a request that a rule takes for a write can still pass as a read.
+/// Warns about rules with their own `safe_methods`, if a request that such a rule counts as a write can still pass as a
+/// read.
 fn warn_of_own_methods(
     reader: &mut ConfigReader,
     keys: &HttpKeys,

@@ -80,7 +80,8 @@ impl ValueKind for CaptureMap {
 
     fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         let named = Pairs::<CaptureName, CaptureKeys>::read(reader, item)?;
-        // Without one of its captures, the rule's resource would look wrong too.
+        // Stop if a capture is invalid. Without that capture, the rule's resource would cause a second, misleading
+        // error.
         (named.len() == item.entry_count()).then_some(())?;
         let captures = named.into_iter().map(|(name, capture)| PlacedValue {
             at: name.at,

@@ -46,20 +46,21 @@ impl HttpSettings {
         self.keys.upstream.credentials.as_ref()
     }
 
-    /// The secret for the store's lock-down, if such a request gets it.
+    /// The secret of `upstream.referer_file`, if this request gets it. Only writes that match a rule get it.
     #[inline]
     pub(super) fn referer_for(&self, is_write: bool, rule: Option<&HttpRule>) -> Option<&Secret> {
         let referer = self.keys.upstream.referer_file.as_ref();
         referer.filter(|_| is_write && rule.is_some())
     }
 
-    /// Whether the gate logs in to S3 as a user with a copy of the job's rights.
+    /// Whether the gate logs in to S3 as a user that an old `fencegate lock-down` has created, with a copy of the
+    /// client's rights.
     pub(super) fn has_copied_user(&self) -> bool {
         self.credentials()
             .is_some_and(|credentials| credentials.current().is_copied_user())
     }
 
-    /// The site that the backend is asked for, if the client doesn't choose it.
+    /// The virtual host that the gate asks the backend for (`upstream.host`). `None` if the client chooses it.
     pub(super) fn site(&self) -> Option<VirtualHost<'_>> {
         let upstream = &self.keys.upstream;
         Some(VirtualHost {
@@ -110,7 +111,7 @@ impl HttpSettings {
         rule.map(|rule| rule.mode)
     }
 
-    /// Refuses a field that must not stand behind a request's body.
+    /// Refuses a field that is not allowed as a trailer of a request.
     pub(super) fn check_trailer(&self, name: &str) -> Result<(), HttpRefusal> {
         if self.rules.reads_header(name) && !self.only_observes() {
             return Err(HttpRefusal::in_trailers());
@@ -216,7 +217,7 @@ pub enum ErrorFormat {
     S3,
 }
 
-/// From when on a write counts as committed.
+/// From which byte on the gate must assume that a write can take effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CommitPointSetting {
     /// Right before its last byte. The backend drops a write that doesn't come whole.
@@ -264,7 +265,8 @@ pub fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedLis
         .listener(reader, ALPN, &backend.shared, &backend.url, settle_after)?;
     check_safe_methods(reader, &keys);
     let read = keys.rules.as_deref().unwrap_or_default();
-    // A paused upload that can't be cut lasts until `idle_timeout`, and only then does its doubt begin.
+    // With `first_byte`, the gate can't stop a paused upload before `idle_timeout`. Only then does `settle_after`
+    // begin.
     let stall = match backend.commit_point {
         CommitPointSetting::FirstByte => keys.limits.idle_timeout,
         CommitPointSetting::LastByte => Duration::ZERO,

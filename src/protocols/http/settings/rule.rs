@@ -466,7 +466,7 @@ impl HttpRuleKeys {
 /// The name of a field with its place in the file, and the values that the rule takes.
 type FieldPattern = (PlacedValue<Box<str>>, ValuePattern);
 
-/// Removes the places.
+/// The same pairs without their positions in the file.
 fn patterns(pairs: Option<&[FieldPattern]>) -> Box<[(Box<str>, ValuePattern)]> {
     let pairs = pairs.unwrap_or_default().iter();
     pairs

@@ -1,5 +1,5 @@
 //! The configuration key `s3` of an HTTP listener, which says that the store speaks S3. It changes the defaults of
-//! `errors` and `paths`, and forbids rules that would let a write to an object pass without a fence.
+//! `errors` and `paths`, and forbids rules that would let a write to an object pass without a check of its token.
 
 use super::{ErrorFormat, HttpKeys};
 use crate::config::{AnyNumber, ConfigReader, ScalarForm};
@@ -39,7 +39,7 @@ impl S3StoreKeys {
     }
 }
 
-/// Sets the defaults for an S3 store, or warns if a listener seems to have one and doesn't say so.
+/// With `s3`, sets the defaults for an S3 store. Without `s3`, warns if the listener seems to have such a store.
 pub(super) fn imply(reader: &mut ConfigReader, keys: &mut HttpKeys) {
     let places = &keys.places;
     if keys.s3.is_none() {

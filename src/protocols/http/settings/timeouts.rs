@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::HttpUpstreamKeys;
 use crate::config::{self, ConfigReader};
 
-/// Sets `response_timeout` if it is left out, and gives `settle_after`.
+/// Sets `response_timeout` if it is left out, and returns the value of `settle_after`.
 pub(super) fn imply(reader: &mut ConfigReader, keys: &mut HttpUpstreamKeys) -> Duration {
     let places = &keys.places;
     if places.has("response_timeout") || !reader.behaviour.awaits_long_requests {

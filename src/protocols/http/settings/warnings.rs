@@ -58,8 +58,9 @@ impl Lint for HttpMethodName {
     }
 }
 
-/// A warning about a method of a rule that denies, if the method is like no known one. A backend can have
-/// methods of its own, so other rules get no warning: a write that they miss is refused by default.
+/// A warning about a method in a rule with `action: deny`, if the method doesn't even resemble a known one. Other rules
+/// get no such warning, because a backend can have methods of its own, and a write that they miss is refused by
+/// default.
 pub(super) fn warning_about_denied(method: &str) -> Option<String> {
     (!is_known(method) && HttpMethodName::warning(method).is_none()).then(|| {
         format!(

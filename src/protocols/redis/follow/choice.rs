@@ -15,8 +15,9 @@ pub(super) struct SentinelView {
     pub(super) id: String,
     pub(super) primary: UpstreamUrl,
     pub(super) epoch: u64,
-    /// How many Sentinels it knows, with itself.
+    /// How many Sentinels it knows, including itself.
     pub(super) voters: usize,
+    /// Its `SENTINEL CKQUORUM` has succeeded: it reaches enough Sentinels for a failover.
     pub(super) reaches_majority: bool,
     /// The Sentinel is about to promote a replica. Writes that the primary accepts from now on will be lost.
     pub(super) is_promoting: bool,
@@ -26,7 +27,7 @@ pub(super) struct SentinelView {
 pub(super) enum PrimaryChoice {
     /// The Sentinels name this server.
     Named(UpstreamUrl),
-    /// They named this server last, and don't confirm it now.
+    /// The Sentinels named this server last, and the gate keeps it although they don't confirm it now.
     Kept(UpstreamUrl, UnconfirmedReason),
     /// No server may be used.
     NoPrimary(UnconfirmedReason),
@@ -72,7 +73,7 @@ impl PrimaryChooser {
         views.dedup_by_key(|view| &view.id);
         let listed = listed - (replies - views.len());
         let voters = views.iter().map(|view| view.voters).fold(listed, usize::max);
-        // The URL may name only some Sentinels. One that reaches a majority has heard of their failovers.
+        // The URL may name only some Sentinels. A Sentinel that reaches a majority has heard of the others' failovers.
         let is_majority = |some: &[&SentinelView]| {
             2 * some.len() > voters
                 || 2 * some.len() >= listed && some.iter().any(|view| view.reaches_majority)
@@ -137,7 +138,7 @@ impl PrimaryChooser {
 }
 
 /// How long a majority must keep a lower epoch before the gate follows it. Sentinels exchange their epochs every two
-/// seconds, so such a majority was set up anew.
+/// seconds. If a majority stays lower for this long, its Sentinels must have been set up again from scratch.
 const OUTVOTED_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -126,7 +126,8 @@ async fn follow(guide: SearchHandle, service: ServerList, access: SentinelAccess
     }
 }
 
-/// The state of the upstream to report. `None` if replies are still missing, and nothing changes.
+/// The state of the upstream to report. `None` if replies are still missing, so that the state stays as it is. `silent`
+/// has an error text for each Sentinel whose poll failed. `is_complete` says that each Sentinel's first poll has ended.
 fn finding(
     choice: PrimaryChoice,
     role: Option<&Result<ServerRole, PollError>>,

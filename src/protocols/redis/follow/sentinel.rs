@@ -20,10 +20,10 @@ use crate::wire::resp::RespValue;
 
 pub(super) struct SentinelPoller {
     pub(super) upstream: UpstreamConfig,
-    /// The name by which it knows the primary.
+    /// The name under which the Sentinel monitors the primary.
     pub(super) name: String,
     pub(super) user: Option<Arc<RedisUser>>,
-    /// For a Sentinel that asks for a login although `user` is `None`.
+    /// The login for the data servers. It is tried if the Sentinel asks for a login although `user` is `None`.
     pub(super) fallback: Option<Arc<RedisUser>>,
 }
 
@@ -82,7 +82,7 @@ impl PolledServer for SentinelPoller {
     /// Wakes the poller at each step of a failover.
     async fn listen(&self, wake: &Notify) {
         loop {
-            // A subscription is silent, so the gate would not notice that its connection is dead.
+            // A subscription is silent, so the gate would not notice a dead connection. It subscribes again regularly.
             if timeout(SUBSCRIPTION_MAX, self.subscribe(wake)).await.is_ok() {
                 sleep(Backoff::jittered(SUBSCRIPTION_PAUSE)).await;
             }
@@ -96,7 +96,7 @@ impl SentinelPoller {
         let words = SUBSCRIBE.split(' ').map(str::as_bytes).collect::<Vec<_>>();
         conn.send(&[&words]).await?;
         loop {
-            // After an error nothing comes, and the gate only polls.
+            // If the Sentinel refuses the subscription, no event follows, and the gate relies on polling alone.
             conn.read_reply().await?;
             wake.notify_one();
         }

@@ -43,10 +43,10 @@ struct NodeDirectory {
     missing: Mutex<HashSet<String>>,
 }
 
-/// The value that a client gets.
+/// A reply from a server, after its addresses were rewritten for a client.
 pub(super) enum TranslatedValue {
     Now(Vec<u8>),
-    /// It comes after a survey.
+    /// The value is ready only after a survey.
     Later(BoxFuture<'static, Vec<u8>>),
 }
 
@@ -60,17 +60,17 @@ struct AddressTranslation {
     value: Vec<u8>,
 }
 
-/// The result of a translation with what is known now.
+/// The result of a translation with the latest survey. `missing` lists the nodes for which it has found no listener.
 struct TranslationAttempt {
     value: Result<Vec<u8>, RewriteError>,
     missing: Vec<ClusterNode>,
 }
 
-/// A survey that is older is made again when it is used.
+/// If a translation uses a survey that is older than this, a new survey starts in the background.
 const SURVEY_AGE_MAX: Duration = Duration::from_secs(2);
 /// The longer age limit for `ROLE` and `INFO`, which monitoring tools send all the time.
 const MONITORED_AGE_MAX: Duration = Duration::from_secs(30);
-/// The time between the starts of two surveys.
+/// The shortest time between the starts of two surveys.
 const SURVEY_PAUSE: Duration = Duration::from_millis(100);
 /// The most nodes without a listener that are remembered. No reply waits for further ones.
 const MISSING_MAX: usize = 1024;
@@ -131,6 +131,7 @@ impl AddressTranslation {
         TranslationAttempt { value, missing }
     }
 
+    /// The bytes for the client: the rewritten value, or an error reply.
     fn finish(&self, attempt: TranslationAttempt) -> Vec<u8> {
         let listener = &*self.listener.name;
         let text = match attempt.value {
@@ -174,6 +175,7 @@ impl AddressTranslation {
         error
     }
 
+    /// Tells the operator how to give this node a listener.
     fn hint(&self, node: &ClusterNode) -> String {
         let hint = match node.hosts.is_empty() {
             true => "add a listener for it, and reload".into(),
@@ -220,7 +222,7 @@ impl NodeDirectory {
         known.len() < MISSING_MAX && known.insert(name_of(node))
     }
 
-    /// Ends when there is a survey that has begun after this time. Each step of a survey has a time limit.
+    /// Makes a survey, unless one has begun after `since`. Each step of a survey has a time limit.
     async fn survey_after(self: Arc<Self>, since: Instant, listing: AddressListing) {
         let _only_one = self.surveying.lock().await;
         let earlier = self.survey.load_full();
@@ -250,7 +252,7 @@ fn is_monitored(listing: AddressListing) -> bool {
     matches!(listing, AddressListing::Role | AddressListing::Info)
 }
 
-/// Without a host, only the slot tells nodes with the same port apart.
+/// The node's key in `missing`. Without a host, only the hash slot tells nodes with the same port apart.
 fn name_of(node: &ClusterNode) -> String {
     format!("{node} {:?}", node.slot.filter(|_| node.hosts.is_empty()))
 }

@@ -11,7 +11,7 @@ use super::survey::{NodeListener, ResponderKind, SurveyedNode, TopologySurvey, i
 use crate::config::ListenerConfig;
 use crate::wire::resp::addresses::{ClientEndpoint, ClusterNode, NodeRoute, RedirectSlot};
 
-/// The routes for one client.
+/// Finds the listeners of nodes for one client.
 pub(super) struct ListenerFinder<'r> {
     backends: &'r [NodeListener],
     survey: &'r TopologySurvey,
@@ -55,7 +55,7 @@ impl<'r> ListenerFinder<'r> {
         self.endpoint(self.best(is_bound)?).map(NodeRoute::To)
     }
 
-    /// The route by what the servers and the name service have said.
+    /// The route, if the survey shows which listener belongs to the node.
     pub(super) fn by_survey(&self, node: &ClusterNode) -> Option<NodeRoute> {
         self.survey.began?;
         let findings = &self.survey.findings;
@@ -67,7 +67,7 @@ impl<'r> ListenerFinder<'r> {
         for (_, ips) in resolved.filter(|(name, _)| node.hosts.contains(name)) {
             known.hosts.extend(ips.iter().map(IpAddr::to_string));
         }
-        // A node without a host has that of the server which has replied.
+        // A node without a host is on the same host as the server that has replied.
         if node.hosts.is_empty()
             && let Some(own) = self.own.filter(|own| findings[*own].nodes.is_empty())
         {
@@ -170,7 +170,8 @@ impl<'r> ListenerFinder<'r> {
     }
 }
 
-/// A socket that takes all addresses has the one that the client has reached. `None` if the system has chosen its port.
+/// The address at which a client reaches a socket that is bound to `bind`. For a wildcard such as `0.0.0.0`, that is
+/// the IP address that the client has `reached`. `None` if `bind` has port 0, so that the system has chosen the port.
 fn seen_from(reached: IpAddr, bind: SocketAddr) -> Option<SocketAddr> {
     let ip = match (bind.ip(), reached) {
         (ip, _) if !ip.is_unspecified() => ip,

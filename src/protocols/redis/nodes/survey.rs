@@ -54,9 +54,9 @@ pub(super) struct ServerTopology {
     pub(super) nodes: Vec<SurveyedNode>,
     /// Outside a cluster: the name by which a replica knows its primary, and the addresses of that name.
     pub(super) primary: Option<(String, Vec<IpAddr>)>,
-    /// Why it could not be asked.
+    /// Why the server could not be asked.
     pub(super) error: Option<String>,
-    /// It has not answered as a node of a cluster does.
+    /// The server has answered `CLUSTER NODES` with something else than a list of nodes.
     is_standalone: bool,
 }
 
@@ -83,7 +83,7 @@ enum TopologyQueryError {
     Refused(String),
 }
 
-/// An address that has answered is not asked again for so long.
+/// An address that has answered a probe is not probed again for this long.
 const REPLY_AGE_MAX: Duration = Duration::from_secs(30);
 
 impl TopologySurvey {
@@ -156,6 +156,7 @@ impl NodeListener {
         self.settings.rules.rules.iter().map(|rule| &*rule.name)
     }
 
+    /// Surveys this listener's server. `found` is the earlier result, which stays where no new answer comes.
     async fn examine(&self, mut found: ServerTopology, skips_standalone: bool) -> ServerTopology {
         // The URL names a service of Sentinel, which has no fixed server and is no part of a cluster.
         if self.followed.is_some() {
@@ -243,6 +244,7 @@ impl SurveyedNode {
         hosts.filter_map(|host| Some((host.clone(), *self.node.ports.first()?)))
     }
 
+    /// Whether the node serves this hash slot.
     pub(super) fn has(&self, slot: u16) -> bool {
         has_slot(&self.slots, slot)
     }

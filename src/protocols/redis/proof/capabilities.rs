@@ -16,7 +16,7 @@ use crate::protocols::redis::control::{ControlConnection, ControlError};
 use crate::protocols::redis::run_id::{INFO, run_id};
 use crate::wire::resp::RespValue;
 
-/// What one core knows of the backend at one address.
+/// What one CPU core's thread has learned about the backend at one address.
 #[derive(Debug, Default)]
 pub(in crate::protocols::redis) struct CapabilityCache {
     /// The latest result, and until when it counts.
@@ -27,7 +27,7 @@ pub(in crate::protocols::redis) struct CapabilityCache {
     kill_right: Mutex<Option<KillRight>>,
 }
 
-/// Whether the gate's own user may end sessions at one run of the server.
+/// Whether the gate's own user may kill sessions at one run of the server. A run lasts until the server restarts.
 #[derive(Debug)]
 struct KillRight {
     run: String,
@@ -55,7 +55,7 @@ pub(in crate::protocols::redis) enum ServerCapabilities {
         /// The gate's own user can end sessions.
         may_kill: bool,
     },
-    /// It has closed the connection.
+    /// The backend has closed the connection after `CLIENT ID` or `INFO`.
     Closes,
 }
 
@@ -97,8 +97,9 @@ impl CapabilityCache {
             .await
     }
 
-    /// The rights to expect, if a session may send its queries before it calls [`CapabilityCache::get`]. An expired result allows
-    /// that only once, so a backend that has begun to close connections closes only one.
+    /// The rights to expect, or `None` if a session has to call [`CapabilityCache::get`] before it sends `CLIENT ID` and
+    /// `INFO`. An expired result is used only once more. So if a backend has begun to close connections after these
+    /// commands, only one client loses its connection.
     pub(in crate::protocols::redis) fn expected_rights(&self) -> Option<IdentityRights> {
         let rights = (*self.rights.lock())?;
         let mut latest = self.latest.lock();

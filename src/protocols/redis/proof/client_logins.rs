@@ -1,5 +1,6 @@
-//! Lends the gate the Redis logins of clients that wait at a fence. Such a client may be waiting for an old session with
-//! a write in doubt. If the gate's own user may not kill that session, the client's user may be allowed to.
+//! Lends the gate the Redis logins of clients that wait for older writes. Such a write may belong to an old session
+//! whose reply was lost, and the wait ends when the gate kills that session. If the gate's own user may not kill it,
+//! the waiting client's user may be allowed to.
 //!
 //! The gate uses a login on a connection of its own, because the client's may be in a transaction, or lead to another
 //! server. A login is only sent to the upstream that has accepted it. For this, a client's password stays in memory

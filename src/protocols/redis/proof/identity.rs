@@ -1,7 +1,7 @@
 //! The identity of one of the gate's connections at a Redis server: the server's `run_id`, and the connection's client id.
 //!
 //! The gate records it durably before the connection's first fenced write. After a lost reply or a crash, a gate can then
-//! kill that connection, which proves that its writes have settled.
+//! kill that connection, which proves that none of its writes can take effect later.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use crate::wire::resp::RespValue;
 
 pub(in crate::protocols::redis) const CLIENT_ID: &[&[u8]] = &[b"CLIENT", b"ID"];
 
-/// One connection at one run of a server. A run never uses an id twice, but the next run does.
+/// One connection at one run of a server. A run lasts until a restart. Client ids are unique only within a run.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(in crate::protocols::redis) struct RedisSessionId {
     /// The version of this record.

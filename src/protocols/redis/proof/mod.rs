@@ -1,5 +1,6 @@
-//! Kills orphaned sessions at their Redis server, and confirms that they are gone. A session is *orphaned* if a lost reply
-//! or a crash has left its writes in doubt. With this *proof*, a new lock holder need not wait for `settle_after`.
+//! Kills orphaned sessions at their Redis server, and confirms that they are gone. A session is *orphaned* if, after a
+//! lost reply or a crash, its writes may still take effect. The confirmation is called *proof*. Without proof, a new
+//! lock holder has to wait for the configured time `settle_after`.
 //!
 //! A server runs one command at a time. So when it says that it has no client with an id, no command of that client
 //! runs, and none will. Only the server process (`run_id`) that gave out the id is asked to kill it. `modules.rs` finds the
@@ -95,10 +96,11 @@ struct OrphanTarget {
     address: Option<RecordedAddress>,
     /// See [`OrphanedSession::is_expected_at`].
     is_expected: bool,
-    /// Its server has named the session's run, and the check has not ended.
+    /// True while the check runs, once the server has reported the `run_id` of this session.
     is_being_checked: AtomicBool,
 }
 
+/// Kills these sessions at the server of `visit`, and returns a finding for each.
 async fn findings_at(
     visit: ProbeTarget,
     logins: &[OptionalUser],
@@ -154,7 +156,8 @@ fn session_of(orphan: &OrphanedSession) -> Option<RedisSessionId> {
     RedisSessionId::parse(orphan.session.identity.as_deref()?)
 }
 
-/// The sessions to look for at each server. A server in a record gets the password only if the same Sentinels have named it.
+/// Groups the sessions by the server to ask. The gate sends its password there, so it uses the server in a session's
+/// record only if the same Sentinels have named that server.
 fn by_server(
     upstream: &UpstreamConfig,
     primary: Option<&UpstreamUrl>,
@@ -332,7 +335,7 @@ async fn check(
     });
     let gap = cover.gap(&parts);
     let weighed = findings.into_iter().map(|found| match (found, &gap) {
-        // Its last command may have begun just now, so the time has to count from here.
+        // The session's last command may have begun just now, so `settle_after` has to count from here.
         ((ProbeFinding::Gone, true), Some(_)) => ProbeFinding::Alive,
         ((ProbeFinding::Gone, false), Some(why)) => {
             ProbeFinding::Unprovable(NoProofReason::Uncovered(Arc::clone(why)))
@@ -357,9 +360,9 @@ fn unprovable(why: &str) -> ProbeFinding {
 
 /// Longer than the 5 s for which a server with a running script is silent by default, and below `PROOF_MAX`.
 const CHECK_MAX: Duration = Duration::from_secs(8);
-/// For a server that is no longer the primary. If it is silent for so long, new holders wait for `settle_after`.
+/// The limit for a server that is no longer the primary. If it is silent that long, new holders wait for `settle_after`.
 const FORMER_CHECK_MAX: Duration = Duration::from_millis(500);
-/// Further users are not tried in one check.
+/// The most users that one check tries.
 const LOGINS_MAX: usize = 8;
 /// How many sessions are killed before the replies are read.
 const KILLS_MAX: usize = 256;

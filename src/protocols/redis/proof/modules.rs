@@ -1,5 +1,5 @@
 //! Finds the modules and products with which a Redis command can go on after its client is gone. At such a server,
-//! killing a session doesn't prove that its writes have settled.
+//! killing a session doesn't prove that its writes can no longer take effect.
 //!
 //! A module can hand a command to a thread. A script or a change of a key can trigger that too. So the gate looks at the
 //! modules of the server, and not at the commands of the session.
@@ -16,8 +16,8 @@ pub(super) const MODULE_LIST: &[&[u8]] = &[b"MODULE", b"LIST"];
 /// Redis Enterprise, which is also sold as Redis Software and Redis Cloud.
 pub(super) const ENTERPRISE: &str = "enterprise";
 
-/// These modules come with Redis 8 or Valkey. Their threads only read: `VADD … CAS` writes when it replies, and so
-/// only while its client is there.
+/// Modules that never write after their client is gone. They come with Redis 8 or Valkey. Their threads only read:
+/// `VADD … CAS` writes when it replies, and so only while its client is there.
 const WRITE_IN_PLACE: [&str; 5] = ["vectorset", "lua", "ReJSON", "bf", "timeseries"];
 
 /// The modules that may write after their client is gone, from a reply to [`HELLO`] or [`MODULE_LIST`]. `None` without a list.

@@ -1,5 +1,6 @@
-//! Admits the statements of a PostgreSQL or MySQL session: compares the session's tokens with the marks, and waits for older
-//! writes if a token is higher. The result is a flight, the permit to send statements to the server, or a refusal.
+//! Admits the statements of a PostgreSQL or MySQL session. It compares the session's tokens with the marks (each
+//! resource's highest token). A higher token *raises* the mark: it is stored, and the session waits for older writes.
+//! The result is a flight, the permit to send statements to the server, or a refusal.
 
 use std::pin::pin;
 
@@ -55,6 +56,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         Ok(flight.settles_after(self.gate().listener.upstream.settle_after))
     }
 
+    /// The slow path of the admission, which may wait.
     async fn enter(&mut self, client: &NetStream) -> Result<Flight<'k>, SqlSessionEnd> {
         let gate = &self.serving.gate;
         let session = self.first_session();

@@ -1,8 +1,9 @@
 //! What a PostgreSQL or MySQL session does while etcd or its server is unreachable, or while its gate shuts down.
 //!
-//! A gate that shares its marks needs a lease in etcd to admit fenced writes. Each *term* of that lease has its own keeper,
-//! which owns the fences. Work that names no resource meets no fence, so it needs no lease. A pooled session with such work
-//! can therefore outlive a term, and then goes on with the next keeper. Each fenced flight still checks its own keeper.
+//! A gate that keeps its marks (each resource's highest token) in etcd needs a lease there to admit fenced writes. Each
+//! *term* of that lease has its own *keeper*, the object that holds the fences. Work that names no resource meets no
+//! fence, so it needs no lease. A pooled session with such work can therefore outlive a term, and then goes on with the
+//! next keeper. Each fenced statement is still checked against the keeper that has admitted it.
 
 use std::future::pending;
 use std::sync::{Arc, OnceLock};
@@ -21,6 +22,7 @@ use crate::protocols::sql::connections::SqlSessionEnd;
 pub(in crate::protocols::sql) struct KeeperChain {
     pub(super) first: Arc<Keeper>,
     later: OnceLock<Box<KeeperChain>>,
+    /// How many keepers the session has had before `first`.
     earlier: usize,
 }
 
@@ -128,6 +130,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     }
 }
 
-/// This bounds the memory of old keepers. After so many changes, the session's next fenced transaction ends it.
+/// After this many changes of the keeper, the session's next fenced transaction ends it. That bounds the memory of old
+/// keepers.
 const TERMS_MAX: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

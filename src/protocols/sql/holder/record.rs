@@ -1,7 +1,8 @@
-//! Records a PostgreSQL or MySQL session durably in the ledger before its first fenced message is sent.
+//! Records a PostgreSQL or MySQL session in the ledger (the gate's durable storage) before its first fenced message.
 //!
-//! After a lost response or a crash, the session's writes are in doubt. With the record, a gate can kill the session at the
-//! server, so that new holders need not wait for `settle_after`. This file also reports such writes to the fences.
+//! After a lost response or a crash, the session is *orphaned*, and its writes are *in doubt*: they may still take
+//! effect. With the record, a gate can kill the session at the server, so that new holders need not wait for
+//! `settle_after`. This file also reports such writes to the fences.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,11 +23,12 @@ use crate::protocols::sql::connections::SqlSessionEnd;
 #[derive(Debug, Default)]
 pub(in crate::protocols::sql) struct SqlSessionRecord {
     made: Option<Box<(RecordedSession, Arc<ListenerConfig>)>>,
-    /// Until then, an interrupted statement may still take effect. The run after a crash needs the record to know that.
+    /// Until then, an interrupted statement may still take effect. After a crash, a gate needs the record to know that.
     kept_until: Option<Instant>,
 }
 
-/// How far a session's first record is. It begins while the session waits for its first raise, which can be at its login.
+/// How far a session's first record is. Storing it begins while the session's higher token is stored, which can be at
+/// the login.
 #[derive(Debug, Default)]
 pub(super) enum FirstRecord {
     #[default]
@@ -81,12 +83,13 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     }
 
     async fn record_anew(&mut self, record: &mut SqlSessionRecord) -> Result<(), SqlSessionEnd> {
-        // Only a login queries the session's identity, and this login had no rule or no proof at that time.
+        // Only a login queries the session's identity. This login had no rule then, or `upstream.proof` was off.
         if self.has_followed_reload && self.proof_state.own.is_none() {
             return Err(SqlSessionEnd::new(Reason::Draining, OUTDATED));
         }
         let listener = Arc::clone(&self.gate().listener);
-        // A reload can give the same server another URL. After a crash, its resources wait for that one's sessions.
+        // The record stays valid only under the same URL. A reload can give the same server another URL, and after a
+        // crash, resources wait for the sessions under that new URL.
         if let Some((recorded, before)) = record.made.as_deref_mut()
             && recorded.is_for(self.keeper)
             && before.upstream.to_string() == *self.serving.core.upstream
@@ -131,7 +134,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         );
     }
 
-    /// The flight has its responses, but its work may go on elsewhere. Only time settles it.
+    /// The statements have their responses, but their work may go on elsewhere. New holders wait for `settle_after`.
     pub(in crate::protocols::sql) fn leave_running(
         &self,
         flight: Flight<'_>,

@@ -21,7 +21,7 @@ pub(super) struct EarlierGateEntry<D: DatabaseDialect> {
 }
 
 impl<D: DatabaseDialect> SqlHolder<'_, D> {
-    /// The listener's gate of this moment.
+    /// The listener's gate under the latest configuration.
     pub(in crate::protocols::sql) fn latest_gate(&self) -> Arc<GateOnCore<SqlProtocol<D>>> {
         self.current_gate.get()
     }
@@ -37,7 +37,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.has_new_rules() && self.latest_gate().gate.settings.rules.is_stricter_than(own)
     }
 
-    /// Whether the next message of an open flight has to be admitted under the new rules.
+    /// Whether the next message has to be admitted under the new rules, although earlier statements are in flight.
     pub(in crate::protocols::sql) fn must_admit_again(&self) -> bool {
         self.has_stricter_rules()
             || !self
@@ -85,7 +85,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.judge();
     }
 
-    /// Records the session's new flight, or that it has none. A session whose flight has no fence is *loose*.
+    /// Records the session's new flight (its permit to send statements), or that it has none. A session whose flight has
+    /// no fence is *loose*.
     #[inline]
     pub(in crate::protocols::sql) fn record_flight(&mut self, flight: Option<&Flight<'_>>) {
         self.open

@@ -23,6 +23,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         })
     }
 
+    /// The report on a login like this session's, but as `user`.
     pub(crate) fn report_for(&self, user: &str) -> GateReport {
         let login = DatabaseLogin {
             user: user.to_owned(),

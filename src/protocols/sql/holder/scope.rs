@@ -51,7 +51,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         }
     }
 
-    /// Counts work that `missing` lets pass although it names no resource. It reaches no fence that would count it.
+    /// Counts work that the rule's `missing` lets pass although it names no resource. No fence would count that work.
     pub(super) fn count_unnamed_work(&self) {
         let claims = &self.claims;
         if self.is_per_transaction() && claims.get(0).is_none() && claims.objection().is_none() {
@@ -76,14 +76,15 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         Arc::make_mut(&mut self.login).database = database;
     }
 
-    /// The connections of a pool have the same login between their transactions, and so the same claims.
+    /// Saves memory by sharing the login and the claims with other sessions. Between their transactions, the
+    /// connections of a pool have equal ones.
     pub(in crate::protocols::sql) fn share_login(&mut self) -> &Arc<DatabaseLogin> {
         self.serving.core.login.share(&mut self.login);
         self.serving.core.claims.share(&mut self.claims);
         &self.login
     }
 
-    /// A newer holder doesn't concern the session any more.
+    /// Stops watching for a newer holder, which doesn't concern the session any more.
     pub(in crate::protocols::sql) fn stop_watching(&mut self) {
         self.watch = None;
     }
@@ -93,7 +94,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.claims.is_enforced()
     }
 
-    /// With this, a session without a token learns that this instance has stopped being the owner.
+    /// Wakes a session without a token when this instance may no longer admit writes.
     pub(in crate::protocols::sql) fn expiry_waiter(&self) -> Option<ExpiryWaiter> {
         self.keeper.ownership.expiry_waiter()
     }

@@ -5,7 +5,8 @@ use super::SqlHolder;
 use crate::protocols::sql::DatabaseDialect;
 
 impl<D: DatabaseDialect> SqlHolder<'_, D> {
-    /// A statement gives a value to one of the gate's names. Under a rule, that takes effect or is refused.
+    /// Notes that a statement assigns to `name`, which may be a token's name. That matters only without a rule: under a
+    /// rule, the value takes effect or is refused.
     pub(crate) fn record_assignment(&mut self, name: &[u8]) {
         self.has_unread_token |= self.rule().is_none() && self.gate().settings.rules.is_name_of_token(name);
     }
@@ -17,7 +18,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
             self.claims.is_uncompared() && (self.has_unread_token || rules.carries_token(&self.login));
     }
 
-    /// A login or a statement was admitted. The gate takes each for a write.
+    /// Warns if the session has such a token. Call it when a login or a statement was admitted: each counts as a write.
     #[inline]
     pub(super) fn warn_of_unread_token(&self) {
         if self.has_unread_token {

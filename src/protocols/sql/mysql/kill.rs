@@ -38,10 +38,10 @@ pub struct KillableSession {
     listings: AtomicU64,
 }
 
-/// The server of a session.
+/// The server of a session, and its run since its last start.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServerRun {
-    /// It has an address in place of a name.
+    /// The server's URL, with its IP address in place of its host name.
     url: UpstreamUrl,
     /// See `SqlSessionId::run` and `SqlSessionId::instance`. `None` if the session has no identity.
     run: Option<(String, Option<String>)>,
@@ -110,7 +110,8 @@ impl KillableSession {
         Arc::ptr_eq(&self.target, target)
     }
 
-    /// The statement has ended, and the session goes on. False if a `KILL QUERY` could still hit its next one.
+    /// Takes the session out of [`OVERTAKEN`], because its statement has ended and the session goes on. False if a
+    /// `KILL QUERY` could still hit its next statement.
     pub async fn withdraw(&self) -> bool {
         OVERTAKEN.lock().retain(|target| !self.is(target));
         self.listings.store(0, Ordering::Relaxed);

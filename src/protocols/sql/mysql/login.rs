@@ -65,7 +65,7 @@ async fn greet(
     client: &mut SqlClientConn,
 ) -> Result<(Option<UpstreamConn>, MysqlGreeting), SqlSessionEnd> {
     let (server, greeting) = if client.stream.has_next_byte() {
-        // `hold --strict` starts no job while the server is down.
+        // `fencegate hold --strict` must not start its command while the server is down.
         let probing = <SqlProtocol<Mysql> as Protocol>::probe(holder.gate());
         probing
             .await
@@ -183,7 +183,7 @@ pub async fn authenticate(
         .send_server(server, &login.to_payload(server.stream().secured().is_some()))
         .await?;
     if let Some(report) = holder.requested_report(QUESTION_ATTRIBUTE) {
-        // The report is sent first, because `connection_control` delays each failed login longer than the last.
+        // The report is sent first, because MySQL's plugin `connection_control` delays each failed login longer.
         let _has_left = client.send(&long_error(packets.to_client, &report.text())).await;
         let _is_answered = holder.in_time(end_password_check(packets, server)).await;
         return Err(SqlSessionEnd::Over);
@@ -232,10 +232,11 @@ pub async fn authenticate(
     Ok(conversation)
 }
 
-/// Chooses the database that `hold` has named for a client without one. That client may be about to create it.
+/// Chooses the database that `fencegate hold` has named for a client that names none. The database may not exist,
+/// because the client may be about to create it.
 ///
-/// This comes before the token is compared, so that a user without rights in the database can't raise its mark. The
-/// server checks the rights first, and only then says that a database is unknown.
+/// This comes before the token is compared, so that a user without rights in the database can't raise its highest
+/// token. The server checks the rights first, and only then says that a database is unknown.
 async fn use_if_it_exists(
     packets: &mut PacketSequence,
     (client, server): (&mut SqlClientConn, &mut UpstreamConn),
@@ -256,7 +257,7 @@ async fn use_if_it_exists(
 }
 
 /// Ends the password check with an empty password, for a client that only asks for a report but has not spoken first.
-/// `hold` before 0.11 does that.
+/// `fencegate hold` before version 0.11 is such a client.
 async fn end_password_check(
     packets: &mut PacketSequence,
     server: &mut UpstreamConn,
@@ -343,5 +344,5 @@ async fn admit(
     }
 }
 
-/// The usual name of the token belongs to the gate, also if no rule reads it.
+/// The usual name of the token. It is reserved for the gate, even if no rule reads it.
 pub const RESERVED: &str = "fencing_token";

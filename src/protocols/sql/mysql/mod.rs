@@ -48,6 +48,7 @@ use crate::wire::steps::MessageSteps;
 /// A session with a MySQL server.
 #[derive(Debug)]
 pub struct Mysql {
+    /// The capabilities that the client and the server have agreed on at the login.
     terms: SessionCapabilities,
     at_server: KillableSession,
     names: SessionNames,

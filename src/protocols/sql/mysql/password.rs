@@ -113,7 +113,7 @@ fn is_encrypted(response: &[u8]) -> bool {
     response.len().is_multiple_of(128) && str::from_utf8(response).is_err()
 }
 
-/// Each decryption seems to take this long.
+/// Each decryption takes at least this long, so that its duration reveals nothing.
 const DECRYPTION: Duration = Duration::from_millis(50);
 const NO_PASSWORD: [u8; 1] = [0];
 const NEEDS_TLS: &str =

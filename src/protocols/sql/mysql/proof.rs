@@ -1,5 +1,6 @@
-//! Kills an orphaned session at a MySQL or MariaDB server, and confirms that it is gone. A session is *orphaned* if a lost
-//! response or a crash has left its writes in doubt. With this *proof*, a new holder need not wait for `settle_after`.
+//! Kills an orphaned session at a MySQL or MariaDB server, and confirms that it is gone. A session is *orphaned* if,
+//! after a lost response or a crash, its writes may still take effect. The confirmation is called *proof*. Without
+//! proof, a new lock holder has to wait for the configured time `settle_after`.
 //!
 //! A session is identified by a number, which the server doesn't use again until it is restarted. A `KILL` that succeeds
 //! proves nothing, and neither does the process list: it hides sessions from a user without `PROCESS`. But `KILL` searches
@@ -22,8 +23,8 @@ use crate::protocols::sql::transaction::put_before;
 use crate::wire::mysql::{COM_PING, EOF, ERR, MysqlGreeting, OK, SessionCapabilities, first_column};
 
 impl SessionQueries for Mysql {
-    /// All engines but those that write on this server or not at all. A user doesn't see all tables that its triggers
-    /// and routines can write, so the tables don't count.
+    /// Lists the storage engines that may write to another server. It doesn't look at the tables, because a user doesn't
+    /// see all tables that its triggers and routines can write.
     const REMOTE_PARTS: &'static str = "SELECT CAST(ENGINE AS BINARY) FROM information_schema.ENGINES \
         WHERE SUPPORT IN ('YES', 'DEFAULT') AND UPPER(ENGINE) NOT IN ('INNODB', 'MYISAM', 'MRG_MYISAM', 'ARIA', 'MEMORY', \
         'CSV', 'ARCHIVE', 'BLACKHOLE', 'SEQUENCE', 'PERFORMANCE_SCHEMA', 'ROCKSDB', 'TOKUDB', 'MROONGA', 'OQGRAPH', \
@@ -33,7 +34,8 @@ impl SessionQueries for Mysql {
     const RIGHTS: &'static str = "set upstream.username to a user with CONNECTION ADMIN and PROCESS";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<SqlSessionId, SqlQueryError> {
-        // The start is known in whole seconds. In its first second, a run could be mistaken for the next one.
+        // A run of the server is named by its start, in whole seconds. So in its first second, a run could be mistaken
+        // for the next one.
         for _ in 0..15 {
             let rows = conn.query(IDENTITY).await?;
             let Some(said) = rows.first().and_then(|row| IdentityRow::parse(row)) else {
@@ -47,7 +49,7 @@ impl SessionQueries for Mysql {
                 return Err(SqlQueryError::because(POOLER));
             }
             if said.age > 0 {
-                // Both follow `SET timestamp`, which can make the age wrap around.
+                // `SET timestamp` changes both `now` and `age`, and can make the age wrap around.
                 let run = format!(
                     "{}-{}",
                     said.now.wrapping_sub(said.age),
@@ -100,7 +102,7 @@ impl SessionQueries for Mysql {
     }
 }
 
-/// The query `query` lists rights of which one is enough. Returns the first, if the user has none of them.
+/// `query` lists rights of which any one is enough. Returns the first of them, if the user has none.
 /// `SHOW GRANTS` includes the rights of the active roles.
 async fn missing_right(conn: &mut impl SqlConnection, query: &str) -> Result<Option<String>, SqlQueryError> {
     let sufficient = conn.query(query).await?.concat();
@@ -168,6 +170,7 @@ pub(super) struct BorrowedMysqlConn<'a> {
     pub terms: &'a SessionCapabilities,
     /// Only during the first login.
     pub greeting: Option<&'a MysqlGreeting>,
+    /// The server is idle, so the gate may send its queries.
     pub is_free: bool,
 }
 
@@ -254,11 +257,12 @@ impl Drop for InboxStash<'_> {
     }
 }
 
-/// Within one statement, the time and `Uptime` come from the same reading of the clock. Each kind of server skips
-/// the other one's comments.
+/// Asks for the identity of the session and its server. Within one statement, the time and `Uptime` come from the same
+/// reading of the clock. MySQL and MariaDB each skip the other's versioned comments.
 ///
-/// Copies in containers can have the same names, and start in the same second. So the end of a UUID counts too: the host's
-/// hardware address. Before it stands a random number, which MariaDB keeps for a run, and MySQL only until the clock is set back.
+/// Copies of a server in containers can have the same names, and start in the same second. So the end of a UUID counts
+/// too, which is the host's hardware address. A random number precedes that address. MariaDB keeps the number for a
+/// whole run, but MySQL only until the clock is set back.
 const IDENTITY: &str = "SELECT CAST(CONVERT(CONCAT_WS('|', CONNECTION_ID(), UNIX_TIMESTAMP(), VARIABLE_VALUE, \
     RIGHT(UUID(), 12 /*M! + 5 */), HEX(SUBSTRING_INDEX(USER(), '@', 1)), \
     @@version, @@hostname, @@port, @@global.server_id, @@datadir /*!50700 , @@server_uuid */) USING utf8mb4) AS BINARY) \
@@ -271,6 +275,6 @@ const RIGHTS_TO_KILL: &str = "SELECT CONCAT_WS(',', /*M!100502 'CONNECTION ADMIN
 const RIGHTS_FOR_SYSTEM_USERS: &str = "SELECT CONCAT('' /*!80016 , 'PROCESS,SYSTEM_USER,ALL PRIVILEGES' */)";
 const NO_RIGHT: &str =
     "the old session belongs to another user; set upstream.username to a user with CONNECTION ADMIN";
-/// The errors of `KILL`.
+/// The errors of `KILL`: there is no such session, and the user may not kill it.
 const UNKNOWN: u16 = 1094;
 const DENIED: u16 = 1095;

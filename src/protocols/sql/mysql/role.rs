@@ -103,5 +103,5 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('hostname
     'server_uuid', 'server_uid', 'super_read_only', 'read_only', 'innodb_read_only', 'transaction_read_only', 'tx_read_only')";
 /// Too many connections, a shutdown, and a statement or a connection that was killed.
 const TRANSIENT_ERRORS: [u16; 5] = [1040, 1053, 1317, 1927, 3032];
-/// The limit that each user has, and those of one account.
+/// The errors for the limit on connections that each user has, and for the limits of one account.
 const USER_LIMITS: [u16; 2] = [1203, 1226];

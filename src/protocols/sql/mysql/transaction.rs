@@ -1,9 +1,9 @@
 //! MySQL's part of `scope: transaction`, where each transaction presents its own token in user variables
 //! (`SET @fencing_token = 34`). The relay that both databases share is in `sql/transaction/`.
 //!
-//! The server's status shows a transaction only after its first table. So the gate begins one for a client that
-//! presents a token with autocommit off, and leaves an empty one in place of a refused one. Some drivers would
-//! otherwise send no `COMMIT` or `ROLLBACK`.
+//! The server's status shows a transaction only once that has used a table, and some drivers send no `COMMIT` or
+//! `ROLLBACK` unless it shows one. So the gate itself begins a transaction for a client that presents a token with
+//! autocommit off. For the same reason, it replaces a refused transaction by an empty one.
 
 use super::Mysql;
 use super::login::RESERVED;
@@ -36,6 +36,7 @@ pub(crate) enum MysqlTask {
         len: usize,
         repair: Option<Vec<u8>>,
     },
+    /// Gets the server's status after an error, which doesn't carry it.
     Ping,
     /// Clears the variables of earlier transactions.
     Clear,
@@ -265,7 +266,7 @@ async fn run_or_fail(server: &mut MysqlSideChannel<'_>, command: &[u8]) -> Resul
 }
 
 const BEGIN: &str = "START TRANSACTION";
-/// The words overrule `completion_type`.
+/// `NO CHAIN NO RELEASE` overrules the server's `completion_type`.
 const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
 /// The start of error 1317, which follows `KILL QUERY`.
 const INTERRUPTED: [u8; 3] = [ERR, 0x25, 0x05];

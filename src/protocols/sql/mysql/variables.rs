@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::wire::sql::ReservedNames;
 use crate::wire::steps::{MessageSteps, SqlStep};
 
-/// Those of the gate's variables that may have a value in one session.
+/// The gate's variables that may have a value in one session.
 #[derive(Debug, Default)]
 pub(super) struct ServerVariables(Vec<UserVariable>);
 
@@ -21,12 +21,12 @@ struct UserVariable {
     name: InlineBytes,
     /// The server has this value or null. `None` if it may have any.
     value: Option<InlineBytes>,
-    /// The last command replaces another value, unless it fails.
+    /// The last command changes the value. If that command fails, the value is unknown.
     is_changing: bool,
 }
 
 impl ServerVariables {
-    /// This command goes to the server.
+    /// Notes that this command goes to the server.
     pub fn record_sent(&mut self, command: &MessageSteps, names: &ReservedNames) {
         for variable in &mut self.0 {
             variable.is_changing = false;
@@ -47,7 +47,7 @@ impl ServerVariables {
         }
     }
 
-    /// The last command may not have run.
+    /// Notes that the last command may not have run.
     pub fn record_failed(&mut self) {
         for variable in self.0.iter_mut().filter(|variable| variable.is_changing) {
             variable.value = None;
@@ -61,7 +61,7 @@ impl ServerVariables {
         self.0.iter().any(is_left)
     }
 
-    /// Forgets those values, and returns the statement that clears them.
+    /// Forgets the values that the present transaction has not presented, and returns the statement that clears them.
     pub fn clear_leftovers(&mut self, presented: &[(Vec<u8>, Vec<u8>)]) -> String {
         let leftovers = self.0.extract_if(.., |variable| !variable.is_among(presented));
         let assignments: Vec<String> = leftovers

@@ -30,7 +30,7 @@ static ROUTES: LazyLock<Mutex<HashMap<CancelPacket, CancelRoute>>> = LazyLock::n
 static UNKNOWN_KEY_PERMITS: LazyLock<Arc<Semaphore>> =
     LazyLock::new(|| Arc::new(Semaphore::new(UNKNOWN_KEYS_MAX)));
 
-/// The key of one session. While it lives, the session's client can use it too.
+/// The cancel key of one session. While this value lives, the gate also forwards the client's requests with that key.
 pub struct CancelKey {
     packet: CancelPacket,
     route: CancelRoute,

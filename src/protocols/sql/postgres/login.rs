@@ -1,5 +1,5 @@
 //! The login of a PostgreSQL session: TLS, the startup packet, the server's password check, and then the admission of the
-//! token. In this order, a client with a wrong password can't raise a mark.
+//! token. With this order, a client with a wrong password can't raise a resource's highest token.
 
 use super::Postgres;
 use super::authentication::AuthenticationRelay;
@@ -24,7 +24,9 @@ use crate::wire::report::{PROOF, QUESTION_OPTION};
 
 /// What a client wants before its session.
 enum StartupRequest {
+    /// TLS with the gate.
     Tls,
+    /// TLS with the server. The gate can't read such a session, and takes its token from the PROXY header.
     TlsWithServer,
     Session(StartupMessage),
 }

@@ -39,9 +39,9 @@ use crate::wire::postgres::{PostgresConversation, PostgresPipeline};
 /// A session with a PostgreSQL server.
 #[derive(Debug)]
 pub struct Postgres {
-    /// `None` if the gate can't read the session, or the server has sent no key.
+    /// `None` if the session is encrypted end to end, or the server has sent no key.
     cancel_key: Option<CancelKey>,
-    /// `None` if the gate can't read the session, or with `scope: transaction`.
+    /// `None` if the session is encrypted end to end, or with `scope: transaction`.
     settings: Option<Box<SessionSettings>>,
     /// Only with `scope: transaction`. An idle session has it only if it has prepared something.
     pooled: Option<Box<PooledState>>,

@@ -1,5 +1,6 @@
-//! Kills an orphaned session at a PostgreSQL server, and confirms that it is gone. A session is *orphaned* if a lost response
-//! or a crash has left its writes in doubt. With this *proof*, a new holder need not wait for `settle_after`.
+//! Kills an orphaned session at a PostgreSQL server, and confirms that it is gone. A session is *orphaned* if, after a
+//! lost response or a crash, its writes may still take effect. The confirmation is called *proof*. Without proof, a new
+//! lock holder has to wait for the configured time `settle_after`.
 //!
 //! A session is identified by a process id and its start time. Every user sees the ids of all sessions, so one that is
 //! missing is gone. Its transaction has ended before that, because a process leaves the list only when it exits.
@@ -20,8 +21,8 @@ use crate::protocols::sql::{SqlHolder, SqlSession, SqlSessionEnd, send_server};
 use crate::wire::postgres::{is_async_message, message};
 
 impl SessionQueries for Postgres {
-    /// All wrappers that have a server, except the one that only reads files, and the extensions that are known to
-    /// wait for another process.
+    /// Lists the foreign data wrappers that have a server, except `file_fdw`, which only reads files. It also lists the
+    /// extensions that are known to wait for another process.
     const REMOTE_PARTS: &'static str = "SELECT fdwname FROM pg_catalog.pg_foreign_data_wrapper w, \
         pg_catalog.pg_foreign_server WHERE srvfdw OPERATOR(pg_catalog.=) w.oid AND fdwname OPERATOR(pg_catalog.<>) 'file_fdw' \
         UNION SELECT extname FROM pg_catalog.pg_extension WHERE extname OPERATOR(pg_catalog.=) \
@@ -130,7 +131,7 @@ fn exact(time: &str) -> String {
 /// conversation doesn't learn of these queries, because they leave the session as it was.
 pub(super) struct BorrowedPostgresConn<'a> {
     server: &'a mut UpstreamConn,
-    /// So many bytes at the front of the server's inbox are for the client.
+    /// This many bytes at the front of the server's inbox are for the client.
     response_len: usize,
     /// `None` if the connection is not free.
     position: Option<SessionPosition<'a>>,
@@ -144,7 +145,8 @@ enum SessionPosition<'a> {
     Outside,
     /// The transaction has read something, so another statement fixes neither its snapshot nor its isolation level.
     Reading,
-    /// The transaction has set nothing but these values. It begins again, and so loses the gate's snapshot.
+    /// The transaction has only set these values. The gate begins it again, so that it doesn't keep the snapshot of the
+    /// gate's query.
     Beginning(&'a [(Vec<u8>, Vec<u8>)]),
     /// The transaction is about to be rolled back, and may have failed. An empty one takes its place.
     Refused,
@@ -331,9 +333,9 @@ const RUN: &str = "pg_catalog.pg_postmaster_start_time()";
 const OWN_PID: &str = "pg_catalog.pg_backend_pid()";
 const DATABASE: &str = "pg_catalog.current_database()";
 const IS: &str = "OPERATOR(pg_catalog.=)";
-/// A transaction keeps the list of sessions that it has seen first.
+/// Refreshes the list of sessions. A transaction otherwise keeps the list that it has seen first.
 const FRESH: &str = "SELECT pg_catalog.pg_stat_clear_snapshot()";
-/// A role that the session has taken may not see the sessions of its own user.
+/// Undoes `SET ROLE`, because that role may not see the sessions of the user who has logged in.
 const OWN_ROLE: &str = "SET LOCAL ROLE NONE";
 const MISSING_RIGHTS: &str = "SELECT rolname::text FROM pg_catalog.pg_roles \
     WHERE rolname IN ('pg_read_all_stats', 'pg_signal_backend') AND NOT pg_catalog.pg_has_role(oid, 'USAGE') \

@@ -164,7 +164,7 @@ impl From<Error> for PollError {
         let cause = std::error::Error::source(&error);
         let is_of_network = error.is_closed() || cause.is_some_and(|cause| cause.is::<std::io::Error>());
         let text = PollError::quoted(text_of(&error));
-        // A full server has the same code, so only the server's function tells them apart.
+        // A user's limit and a full server have the same error code. Only the reporting routine tells them apart.
         let routine = error.as_db_error().and_then(DbError::routine);
         if has_class(&error, &["53"]) && routine == Some("InitializeSessionUserId") {
             return PollError::UserLimit(text);
@@ -179,12 +179,14 @@ impl From<Error> for PollError {
     }
 }
 
-/// A read-only default for the gate's own user says nothing about the server.
+/// Asks whether the server is a standby or read-only, and who it is. A read-only default that is set only for the
+/// gate's own user doesn't count.
 const ROLE: &str = "SELECT pg_catalog.pg_is_in_recovery(),
     CASE WHEN current_setting('default_transaction_read_only')::bool THEN EXISTS (SELECT FROM pg_catalog.pg_settings
         WHERE name = 'default_transaction_read_only' AND source NOT IN ('user', 'database user')) ELSE false END,
     concat(extract(epoch FROM pg_catalog.pg_postmaster_start_time()), ':', current_setting('port'))";
-/// The control file of a primary gets a new timeline only with the next checkpoint. The name of its WAL file has it at once.
+/// Asks for the server's timeline. A primary's control file gets a new timeline only with the next checkpoint, but the
+/// name of its WAL file has it at once.
 const TIMELINE: &str = "SELECT system_identifier, CASE WHEN pg_catalog.pg_is_in_recovery()
     THEN (SELECT min_recovery_end_timeline FROM pg_catalog.pg_control_recovery())
     ELSE ('x' || left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 8))::bit(32)::int END

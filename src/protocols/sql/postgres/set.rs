@@ -1,6 +1,6 @@
-//! Handles PostgreSQL statements such as `SET fencegate.token = '34'` under `scope: session`. They change the token, its lock
-//! or the resource of an open session. Each of them takes effect, or ends the session with an error. The server also gets
-//! those that take effect, and answers them.
+//! Handles PostgreSQL statements such as `SET fencegate.token = '34'` under `scope: session`. They change the token, its
+//! lock or the resource of an open session. Each such statement either takes effect, or ends the session with an error.
+//! A statement that takes effect also goes to the server, which answers it.
 //!
 //! The gate reads a `SET` before the server does. It doesn't take the value back if the query then fails.
 
@@ -26,7 +26,7 @@ use crate::wire::steps::HarmlessStatements;
 pub struct SessionSettings {
     names: SessionNames,
     statements: PostgresStatements,
-    /// The first login, to whose settings `RESET` returns.
+    /// The session's first login. `RESET` returns to its settings.
     defaults: Arc<DatabaseLogin>,
 }
 
@@ -84,8 +84,8 @@ impl SessionSettings {
 
     /// Carries out the assignments of one message. True if the session has to be admitted for them.
     ///
-    /// A new resource alone is compared only with the next statement. Its token may still come, and the token of
-    /// the last resource must not raise its mark.
+    /// A new resource without a new token is compared only with the next statement. Its token may still come, and the
+    /// previous resource's token must not become the new resource's highest.
     fn assign(
         &self,
         holder: &mut SqlHolder<'_, Postgres>,
@@ -218,7 +218,7 @@ impl SessionSettings {
             && (is_usual || fences.iter().any(|fence| reads(&fence.token)));
         let has_only_list = login.label_value(LoginLabel::Tokens, rule) != RawFieldValue::Nothing
             && login.label_value(LoginLabel::Lock, rule) == RawFieldValue::Nothing;
-        // The list would still count in its place.
+        // The list of tokens would still count, and the new token would be ignored.
         if is_token && has_only_list && values.iter().any(|(_, text)| text != BY_LOCK.as_bytes()) {
             let detail =
                 "the session has the tokens of several locks; set fencegate.tokens = 'NAME=TOKEN,NAME=TOKEN'";
@@ -262,7 +262,8 @@ impl SessionSettings {
     }
 }
 
-/// Refuses a statement that comes before the session's token, and names it: a driver may have sent it by itself.
+/// Refuses a statement that comes before the session's token. The error names the statement, because a driver may
+/// have sent it without the user's knowledge.
 fn check_has_token(
     holder: &SqlHolder<'_, Postgres>,
     conversation: &PostgresConversation,

@@ -308,7 +308,8 @@ async fn finish_batch(
     Ok(rest)
 }
 
-/// Under `READ COMMITTED`, each statement has its own snapshot. Otherwise the transaction has to begin again.
+/// Makes sure that the next statement gets a new snapshot. Under `READ COMMITTED`, each statement has its own anyway.
+/// Otherwise the transaction has to begin again.
 async fn refresh(server: &mut PostgresSideChannel<'_>, can_begin_again: bool) -> Result<(), SqlSessionEnd> {
     // A transaction that has failed runs nothing, and the server says that.
     if server.conversation.status() != b'T' {
@@ -364,7 +365,7 @@ fn execute(portal: &str) -> Vec<u8> {
 
 /// The name of the gate's own statement and portal.
 const OWN: &str = "fencegate";
-/// A name that no portal or savepoint has. It stands in the server's log.
+/// A name that no portal or savepoint has, so using it makes the transaction fail. It appears in the server's log.
 const MISSING: &str = "fencegate_has_refused_this_transaction";
 const TOO_LATE: &str = "the transaction has taken its snapshot before the token came, so it could miss older writes; \
     send the token and the resource first: by SET LOCAL, or both in one SELECT";

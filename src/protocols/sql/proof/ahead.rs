@@ -1,8 +1,9 @@
 //! Decides whether a database session may pipeline: send requests to the server before the earlier ones are answered.
 //!
-//! After a lost connection, the server goes on with all requests that it has got, and `settle_after` covers only one (A4 in
-//! `docs/guarantees.md`). So a session may pipeline only if some login could kill it before the next holder writes. That is
-//! the gate's own user, or else the next holder's login, if all holders have the same account.
+//! After a lost connection, the server goes on with all requests that it has got. But `settle_after`, the time for
+//! which a new holder then waits, covers only one request (A4 in `docs/guarantees.md`). So a session may pipeline only
+//! if some login could kill it before the next holder writes. That is the gate's own user, or else the next holder's
+//! login, if all holders have the same account.
 
 use std::marker::PhantomData;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,6 +34,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         may
     }
 
+    /// Whether the gate's own user could kill this session.
     fn is_in_reach_of_own_user(&self) -> bool {
         let Some((name, kill_rights)) = D::own_user(&self.gate().settings.options) else {
             return false;
@@ -56,7 +58,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
             return *known;
         }
         let listeners = gate.siblings().shared(SiblingListeners::<D>::of);
-        // During a start or a reload, they may be those of another configuration.
+        // During a start or a reload, these listeners may belong to another configuration.
         listeners.include(&gate.settings.rules)
             && *known[index].get_or_init(|| listeners.have_only_account_of(&rules[index], &core.upstream))
     }

@@ -1,10 +1,11 @@
-//! Probes orphaned sessions over a client's own database connection, so that the gate needs no user of its own for that. A
-//! session is *orphaned* if a lost response or a crash has left its writes in doubt. A *probe* kills it, and asks whether it
-//! is gone. If it is, new holders need not wait for `settle_after`.
+//! Probes orphaned sessions over a client's own database connection, so that the gate needs no user of its own for
+//! that. A session is *orphaned* if, after a lost response or a crash, its writes may still take effect. A *probe*
+//! kills it, and asks whether it is gone. If it is, new holders need not wait for the configured time `settle_after`.
 //!
-//! A client whose token may be new probes before its token is compared, because an orphan whose `settle_after` is over delays
-//! a raise only if it is seen alive. The client probes again while it waits, and raises wait for its probe of each new
-//! orphan. Every other client probes a new orphan once.
+//! A *raise* stores a new highest token, and waits for older writes. Once an orphan's `settle_after` is over, it delays
+//! a raise only if a probe has seen it alive. So a client whose token may be new probes before its token is compared.
+//! It probes again while it waits, and raises wait for its probe of each new orphan. Any other client probes a new
+//! orphan once.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -131,7 +132,8 @@ async fn admit_while_probing<'k, D: SessionQueries>(
     client: &NetStream,
     conn: &mut impl SqlConnection,
 ) -> Result<Flight<'k>, SqlSessionEnd> {
-    // A client without a token doesn't probe: its next statement could ask about its last one.
+    // A client without a token doesn't probe. Its next statement could ask about the result of its last one, and the
+    // gate's queries would come between the two.
     let mut prober = OrphanProber::new(holder);
     let probes = holder.has_token();
     if probes {
@@ -158,7 +160,7 @@ async fn admit_while_probing<'k, D: SessionQueries>(
         }
     };
     if probes && admitted.is_ok() && prober.seen != prober.keeper.orphans().count() {
-        // Another gate has raised the mark, and this one has only heard of the session with its join.
+        // Another gate has stored the higher token. This gate has heard of the orphan only during this admission.
         prober.first_probe::<D>(conn).await?;
     }
     if admitted.is_err() && !conn.is_free() {
@@ -172,13 +174,17 @@ async fn admit_while_probing<'k, D: SessionQueries>(
 struct OrphanProber {
     keeper: Arc<Keeper>,
     upstream: String,
+    /// Selects the orphans that this client can probe, and tracks which of them it has probed.
     checker: Arc<ClientProber>,
+    /// The identity of the client's own session, or why it is unknown.
     own: Result<SqlSessionId, Arc<str>>,
     cover: ProofCoverage,
     resources: Vec<String>,
     timeout: Duration,
+    /// The gate's count of orphaned sessions at the last probe.
     seen: u64,
     probed_at: Instant,
+    /// The time between two probes. It grows up to [`PAUSE_MAX`].
     pause: Duration,
 }
 
@@ -204,9 +210,9 @@ impl OrphanProber {
         }
     }
 
-    /// Probes all unresolved orphans, and waits briefly for those that it has just killed, because this connection may not be
-    /// free again. It waits longer if an orphan's `settle_after` is over: a raise without a login may have passed that orphan,
-    /// and then nothing else makes this client wait.
+    /// Probes all unresolved orphans, and waits briefly for those that it has just killed, because this connection may
+    /// not be free again. It waits longer if an orphan's `settle_after` is over. A raise that had no login to probe with
+    /// may have passed that orphan, and then nothing else makes this client wait.
     async fn first_probe<D: SessionQueries>(
         &mut self,
         conn: &mut impl SqlConnection,
@@ -378,6 +384,9 @@ const NOT_ASKED: &str = "upstream.proof was off when the new holder logged in";
 /// How often the connection of a waiting client is used to stop older statements, or to probe.
 const ROUND: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(400);
+/// The pause between the probes in `first_probe`.
 const LINGER: Duration = Duration::from_millis(10);
+/// How often `first_probe` probes an orphan that is still alive.
 const LINGERS: usize = 4;
+/// The same limit for an orphan whose `settle_after` is over.
 const OVERDUE_LINGERS: usize = 100;

@@ -1,5 +1,6 @@
-//! Proof for PostgreSQL and MySQL. A session is *orphaned* if a lost response or a crash has left its writes in doubt. The
-//! gate kills it at its server, and confirms that it is gone. With this *proof*, a new holder need not wait for `settle_after`.
+//! Proof for PostgreSQL and MySQL. A session is *orphaned* if, after a lost response or a crash, its writes may still take
+//! effect. The gate kills it at its server, and confirms that it is gone. That confirmation is the *proof*. Without proof,
+//! a new lock holder has to wait for the configured time `settle_after`.
 //!
 //! The queries go over a [`SqlConnection`]. That is a connection of `upstream.username`, or the connection of a client
 //! (`check.rs`). A server is asked only if it has not restarted since it had the session, and only its explicit statement
@@ -74,9 +75,9 @@ pub(crate) trait SessionQueries: DatabaseDialect {
     /// The query for the *remote parts*: the extensions or engines through which a session can give work to another process
     /// or server. Every user may run it.
     const REMOTE_PARTS: &'static str;
-    /// Whether its response holds only for the connection's database.
+    /// Whether the result of that query holds only for the connection's database.
     const HAS_PARTS_PER_DATABASE: bool;
-    /// Whether one run of a server can give a number to several sessions. An identity then has a `start`.
+    /// Whether a server can reuse a session's number without a restart. An identity then has a `start`.
     const REUSES_NUMBERS: bool;
     /// The hint for the operator if the gate may not end a session.
     const RIGHTS: &'static str;
@@ -240,7 +241,7 @@ async fn probe<D: SessionQueries>(
         if !own.has_server_of(&other) {
             return Err(ELSEWHERE);
         }
-        // Another connection has seen a part that this one can't see.
+        // A connection to another database has seen a remote part that this connection can't see.
         if let Some(ProbeFinding::Unprovable(why @ NoProofReason::Uncovered(_))) = orphan.finding()
             && other.database != own.database
             && other.format == FORMAT

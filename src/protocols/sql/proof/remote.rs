@@ -2,7 +2,8 @@
 //! The extensions and storage engines that can do so are called *remote parts*.
 //!
 //! Such work can go on after its statement was interrupted, and after its session is gone. So in a database with remote
-//! parts, neither an error nor the end of the session settles a statement. New holders wait for `settle_after` instead.
+//! parts, neither an error nor the end of the session proves that a statement is over. New lock holders wait for the
+//! configured time `settle_after` instead.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -51,7 +52,7 @@ pub(crate) async fn identify<D: SessionQueries>(
     conn: &mut impl SqlConnection,
     skip_reason: Option<&str>,
 ) -> Result<(), SqlSessionEnd> {
-    // Also without proof, because an interrupted statement needs it too.
+    // This is asked even with `upstream.proof: false`, because an interrupted statement needs the parts too.
     if holder.rule().is_some() && skip_reason.is_none() {
         holder.remote.parts = holder.in_time(parts::<D>(conn)).await?;
         holder.warn_of_gap();
@@ -96,7 +97,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.cover().gap(&self.remote.parts)
     }
 
-    /// False if the end of the session surely proves that its writes have settled. This is quick.
+    /// False if the end of the session surely proves that its writes are over. It is a quick check, and may be true
+    /// without need.
     #[inline]
     pub(in crate::protocols::sql) fn may_lack_proof(&self) -> bool {
         !self.can_be_found() || !self.remote.parts.is_empty()
@@ -107,7 +109,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         matches!(self.proof_state.own, Some(Ok(_))) && D::records_sessions(&self.gate().settings.options)
     }
 
-    /// Warns if the server has answered late, and the session has no proof.
+    /// Warns if the server has taken longer than `settle_after`, and the session's end would prove nothing.
     #[inline]
     pub(in crate::protocols::sql) fn check_duration(&self, sent_at: Option<Instant>) {
         let Some(took) = sent_at.map(|at| at.elapsed()) else {
@@ -132,7 +134,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         serde_json::to_string(&identity).ok()
     }
 
-    /// The first such session of a core says it in the log.
+    /// Warns that the session's end would prove nothing. Only the first such session of a core does that.
     fn warn_of_gap(&self) {
         if let Some(why) = self.gap()
             && !self.parts().0.has_logged_gap.swap(true, Ordering::Relaxed)
@@ -187,7 +189,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
     }
 }
 
-/// Parts, each with the start of the names of its functions that return before their work is done.
+/// Remote parts with functions that return before their work is done, each with the prefix of these functions' names.
 const DETACHING: [(&str, &str); 2] = [
     ("dblink", "dblink_send_query"),
     ("pg_background", "pg_background_"),

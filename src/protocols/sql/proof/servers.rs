@@ -1,5 +1,5 @@
 //! Kills orphaned database sessions as the gate's own user, and decides which of an upstream's servers is asked about which
-//! session. A session is *orphaned* if a lost response or a crash has left its writes in doubt.
+//! session. A session is *orphaned* if, after a lost response or a crash, its writes may still take effect.
 //!
 //! The user's password goes only to servers of the configuration, whatever server a session's record names.
 
@@ -62,7 +62,8 @@ struct ServerProbe {
     addresses: Vec<Option<RecordedAddress>>,
 }
 
-/// If a record names one of the servers, only that one and the primary are asked, because another may be silent.
+/// Decides which server is asked about which orphans. If an orphan's record names one of the servers, only that server
+/// and the primary are asked, because another one may not answer.
 fn server_probes<D: SessionQueries>(
     url: &UpstreamUrl,
     primary: Option<&UpstreamUrl>,

@@ -30,7 +30,7 @@ pub(crate) async fn try_login<
     };
     let mut trial = kill_rights.begin_trial();
     let upstream = &gate.listener.upstream;
-    // A wrong login keeps the gate from finding the primary.
+    // With a wrong login the gate finds no primary, so the test then uses the first server.
     let first = || Some(upstream.at(upstream.url.server_list()?.hosts.first()?));
     let Some(server) = gate.primary().await.ok().or_else(first) else {
         return OwnLoginStatus::Unknown;
@@ -56,7 +56,8 @@ pub(crate) async fn try_login<
     }
 }
 
-/// The text of the report for a client that has just logged in. Its session is of no use afterwards.
+/// Tests the kill on the session of a client that has just logged in, and returns the report for `fencegate verify`.
+/// The session is of no use afterwards.
 pub(crate) async fn try_rights<D: SessionQueries>(
     holder: &mut SqlHolder<'_, D>,
     conn: &mut impl SqlConnection,

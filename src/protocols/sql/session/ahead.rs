@@ -36,8 +36,8 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
         matches!(upcoming, Ok(ClientInput::Piece(len)) if self.holds_back(len))
     }
 
-    /// The server may keep these responses until it gets the message that is held back. So the gate asks for them, as
-    /// the client could have. False if there is no need.
+    /// Asks the server for its pending responses, as the client could have. The server might otherwise keep them until
+    /// it gets the message that is held back. False if there is no need.
     pub(in crate::protocols::sql) fn request_responses(&mut self) -> bool {
         let Some(flush) = self.link.conversation.due_flush() else {
             return false;

@@ -1,19 +1,21 @@
 //! Chooses the moment at which a graceful shutdown closes a database session, with `version: 2` in the configuration.
 //!
 //! Right after a response is a bad moment. Many pools reset a connection after its `COMMIT`. If that fails, they report an
-//! error for work that is committed. Others have just tested the connection, and now rely on it. So the session ends in
-//! a pause, when it probably lies idle in its pool. The longer the gate has waited for a pause, the shorter the pause may be.
+//! error for work that is committed. Other pools have just tested the connection, and now rely on it. So the session ends
+//! during a pause of its client, when it probably lies idle in its pool. The longer the gate has waited for a pause, the
+//! shorter the pause that it accepts.
 
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub(super) struct GracefulClose {
+    /// When the session first came to rest during the shutdown.
     first_rest: Option<Instant>,
     /// Set while the session is at rest.
     pause_ends: Option<Instant>,
     /// The work since the last rest has had a transaction.
     had_transaction: bool,
-    /// The session makes no pauses, so its next request is its last one.
+    /// The client has made no pause within [`SEARCH_MAX`], so its next request is its last one.
     is_overdue: bool,
 }
 

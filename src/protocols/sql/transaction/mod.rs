@@ -1,7 +1,8 @@
 //! Relays a pooled PostgreSQL or MySQL session in which each transaction presents its own token (`scope: transaction`).
 //!
-//! A transaction has one *flight* (its permit to write), from its token until the server reports its end. A newer holder waits
-//! until `refusal.rs` has rolled it back. The next transaction's messages wait for that report too, so they inherit nothing.
+//! A transaction has one *flight* (its permit to write), from its token until the server reports its end. A newer holder
+//! waits until `refusal.rs` has rolled that transaction back. The next transaction's messages also wait for the server's
+//! report, so that they can't run under the earlier token.
 
 mod refusal;
 mod side_channel;
@@ -117,9 +118,9 @@ pub(crate) trait TransactionDialect: DatabaseDialect {
 pub(crate) enum RelayAction<T> {
     /// They change no data, and go to the server as they are.
     Harmless,
-    /// They go to the server under the transaction's fences.
+    /// They go to the server under the transaction's fences. `works`: they run a statement that may change data.
     Fenced { works: bool },
-    /// So many bytes are thrown away.
+    /// This many bytes are thrown away.
     Skipped(usize),
     /// The gate has to do this first, when the server has got all earlier messages.
     After(T),
@@ -131,7 +132,7 @@ pub(crate) enum RelayAction<T> {
 
 /// The error for a statement that the gate has cancelled.
 pub(crate) struct CancelErrors {
-    /// See [`SqlConversation::is_aborted`].
+    /// The error if the server has undone all of the transaction's work: see [`SqlConversation::is_aborted`].
     pub if_aborted: TransactionRefusal,
     pub otherwise: TransactionRefusal,
 }
@@ -145,7 +146,7 @@ pub(crate) struct QuiesceOutcome {
     pub is_broken_off: bool,
 }
 
-/// Relays until the session has to end. Each scope's box has only what that scope needs.
+/// Relays until the session has to end. Each scope's future is boxed, so that it has only the size that it needs.
 pub(crate) async fn relay<D: TransactionDialect>(session: &mut SqlSession<'_, D>) -> SqlSessionEnd {
     match session.holder.is_per_transaction() {
         true => Box::pin(relay_transactions(session)).await,
@@ -171,12 +172,12 @@ struct TransactionRelay<C> {
     transaction: SqlTransaction,
     /// The conversation before the messages in the outbox, while the server has got no byte of them.
     before_outbox: Option<C>,
-    /// So many bytes at the front of these messages are the gate's own.
+    /// This many bytes at the front of these messages are the gate's own.
     preface_len: usize,
-    /// So many of the client's next bytes are thrown away.
+    /// This many of the client's next bytes are thrown away.
     skipped: usize,
     expiry: Option<ExpiryWaiter>,
-    /// Only a transaction that names a resource needs the gate's lease.
+    /// The session goes on if the gate loses its lease in etcd. Only a transaction that names a resource needs that lease.
     outlives_lease: bool,
     /// When the session began, if the gate had no lease then.
     began_without_lease: Option<Instant>,
@@ -224,7 +225,8 @@ impl<C: SqlConversation> TransactionRelay<C> {
         }
         session.record_move();
         poll_fn(|cx| {
-            // A pool has to learn of a lost lease before its next transaction. A bound transaction learns it from its fences.
+            // A pool has to learn of a lost lease before its next transaction. A transaction that is under fences
+            // already learns it from them.
             let expiry = self.expiry.as_mut().filter(|_| !self.transaction.is_bound());
             if expiry.is_some_and(|expiry| expiry.poll_expired(cx).is_ready()) && session.holder.is_enforced()
             {

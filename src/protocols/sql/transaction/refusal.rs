@@ -51,7 +51,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
         };
         let cancels = session.has_fences() && session.link.conversation.activity() != ServerActivity::Idle;
         if cancels {
-            // A server may only warn that it has stopped waiting for another one.
+            // If the statement waits for another server, the cancel may only cause a warning here, and not an error.
             session.link.conversation.set_interrupted(true);
             if session.holder.gap().is_some() {
                 failure = with_effect(&failure, StatementOutcome::Unknown);
@@ -77,7 +77,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
                 .holder
                 .refresh_remote_parts(&session.dialect, conn, conversation)
                 .await;
-            // The session's end must not ask on a connection that has failed.
+            // If that has failed, the code that ends the session must not query this connection again.
             session.is_overdue = !no_cancel_pending;
         }
         let lasts = conversation.in_transaction()
@@ -108,8 +108,9 @@ impl<C: SqlConversation> TransactionRelay<C> {
         Ok(())
     }
 
-    /// `not-owner` ends a session, so that its pool looks for a ready gate. But a session that has just come to a gate
-    /// without a lease has found none. A login for each refused transaction would only load the server.
+    /// Whether the session stays open after a `not-owner` refusal. That refusal usually ends it, so that its pool looks
+    /// for a gate with a lease. But a session that has just come to a gate without a lease has found no better one. A
+    /// login for each refused transaction would only load the server.
     fn stays_without_lease<D: TransactionDialect<Conversation = C>>(
         &self,
         session: &SqlSession<'_, D>,
@@ -119,8 +120,8 @@ impl<C: SqlConversation> TransactionRelay<C> {
             && session.holder.gate().current_keeper.etcd().belongs_to_group()
     }
 
-    /// Adds the statement in the client's next `len` bytes to a refusal for a missing token. A driver may have sent it
-    /// by itself.
+    /// Adds the statement in the client's next `len` bytes to a refusal for a missing token, because a driver may have
+    /// sent that statement without the user's knowledge.
     #[cold]
     pub(super) fn name_statement<D: TransactionDialect<Conversation = C>>(
         &mut self,
@@ -160,8 +161,8 @@ impl<C: SqlConversation> TransactionRelay<C> {
     }
 }
 
-/// Cancels the session's statements until the server has answered them. The flag says that no request to cancel is
-/// still on its way: it could hit the connection's next user.
+/// Cancels the session's statements until the server has answered them. The flag says that no cancel request is still
+/// on its way. Such a request could hit the connection's next user.
 async fn quiesce<D: TransactionDialect>(
     session: &mut SqlSession<'_, D>,
     cancelled: &CancelErrors,
@@ -231,5 +232,6 @@ fn is_ordinary(refusal: &Refusal) -> bool {
     }
 }
 
+/// How long a session that began without a lease stays open: see `stays_without_lease`.
 const STAY_MIN: Duration = Duration::from_secs(5);
 const NEEDS_TOKEN: &str = "present the token first in the transaction, or list a statement that changes no data under harmless_statements";

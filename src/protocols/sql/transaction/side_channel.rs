@@ -11,7 +11,7 @@ use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 pub(crate) struct SideChannel<'a, C: SqlConversation> {
     server: &'a mut UpstreamConn,
     pub conversation: &'a mut C,
-    /// What the client gets next. It ends where the conversation is.
+    /// The bytes that the client gets next. `conversation` has seen all of them.
     pub responses: Vec<u8>,
     response_len: &'a mut usize,
 }
@@ -117,5 +117,5 @@ impl<C: SqlConversation> Drop for SideChannel<'_, C> {
     }
 }
 
-/// So many bytes of responses wait for a client whose statement is cancelled. With more, its session ends.
+/// The most bytes of responses that wait for a client whose statement is cancelled. With more, its session ends.
 const RESPONSES_MAX: usize = 8 * 1024 * 1024;

@@ -20,17 +20,17 @@ use crate::wire::steps::{HarmlessStatements, MessageSteps, SetOperation, SqlStep
 pub(crate) struct SqlTransaction {
     names: SessionNames,
     phase: TransactionPhase,
-    /// The client has begun it, although the server may not have got that yet.
+    /// The client has begun the transaction, although the server may not have got the `BEGIN` yet.
     pub(super) is_open: bool,
-    /// The gate's names that it has set, with their values.
+    /// The gate's names (such as `fencegate.token`) that the transaction has set, with their values.
     presented: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The settings of the login, while presented values stand among them.
+    /// The login's original settings, saved while the transaction's values are mixed into them.
     settings: Option<Vec<(Vec<u8>, Vec<u8>)>>,
     /// What the server may have done before the token.
     sent: TransactionHistory,
     /// Like `sent`, but including the messages that the server has not got yet.
     queued: TransactionHistory,
-    /// The last statement ends it if it succeeds, even if the server then reports an open transaction.
+    /// The last statement ends the transaction if it succeeds, even if the server then reports an open transaction.
     is_replaced: bool,
 }
 
@@ -67,7 +67,9 @@ pub(crate) enum RestartLoss {
     #[default]
     None,
     /// Values of the gate's names.
+    /// Other settings.
     Presented,
+    /// The client has read something.
     Settings,
     Read,
 }
@@ -80,11 +82,11 @@ type PresentedValues = [(Vec<u8>, Vec<u8>)];
 pub(crate) enum MessageHandling {
     /// It changes no data, and goes to the server as it is.
     Harmless,
-    /// It goes to the server under the transaction's fences.
+    /// It goes to the server under the transaction's fences. `works`: it runs a statement that may change data.
     Fenced { works: bool },
     /// It gets this error. With `ends`, the transaction is over after that.
     Fails { failure: TransactionRefusal, ends: bool },
-    /// It presents something, and no transaction is open.
+    /// It sets a token or a resource, and no transaction is open.
     Outside(Refusal),
     /// It has the token, but the server may have taken a snapshot without waiting for older writes.
     Late,
@@ -112,7 +114,7 @@ impl SqlTransaction {
         self.names.with_harmless(holder)
     }
 
-    /// The gate begins it for the client, with the message that presents its first value.
+    /// Notes that the gate begins the transaction for the client, with the message that presents its first value.
     pub fn begin(&mut self) {
         self.is_open = true;
     }
@@ -266,7 +268,7 @@ impl SqlTransaction {
                 &format!("belongs to one transaction; {}", D::HINT),
             );
         }
-        // A migration may turn the guard on again. Flyway does that by itself, with a null.
+        // A migration may turn the guard (the check inside the database) on again. Flyway does that by itself, with a null.
         if is_guard_switch(name) {
             self.presented.retain(|(other, _)| !is_same(other));
             if set.value.text().is_none() {
@@ -375,7 +377,7 @@ impl SqlTransaction {
         self.is_open = is_open;
     }
 
-    /// The gate has ended the transaction. `lasts` says that the client still takes it for open.
+    /// Notes that the gate has ended the transaction. `lasts` says that the client still believes it to be open.
     pub(super) fn refuse<D: TransactionDialect>(
         &mut self,
         holder: &mut SqlHolder<'_, D>,

@@ -1,4 +1,5 @@
-//! Decides whether a raw TCP session is settled or in doubt when the backend closes its side.
+//! Decides what the backend's close means for a raw TCP session. Either the session is *settled*, so that none of its
+//! writes can take effect any more, or it is *in doubt*, so that some still may.
 //!
 //! A close after the gate's own EOF settles the session, unless `after_close` is `in_doubt`. If the backend closes first, that
 //! settles it only with `store_may_close`, and only if the backend has taken all bytes. While a session is in doubt, new
@@ -16,11 +17,11 @@ use crate::protocols::tcp::{TcpSessionContext, TcpSettings};
 /// When the backend has closed its side.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum StoreEnd {
-    /// After the end of its input.
+    /// After it could read the gate's EOF.
     AfterOurs,
-    /// Before the end of its input, but after it had taken all bytes until then.
+    /// Before the gate's EOF, but after it had taken all bytes until then.
     First,
-    /// While bytes or our end were still on their way to it.
+    /// While bytes or the gate's EOF were still on their way to it.
     Early,
 }
 
@@ -69,7 +70,7 @@ impl TcpSession<'_, '_> {
 }
 
 impl StoreEnd {
-    /// Tells operators which key decides about the doubt that this flight is going to leave.
+    /// Tells operators which configuration key decides that this flight stays in doubt.
     pub(super) fn explain_doubt(self, context: &TcpSessionContext<'_>, flight: &Flight<'_>) {
         if !flight.is_fenced_write() || !flight.is_committed() {
             return;

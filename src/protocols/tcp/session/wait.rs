@@ -1,5 +1,5 @@
-//! The waits and timeouts of a raw TCP session. When no bytes can be moved, it sleeps until a socket is ready, a higher token
-//! shuts one of its fences, this gate stops being the owner, or the nearest deadline passes.
+//! The waits and timeouts of a raw TCP session. When no bytes can be moved, it sleeps until a socket is ready, a higher
+//! token arrives for one of its resources, this gate may no longer admit writes, or the nearest deadline passes.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -18,7 +18,7 @@ use crate::observe::CutReason;
 enum TcpWakeup {
     /// Bytes can be moved, or a shutdown has begun.
     Ready,
-    /// A fence of the flight has shut.
+    /// A higher token has arrived for one of the session's resources.
     Shut,
     /// This instance is no longer the owner.
     NotOwner,
@@ -40,7 +40,7 @@ enum TcpTimer {
     Stopping,
 }
 
-/// A session that is quiet for so long gives its buffers back. If the listener closes, it is ended.
+/// A session that is quiet for this long frees its buffers. If the listener closes, the session is ended.
 const QUIET: Duration = Duration::from_secs(1);
 /// For waits without a deadline.
 const FAR: Duration = Duration::from_secs(3600);

@@ -18,6 +18,7 @@ enum CatalogRow {
 
 #[derive(Deserialize)]
 struct CatalogTable {
+    /// `YES` if the table's engine has transactions.
     transactions: Option<String>,
     /// The name of a session variable that is set, and that turns the guard off.
     switch: Option<String>,

@@ -1,13 +1,13 @@
 //! The SQL of a table's guard in MySQL and MariaDB: triggers that refuse a change of a row without that row's token.
 //! These servers can't roll DDL back, so the installation makes all its checks before its first change.
 //!
-//! The old row is checked before the change. The new row is checked after the change, when no other trigger can alter
-//! the key and `AUTO_INCREMENT` has its value.
+//! A row's *key* is the name of its resource, built from its columns. The old row is checked before the change. The new
+//! row is checked after the change, when no other trigger can alter the key and `AUTO_INCREMENT` has its value.
 //!
 //! A trigger can't tell which transaction has written a row, so a new row needs its lock like any other row. There
 //! is one exception, because Hibernate sets a child's key to NULL before it deletes the row. The session records
-//! the tokens that have cleared a key, and these tokens may delete rows without a key. That gives their holder no
-//! new power: it could give such a row its own key first.
+//! which tokens have set a key to NULL, and these tokens may delete rows without a key. Their holder gains nothing by
+//! that: it could also give such a row its own key first, and then delete it.
 
 mod installed;
 
@@ -133,6 +133,7 @@ fn record_cleared_key(new: &str) -> String {
     )
 }
 
+/// The SQL expression for the resource name of `row`, which is `OLD` or `NEW`.
 fn resource(pattern: &RowPattern, row: &str) -> String {
     let parts = pattern.parts.iter().map(|part| match part {
         RowPatternPart::Text(text) => bytes(text),
@@ -141,6 +142,7 @@ fn resource(pattern: &RowPattern, row: &str) -> String {
     format!("CONCAT({})", parts.collect::<Vec<_>>().join(", "))
 }
 
+/// The SQL expression for a column's value as it appears in a resource name.
 fn spelled(value: &str, encoding: ColumnEncoding) -> String {
     let text = format!("CONVERT({value} USING utf8mb4)");
     let spelled = match encoding {
@@ -225,6 +227,7 @@ fn assertion(condition: &str, message: &str) -> String {
     format!("SET sql_mode = IF({condition},\n  @@sql_mode, 'fencegate guard: {message}')")
 }
 
+/// The SQL condition that selects this table's rows in `information_schema`.
 fn is_about(table: &TableName) -> String {
     format!(
         "TABLE_SCHEMA = {} AND TABLE_NAME = {}",

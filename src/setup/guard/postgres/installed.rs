@@ -10,6 +10,7 @@ use crate::setup::guard::{GuardError, GuardPolicy, PREFIX, TableName, TriggerVer
 #[derive(Deserialize)]
 struct CatalogRelation {
     name: String,
+    /// Whether rows can move between partitions, so that the trigger `moves` is needed.
     has_moves: bool,
     columns: Vec<String>,
     is_replica: bool,
@@ -21,7 +22,9 @@ struct CatalogRelation {
 #[derive(Deserialize)]
 struct PostgresTrigger {
     name: String,
+    /// `pg_trigger.tgtype`.
     kind: u8,
+    /// `pg_trigger.tgenabled`.
     firing: char,
     body: String,
     settings: Vec<String>,
@@ -82,7 +85,8 @@ impl CatalogRelation {
             return Err(GuardError::Incomplete(shown));
         };
         let has_function = trigger.settings == SETTINGS && is_same_code(&trigger.body, body);
-        // A condition on the trigger `notes` is harmless: it can only make the guard refuse more.
+        // The trigger `notes` only records the rows that a transaction has inserted itself. A condition on it is
+        // harmless, because that can only make the guard refuse more.
         let has_gap = trigger.is_limited && suffix != "notes";
         if trigger.kind != kind || has_gap || !has_function {
             return Err(GuardError::Changed(shown));

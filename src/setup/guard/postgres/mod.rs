@@ -1,9 +1,9 @@
 //! The SQL of a table's guard in PostgreSQL 13 and later: triggers that refuse a change of a row without that row's
 //! token. One `DO` block replaces the old guard with the new one, so the table is never unguarded.
 //!
-//! Rows are checked after their change, because then no other trigger can alter the key. Only the trigger `moves`
-//! runs before the change. A generated column is still NULL at that time, so `moves` leaves NULL keys to the later
-//! trigger.
+//! A row's *key* is the name of its resource, built from its columns. Rows are checked after their change, because then
+//! no other trigger can alter the key. Only the trigger `moves`, for partitioned tables, runs before the change. A
+//! generated column is still NULL at that time, so `moves` leaves NULL keys to the later trigger.
 //!
 //! A row is the transaction's *own* if the transaction has inserted it, or has set its key to NULL. A change of an
 //! own row needs no lock for the old key. `xmin` can't prove that a row is own: an updated row has the same
@@ -12,9 +12,9 @@
 //! their savepoint or transaction, and gives that `ctid` to no other row until then. A full setting takes no more
 //! notes, and a row without a note needs its lock.
 //!
-//! A move to another partition fires `DELETE` and then `INSERT`. `moved_at` keeps that `INSERT` from turning an
-//! existing row into an own row. `moves` records a row that gets its first key, because the `DELETE` sees only the
-//! NULL.
+//! A move to another partition fires `DELETE` and then `INSERT`. `moved_at` (in `body.sql`) keeps that `INSERT` from
+//! turning an existing row into an own row. If a row without a key gets one and moves, `moves` records it, because the
+//! `DELETE` sees only the NULL.
 
 mod installed;
 
@@ -101,6 +101,7 @@ fn body(policy: &GuardPolicy, format: TriggerVersion) -> String {
     }
 }
 
+/// The SQL expression for the resource name of `row`, which is `OLD` or `NEW`.
 fn resource(pattern: &RowPattern, row: &str) -> String {
     let parts = pattern.parts.iter().map(|part| match part {
         RowPatternPart::Text(text) => literal(text),

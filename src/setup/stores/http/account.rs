@@ -1,5 +1,6 @@
-//! Reads the policies of the job's own user directly from an S3 store, past the gate. `bypass` and `verify` learn
-//! from them what the job may write, and which header fields a write must have.
+//! Reads the policies of a user directly from an S3 store, past the gate. It is the user of the job (the program whose
+//! writes are fenced). `fencegate bypass` and `fencegate verify` learn from the policies what the job may write, and
+//! which header fields a write must have.
 
 use bytes::Bytes;
 use hyper::Response;

@@ -1,8 +1,8 @@
-//! Lets `verify` try its tokens at an HTTP store that accepts no scratch file, such as git, a registry or a search
-//! engine. In place of each write it sends a *claim*: a HEAD with the field `Fencegate-Claim`. The gate judges a
-//! claim as it would judge the write, but sends nothing to the store.
+//! Lets `fencegate verify` test its tokens at an HTTP store to which it can't PUT a temporary (*scratch*) file, such as
+//! git, a registry or a search engine. In place of each write it sends a *claim*: a HEAD with the field
+//! `Fencegate-Claim`. The gate judges a claim as it would judge the write, but sends nothing to the store.
 //!
-//! A claim doesn't show that the job may write. A read-only store can answer a PUT in the same way as these stores.
+//! A claim doesn't show that the login may write: a read-only store can answer a PUT in the same way as these stores.
 
 use hyper::StatusCode;
 
@@ -68,8 +68,8 @@ pub(super) async fn try_late(
     last
 }
 
-/// The write methods that the gate neither always refuses nor exempts. Each must have the same resources as the
-/// gate's first report, because the user has agreed to raise only these.
+/// The write methods that the gate neither always refuses nor exempts. The gate is asked for a report on each method.
+/// Each must have the same resources as in the first report, because the user has agreed to new tokens only for these.
 async fn fenced_methods(
     file: &mut ScratchFile<'_>,
     gate: &TargetGate,

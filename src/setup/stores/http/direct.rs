@@ -1,4 +1,5 @@
-//! The probe of `fencegate bypass` for an HTTP, WebDAV or S3 store: can a job write there directly, past the gate?
+//! The probe of `fencegate bypass` for an HTTP, WebDAV or S3 store: can the job (the user's program) write there
+//! directly, past the gate?
 //!
 //! The probe creates an empty file, and removes it again. It first tries without credentials, and the refusal shows
 //! whether the store is S3. It follows no redirect.
@@ -27,7 +28,7 @@ struct ProbeUpload<'p> {
 
 pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
     let mut upload = ProbeUpload::new(probe);
-    // Every gate refuses this malformed claim, whatever its rules are. A store sees a normal HEAD.
+    // This detects a gate. Every gate refuses this malformed field, whatever its rules are. A store sees a normal HEAD.
     let response = upload
         .request("HEAD", &upload.path, &[("fencegate-claim", "?")])
         .await?;

@@ -1,7 +1,8 @@
-//! Drafts the listener, the rules and the lock-down that `init` gives to folders of WebDAV or of another HTTP store.
+//! The part of `fencegate init` for folders of WebDAV or of another HTTP store. It adds to the draft (the configuration
+//! that `init` will write) a listener, its rules, and the lock-down: the steps that close the store to direct writes.
 //! A URL without a path stands for all folders.
 //!
-//! The gate has no login of its own at such a store, so the store still checks the job's login.
+//! The gate has no login of its own at such a store, so the store still checks the login of the job (the client).
 
 use std::io;
 
@@ -109,7 +110,7 @@ async fn add_listener(draft: &mut ConfigDraft, folders: &[HttpLocation<'_>]) -> 
     let keeps_reads_inside = draft.serves_other_hosts() && folders.iter().any(opens_others);
     let upstream = yaml! {
         url: url.for_upstream(""),
-        // Another host name could select another site, and the trial read can't tell two empty sites apart.
+        // Another host name could select another site, and `init`'s test read can't tell two empty sites apart.
         host: url.host(),
         tls: upstream_tls(draft, url)?,
         commit_point: commit_point,
@@ -172,7 +173,8 @@ fn rules(draft: &mut ConfigDraft, listener: &str, folder: &HttpLocation<'_>) -> 
         }
     };
     vec![
-        // Not `move`: `fencegate check` takes that name as a sign that the folders were never shown to be separate.
+        // The name must not be `move`. `fencegate check` takes that name as a sign that `init` has not checked
+        // whether the folders have separate data.
         rule("move_or_copy", &below, &["MOVE", "COPY"]).with("fences", vec![fence.clone(), destination]),
         rule("job", &below, &[]).and(fence.clone()),
         rule("folder", &format!("/{pattern}"), &[]).and(fence),

@@ -1,5 +1,5 @@
-//! The scratch file that `fencegate verify` writes, reads and removes through a gate, to test an HTTP, WebDAV or S3
-//! store. If the file's requests have no login yet, the store's first refusal shows which kind of login it needs.
+//! The *scratch file*: a temporary file that `fencegate verify` writes, reads and removes through a gate, to test an
+//! HTTP, WebDAV or S3 store. If its requests have no login yet, the store's first refusal shows which kind it needs.
 
 use bytes::Bytes;
 use hyper::Response;
@@ -21,7 +21,7 @@ pub(super) struct ScratchFile<'p> {
     pub login: HttpStoreLogin,
     /// The version ids that the writes have created in a versioned bucket.
     pub versions: Vec<String>,
-    /// Whether claims replace the writes, because no scratch file can be written.
+    /// Whether no file can be written, so that HEAD requests which only the gate judges replace the writes (`claims.rs`).
     pub is_claimed: bool,
     /// The header fields that the bucket's policy requires on a write.
     pub required_headers: RequiredHeaders,
@@ -169,7 +169,8 @@ impl<'p> ScratchFile<'p> {
         self.send(gate, &port, head, body).await
     }
 
-    /// Sends a HEAD for the file with one further field, which makes it a claim or a request for the gate's report.
+    /// Sends a HEAD for the file with one further field. That field makes the gate judge a write (`claims.rs`), or report
+    /// how it would fence one.
     pub async fn head(
         &mut self,
         gate: &TargetGate,

@@ -1,5 +1,6 @@
-//! The lock-down of nginx and Apache: lines for their configuration that let only the gates' addresses write to the
-//! job's folders. With `lock_down: account`, the lines refuse only the job's users. Other servers get a firewall.
+//! The *lock-down* of nginx and Apache, which `init` and `lock-down` print: lines for the server's configuration that
+//! let only the gates' addresses write to the folders of the job (the user's program). With `lock_down: account`, the
+//! lines refuse only the job's users. Other servers get a firewall.
 //!
 //! Every client may still read these folders directly, with the methods that the gate counts as reads.
 
@@ -177,6 +178,7 @@ impl WebServer {
         }
     }
 
+    /// The instructions that close the folders to direct writes.
     pub fn close(
         self,
         url: &Endpoint,

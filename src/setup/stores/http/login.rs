@@ -1,5 +1,6 @@
-//! Finds out for `init` whether the gate can check the job's login for an HTTP store, and drafts the listener's
-//! `clients` if it can. Without that check, every program on the job's hosts can raise marks.
+//! Finds out for `fencegate init` whether the gate can check the login of the job (the user's program) for an HTTP
+//! store. If it can, this file builds the listener's key `clients`. Without that check, every program on the job's
+//! hosts could send a high token, and so shut out the real lock holder.
 
 use std::io;
 

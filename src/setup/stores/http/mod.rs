@@ -1,5 +1,6 @@
 //! The code of `init`, `lock-down`, `verify` and `bypass` for WebDAV, S3 and other stores that speak HTTP. This file
-//! implements [`StoreDriver`] and [`ScratchObject`], and leaves the work to the other files here, and for buckets to `../s3/`.
+//! implements [`StoreDriver`], and [`ScratchObject`] for the temporary file that `verify` writes. It leaves the work to
+//! the other files here, and for buckets to `../s3/`.
 
 mod account;
 mod claims;

@@ -1,7 +1,8 @@
 //! The header fields that an S3 policy can require on a write, for example for server-side encryption.
 //!
-//! S3 answers `AccessDenied` both if such a field is missing and if the store is locked down. So `bypass` and
-//! `verify` believe a denial only after they have retried the write with each likely set of fields.
+//! S3 answers `AccessDenied` both if such a field is missing and if the store is closed to direct writes. So
+//! `fencegate bypass` and `fencegate verify` believe a denial only after they have retried the write with each likely
+//! set of fields.
 
 use bytes::Bytes;
 use hyper::Response;
@@ -117,7 +118,7 @@ const FIELDS: [&str; 4] = [
     "x-amz-acl",
     "x-amz-storage-class",
 ];
-/// The fields for a client's own encryption key. The key is 32 zero bytes, because it protects only a scratch file.
+/// The fields for a client's own encryption key. The key is 32 zero bytes, because it protects only a test file.
 const OWN_KEY: [(&str, &str); 3] = [
     ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
     (

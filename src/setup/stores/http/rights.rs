@@ -1,5 +1,5 @@
-//! The check `rights` of `fencegate verify` for S3: does the job get more rights through the gate than the store
-//! gives to its own keys? The check only reads.
+//! The check `rights` of `fencegate verify` for S3: does the job (the user's program) get more rights through the gate
+//! than the store gives to the job's own keys? The check only reads.
 //!
 //! The rights can differ only if the gate signs requests as another user. A difference is a failure if that user is
 //! meant to be a copy of the job's user, and a warning otherwise.
@@ -15,7 +15,7 @@ use crate::endpoint::Endpoint;
 use crate::setup::outcome::CheckOutcome;
 use crate::setup::target::VerifyTarget;
 
-/// Compares the rights. Call this only after the gate has accepted a write of the scratch file.
+/// Compares the rights. Call this only after the gate has accepted a write of `verify`'s temporary file.
 pub(super) async fn compare(target: &VerifyTarget, server: &Endpoint) -> Result<CheckOutcome, ClientError> {
     let mut file = ScratchFile::new(target);
     let reads_through_gate = file.read(&target.subject).await.is_ok();
@@ -41,6 +41,7 @@ pub(super) async fn compare(target: &VerifyTarget, server: &Endpoint) -> Result<
     })
 }
 
+/// Describes a right that the job has through the gate, but not at the store. `None` if none was found.
 async fn lost_right(
     target: &VerifyTarget,
     server: &Endpoint,
@@ -59,7 +60,7 @@ async fn lost_right(
         }
         _ => {}
     }
-    // The lock-down denies a direct write, so only the job's policies show whether it would otherwise be allowed.
+    // The store is closed to direct writes, so only the job's policies show whether one would otherwise be allowed.
     let policy = account::policy(&server.with_path(&target.path), login).await?;
     let object = format!("arn:aws:s3:::{}/{}", target.path, target.name);
     let may_write = !policy.is_object() || may_allow(&policy, "s3:PutObject", &object);

@@ -1,6 +1,6 @@
-//! The check `spellings` of `fencegate verify` for HTTP stores. Some stores take another spelling of a path, such
-//! as other letter case or `%2F` for a slash, for the same file. If the gate's rules don't, that spelling gets
-//! past the fence.
+//! The check `spellings` of `fencegate verify` for HTTP stores. Some stores treat other spellings of a path as the same
+//! file, for example with other letter case, or with `%2F` for a slash. If the gate's rules don't match such a
+//! spelling, a write with it gets past the fence.
 
 use super::file::ScratchFile;
 use crate::base::percent::encoded_path;

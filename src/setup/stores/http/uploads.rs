@@ -1,5 +1,5 @@
 //! The check `cut-upload` of `fencegate verify`: the store must discard an upload that lacks its last byte. The gate
-//! relies on that when it cuts an old holder's upload for a new holder.
+//! relies on that. When a new lock holder arrives, it *cuts* an old holder's upload: it aborts it before the last byte.
 //!
 //! Here the client breaks off before the last byte, and the gate then cuts the upload in the same way.
 
@@ -99,6 +99,7 @@ pub(super) async fn check(
     })
 }
 
+/// Whether an upload that is cut changes the file.
 async fn has_effect(
     file: &mut ScratchFile<'_>,
     token: &HolderTokens,

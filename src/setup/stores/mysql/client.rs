@@ -1,5 +1,5 @@
-//! The MySQL sessions of `init`, `lock-down`, `verify` and `bypass`. They use the job's login, which they find
-//! where the program `mysql` finds it: in the URL, in `MYSQL_PWD` or in `~/.my.cnf`.
+//! The MySQL sessions of `init`, `lock-down`, `verify` and `bypass`. They use the login of the job (the user's program).
+//! They find it where the program `mysql` finds it: in the URL, in `MYSQL_PWD` or in `~/.my.cnf`.
 
 use std::path::PathBuf;
 

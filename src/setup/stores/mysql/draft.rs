@@ -1,7 +1,8 @@
-//! Drafts the listener, the rules and the lock-down that `init` gives to MySQL and MariaDB.
+//! The part of `fencegate init` for MySQL and MariaDB. It adds to the draft (the configuration that `init` will write)
+//! a listener, its rules, and the lock-down: the steps that close the server to direct writes.
 //!
-//! A MySQL account is a user at certain hosts, and the server sees the job's logins come from the gate. So the gate's
-//! host must get the same account as the job's hosts.
+//! A MySQL account is a user at certain hosts, and the server sees the logins of the job (the user's program) come
+//! from the gate. So the gate's host must get the same account as the job's hosts.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,5 +1,6 @@
-//! The lock-down of MySQL and MariaDB: SQL for the administrator that moves the job's account to the gate's
-//! address, so that the job can log in only through the gate. A locked *stand-in* account takes the old name.
+//! The *lock-down* of MySQL and MariaDB, which `init` and `lock-down` print. It is SQL for the administrator that moves
+//! the account of the job (the user's program) to the gate's address, so that the job can log in only through the gate.
+//! A locked *stand-in* account takes the old name, because views, triggers and routines still run under that name.
 //!
 //! Each step finds out at the server what is left to do, so it can be run twice. At a terminal, the client goes on
 //! after an error. So the one statement that changes the job's account checks first that the earlier statements
@@ -28,8 +29,8 @@ pub(super) async fn of_listener(
     if listener.lock_down == Some(LockDown::Network) {
         return Firewall::of(url).step(url, options).await;
     }
-    // The step is about whole accounts, and the job may have lost its right to a database. So use one that is open
-    // to all.
+    // The step is about whole accounts, and the job may have lost its right to a database. So log in to a database
+    // that is open to all.
     let urls = urls_of(listener, url, &[], Some(ANY_DATABASE))?;
     let urls = Vec::from_iter(urls.iter().map(|url| url.with_path(ANY_DATABASE)));
     let gates = options.gates_at(url, None).await?;
@@ -218,8 +219,8 @@ fn is_locked(info: &MysqlServerInfo) -> &'static str {
     }
 }
 
-/// The SQL that creates the lock's account and its database. The server copies the job's password to that account, so
-/// the printed step contains no password.
+/// The SQL that creates an account and a database for the job's lock. The server copies the job's password to that
+/// account, so the printed step contains no password.
 pub(super) async fn account_for_lock(
     account: &SqlAccount<'_>,
     (name, database): (&str, &str),

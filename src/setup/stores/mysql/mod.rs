@@ -84,8 +84,8 @@ impl StoreDriver for MysqlStore {
         Some(users)
     }
 
-    /// The login asks for the gate's report on proof, because a gate then lets the server check a login without a
-    /// token.
+    /// The login asks the gate whether it can end sessions at the server. With that question, a gate lets the server
+    /// check a login that has no token.
     async fn try_anonymous(
         &self,
         client: AnonymousClient<'_>,

@@ -1,5 +1,6 @@
 //! Queries a MySQL server for `init` and `lock-down`: its product, its identity, and the account that it gives to the
-//! job's user from this host. An account is a user at certain hosts, so it may differ from that of the job's hosts.
+//! user of the job (the program behind the gate) from this host. A MySQL account is a user at certain hosts, so the
+//! job's own hosts may get another account.
 
 use std::io;
 
@@ -37,7 +38,7 @@ impl MysqlServerInfo {
                 hosts: "%".into(),
             });
         };
-        // After the job's lock-down, its account is only for this host on purpose.
+        // If the file has this job already, its account may have been restricted to this host on purpose.
         let is_known = existing_jobs.own.is_some();
         let user = &account.user;
         let hosts = &info.hosts;
@@ -87,5 +88,6 @@ pub(super) const NO_LOGIN: &str =
 const SERVER_INFO_QUERY: &str = "SELECT CONCAT_WS('\n', \
     CONCAT(IF(@@version LIKE '%MariaDB%', 'MariaDB ', 'MySQL '), SUBSTRING_INDEX(@@version, '-', 1)), \
     SUBSTRING_INDEX(USER(), '@', -1), CURRENT_USER(), @@hostname, @@port, @@datadir)";
+/// Finds settings which show that the server is a replica or a cluster node.
 const SIGNS_OF_PEERS: &str = "SHOW GLOBAL VARIABLES WHERE Value NOT IN ('OFF', '') \
     AND Variable_name IN ('read_only', 'wsrep_on', 'group_replication_group_name')";

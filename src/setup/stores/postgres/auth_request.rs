@@ -1,5 +1,5 @@
-//! Finds out which authentication PostgreSQL demands from this host for a user and a database. Only the server can
-//! tell, because the job can't read `pg_hba.conf`.
+//! Finds out for the setup commands which authentication PostgreSQL demands from this host for a user and a database.
+//! Only the server can tell, because an ordinary user can't read `pg_hba.conf`.
 //!
 //! The code sends a startup message and reads the authentication request. It sends no password, so no login fails.
 
@@ -24,7 +24,7 @@ pub(super) enum ServerAuthRequest {
     Md5,
     Scram,
     /// Any other method. Several methods ask for a plain password and have options, so the request doesn't show
-    /// which.
+    /// which method it is.
     Other,
     Refusal,
 }

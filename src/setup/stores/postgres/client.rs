@@ -1,8 +1,8 @@
-//! The PostgreSQL sessions of `init`, `lock-down`, `verify` and `bypass`. They use the job's login, which they
-//! find where libpq finds it, for example in `~/.pgpass`.
+//! The PostgreSQL sessions of `init`, `lock-down`, `verify` and `bypass`. They use the login of the job (the user's
+//! program), which they find where libpq finds it, for example in `~/.pgpass`.
 //!
-//! The scratch table of `verify` is `UNLOGGED`, because logical replication would stop at a row of a table that the
-//! subscriber lacks.
+//! The temporary table that `verify` writes is `UNLOGGED`, because logical replication would stop at a row of a table
+//! that the subscriber lacks.
 
 use async_trait::async_trait;
 use tokio_postgres::{Config, SimpleQueryMessage};

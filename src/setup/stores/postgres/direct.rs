@@ -1,4 +1,4 @@
-//! The probe of `fencegate bypass` for PostgreSQL: can a job write there directly, past the gate?
+//! The probe of `fencegate bypass` for PostgreSQL: can the job (the user's program) write there directly, past the gate?
 //!
 //! The probe creates a table in a transaction that is never committed. If the server refuses that, the catalogue
 //! shows whether the user may change existing tables. No statement touches these tables, so no trigger runs.

@@ -1,7 +1,9 @@
-//! Drafts the listener, the rules and the lock-down that `init` gives to PostgreSQL.
+//! The part of `fencegate init` for PostgreSQL. It adds to the draft (the configuration that `init` will write) a
+//! listener, its rules, and the lock-down: the steps that close the server to direct writes.
 //!
-//! `pg_hba.conf` decides by the client's address and the database, and the server sees the job's logins come from the
-//! gate. The job can't read that file, so `init` asks the server which authentication it demands from this host.
+//! `pg_hba.conf` decides by the client's address and the database, and the server sees the logins of the job (the
+//! user's program) come from the gate. The job's user can't read that file, so `init` asks the server which
+//! authentication it demands from this host.
 
 use std::collections::BTreeSet;
 use std::io;

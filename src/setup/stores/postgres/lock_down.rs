@@ -1,6 +1,6 @@
-//! The lock-down of PostgreSQL: lines for `pg_hba.conf` that let the job's user log in only from the gates, and
-//! SQL that applies them. The steps are for the administrator. They are written for psql, which stops at the first
-//! error.
+//! The *lock-down* of PostgreSQL, which `init` and `lock-down` print: lines for `pg_hba.conf` that let the user of the
+//! job (the program whose writes are fenced) log in only from the gates, and SQL that applies them. The steps are for
+//! the administrator. They are written for psql, which stops at the first error.
 
 use std::io;
 
@@ -134,8 +134,8 @@ fn open(account: &SqlAccount<'_>) -> String {
     )
 }
 
-/// The SQL that creates the lock's database. The administrator owns it, because only a superuser can always give a
-/// database away. Only `user` may connect, because each account that may connect could acquire the lock. The last
+/// The SQL that creates a database for the job's lock. The administrator owns it, because only a superuser can always
+/// give a database away. Only `user` may connect, because each account that may connect could acquire the lock. The last
 /// statement checks the result, because `GRANT` and `REVOKE` only warn if the administrator lacks a right.
 pub(super) fn database_for_lock(database: &str, user: &str) -> String {
     let is_right = format!(

@@ -1,5 +1,5 @@
 //! Queries a PostgreSQL server for `init` and `lock-down`: its version, its identity, its databases, and the
-//! rights of the job's account.
+//! rights of the account that the user's program logs in with.
 
 use std::io;
 use std::net::IpAddr;
@@ -16,6 +16,7 @@ pub(super) struct PostgresServerInfo {
     pub started_at: Option<String>,
     /// This host's address, as the server sees it.
     pub seen_as: Option<IpAddr>,
+    /// Whether the account may create databases.
     pub may_create: bool,
     pub may_replicate: bool,
     /// Whether a provider runs the server, and keeps the superuser and the files for itself. It is recognized by the

@@ -1,4 +1,4 @@
-//! The probe of `fencegate bypass` for Redis: can a job write there directly, past the gate?
+//! The probe of `fencegate bypass` for Redis: can the job (the user's program) write there directly, past the gate?
 //!
 //! The probe sets a new key that expires by itself. A user who may not set this key may still have rights for
 //! other keys or commands. So only a refused login counts as closed.

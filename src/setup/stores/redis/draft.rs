@@ -1,5 +1,6 @@
-//! Drafts the listeners, the rules and the lock-down that `init` gives to Redis: alone, with Sentinel or as a
-//! cluster. One resource covers all databases of the store.
+//! The part of `fencegate init` for Redis: alone, with Sentinel or as a cluster. It adds to the draft (the configuration
+//! that `init` will write) the listeners, their rules, and the *lock-down*: the steps that close Redis to direct
+//! writes of the job (the user's program). One resource covers all databases of the store.
 //!
 //! The gate has two password files. It checks the job's login against the first, and logs in as the job's user
 //! with the second. The lock-down then changes the password in Redis and in the second file. A hosted server
@@ -158,8 +159,8 @@ async fn close_by_network(
     url: &Endpoint,
     topology: &RedisTopology,
 ) -> io::Result<()> {
-    // Behind a firewall, a server looks like a mistyped address. `verify` can rule that out only for the gate's
-    // upstream.
+    // To `verify`, a server behind a firewall looks like a mistyped address. It can rule out a mistyped address only
+    // for the gate's upstream.
     let others = match topology.servers.len() {
         1 => String::new(),
         _ => format!(

@@ -1,4 +1,4 @@
-//! The scratch key that `fencegate verify` sets, reads and deletes through a gate, to test a Redis. The key
+//! The temporary key that `fencegate verify` sets, reads and deletes through a gate, to test a Redis. The key
 //! expires by itself, in case `verify` can't delete it.
 
 use async_trait::async_trait;
@@ -45,8 +45,8 @@ impl ScratchKey<'_> {
         self.command(gate, Some(token), &words).await.map(drop)
     }
 
-    /// Sends a command through the gate, and follows one redirect of a cluster. The local port has rewritten that
-    /// redirect to the address of another local port.
+    /// Sends a command to the gate through a local port that adds the token, and follows one redirect of a cluster.
+    /// The local port has rewritten that redirect to the address of another local port.
     pub async fn command(
         &self,
         gate: &TargetGate,

@@ -1,5 +1,5 @@
-//! The lock-down of Redis, which closes all its servers to the job's direct writes: by password, or else by a
-//! firewall.
+//! The *lock-down* of Redis, which `init` and `lock-down` print. It closes all servers of a Redis to direct writes of
+//! the job (the user's program): by password, or else by a firewall.
 //!
 //! A Redis ACL can't name an address. So the job's user gets a new password that only the gate knows, and
 //! `password.sh` makes that change. The user keeps its rights, and the job's own password then works only at the
@@ -48,7 +48,7 @@ pub(super) async fn of_listener(
     let mut servers = match found {
         Ok(topology) => firewall(&topology),
         Err(error) if url.master_name.is_some() => return Err(error),
-        // None of the files may have the store's present password. The script still works: it logs in as the
+        // Perhaps no file has the store's present password. The script still works, because it logs in as the
         // administrator.
         Err(_) => Firewall {
             servers: nodes
@@ -133,9 +133,9 @@ impl RedisAccount<'_> {
     ) -> String {
         let upstream = &listener.upstream;
         let authority = url.authority().unwrap_or_default();
-        // Up to version 0.8, the gate's password had no prefix, so it can't be told from an earlier password of
-        // the job. With several gates it is kept all the same, because the other gates would not learn of a new
-        // password.
+        // The script keeps the gate's password if it has this form. Up to version 0.8, that password had no prefix, so
+        // it can't be told from an earlier password of the job. With several gates it is kept all the same, because
+        // the other gates would not learn of a new password.
         let form_to_keep = match options.existing.may_have_several_gates() {
             true => "(fencegate-)?[0-9a-f]{40}",
             false => "fencegate-[0-9a-f]{40}",

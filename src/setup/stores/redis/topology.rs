@@ -1,5 +1,5 @@
 //! Discovers the topology of a Redis from one URL: a single server, a cluster, or a primary with replicas and
-//! Sentinels. `init` needs it to draft the listeners, and the lock-down must close all the servers.
+//! Sentinels. `init` needs it to write the listeners, and `lock-down` to close all the servers to direct writes.
 
 use std::io;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Refuses an S3 URL with its bucket in the host name (virtual-hosted style) as an argument of `init`. With such an
+//! Makes `fencegate init` refuse an S3 URL that has its bucket in the host name (virtual-hosted style). With such an
 //! upstream, the gate would name the bucket a second time, in the path.
 
 use std::io;

@@ -1,5 +1,5 @@
-//! The S3 keys in a listener's configuration: the files with the job's keys, which the gate checks, and the keys
-//! or the role with which the gate signs requests to the store.
+//! The S3 keys in a listener's configuration, for `init` and `lock-down`. The gate checks requests against the keys of
+//! the job (the user's program). It signs its own requests to the store with keys from files, or with those of a role.
 
 use std::io;
 

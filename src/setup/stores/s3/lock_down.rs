@@ -1,4 +1,5 @@
-//! The lock-down of S3: the instructions that close buckets to the job's direct writes. There are three methods:
+//! The *lock-down* of S3, which `init` and `lock-down` print: the instructions that close buckets to direct writes of
+//! the job (the user's program). There are three methods:
 //!
 //! - By secret, at MinIO and Amazon, whose policies have conditions. One policy denies the job's writes unless
 //!   they have the gate's secret in `Referer`.
@@ -154,6 +155,7 @@ fn bucket_of(place: &str) -> &str {
     place.split('/').next().unwrap_or_default()
 }
 
+/// If the gate has a user of its own: the instructions that remove it, because a lock-down by secret needs none.
 fn end_of_own_user(listener: &ExistingListener) -> String {
     match KeyFiles::of_gate(listener).filter(|files| !files.are_those_of_a_client(listener)) {
         Some(_) => {

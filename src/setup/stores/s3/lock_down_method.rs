@@ -1,5 +1,6 @@
-//! Chooses how `init` closes an S3 store to the job's direct writes (the lock-down), and adds the instructions to the
-//! draft. The method depends on the S3 product, and on whether the job has permanent keys.
+//! Chooses the *lock-down* of an S3 store for `fencegate init`: how the store is closed to direct writes of the job (the
+//! user's program). It adds the instructions to the draft, which has all that `init` will write and print. The method
+//! depends on the S3 product, and on whether the job has permanent keys.
 
 use std::io;
 

@@ -1,8 +1,10 @@
-//! Generates the lock-down script for MinIO. The script changes MinIO's policies to match the configuration, so
-//! that the job can write only through the gate. `minio.sh` has the functions that it calls.
+//! Generates the script of `fencegate lock-down` for MinIO. The script changes MinIO's policies to match the
+//! configuration, so that the job (the user's program) can write only through the gate. `minio.sh` has the functions
+//! that it calls.
 //!
-//! Each listener has one policy. The policy's name begins with a hash of the configuration's secret. So a second
-//! run finds all policies of this configuration, also those of a listener that was removed.
+//! Each listener has one policy, which denies writes that lack the gate's secret in `Referer`. The policy's name begins
+//! with a hash of that secret. So a second run finds all policies of this configuration, also those of a listener that
+//! was removed.
 
 use std::io;
 use std::path::Path;
@@ -53,7 +55,7 @@ pub(super) fn step(
         .collect::<io::Result<Vec<_>>>()?;
     let mut steps = Vec::new();
     if options.direction == LockDownDirection::Close {
-        // These calls stop the script before its first change if the denial of another set-up is in the way.
+        // These calls stop the script before its first change if a denying policy of another set-up is in the way.
         steps.extend(
             jobs.iter()
                 .flat_map(|job| job.for_each_key("find_earlier", options)),

@@ -1,5 +1,6 @@
-//! Drafts the listener, the rules and the lock-down that `init` gives to buckets of S3. A URL without a path
-//! stands for all buckets.
+//! The part of `fencegate init` for buckets of S3. It adds to the draft (the configuration that `init` will write) a
+//! listener, its rules, and the *lock-down*: the steps that close the buckets to direct writes of the job (the user's
+//! program). A URL without a path stands for all buckets.
 //!
 //! The gate checks the job's signature, and signs the request again for the store's own host name. It signs with
 //! the job's keys, unless it has a role, or the store's lock-down needs a second user.
@@ -196,9 +197,9 @@ fn is_same_site(one: &Endpoint, other: &Endpoint) -> bool {
         && (names[0].eq_ignore_ascii_case(names[1]) || names.iter().all(has_no_bucket))
 }
 
-/// The value of `s3.domains`. Under `--catch` or a proxy, the job keeps the store's own host name. A store other than
-/// Amazon's may not look for a bucket in the host name. So either the gate signs, and moves such a bucket into the
-/// path, or `upstream.host` refuses the request.
+/// The value of `s3.domains`. Under `hold --catch` or a proxy, the job keeps the store's own host name, and may put a
+/// bucket into it. A store other than Amazon's may not look for a bucket there. So either the gate signs the request
+/// again and moves the bucket into the path, or it refuses the request because of `upstream.host`.
 fn domains(draft: &ConfigDraft, store: Option<&Endpoint>) -> Vec<String> {
     let of_store = store.map(|url| url.server_name().to_ascii_lowercase());
     let mut names: Vec<_> = of_store

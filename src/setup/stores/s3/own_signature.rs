@@ -1,9 +1,10 @@
-//! The part of `init` for an S3 job without permanent keys. The gate can't sign for such a job, so the job's own
-//! signature reaches the store. That signature covers `Host`, so neither `hold` nor the gate can change this
-//! field.
+//! The part of `fencegate init` for a job (the user's program) that has no permanent keys for S3. The gate can't sign
+//! for such a job, so the job's own signature reaches the store. That signature covers `Host`, so nothing on the way
+//! can change this field.
 //!
-//! Under `--via`, the job signs the address of `hold`'s local port. Some stores, such as Amazon's, need their own
-//! name. The job then keeps that name, and uses the local port as its HTTP proxy.
+//! `fencegate hold` runs the job, and with `--via` gives it a local port as the store's address. The job then signs
+//! that address. Some stores, such as Amazon's, need their own name. The job then keeps that name, and uses the local
+//! port as its HTTP proxy.
 
 use std::io;
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
-//! Builds the S3 policy of a lock-down. It denies the job's direct writes to the buckets and folders that the
-//! gate's rules fence.
+//! Builds the S3 policy that `init` and `lock-down` give to the user of the job (the program whose writes are fenced).
+//! It denies direct writes, past the gate, to the buckets and folders that the gate's rules fence.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Detects whether an S3 store is MinIO, Amazon S3 or another product. The lock-down depends on that, because their
-//! policies have different features.
+//! Detects whether an S3 store is MinIO, Amazon S3 or another product. Their policies have different features, so the
+//! product decides how `init` and `lock-down` close the store to direct writes.
 
 use std::io;
 

@@ -1,11 +1,11 @@
-//! The job's accounts at a PostgreSQL or MySQL server: `init` tests their logins, and drafts rules and steps for
-//! them.
+//! The accounts of a job (the user's program) at a PostgreSQL or MySQL server. `fencegate init` tests their logins, and
+//! adds rules and printed steps for them to its draft of the configuration.
 //!
 //! One resource covers a whole server, because a session can change other databases than its own. The rules match
 //! only the job's accounts, and the server checks their passwords.
 //!
-//! The lock-down ties these accounts to the gate's address. The job's lock gets a database that the job can still
-//! reach directly. If a firewall closes the whole server, the lock needs another server.
+//! The *lock-down* closes the server to direct writes: it ties these accounts to the gate's address. The job's lock gets
+//! a database that the job can still reach directly. If a firewall closes the whole server, the lock needs another one.
 
 use std::io;
 
@@ -195,8 +195,8 @@ impl<'u> SqlAccount<'u> {
         Ok(keys.and(yaml! { username: &*self.user, password_file: file.transpose()? }))
     }
 
-    /// The rules for the databases in the account's URLs. The database in the name of `resource` is left out, because
-    /// the caller adds a rule for all databases.
+    /// The rules for the databases in the account's URLs. A resource's name has the form `LISTENER/DATABASE`. The
+    /// database in `resource` is left out, because the caller adds a rule for all databases.
     pub fn named_rules(&self, draft: &mut ConfigDraft, fence: &Yaml, resource: Option<&str>) -> Vec<Yaml> {
         // The rules of a service (`--guard`) don't contain that resource's name.
         let resource = resource.filter(|_| draft.options.guards.is_empty());

@@ -1,5 +1,6 @@
-//! For `init --add`: finds the jobs that the existing configuration has at a PostgreSQL or MySQL server, and
-//! checks that the new URLs fit beside them.
+//! For `fencegate init --add`: checks that a job's new URLs fit beside the jobs that the existing configuration has at
+//! the same PostgreSQL or MySQL server. A *job* is a user's program that writes under one lock. Its rules name its
+//! resource, and that lock is their `owner`. The *draft* has the changes that `init` is about to make for "this job".
 //!
 //! A session can write wherever its account may, so each lock needs its own accounts. Jobs can share a database,
 //! but each job then has its own resource there, and they don't exclude each other.
@@ -21,7 +22,7 @@ pub(in crate::setup::stores) struct ExistingJobs {
     pub databases: Vec<String>,
     /// The databases that both this job and another job have named.
     shared: BTreeSet<String>,
-    /// The keys of `upstream` with the gate's own user, if a listener at the server has one.
+    /// The keys `username` and `password_file` for `upstream`, if a listener at the server gives the gate its own user.
     pub gate_user: Option<Yaml>,
 }
 
@@ -82,8 +83,8 @@ impl ExistingJobs {
         Ok(found)
     }
 
-    /// A name for the job's lock database. No two jobs get the same name, because each account that may use such a
-    /// database could acquire all locks in it.
+    /// A name for the database in which the job takes its lock. No two jobs get the same name, because each account that
+    /// may use such a database could acquire all locks in it.
     pub fn lock_database(&self, account: &SqlAccount<'_>) -> String {
         match &account.databases[0] {
             shared if self.shared.contains(shared) => format!("{shared}_{}_locks", account.user),
@@ -92,6 +93,7 @@ impl ExistingJobs {
     }
 }
 
+/// Fails if the rule matches the account, and belongs to another job or fences one of its databases already.
 fn check(
     listener: &ExistingListener,
     rule: &ExistingRule,
@@ -122,8 +124,8 @@ fn has(rule: &ExistingRule, database: &str) -> bool {
     }
 }
 
-/// The keys of `upstream` with the gate's own user. A job's account, which `init` gives the gate to find a primary,
-/// doesn't count: it can't end the sessions of another job.
+/// The keys `username` and `password_file` of `upstream`, if they name a user of the gate's own. `init` may also put a
+/// job's account there, to find a primary. That account doesn't count, because it can't end another job's sessions.
 fn gate_user(listener: &ExistingListener) -> Option<Yaml> {
     let user = listener.upstream["username"].as_str()?;
     let is_of_job = listener
@@ -142,8 +144,8 @@ fn advice_for_crashes(accounts: &[SqlAccount<'_>]) -> String {
     )
 }
 
-/// The database of a rule. A rule for all databases of an account has the job's first database in its resource's
-/// name.
+/// The database of a rule. A rule for all databases of an account names none in `match`. Its resource has the form
+/// `LISTENER/DATABASE`, with the job's first database.
 pub(super) fn named_database(rule: &ExistingRule) -> Option<&str> {
     let in_resource = || Some(rule.resource()?.split_once('/')?.1);
     rule.condition("database").or_else(in_resource)

@@ -1,5 +1,5 @@
-//! The code of `init`, `lock-down` and `verify` that PostgreSQL and MySQL share: the job's accounts, and the
-//! scratch table that `verify` writes. The trait [`SqlDriver`] has what differs between the two.
+//! The code of `init`, `lock-down` and `verify` that PostgreSQL and MySQL share: the accounts of the job (the user's
+//! program), and the temporary table that `verify` writes. The trait [`SqlDriver`] has what differs between the two.
 
 mod account;
 mod existing_jobs;
@@ -87,6 +87,7 @@ pub(super) fn login_of(url: &Endpoint) -> Result<UrlLogin, UrlError> {
     }
 }
 
+/// Asks the gate whether it could end an old session at the server, and confirm that it is gone.
 pub(super) async fn proof(
     database: &dyn SqlDriver,
     gate: &TargetGate,
@@ -106,8 +107,8 @@ pub(super) async fn proof(
     }
 }
 
-/// The trial read of `init`, directly and through the gate. `query` returns one value that tells accounts and
-/// databases apart. Each server is read directly, because the gate may choose any of them.
+/// The read with which `init` tests its configuration, directly and through the gate. `query` returns one value that
+/// tells accounts and databases apart. Each server is read directly, because the gate may choose any of them.
 pub(super) async fn read_direct_and_via_gate(
     database: &dyn SqlDriver,
     route: &draft::TrialRead,

@@ -1,6 +1,7 @@
-//! The scratch table that `fencegate verify` creates, changes and drops through a gate, to test PostgreSQL or
-//! MySQL. If the job's user may not create tables, `verify` only presents its tokens, and the gate still compares
-//! them.
+//! The temporary table that `fencegate verify` creates, changes and drops through a gate, to test PostgreSQL or
+//! MySQL. If the login may not create tables, `verify` only presents its tokens, and the gate still compares them.
+//!
+//! This file also checks the *guards* of the user's tables: the triggers that `fencegate guard` has installed.
 
 use async_trait::async_trait;
 

@@ -18,7 +18,7 @@ pub(super) enum Leniency {
 }
 
 impl BodyReader {
-    /// A reader for the body of a store's response. Its trailers must pass [`BodyReader::plain_trailers`].
+    /// A reader for the body of a store's response. Send its trailers through [`BodyReader::plain_trailers`].
     pub(crate) fn lenient(framing: BodyFraming, trailer_bytes_max: usize) -> BodyReader {
         BodyReader {
             leniency: Leniency::Allowed,
@@ -32,7 +32,7 @@ impl BodyReader {
         self.leniency == Leniency::Used
     }
 
-    /// The trailers of [`BodyPiece::End`] as a client may get them.
+    /// The trailers of [`BodyPiece::End`] in the form that is sent to the client: repaired, if the body had a defect.
     #[inline]
     pub(crate) fn plain_trailers<'t>(&self, trailers: &'t [u8]) -> Cow<'t, [u8]> {
         match self.had_defect() {
@@ -97,6 +97,7 @@ impl BodyReader {
         })
     }
 
+    /// Records that a defect is tolerated. A strict reader fails with `error` instead.
     fn allow(&mut self, error: BodyFramingError) -> Result<(), BodyFramingError> {
         if self.leniency == Leniency::Forbidden {
             return Err(error);
@@ -112,7 +113,7 @@ fn can_repair_trailers(section: &[u8]) -> bool {
     section.ends_with(b"\n") && lines(section).all(is_field)
 }
 
-/// The trailer lines in their plain form. Fields that the strict reader would still refuse are left out.
+/// The trailer lines in standard form. Fields that the strict reader would still refuse are left out.
 #[cold]
 fn repair_trailers(section: &[u8]) -> Vec<u8> {
     let fields = unfolded(section);

@@ -1,5 +1,6 @@
-//! Tracks the prepared statements of a PostgreSQL session that set a *reserved name*, such as `fencegate.token`. A
-//! later Bind or `EXECUTE` names only the statement, so the gate has to remember what it assigns.
+//! Tracks the prepared statements of a PostgreSQL session that set a *reserved name*: a setting from which the gate
+//! reads tokens or resources, such as `fencegate.token`. A later Bind or `EXECUTE` names only the statement, so the
+//! gate has to remember what the statement assigns.
 //!
 //! A message that creates or removes a statement can fail. So the gate keeps both outcomes until the server has
 //! answered.
@@ -15,7 +16,8 @@ use crate::wire::postgres::scanner::{AssignmentKind, SettingAssignment};
 #[derive(Clone, Debug, Default)]
 pub(super) struct PreparedStatements {
     prepared: BTreeMap<Vec<u8>, PreparedAssignments>,
-    /// The statements whose Parse may still fail, each with the numbers of errors and of parsed statements before it.
+    /// The statements whose Parse may still fail: the name, and the session's counts of errors and of successful Parse
+    /// messages before that Parse.
     unconfirmed: Vec<(Vec<u8>, u64, u64)>,
     /// The statements that a Parse or a Close has removed, while that message may still fail or be skipped.
     removed: BTreeMap<Vec<u8>, RemovedStatement>,
@@ -27,10 +29,10 @@ pub(super) struct PreparedAssignments {
     pub(super) assignments: Vec<SettingAssignment>,
     /// A bit for each parameter that can be the name of a setting. Bit 0 stands for `$1`.
     pub(super) parameters: u64,
-    /// It does nothing else, and the server surely has no other statement under its name.
+    /// The statement does nothing but assign, and it is certain that the server has no other statement under its name.
     pub(super) only_assigns: bool,
-    /// A `DEALLOCATE` or `DISCARD` has removed it. That can fail, so the entry stays until its room or its name is
-    /// needed.
+    /// A `DEALLOCATE` or `DISCARD` was sent for the statement. That can fail, so the entry stays until its space or its
+    /// name is needed.
     is_released: bool,
 }
 
@@ -38,9 +40,9 @@ pub(super) struct PreparedAssignments {
 #[derive(Clone, Debug)]
 struct RemovedStatement {
     prepared: PreparedAssignments,
-    /// The number of errors before that message.
+    /// How many errors the server had sent before the removing message.
     errors: u64,
-    /// A Sync has followed it. Until then, the server skips each Bind if the message has failed.
+    /// A Sync has followed the removing message. If that message has failed, the server skips each Bind until the Sync.
     is_synced: bool,
 }
 

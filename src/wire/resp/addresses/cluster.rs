@@ -55,6 +55,7 @@ impl<'l> NodeLine<'l> {
         self.words.get(8..).unwrap_or_default()
     }
 
+    /// This line, with the node's address replaced by `endpoint`.
     fn leading_to(&self, endpoint: &ClientEndpoint) -> String {
         let mut parts = self.words[1].split(',');
         let mut address = endpoint.to_string();

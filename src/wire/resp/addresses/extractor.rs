@@ -17,11 +17,11 @@ pub(crate) struct AddressExtractor {
     element: Option<usize>,
 }
 
-/// A value that has not come whole.
+/// A value that may have addresses, and has not arrived completely.
 #[derive(Debug)]
 struct BufferedValue {
     listing: AddressListing,
-    /// How many values are around it.
+    /// Its nesting depth in the reply.
     depth: usize,
     bytes: Vec<u8>,
 }
@@ -51,7 +51,7 @@ const ERROR_START_BYTES: usize = 64;
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl AddressExtractor {
-    /// Like [`ReplyParser::read`]. `give` gets the pieces in their order.
+    /// Like [`ReplyParser::read`], and calls `give` with each piece of the reply, in order.
     ///
     /// # Errors
     /// The reply is malformed, or a value that may have addresses is too large.

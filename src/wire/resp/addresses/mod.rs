@@ -39,7 +39,7 @@ pub enum AddressListing {
 /// A server, as a reply names it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct ClusterNode {
-    /// Its IP address and its name, as far as the reply has them. The one for clients comes first.
+    /// Its IP address and its host name, as far as the reply has them. The host that clients should use comes first.
     pub(crate) hosts: Vec<String>,
     /// Its port, and perhaps another one for TLS.
     pub(crate) ports: Vec<u16>,
@@ -204,7 +204,7 @@ impl ClusterNode {
     }
 }
 
-/// The address as a URL has it. The host comes from outside, so it is cut and escaped.
+/// The address as a URL has it. The host comes from the server's reply, so it is truncated and escaped.
 impl fmt::Display for ClusterNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let host = self.hosts.first().map_or("?", String::as_str);

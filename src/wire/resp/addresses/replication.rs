@@ -1,6 +1,6 @@
 //! Rewrites the server addresses in Redis's replies to `ROLE` and `INFO`. Some clients find a primary or its replicas
 //! there, and would bypass the gate. Monitoring tools read these replies too. So the rewrite never fails and keeps all
-//! entries: a server that no gate leads to gets an address that leads nowhere.
+//! entries. If a server can't be reached through any gate, its address is replaced by one that doesn't resolve.
 
 use super::tree::RespTree;
 use super::{ClusterNode, NodeRoute, NodeRouter};

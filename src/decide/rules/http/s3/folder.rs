@@ -24,7 +24,7 @@ pub(super) struct FolderRules<'r> {
 const ANY_DEPTH: usize = 4096;
 
 impl HttpRules {
-    /// Makes `folder` stand for all keys below it, and compares it with the rules.
+    /// Changes the path `folder` so that it stands for all keys below it, and finds the rules that can match them.
     pub(super) fn rules_below(&self, view: &RequestView<'_>, folder: &mut PathSegments) -> FolderRules<'_> {
         folder.descend(ANY_DEPTH);
         let mut rules = Vec::new();
@@ -50,7 +50,8 @@ impl HttpRules {
     }
 
     /// The rule for a folder's marker object. The marker belongs to the resource of the keys in the folder, unless an
-    /// earlier rule matches its own path. `marker` is left in the form that the rule has matched.
+    /// earlier rule matches the marker's own path. Afterwards `marker` is the path that the rule has matched: either
+    /// the marker's own path, or one that stands for the keys in the folder.
     pub(super) fn find_for_marker(
         &self,
         view: &RequestView<'_>,

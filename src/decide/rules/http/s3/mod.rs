@@ -1,6 +1,7 @@
 //! Applies the HTTP rules to a request for an S3 store. One request can touch several objects, or name its bucket in
 //! the host. So this file translates it into one access for each object, with the path `/BUCKET/KEY`, and collects the
-//! claims (resources with their tokens) of all of them.
+//! claims (resources with their tokens) of all of them. The reusable buffers in [`RuleScratch`], the *scratch*, hold
+//! the claims and the path that is being judged.
 //!
 //! | the request | what the rules see |
 //! | --- | --- |
@@ -33,7 +34,7 @@ use crate::decide::rules::{RawFieldValue, RuleAction, RuleMode, RuleScratch, Unm
 /// What the rules have found out about a request, beside its claims.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct S3Extraction<'r, 'a> {
-    /// The rule that the verdict belongs to.
+    /// The rule that decides about the request.
     pub(crate) rule: Option<&'r HttpRule>,
     pub(crate) write: bool,
     /// The bucket, if it is in the host name.
@@ -104,7 +105,8 @@ impl HttpRules {
 }
 
 impl<'r> S3Extractor<'r, '_, '_> {
-    /// SeaweedFS reads a backslash as a slash, and most stores don't. The tokens must be good for both keys.
+    /// Judges the request, and judges it again with slashes if a key has backslashes. SeaweedFS reads a backslash as a
+    /// slash, and most stores don't, so the tokens must be valid for both keys.
     #[inline]
     fn all_readings(
         &mut self,
@@ -127,6 +129,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         Ok(())
     }
 
+    /// Finds out which S3 operation the request is, and judges each object that it touches.
     fn request(
         &mut self,
         view: &RequestView<'_>,
@@ -235,7 +238,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
             .map_err(ambiguous)
     }
 
-    /// A rule for the request's own path can deny it, also if its objects are elsewhere.
+    /// Applies the rule for the request's own path if that rule denies. It does so even if the objects are elsewhere.
     fn refuse_if_denied(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
         match self.find(view)? {
             Some(rule) if rule.action == RuleAction::Deny => self.apply_rule(Some(rule), view),
@@ -243,6 +246,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         }
     }
 
+    /// Judges the source of a copy, which can be in the query, in a header field, or in both.
     fn sources(&mut self, view: &RequestView<'_>, fields: &S3WriteFields<'_>) -> Result<(), RuleObjection> {
         let view = match fields.moves_source {
             true => with_method(view, "DELETE"),
@@ -371,6 +375,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         Ok(())
     }
 
+    /// Judges a read of a bucket, such as a listing.
     fn read_bucket(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
         let own = self.find(view)?;
         let prefix = match query::find(view.query.unwrap_or_default(), "prefix") {

@@ -1,8 +1,9 @@
 //! Turns the bucket and the key of an S3 request into the path that rules see: `/BUCKET/KEY`.
 //!
 //! A store decodes the whole path, so `%2F` is a slash. A backslash is a slash only for some stores. Some stores drop
-//! empty segments or control characters, so these begin the path's *tail*, which no rule compares (see `url/path.rs`).
-//! Some stores keep objects as files, so `.` and `..` are refused, also between backslashes.
+//! empty segments or control characters. So the first such segment ends the path's *firm* segments, which all stores
+//! read alike, and begins its *tail*, which no rule compares (see `url/path.rs`). Some stores keep objects as files, so
+//! `.` and `..` are refused, also between backslashes.
 
 use super::super::PathStrictness;
 use super::super::path::{
@@ -11,7 +12,8 @@ use super::super::path::{
 use super::S3Domains;
 
 impl S3Domains {
-    /// Reads the object that a host and a path name. Gives the host in path style, and whether it names only a bucket.
+    /// Reads the path of the object that a request names into `into`. Returns the host without the bucket's name, and
+    /// whether the request names only a bucket.
     pub(in crate::decide::rules::http) fn locate<'h>(
         &self,
         host: &'h str,
@@ -128,6 +130,8 @@ impl PathSegments {
     }
 
     #[cold]
+    /// Records that the key has a backslash. In the mode `Slashes`, turns backslashes into slashes and merges repeated
+    /// slashes.
     fn handle_backslash(&mut self) {
         if self.backslashes != BackslashMode::Slashes {
             self.backslashes = BackslashMode::Seen;

@@ -1,5 +1,6 @@
 //! Reads the header fields and the query of an S3 write, to learn which objects it touches besides the one in its
 //! path. Copies, batch deletes, form uploads and vendors' extensions all reach other keys, which need fencing too.
+//! MinIO, SeaweedFS, Tigris and Wasabi are stores that offer the S3 API.
 
 use httparse::Header;
 use memchr::memmem;
@@ -15,12 +16,12 @@ pub(super) struct S3WriteFields<'a> {
     pub(super) copy_source: RawFieldValue<'a>,
     /// The source of a copy in the query, where it is percent-encoded once more.
     pub(super) copy_source_in_query: RawFieldValue<'a>,
-    /// Tigris removes the source of the copy.
+    /// The write asks Tigris to remove the source of the copy.
     pub(super) moves_source: bool,
     /// The write also changes keys that the gate doesn't see: an archive that MinIO unpacks, or the source of
     /// a rename.
     pub(super) hides_keys: bool,
-    /// MinIO deletes all keys below the path.
+    /// The write asks MinIO to delete all keys below the path.
     pub(super) deletes_folder: bool,
     /// The body of a POST has a `Content-Encoding` or signed chunks, so the gate can't read it directly.
     pub(super) is_encoded: bool,
@@ -130,7 +131,7 @@ impl<'a> S3WriteFields<'a> {
     }
 }
 
-/// A quick test that most fields fail, and that all names of [`S3WriteFields::record_extension`] pass.
+/// A quick filter. Most names fail it, but every name that [`S3WriteFields::record_extension`] looks for passes.
 #[inline]
 fn may_be_extension(name: &str) -> bool {
     name.len() >= 12
@@ -155,8 +156,8 @@ fn check_id(pair: &str) -> Result<(), &'static str> {
     }
 }
 
-/// Whether a request for a bucket or a folder asks for no more than to make it. With `x-minio-force-create`, for
-/// example, MinIO resets the settings of a bucket that exists.
+/// Whether a request only creates a bucket or a folder, and has no other effect. With `x-minio-force-create`, for
+/// example, MinIO also resets the settings of a bucket that exists.
 pub(super) fn only_creates(view: &RequestView<'_>, is_bucket: bool) -> bool {
     let is_harmless = |field: &Header<'_>| {
         let name = field.name.to_ascii_lowercase().replace('_', "-");
@@ -189,5 +190,6 @@ fn has_other(query: &str, these: &[&str]) -> bool {
 /// What can follow `x-amz-` in the name of a field that changes neither rights nor a bucket's settings.
 const HARMLESS: &str = "date content-sha256 security-token user-agent api-version expected-bucket-owner request-payer sdk- \
     checksum- meta- storage-class server-side-encryption";
+/// The query fields that any request may have: the SDK's name for the operation, and the parts of a signature.
 const IN_ANY_QUERY: &str = "x-id awsaccesskeyid signature expires x-amz-algorithm x-amz-credential x-amz-date x-amz-expires \
     x-amz-signedheaders x-amz-signature x-amz-security-token x-amz-content-sha256";

@@ -1,5 +1,6 @@
 //! Applies one of the server's [key specifications](https://redis.io/docs/latest/develop/reference/key-specs/) to the words
-//! of a command, to find the positions of its keys.
+//! (arguments) of a command, to find the positions of its keys. The command has `count` words, but `words` holds only
+//! those that have arrived so far.
 
 use smallvec::SmallVec;
 
@@ -27,8 +28,8 @@ impl KeySpec {
         if !writes {
             return self.find_from(first, words, count, keys);
         }
-        // The server describes only the first place, but the command may use another: the first one can be a
-        // value that looks like the keyword, or an option that a later one replaces.
+        // The specification describes only the keyword's first occurrence, but the command may use another one. The
+        // first one can be a value that looks like the keyword, or an option that a later one replaces.
         let mut positions: SmallVec<[i64; 4]> = positions.collect::<Result<_, _>>()?;
         positions.insert(0, first);
         if positions.len() == 1 || matches!(self.find, FindKeys::Range { last: 0.., .. }) {
@@ -91,8 +92,7 @@ pub(super) fn add_positions(
         return Err(KeyLookup::Unclear);
     }
     let last = last.min(count as i64 - 1);
-    // The last key can stand before the last word of the range: MSET ends with a value, and that need not
-    // have come.
+    // Only the last key must have arrived, and it can stand before `last`. For example, MSET ends with a value.
     if last >= first && last - (last - first) % step >= received as i64 {
         return Err(KeyLookup::Later);
     }

@@ -1,5 +1,5 @@
-//! The contents of one etcd transaction of a gate with `store.active: all`: planned operations for resources, leaves,
-//! new and lost sessions, and keys to delete. The gate's writer collects all work that is due into one batch.
+//! The contents of one etcd transaction of a gate with `store.active: all`, where several gates admit writes at once.
+//! The task that writes this gate's transactions collects all work that is due into one batch.
 
 use super::unpublished::UnpublishedSessions;
 use crate::decide::membership::PlannedOp;
@@ -8,10 +8,15 @@ use crate::marks::ledger::etcd::jobs::WaitingCaller;
 
 #[derive(Default)]
 pub(super) struct TransactionBatch {
+    /// For each resource, the operations that are planned for it. Without operations, the resource is only read.
     pub memberships: Vec<(ResourceId, Vec<PlannedOp>)>,
+    /// The resources that the gate *leaves*: it deletes the record which says that it uses them.
     pub leaves: Vec<ResourceId>,
+    /// New sessions at the store that are to be recorded, by their number.
     pub sessions: Vec<(u64, (StoreSession, WaitingCaller))>,
+    /// Sessions with a lost response that the other gates are to learn of.
     pub lost: UnpublishedSessions,
+    /// Keys to delete.
     pub erased: Vec<String>,
     /// See [`super::resource_txn::ResourceTxn::lost_at`].
     pub lost_at: i64,

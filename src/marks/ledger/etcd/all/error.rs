@@ -1,10 +1,11 @@
-//! The errors of a gate that registers among the active gates, or that publishes new rules to them.
+//! The errors of a gate with `store.active: all`, when it registers in etcd as one of the active gates, or publishes
+//! new rules to the others.
 
 use crate::marks::ledger::etcd::EtcdOpenError;
 use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::pages::EtcdReadError;
 
-/// Why a registration, or a conversion of the prefix, has failed.
+/// Why a registration has failed, or the switch of the key prefix from one mode of `store.active` to the other.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RegisterError {
     /// Another attempt may succeed.

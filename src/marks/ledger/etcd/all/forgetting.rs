@@ -1,9 +1,11 @@
-//! Deletes (*forgets*) the marks that no gate has used for their rule's `forget_after`, with `store.active: all`. The
-//! oldest gate does this for all gates. A floor then refuses stale tokens in place of the deleted marks.
+//! Deletes (*forgets*) the marks that no gate has used for their rule's `forget_after`, with `store.active: all`. A
+//! mark is a resource's highest token. The oldest gate does this for all gates. A *floor*, the lowest valid token for
+//! all resources of a pattern that have no mark, then refuses stale tokens in place of the deleted marks.
 //!
-//! To find idle marks, the task watches the deletions of usage records, and scans the marks four times in each
-//! `forget_after`. Safety doesn't depend on that. A transaction deletes a mark only if it is unchanged and covered by
-//! the floors, and has neither a usage record nor a pending change.
+//! A gate has a usage record in etcd for each resource that it uses, and deletes it when it *leaves* the resource. To
+//! find idle marks, the task watches these deletions, and scans the marks four times in each `forget_after`. Safety
+//! doesn't depend on that. A transaction deletes a mark only if it is unchanged and covered by the floors, and has
+//! neither a usage record nor a pending change.
 //!
 //! The floors are raised first, and once for many marks. The reason is that each change of the floors fails the
 //! transactions in flight that create a resource's first mark.
@@ -353,6 +355,7 @@ impl<'m> GroupSweeper<'m> {
         response.succeeded().then_some(response).ok_or(EtcdError::Busy)
     }
 
+    /// The conditions for deleting a mark: it is unchanged, no change of it is pending, and no gate uses its resource.
     fn tests(&self, mark: &IdleMark<'_>) -> Txn {
         let keys = &self.registration.cluster.keys;
         Txn::new().when([
@@ -397,7 +400,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// Deletions per nested transaction. etcd limits the operations along one path of nesting, so groups allow more.
 const GROUP: usize = 32;
 const DELETIONS_MAX: usize = 16 * GROUP;
+/// The limit for the bytes of the names in one request.
 const NAMES_BYTES_MAX: usize = 512 * 1024;
+/// A scan deletes the idle marks that it has collected once they take this much memory.
 const DUE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The least pause after a scan, for each old mark of another rule below the same prefix. With many such marks the
 /// scans become rarer, so that they don't keep etcd busy.

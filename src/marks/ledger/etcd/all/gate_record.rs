@@ -1,4 +1,5 @@
-//! This gate's own record among the active gates: the values of the keys `all:gate/ID` and `about:ID` in etcd.
+//! This gate's own record in etcd, where several gates are active at once (`store.active: all`). It consists of the
+//! values of the keys `all:gate/ID` and `about:ID`.
 //!
 //! The other gates read it to compare rules, and to learn how long they must wait if this gate crashes. A change is
 //! kept here until a transaction has stored it.
@@ -64,6 +65,7 @@ impl OwnGateRecord {
         self.gate.stopping = true;
     }
 
+    /// Adds backends to the record. A *reach* is a backend, with the patterns of the resources that it can write.
     pub(super) fn add_reaches(&mut self, reaches: Vec<UpstreamReach>) {
         for mut reach in reaches {
             if json(&self.about.reaches).len() + json(&reach).len() > REACHES_BYTES_MAX {
@@ -158,6 +160,7 @@ impl OwnGateRecord {
     }
 }
 
-/// Beyond this, a backend counts as one that can write every resource.
+/// If the list of backends would grow beyond this, a further backend is recorded as able to write every resource.
 const REACHES_BYTES_MAX: usize = 128 * 1024;
+/// How many attempts [`OwnGateRecord::declare`] makes.
 const ROUNDS_MAX: usize = 12;

@@ -1,7 +1,9 @@
 //! The interface between the thread that talks to etcd and the rest of a gate, with `store.active: all`.
 //!
-//! The keeper calls a [`GroupLedgerHandle`], which sends each call as an [`WriterCommand`] to the transaction writer on that thread. In the
-//! other direction, [`GroupState`] shows the other threads what is known about the active gates.
+//! In that mode, several gates admit writes at once. Each *registers* in etcd, and *joins* a resource there before it
+//! uses it. The keeper, which admits the requests, does that through a [`GroupLedgerHandle`]. The handle sends each
+//! call as a [`WriterCommand`] to the task that writes this gate's transactions. In the other direction, [`GroupState`]
+//! shows the other threads what is known about the active gates.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,7 +52,7 @@ pub(crate) enum GateStatusKind {
     },
 }
 
-/// A pending change of a mark in etcd, as it is shown to operators.
+/// A change of a resource's highest token that is recorded in etcd and waits for other gates, as operators see it.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingChange {
     pub(crate) resource: String,
@@ -144,7 +146,8 @@ impl GroupState {
     }
 }
 
-/// A command for the task that writes this gate's transactions.
+/// A command for the task that writes this gate's transactions. Most stand for the method of the same name in
+/// [`GroupLedger`], or for a method of [`SessionRecorder`].
 pub(super) enum WriterCommand {
     Attach(Weak<dyn KeeperHandle>),
     Join(Arc<str>, JoinPurpose, RaisedBy, JoinWaiter),
@@ -285,8 +288,8 @@ impl GroupLedger for GroupLedgerHandle {
 
 impl SessionRecorder for GroupLedgerHandle {
     fn record_reaches(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError> {
-        // The writer stores the reaches with the next join at the latest. So the call has to wait for etcd only if
-        // the gate has already joined a resource.
+        // The writer stores the reaches (the backends, and what they can write) with the next join at the latest. So
+        // the call has to wait for etcd only if the gate has already joined a resource.
         self.send(WriterCommand::RecordReaches(reaches.to_vec(), None));
         if !self.has_joined.load(Ordering::SeqCst) {
             return Ok(());

@@ -1,10 +1,10 @@
-//! The heartbeat of a gate with `store.active: all`. It keeps the gate's registration valid, renews the lease that
-//! shows the other gates that it is alive, and watches their keys.
+//! The heartbeat of a gate with `store.active: all`, where several gates admit writes at once. It keeps the gate's
+//! registration in etcd valid, renews the lease that shows the other gates that it is alive, and watches their keys.
 //!
-//! Only the periodic *listing* matters for safety. That is a request through etcd's Raft log, followed by a read of
-//! all watched keys and of this gate's key `turn:ID`, which a retirement deletes. If `turn:ID` exists, the gate may
-//! send writes for `owner_ttl`, counted from before both requests. The lease on `all:alive/ID` and the watch only
-//! speed things up. If the watch misses an event, the next listing shows the change.
+//! Only the periodic *listing* matters for safety. That is a request through etcd's Raft log, followed by a read of all
+//! watched keys and of this gate's key `turn:ID`. The other gates delete that key to *retire* a gate that they take for
+//! dead. If `turn:ID` exists, the gate may send writes for `owner_ttl`, counted from before both requests. The lease on
+//! `all:alive/ID` and the watch only speed things up. If the watch misses an event, the next listing shows the change.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -139,8 +139,8 @@ impl<'m> GateHeartbeat<'m> {
             registration.term.record_retirement();
             return Err(RenewalError::Over(RETIRED.to_owned()));
         }
-        // The floors may have been read before a reset that the listing includes. The watch skips such a reset, so
-        // its revision must count here.
+        // The floors (the lowest valid tokens where marks were deleted) may have been read before an operator's reset
+        // that the listing includes. The watch skips such a reset, so its revision must count here.
         let reset = response
             .kvs()
             .iter()

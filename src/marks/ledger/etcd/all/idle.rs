@@ -1,7 +1,9 @@
-//! Tracks which marks no gate has used for one `forget_after`, so that they can be deleted. It does no I/O.
+//! Tracks which marks (each resource's highest token) no gate has used for one `forget_after`, so that they can be
+//! deleted from etcd. It does no I/O.
 //!
-//! A mark's revision in etcd shows when the mark was written. For each time that a gate leaves a resource, the tracker
-//! keeps four bytes of the hash of the resource's name. If two resources collide, a mark only stays longer.
+//! A mark's revision in etcd shows when the mark was written. Each time that a gate *leaves* a resource (stops using
+//! it), the tracker keeps four bytes of the hash of the resource's name. If two hashes collide, a mark only stays
+//! longer.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -9,6 +11,7 @@ use std::time::{Duration, Instant};
 use crate::decide::proof::ResourceId;
 
 pub(super) struct IdleTracker {
+    /// The `forget_after` of the marks.
     pub after: Duration,
     /// The oldest period comes first. Together they cover at least `after`, once that much time has passed.
     periods: VecDeque<IdlePeriod>,
@@ -18,6 +21,7 @@ struct IdlePeriod {
     /// etcd had this revision before `began`.
     revision: i64,
     began: Instant,
+    /// The short hashes of the resources that gates have left in this period.
     left: Vec<u32>,
     /// How many entries at the start of `left` are sorted.
     sorted: usize,

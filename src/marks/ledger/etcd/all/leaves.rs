@@ -1,7 +1,8 @@
-//! Batches the leaves that no other gate waits for. A gate *leaves* a resource by deleting its usage record in etcd.
+//! Batches the leaves that no other gate waits for. With `store.active: all`, a gate has a usage record in etcd for
+//! each resource that it uses. It *leaves* the resource by deleting that record.
 //!
-//! These deletions are added to the gate's next write. A transaction has room for more leaves than joins, so leaves
-//! never pile up.
+//! These deletions are added to the gate's next write. A transaction has room for more deletions than new records, so
+//! leaves never pile up.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -22,7 +23,8 @@ pub(super) struct LazyLeaves {
     ids: BTreeSet<ResourceId>,
     /// After a failure, the leaves get no transaction of their own before this moment.
     retry_at: Option<Instant>,
-    /// When the writer polls the keeper for eager releases, unless a transaction comes first.
+    /// When the writer next asks the keeper for eager releases, unless a transaction comes first. An eager release is a
+    /// leave right after a new lock holder's requests.
     poll_at: Option<Instant>,
 }
 

@@ -1,4 +1,4 @@
-//! Decides how long a small transaction waits (lingers) for more requests while etcd is busy.
+//! Decides how long a gate holds a small etcd transaction back (it *lingers*) to add more requests, while etcd is busy.
 //!
 //! A transaction costs etcd far more than one more resource in it. And the more gates share the load, the smaller
 //! their transactions get. So a gate waits for as many requests as it has lately had at once, but only while its

@@ -1,9 +1,11 @@
-//! Makes raises at all active gates wait for one gate's *lost sessions*. These are sessions at the store in which a
-//! response was lost, so a write may still take effect, and which their gate can't probe by itself.
+//! Makes a higher token at any active gate wait for another gate's *lost sessions* (`store.active: all`). These are
+//! sessions at the store in which a response was lost, so that a write may still take effect. Their own gate can't
+//! *probe* them: it can't ask the store whether they are gone.
 //!
-//! The new holder, whose login allows a probe, may connect to another gate. So a lost session gets a key
-//! `all:lost/ID/NUMBER`. Every gate tracks it as an orphaned session, and shares its probe results through that key.
-//! A gate can write a mark only if it knows all these keys, because the transaction compares their revisions.
+//! The login of the new lock holder allows such a probe, but that holder may connect to another gate. So a lost session
+//! gets a key `all:lost/ID/NUMBER` in etcd. Every gate tracks the session as an *orphan*, a session that higher tokens
+//! wait for, and shares its probe results through that key. A gate can write a mark (a resource's highest token) only
+//! if it knows all these keys, because the transaction compares their revisions.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -40,12 +42,14 @@ impl LostSessionValue {
         }
     }
 
+    /// Whether the session may write the resource with this hash. A full list may lack resources, so it counts as all.
     fn may_write(&self, hash: &String) -> bool {
         self.resources.len() >= LOST_RESOURCES_MAX || self.resources.contains(hash)
     }
 }
 
-/// Whether a change of the mark has to wait, either by [`Registration::is_blocked`] or for a lost session.
+/// Whether a change of the mark has to wait for a lost session, or for a gate (see [`Registration::is_blocked`]).
+/// A wait up to `tolerated` counts as over.
 pub(super) fn is_blocked(registration: &Registration, name: &str, tolerated: RaiseWait) -> bool {
     registration.is_blocked(Some(name), tolerated)
         || wait_for(registration, name).is_some_and(|(wait, _)| wait > tolerated)
@@ -129,7 +133,7 @@ pub(super) fn apply_response(
     Ok(())
 }
 
-/// Makes this gate track an orphaned session for each lost session in the roster, and drops the others.
+/// Makes this gate track an orphan for each lost session that it knows from etcd, and drops the other orphans.
 pub(super) fn open_orphans(registration: &Registration) {
     let roster = registration.roster.borrow();
     let mut orphans = registration.lost_orphans.borrow_mut();
@@ -154,8 +158,8 @@ pub(super) fn open_orphans(registration: &Registration) {
     }
 }
 
-/// Tracks another gate's lost session, without a timed wait. The session's own gate does the timed wait, and keeps its
-/// usage records until that is over.
+/// Tracks another gate's lost session, without a timed wait. The session's own gate does the timed wait, and keeps
+/// its resources recorded as in use until that is over.
 fn open_orphan(
     registration: &Registration,
     keeper: &dyn KeeperHandle,

@@ -1,8 +1,8 @@
-//! Watches the marks in etcd, and reports to the keeper which ones the active gates write or delete. This runs only
-//! while the gate watches lock services.
+//! Watches the marks (each resource's highest token) in etcd, with `store.active: all`. It tells this gate's keeper
+//! which marks any of the active gates writes or deletes. This runs only while the gate also watches lock services.
 //!
-//! So every gate can raise the mark when a lock's holder is gone, even if the gate that the holder used has ended.
-//! If this watch misses a mark, a later scan finds it.
+//! So every gate learns of every resource, and can raise its mark when the lock's holder is gone, even if the gate that
+//! the holder used has ended. If this watch misses a mark, a later scan finds it.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
-//! This gate's *memberships*, one for each resource that it joins or changes (`store.active: all`), and when each is
-//! due for a transaction. The writer takes their planned operations, and returns etcd's responses. There is no I/O here.
+//! This gate's *memberships*, and when each is due for an etcd transaction (`store.active: all`). There is no I/O here.
+//!
+//! A gate *joins* a resource before it admits writes to it, by storing a usage record, and *leaves* by deleting the
+//! record. A change of the resource's mark (its highest token) waits as a *pending change* until the other gates have
+//! left. A [`Membership`] is the state machine that plans these steps for one resource. The writer, the task that sends
+//! the transactions, takes the planned operations from this table, and returns etcd's responses to it.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -32,6 +36,7 @@ pub(super) struct MembershipTable {
     slots: HashMap<ResourceId, MembershipSlot>,
     due_queue: BTreeSet<(Instant, ResourceId)>,
     pub leaves: LazyLeaves,
+    /// The resources whose change waits for other gates.
     waiting: BTreeSet<ResourceId>,
     /// The latency of a transaction that doesn't queue in etcd.
     pub round_trip: Duration,
@@ -77,7 +82,8 @@ impl MembershipSlot {
         is_new
     }
 
-    /// Drops the raisers that a new view has made obsolete. They must not stay, as a token can return after a reset.
+    /// Drops the raisers (the records of who has sent a token) that etcd's latest response has made obsolete. They must
+    /// not stay, because the same token can come again after a reset.
     fn update_raisers(&mut self, of_highest: RaisedBy) {
         self.raisers.pending = self.pending_change().and(of_highest);
         if !self.membership.has_own() && self.membership.proposed_token().is_none() {
@@ -116,6 +122,7 @@ impl MembershipTable {
         self.schedule(id, Duration::ZERO);
     }
 
+    /// Finishes a change of the mark: this gate's `own`, or another gate's if that is `None`.
     pub(super) fn conclude(
         &mut self,
         name: Arc<str>,
@@ -165,6 +172,7 @@ impl MembershipTable {
         (id, slot)
     }
 
+    /// Tells the other gates of a higher token, while this gate still waits for its own older writes.
     pub(super) fn announce(&mut self, name: &str, level: MarkLevel, raised_by: RaisedBy) {
         let id = ResourceId::of(name);
         let Some(slot) = self.slots.get_mut(&id) else {
@@ -173,7 +181,7 @@ impl MembershipTable {
         slot.raisers.add_own(raised_by);
         slot.membership.announce(level);
         slot.format = level.format;
-        // Most drains end within this wait, so that one transaction is enough for the whole raise.
+        // Most older writes end within this wait. Then one transaction is enough for the whole raise.
         let wait = if slot.membership.is_joined() {
             DRAIN_USUAL
         } else {
@@ -301,7 +309,8 @@ impl MembershipTable {
     }
 
     /// Takes the next due membership and its operations. With no operations, it only reads. Report the outcome with
-    /// [`MembershipTable::apply_outcome`], [`MembershipTable::retry`] or [`MembershipTable::fail`] before anything else changes the membership.
+    /// [`MembershipTable::apply_outcome`], [`MembershipTable::retry`] or [`MembershipTable::fail`] before anything else
+    /// changes the membership.
     pub(super) fn next(&mut self, now: Instant) -> Option<(ResourceId, Vec<PlannedOp>)> {
         loop {
             let (_, id) = *self.due_queue.first().filter(|(at, _)| *at <= now)?;
@@ -449,8 +458,8 @@ impl MembershipTable {
         let slot = self.slots.get_mut(&id).expect("a seat that is due has its place");
         let name = &*slot.name;
         let has_own = slot.membership.has_own() || slot.membership.proposed_token().is_some();
-        // The new holder's login lets its gate probe old sessions. A gate without such a holder must not finish the
-        // raise before that probe.
+        // The new lock holder's login lets its gate ask the store whether old sessions are gone. A gate without such a
+        // holder must not finish the raise before that has happened.
         let tolerated = || match has_own
             || registration
                 .keeper()

@@ -1,8 +1,10 @@
-//! The ledger in etcd with `store.active: all`, where several gates admit writes at the same time.
-//! [`crate::decide::membership`] and `contributing/marks.md` explain the protocol.
+//! The ledger in etcd with `store.active: all`, where several gates admit writes at the same time. The ledger is the
+//! durable storage of the marks, each resource's highest token. [`crate::decide::membership`] and
+//! `contributing/marks.md` explain the protocol.
 //!
-//! In this mode a term is one *registration* among the active gates, under a new id. [`registering`] creates it. Then
-//! these tasks run on the agent's thread until the registration ends:
+//! A gate may admit writes while it has a *registration* among the active gates. Each registration is a new term, with
+//! a new id. [`registering`] creates it. Then these tasks run on the thread that talks to etcd, until the registration
+//! ends:
 //!
 //! - [`heartbeat`] keeps the registration valid, and watches the other gates.
 //! - [`writer`] sends this gate's transactions.
@@ -10,7 +12,7 @@
 //! - [`probe_results`] shares the probe results for sessions whose response was lost.
 //! - [`settling`] records in etcd which waits are over.
 //! - [`forgetting`] deletes idle marks.
-//! - [`mark_events`] reports the marks of other gates to the keeper.
+//! - [`mark_events`] reports the marks of other gates to the keeper, which admits this gate's requests.
 
 mod batch;
 mod error;
@@ -122,7 +124,7 @@ impl RegistrationTasks {
     }
 
     /// Call this if the registration has ended but the process goes on. It starts a task that records a clean stop
-    /// once all writes have settled. That ends the other gates' wait early.
+    /// once no write can take effect any more. That ends the other gates' wait early.
     pub(super) fn report_settled(&self) {
         if let Some(keeper) = self.registration.keeper() {
             tokio::task::spawn_local(unjoined::report_settled(Rc::clone(&self.registration), keeper));
@@ -138,7 +140,7 @@ impl RegistrationTasks {
             .is_some_and(|declared| declared.rules == self.registered.about.rules)
     }
 
-    /// Tells the other gates that this gate sends no more writes. Unless `clean` is set, writes may be in doubt.
+    /// Tells the other gates that this gate sends no more writes. Without `clean`, earlier ones may still take effect.
     pub(super) async fn resign(&mut self, clean: bool) {
         let _known = self.writer.resign(clean).await;
     }

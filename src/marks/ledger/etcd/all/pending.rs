@@ -1,5 +1,6 @@
-//! Lists the pending changes for operators: the raises and resets in etcd that wait until other gates have left their
-//! resources. Any active gate can list them, even one that has no part in them.
+//! Lists the *pending changes* for operators, with `store.active: all`. A pending change is a new highest token of a
+//! resource that is recorded in etcd, and waits until the other gates have stopped using the resource. Any active gate
+//! can list these changes, even a gate that has no part in them.
 
 use std::rc::Rc;
 use std::sync::mpsc::SyncSender;

@@ -1,8 +1,8 @@
 //! Shares probe results between the active gates, for sessions at the store whose response was lost.
 //!
-//! Any gate may probe whether such a session is still alive, and raises wait while it is. This task writes the gate's
-//! own results to the session's key in etcd, and applies those of the other gates.
-//! [`ProbeSync`](crate::decide::proof::ProbeSync) decides the direction.
+//! Any gate may *probe* such a session: ask the store whether it is still alive. While it is, higher tokens have to
+//! wait. This task writes the gate's own results to the session's key in etcd, and applies those of the other gates.
+//! [`ProbeSync`](crate::decide::proof::ProbeSync) decides which of the two is due.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -70,8 +70,8 @@ fn adopt_result(keeper: Arc<dyn KeeperHandle>, orphan: &Arc<OrphanedSession>, pr
         ProbeResult::Gone => ProbeFinding::Gone,
         ProbeResult::Alive => ProbeFinding::Alive,
         ProbeResult::OutOfSight => {
-            // This gate may have missed the result `Alive`. Record it now, because `settle_after` counts from the
-            // last time that the session was alive.
+            // This gate may have missed the result `Alive`. Record it now, because the timed wait (`settle_after`)
+            // counts from the last time that the session was alive.
             orphan.record(ProbeFinding::Alive, Instant::now());
             ProbeFinding::Unprovable("another gate has lost sight of the session".into())
         }

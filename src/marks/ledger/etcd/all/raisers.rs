@@ -1,6 +1,8 @@
-//! Chooses the *raiser* that a gate stores with a mark or a pending change. The raiser tells operators where the token
-//! came from. One gate may receive the token and another gate may complete the raise, so the pending change carries
-//! the raiser between them.
+//! Chooses the *raiser* that a gate stores in etcd with a resource's new highest token (`store.active: all`). The
+//! raiser is a record that tells operators where the token came from.
+//!
+//! A token that has to wait for other gates is first stored as a *pending change*, and becomes the resource's *mark*
+//! later. Another gate may do that second step, so the pending change carries the raiser too.
 
 use std::sync::Arc;
 
@@ -33,8 +35,8 @@ impl ResourceRaisers {
             .find(|record| record.token == level.token)
     }
 
-    /// Records the origin of a further raise at this gate. A lower token is ignored, because the membership keeps the
-    /// highest one.
+    /// Records the origin of a further raise at this gate. A lower token is ignored, because only the highest is
+    /// stored.
     pub(super) fn add_own(&mut self, raised_by: RaisedBy) {
         let known = self.own.as_ref().map(|record| record.token);
         if raised_by.as_ref().map(|record| record.token) >= known {

@@ -1,9 +1,9 @@
-//! Registers a gate among the active gates (`store.active: all`), and converts a prefix in etcd between that mode and
-//! the mode with a single owner (`store.active: one`).
+//! Registers a gate among the active gates (`store.active: all`). It also converts the gates' key prefix in etcd
+//! between that mode and the mode in which a single elected *owner* admits writes (`store.active: one`).
 //!
-//! The `format` in the key `marker` says which mode a prefix is in. An election and a registration both compare that
-//! key, so the two modes never run at the same time. After a conversion, the new mode still waits for the unsettled
-//! writes of the old one.
+//! The key `marker` says how the last run has ended, and its field `format` says which mode the prefix is in. An
+//! election and a registration both compare that key, so the two modes never run at the same time. After a conversion,
+//! the new mode still waits for those writes of the old mode that may yet take effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,8 +73,8 @@ pub(super) async fn compare_rules(
         let Some((id, gate)) = id.and_then(|id| roster.gates.get_key_value(&id)) else {
             continue;
         };
-        // A gate without a lease counts only while some gate runs. Otherwise no gate would ever retire it, and its
-        // rules would block the prefix for ever.
+        // A gate without a lease counts only while some gate runs. Otherwise no gate would ever declare it dead, and
+        // its rules would block the prefix for ever.
         let may_write = gate.value.state == RegistrationState::Active
             && (roster.alive.contains(id) || !roster.running().is_empty());
         if may_write && let Some(why) = own.conflict_with(values::read::<AboutValue>(&kv)?.rules).await {
@@ -203,7 +203,7 @@ pub(super) async fn grant_alive_lease(cluster: &EtcdCluster) -> Result<GrantedLe
     })
 }
 
-/// Refuses a prefix that has marks but no marker. Such a prefix is not new, but has lost some of its keys.
+/// Refuses a prefix that has marks (the resources' tokens) but no key `marker`. It is not new, but has lost keys.
 async fn refuse_stray_marks(cluster: &EtcdCluster) -> Result<(), RegisterError> {
     let keys = &cluster.keys;
     let first = GetOptions::new().with_prefix().with_limit(1).with_keys_only();
@@ -221,7 +221,7 @@ async fn refuse_stray_marks(cluster: &EtcdCluster) -> Result<(), RegisterError> 
 }
 
 /// The writes that convert the prefix to `store.active: all`. If the last owner has not stopped cleanly, or has left
-/// sessions that it never saw end, it gets the record of an ended gate. So the active gates wait for its writes.
+/// sessions that it never saw end, the owner is recorded as an ended gate. So the active gates wait for its writes.
 fn conversion_writes(
     cluster: &EtcdCluster,
     prefix_state: &PrefixState,

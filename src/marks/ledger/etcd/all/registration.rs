@@ -1,7 +1,8 @@
 //! The state of this gate's *registration*: its entry among the active gates in etcd, with `store.active: all`.
 //!
-//! The heartbeat, the writer and the other tasks of the registration share this state on one thread. From it they
-//! learn how long a change of a mark has to wait for gates that have ended.
+//! The heartbeat, the writer of transactions and the other tasks of the registration share this state on one thread.
+//! From it they learn how long a change of a mark (a resource's highest token) has to wait for gates that have ended. A
+//! *lost session* is a session at the store in which a response was lost, so that a write may still take effect.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -27,6 +28,7 @@ pub(super) struct Registration {
     pub group_state: Arc<GroupState>,
     pub id: GateId,
     pub term: Arc<OwnerTerm>,
+    /// This gate's copy of the etcd keys that all gates watch.
     pub roster: RefCell<Roster>,
     pub renewal_gaps: Cell<RenewalGaps>,
     pub keeper: RefCell<Option<Weak<dyn KeeperHandle>>>,
@@ -34,8 +36,9 @@ pub(super) struct Registration {
     pub lost_orphans: RefCell<HashMap<LostSessionId, LostSessionState>>,
     /// This gate's lost sessions that the other gates should probe, by their numbers.
     pub own_lost: RefCell<HashMap<u64, LostSessionValue>>,
+    /// The rules by which unused marks are deleted.
     pub forgetting: RefCell<Arc<ForgetPolicy>>,
-    /// The revision of the floors in the latest listing.
+    /// The revision of the floors (the lowest valid tokens where marks were deleted) that the heartbeat has last seen.
     pub floors_listed: Cell<i64>,
     /// Set when a wait for another gate may have ended, so that the writer checks the waiting changes again.
     pub needs_recheck: Cell<bool>,
@@ -48,7 +51,7 @@ pub(super) struct Registration {
 /// The gate that has lost a session's response, and the session's number at that gate.
 pub(super) type LostSessionId = (GateId, u64);
 
-/// A lost session as this gate tracks it: the local orphan, and how far that agrees with the session's key in etcd.
+/// A lost session as this gate tracks it: what it knows itself, and how far that agrees with the session's key in etcd.
 #[derive(Clone)]
 pub(super) struct LostSessionState {
     pub orphan: Arc<OrphanedSession>,
@@ -84,6 +87,7 @@ impl Registration {
         self.keeper.borrow().as_ref()?.upgrade()
     }
 
+    /// Makes the writer check all waiting changes again.
     pub(super) fn reconsider(&self) {
         self.needs_recheck.set(true);
         self.wake_writer.notify_one();
@@ -114,8 +118,8 @@ impl Registration {
         }
     }
 
-    /// Whether a gate may still write this resource without having a usage record. A wait up to `tolerated` counts
-    /// as over.
+    /// Whether a gate may still write this resource without having a usage record, the key in etcd that says so. A wait
+    /// up to `tolerated` counts as over.
     pub(super) fn is_blocked(&self, name: Option<&str>, tolerated: RaiseWait) -> bool {
         let roster = self.roster.borrow();
         roster.listed_at == 0 || self.unrecorded_users(&roster, name, tolerated).next().is_some()

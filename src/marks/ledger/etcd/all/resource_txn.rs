@@ -1,8 +1,10 @@
-//! Translates the planned operations ([`PlannedOp`]) for one resource into a nested etcd transaction, and decodes the
-//! response into a [`ResourceView`]: the resource's mark, its pending change, and the gates that use it.
+//! Translates the planned operations ([`PlannedOp`]) for one resource into a nested etcd transaction. It decodes the
+//! response into a [`ResourceView`]: the resource's mark (its highest token), its pending change, and its users.
 //!
-//! This is for `store.active: all`. There each gate that uses a resource has a usage record in etcd, and a raise
-//! or reset waits as a *pending change* until the other gates have deleted theirs.
+//! This is for `store.active: all`. There a gate *joins* a resource, by storing a usage record in etcd, before it
+//! admits writes to it. A change of the mark waits as a *pending change* until the other gates have deleted their
+//! records. In the names of operations and conditions, `Want` stands for the pending change, and `Use` for the usage
+//! record.
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
 
@@ -26,9 +28,9 @@ pub(super) struct ResourceTxn<'s> {
     pub name: &'s str,
     pub id: ResourceId,
     pub me: GateId,
-    /// The revision of the floors that the plan was based on.
+    /// The revision of the floors (the lowest valid tokens where marks were deleted) that the plan was based on.
     pub floors: Revision,
-    /// The plan has taken into account all lost sessions up to this revision.
+    /// The plan has taken into account all sessions with a lost response, up to this revision.
     pub lost_at: i64,
     /// The sequence number and the value of the audit entry for [`PlannedOp::Audit`].
     pub audit: Option<(u64, Vec<u8>)>,
@@ -46,7 +48,7 @@ pub(super) struct ResourceOutcome {
 }
 
 impl<'s> ResourceTxn<'s> {
-    /// For a transaction outside any membership. This gate's usage record then counts like that of another gate.
+    /// For a transaction that ignores whether this gate has joined. Its usage record then counts like another gate's.
     pub(super) fn for_non_member(keys: &'s PrefixKeys, name: &'s str) -> ResourceTxn<'s> {
         ResourceTxn {
             keys,
@@ -241,7 +243,7 @@ impl<'s> ResourceTxn<'s> {
     }
 }
 
-/// An [`PlannedOp::If`] in which at least one branch may write the mark.
+/// A [`PlannedOp::If`] in which at least one branch may write the mark.
 struct ConditionalWrite<'a> {
     tests: &'a [TxnCondition],
     then: &'a [PlannedOp],

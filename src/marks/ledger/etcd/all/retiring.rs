@@ -1,5 +1,6 @@
 //! Handles other gates that have ended, with `store.active: all`. This task *retires* a gate whose lease has expired,
-//! which means to declare it dead in etcd. It then waits until that gate's writes have settled, and deletes its keys.
+//! which means to declare it dead in etcd. It then waits until that gate's writes have *settled*, so that none can take
+//! effect any more, and deletes the gate's keys.
 //!
 //! It is safe to retire a gate that still runs. That gate's transactions fail from then on. The wait for its writes
 //! starts only when this gate has seen the retirement, so it outlasts that gate's last renewal. But a retired gate
@@ -83,6 +84,7 @@ fn gates_matching_for(
         .collect()
 }
 
+/// Retires the gates whose lease has expired, and reads what each ended gate has left unsettled.
 async fn retire_and_load(
     registration: &Registration,
     silent_since: &mut HashMap<GateId, Instant>,
@@ -141,8 +143,8 @@ async fn retire_and_load(
                 left,
                 known.seen_at,
                 wait,
-                // A clean stop records a `settle_after` of zero. But a session that is seen alive can get out
-                // of sight again, and then needs a timed wait.
+                // A clean stop records a `settle_after` of zero. But if a probe finds one of its sessions alive and a
+                // later probe fails, that session needs a timed wait.
                 match gate.settle_after() {
                     Duration::ZERO => cluster.settings.settle_after.get(),
                     recorded => recorded,
@@ -172,8 +174,9 @@ async fn sessions_of(
     Ok(all)
 }
 
-/// Reads the recovery record of a gate that has ended, and returns it with the time to wait if there is no proof.
-/// Another gate may be deleting these keys, but only after all writes have settled.
+/// Reads the backends and sessions that an ended gate has recorded. Also returns how long to wait unless the store
+/// confirms that the sessions are gone. Another gate may be deleting these keys, but only after all writes have
+/// settled.
 async fn read_leftovers(
     registration: &Registration,
     id: GateId,
@@ -253,7 +256,7 @@ async fn delete_settled_gates(
     Ok(())
 }
 
-/// Completes the pending raises that no gate works on any more.
+/// Completes the raises to a higher token that are recorded in etcd, and that no gate works on any more.
 async fn finish_abandoned_raises(registration: &Registration) -> Result<(), EtcdReadError> {
     let mut names = Vec::new();
     for pending in registration.roster.borrow_mut().pending_changes.values_mut() {

@@ -1,5 +1,6 @@
-//! The *roster*: this gate's cached copy of the etcd keys that all active gates watch. It has the gates, the pending
-//! changes of marks, and the sessions whose response was lost. Periodic listings and a watch keep it up to date.
+//! The *roster*: this gate's cached copy of the etcd keys that all active gates watch (`store.active: all`). It has the
+//! gates, the sessions whose response was lost, and the *pending changes*: new highest tokens that wait for other
+//! gates. A watch and periodic *listings* (reads of all these keys) keep it up to date.
 //!
 //! The copy may lag, so every decision is checked again by a transaction. But a gate that it shows as ended never
 //! becomes active again.
@@ -21,6 +22,7 @@ use crate::marks::ledger::etcd::values::PrefixKeys;
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     pub gates: BTreeMap<GateId, RosterGate>,
+    /// The gates that have a lease.
     pub alive: BTreeSet<GateId>,
     pub pending_changes: HashMap<ResourceId, RosterChange>,
     /// The lost sessions, each with the revision of its key.
@@ -39,7 +41,7 @@ pub(super) struct RosterGate {
     pub revision: i64,
     /// When this gate has first seen the record in its present state.
     pub seen_at: Instant,
-    /// What the gate has left unsettled, once it has ended and its recovery record was read.
+    /// The gate's writes that may still take effect. It is set once the gate has ended and its records were read.
     pub unclean_run: Option<UncleanRun>,
 }
 

@@ -1,8 +1,8 @@
-//! Puts the etcd transactions of one active gate into a strict order, by means of its key `turn:ID`.
+//! Puts the etcd transactions of one gate into a strict order, by means of its key `turn:ID` (`store.active: all`).
 //!
 //! Each transaction compares the key's revision, and each writing one also writes the key. So a transaction that has
-//! timed out takes effect before the next one, or never. To retire a gate, another gate deletes this key. After that,
-//! no transaction of the retired gate takes effect.
+//! timed out takes effect before the next one, or never. To *retire* a gate (declare it dead), another gate deletes
+//! this key. After that, no transaction of the retired gate takes effect.
 
 use etcd_client::{TxnOp, TxnOpResponse};
 
@@ -20,8 +20,8 @@ pub(super) struct TxnSequencer {
 
 /// Why a transaction has failed.
 pub(super) enum SequencerError {
-    /// The transaction had no effect. Either an earlier one has taken effect after all, or the
-    /// [stamp](crate::marks::ledger::etcd::stamps) that it compared was deleted as surplus.
+    /// The transaction had no effect. Either an earlier one has taken effect after all, or a cleanup has deleted the
+    /// [stamp](crate::marks::ledger::etcd::stamps) that it compared, a key that detects a restore of etcd.
     Overtaken,
     /// The transaction had no effect, because the gate is retired.
     Retired,

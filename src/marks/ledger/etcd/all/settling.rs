@@ -1,7 +1,9 @@
-//! Records in etcd that a session has settled by time, although it was never seen to end (`store.active: all`).
+//! Records in etcd that the wait for an old session at the store is over because enough time has passed, although the
+//! session was never seen to end (`store.active: all`). Its writes then count as *settled*: they take no effect any
+//! more.
 //!
-//! The key of such a session stays for a while, so that a new holder's login can still probe it. Without a flag,
-//! each gate that finds the key would start the wait again.
+//! The key of such a session stays for a while, so that a gate can still use a new lock holder's login to look for the
+//! session at the store. Without a flag, each gate that finds the key would start the wait again.
 //!
 //! The flag is the JSON field `settled`. In `session:ID/NUMBER` it covers one lost session of this gate. In `about:ID`
 //! it covers all writes of a gate that has ended. It is cleared if a session is seen alive.

@@ -1,5 +1,9 @@
-//! Changes that an active gate makes in etcd without joining a resource: a raise after a lock's holder is gone, the
-//! reset of a floor, and the late record of a clean stop.
+//! Changes that a gate with `store.active: all` makes in etcd without *joining* a resource (recording that it uses it):
+//!
+//! - It raises the mark, the resource's highest token, after the lock's holder is gone. If other gates use the
+//!   resource, the new token waits for them as a *pending change*.
+//! - It resets a floor, the lowest valid token for resources whose marks were deleted.
+//! - It records a clean stop after its registration has ended.
 //!
 //! These transactions are not ordered by the gate's key `turn:ID`. Each one compares everything that it depends on,
 //! so it is correct whenever it takes effect.
@@ -117,6 +121,7 @@ pub(super) async fn raise(
     Err(EtcdError::Busy.into())
 }
 
+/// The record of a raise that this gate makes itself, because its watch of the lock service shows the holder gone.
 fn by_watch(registration: &Registration, level: MarkLevel) -> Arc<RaiseRecord> {
     Arc::new(RaiseRecord {
         token: level.token,
@@ -130,9 +135,9 @@ fn by_watch(registration: &Registration, level: MarkLevel) -> Arc<RaiseRecord> {
     })
 }
 
-/// Records a clean stop for a registration that has ended, as soon as all writes of its keeper have settled. A session
-/// that the other gates could still find doesn't settle by time alone. The task gives up when the other gates' wait
-/// is over anyway.
+/// Records a clean stop for a registration that has ended, as soon as none of its writes can take effect any more. If
+/// the other gates could still find a session at the store, the mere passing of time is not enough for that. The task
+/// gives up when the other gates' wait is over anyway.
 pub(super) async fn report_settled(registration: Rc<Registration>, keeper: Arc<dyn KeeperHandle>) {
     let cluster = &registration.cluster;
     let settings = &registration.cluster.settings;

@@ -1,8 +1,9 @@
 //! The queue of this gate's *lost sessions* that still have to be written to etcd. These are sessions at the store in
 //! which a response was lost, so that a write may still take effect.
 //!
-//! Each session is written before the gate leaves a resource, or in the same transaction. So the other active gates
-//! always find either the usage record or the lost session, and wait for it.
+//! The other gates (`store.active: all`) wait for this gate while it has a *usage record* for a resource. Each session
+//! is written before the gate deletes such a record, or in the same transaction. So the other gates always find either
+//! the usage record or the lost session, and wait for it.
 
 use std::collections::BTreeMap;
 
@@ -60,5 +61,5 @@ impl UnpublishedSessions {
     }
 }
 
-/// The limit for one transaction. It fits beside the most bytes that the memberships add.
+/// The limit for one transaction. It leaves room for the most bytes that the operations on resources can add.
 const BYTES_MAX: usize = 128 * 1024;

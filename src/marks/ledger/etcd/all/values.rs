@@ -1,6 +1,9 @@
-//! The etcd keys and JSON values that exist only with `store.active: all`: the records of the active gates, their
-//! usage records, the pending changes of marks, and the sessions whose response was lost.
+//! The etcd keys and JSON values that exist only with `store.active: all`, where several gates admit writes at once.
 //! `contributing/marks.md` describes each key.
+//!
+//! There are the records of the gates, the sessions whose response was lost, and two kinds of keys for a resource. A
+//! *usage record* says that a gate uses the resource. A *pending change* is a new mark (highest token) that waits for
+//! other gates.
 
 use std::time::Duration;
 
@@ -20,15 +23,22 @@ use crate::marks::ledger::{Mark, RaiseRecord, ceil_millis};
 // The colon keeps these keys apart from those of other ledgers whose prefixes begin with this one's.
 /// The common beginning of the keys that all gates watch.
 pub(super) const WATCHED: &str = "all:";
+/// Each gate's [`GateValue`].
 pub(super) const GATE: &str = "all:gate/";
+/// A key for each gate that exists while the gate has a lease.
 pub(super) const ALIVE: &str = "all:alive/";
 pub(super) const PENDING_CHANGE: &str = "all:want/";
 pub(super) const LOST: &str = "all:lost/";
-/// This key is written with each reset of a floor, so that the other gates' watches report the reset.
+/// This key is written with each reset of a floor (the lowest valid token where marks were deleted), so that the other
+/// gates' watches report the reset.
 pub(super) const FLOORS: &str = "all:floors";
+/// Each gate's [`AboutValue`].
 pub(super) const ABOUT: &str = "about:";
+/// A key for each gate that orders its transactions. Deleting it stops the gate.
 pub(super) const TURN: &str = "turn:";
+/// The usage records.
 pub(super) const USE: &str = "use:";
+/// The gates' recorded sessions at the store.
 pub(super) const SESSION: &str = "session:";
 /// The value of a key that only has to exist.
 pub(super) const EMPTY: &[u8] = br#"{"format":3}"#;
@@ -133,9 +143,9 @@ pub(super) struct GateValue {
 #[serde(rename_all = "lowercase")]
 pub(super) enum RegistrationState {
     Active,
-    /// The gate has stopped, and all its writes have settled.
+    /// The gate has stopped, and none of its writes can take effect any more.
     Stopped,
-    /// The gate has announced that it sends no more writes. Earlier writes may be in doubt.
+    /// The gate has announced that it sends no more writes. Earlier writes may still take effect.
     Ended,
     /// Another gate has declared this one dead. It may still send writes until its `owner_ttl` has passed.
     Retired,
@@ -184,6 +194,7 @@ pub(super) struct AboutValue {
     pub format: u32,
     /// How the gate names resources, for other gates to compare.
     pub rules: String,
+    /// The gate's backends, each with the resources that it can write.
     pub reaches: Vec<UpstreamReach>,
 }
 
@@ -194,6 +205,7 @@ pub(super) struct LostSessionValue {
     pub session: StoreSession,
     /// The hashes of the resources that the session has written to.
     pub resources: Vec<String>,
+    /// The latest result of a probe for the session at the store.
     pub sighting: Option<ProbeResult>,
 }
 
@@ -267,8 +279,8 @@ pub(super) fn mark_of(level: MarkLevel) -> Mark {
     }
 }
 
-/// Encodes a mark. The usual JSON object gets the field `order_prefix` in front, so that the values sort like their tokens.
-/// A transaction can then compare the mark with a token.
+/// Encodes a mark. The usual JSON object gets the field `order` in front (see [`order_prefix`]), so that the values
+/// sort like their tokens. A transaction can then compare the mark with a token.
 pub(super) fn write_level(level: MarkLevel, raised_by: Option<&RaiseRecord>) -> Vec<u8> {
     let vacant = if level.is_vacant { r#""vacant":true,"# } else { "" };
     let head = format!(r#"{}",{vacant}"#, order_prefix(level.format, level.token));

@@ -1,4 +1,5 @@
-//! Describes for people what a pending change of a mark waits for, with `store.active: all`.
+//! Describes for people what a change of a resource's highest token waits for, where several gates are active at once
+//! (`store.active: all`): other gates that use the resource, gates that have crashed, and old sessions at the store.
 
 use std::time::Instant;
 

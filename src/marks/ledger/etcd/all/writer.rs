@@ -1,5 +1,9 @@
 //! Sends a gate's etcd transactions one at a time, with `store.active: all`. All work that is due shares a transaction:
-//! joins, leaves and changes of marks for many resources, the records of sessions, and the gate's own record.
+//! the steps for many resources, the records of sessions at the store, and the gate's own record.
+//!
+//! A gate *joins* a resource by storing a usage record, and *leaves* by deleting it. It also changes the *mark*, the
+//! resource's highest token. A *membership* plans these steps for one resource. A *floor* is the lowest valid token for
+//! resources whose marks were deleted, and a *lost* session is one in which a response was lost.
 
 mod resign;
 
@@ -137,6 +141,7 @@ impl TransactionWriter {
         }
     }
 
+    /// When the next transaction is due. `None` if there is no work.
     fn due(&self) -> Option<Instant> {
         let now = Instant::now();
         let has_new_floors = self.registration.floors_listed.get() > self.floors_revision.0;
@@ -170,7 +175,7 @@ impl TransactionWriter {
                     async move { caller.notify(unjoined::reset_floor(&registration, &change).await) },
                 );
             }
-            // In this mode the keeper changes marks through memberships. Dropping a wrong job fails its caller.
+            // In this mode marks change only through memberships. Any other job is dropped, so that its caller fails.
             Some(_) => {}
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Builds the etcd transaction for a batch of raises and resets, with `store.active: one`. This file does no I/O.
+//! Builds the etcd transaction for a batch of changes to marks (a mark is a resource's highest token). This is for
+//! `store.active: one`, where a single gate, the *owner*, writes the marks. This file does no I/O.
 //!
 //! The owner caches each mark with its revision, and the transaction compares these revisions. So a transaction whose
 //! response was lost can't take effect after a later one.
@@ -35,7 +36,8 @@ pub(super) struct TransactionLimits {
 }
 
 impl TransactionLimits {
-    /// By default, etcd accepts 128 operations and 1.5 MiB. Three comparisons are for the owner, the floors and the stamp.
+    /// By default, etcd accepts 128 operations and 1.5 MiB. Each transaction needs three comparisons besides those of
+    /// the marks, for the keys `owner`, `floors` and `stamp:ID`.
     pub(super) const USUAL: TransactionLimits = TransactionLimits {
         count: 125,
         bytes: 1024 * 1024,

@@ -98,8 +98,8 @@ async fn elect(
     let Some(revision) = made else {
         return Ok(None);
     };
-    // Record the identity even if this transaction has just created it. Otherwise a later adoption could not be
-    // recognized.
+    // Record the identity even if this transaction has just created it. Otherwise this gate could not recognize
+    // a later `fencegate store adopt`.
     cluster.history.lock().set_identity(&identity);
     Ok(Some(ElectionWin {
         term: OwnerTerm::new(id, lease, Revision(revision), validity.until(), overlap),

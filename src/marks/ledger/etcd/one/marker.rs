@@ -1,7 +1,8 @@
-//! Writes the etcd key `marker` while this gate is the owner (`store.active: one`), and gives up the ownership.
+//! Writes the etcd key `marker` while this gate is the *owner*, the one gate that admits writes (`store.active: one`).
+//! It also gives up the ownership.
 //!
-//! The *marker* tells the next owner whether this run has stopped cleanly. If not, it also says how long that owner
-//! must wait for this run's writes to settle.
+//! The marker tells the next owner whether this run has stopped cleanly. If not, it also has `settle_after`: how long
+//! that owner must wait for this run's writes to *settle*, so that they can't take effect any more.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering;

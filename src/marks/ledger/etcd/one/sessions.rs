@@ -1,9 +1,10 @@
-//! Records the owner's sessions at its stores in etcd, with `store.active: one`. Each has a key `session:RUN/NUMBER`.
-//! After a crash, the next owner makes new holders wait for as long as one of these sessions is alive.
+//! Records in etcd which sessions the *owner* has open at its stores. With `store.active: one`, the owner is the one
+//! gate that admits writes. Each session has a key `session:RUN/NUMBER`. After a crash, the next owner makes new lock
+//! holders wait for as long as one of these sessions (the *leftovers*) is alive.
 //!
-//! The record never counts as complete, because holders keep writing while etcd is unreachable. So it can make that
-//! wait longer, but never shorter. The next owner deletes the keys when its wait is over. A clean stop deletes them
-//! all, unless a session was never seen to end.
+//! The list never counts as complete, because clients keep writing while etcd is unreachable. So it can make the wait
+//! after a crash longer, but never shorter. The next owner deletes the keys when its wait is over. A clean stop deletes
+//! them all, unless a session was never seen to end.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -32,6 +33,7 @@ pub(in crate::marks::ledger::etcd) struct OwnerSessions {
     events: UnboundedSender<SessionEvent>,
     /// The sessions of earlier runs. `None` if those runs have left no key.
     leftovers: Mutex<Option<Vec<SessionRecord>>>,
+    /// Set by [`SessionRecorder::keep_after_stop`].
     keeps: Arc<AtomicBool>,
 }
 

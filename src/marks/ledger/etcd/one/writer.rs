@@ -1,5 +1,6 @@
-//! Commits the owner's raises, resets and changes of floors to etcd, with `store.active: one`. Changes of marks that
-//! wait at the same time share one transaction.
+//! Writes the changes of marks and floors to etcd for the *owner*, the one gate that admits writes
+//! (`store.active: one`). A *mark* is a resource's highest token, and a *floor* is the lowest valid token for resources
+//! whose marks were deleted. Changes of marks that wait at the same time share one transaction.
 //!
 //! A transaction without a response is sent again, also to the next member. That is safe, because it compares
 //! revisions that its own success changes. If the first attempt has taken effect, the second one is refused, and
@@ -56,7 +57,7 @@ impl OwnerWriter {
         }
     }
 
-    /// Reads all marks. Call this before [`OwnerWriter::run`]. `is_new` means that the prefix had no marker.
+    /// Reads all marks. Call this before [`OwnerWriter::run`]. `is_new` means that the prefix had no key `marker`.
     pub(in crate::marks::ledger::etcd) async fn load(
         &mut self,
         is_new: bool,
@@ -99,7 +100,7 @@ impl OwnerWriter {
         self.floors.floors.clone()
     }
 
-    /// Takes the raisers of the newest marks. Call this after [`OwnerWriter::load`].
+    /// Takes the records of who has raised the newest marks. Call this after [`OwnerWriter::load`].
     pub(in crate::marks::ledger::etcd) fn take_raisers(&mut self) -> Vec<(String, Arc<RaiseRecord>)> {
         std::mem::take(&mut self.newest).raisers(&self.cluster.keys)
     }
@@ -405,8 +406,8 @@ impl OwnerWriter {
     }
 }
 
-/// Tells the callers that their changes are not known to be durable. The keeper then submits a raise again, and that
-/// attempt finds out what the mark is.
+/// Tells the callers that their changes are not known to be durable. A raise is then submitted again, and that attempt
+/// finds out what the mark is.
 fn fail_batch(batch: Vec<QueuedChange>, failure: &EtcdError) {
     for pending in batch {
         pending.complete(Err(failure.to_ledger_error()));

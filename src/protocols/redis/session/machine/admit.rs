@@ -1,8 +1,8 @@
 //! The admission stage of a Redis command, between the rules and sending. The command gets three things here, and may have
 //! to wait for each:
 //!
-//! - a slot among `max_connections`, if its session only has a spare connection;
-//! - a flight, the permit to be sent, for which its tokens are compared with the marks;
+//! - a slot among `max_connections`, if its session only has a spare connection (one beyond that limit);
+//! - a flight, the permit to be sent. For that, its tokens are compared with the marks (each resource's highest token);
 //! - before a fenced write, a durable record of the connection, so that a gate can kill it after a crash.
 
 use super::RedisMachine;
@@ -34,8 +34,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(StageOutcome::Go(CommandStage::Record))
     }
 
-    /// Waits for the connection's record, if a fenced write needs it. It comes after the flight, so that a refused client
-    /// causes no record. No raise waits for the flight meanwhile.
+    /// Waits for the connection's record, if a fenced write needs it. This step comes after the flight, so that a refused
+    /// client causes no record. A new holder doesn't wait for the flight meanwhile.
     pub(super) fn await_record(&mut self, command: &CommandState<C::Flight>) -> StageOutcome {
         self.context.report(MachineEvent::Admitted {
             resources: &command.request.resources,

@@ -1,7 +1,8 @@
 //! The state of a blocking Redis command, such as `BLPOP`, while it waits at the server.
 //!
-//! Such a command can wait for ever, and would hold up a new lock holder. So the gate may unblock it, and then send a pop
-//! again with the rest of its timeout. This file keeps the data for that, and `blocking.rs` makes the decisions.
+//! Such a command can wait for ever, and would hold up a new lock holder. So the gate may unblock it. If it is a *pop*
+//! (a built-in blocking write), the gate can then send it again with the rest of its timeout. This file keeps the data
+//! for that, and `blocking.rs` makes the decisions.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ pub(crate) struct BlockingCommand {
 #[derive(Debug)]
 pub(crate) enum UnblockStage {
     Waiting,
-    /// The gate tries to end it.
+    /// The gate tries to end the command with `CLIENT UNBLOCK`.
     Unblocking {
         since: Instant,
     },
@@ -71,7 +72,7 @@ impl BlockingCommand {
         }
     }
 
-    /// The copy of a pop that goes on waiting while a new holder comes.
+    /// The command, if it is a pop without a token. Such a pop goes on waiting after a new holder has come.
     pub fn pop_without_token(&self) -> Option<&BlockingPop> {
         self.pop.as_ref().filter(|pop| !pop.has_token)
     }

@@ -5,10 +5,11 @@
 //! `CLIENT UNBLOCK`, to a command that waits for the end of `CLIENT PAUSE` or `FAILOVER`. They run that command later,
 //! and then it gets its real reply. So the gate sends a *probe* behind the command, and waits for either reply.
 //!
-//! Workers of queues exit after an error, so a blocking pop without a token goes on waiting while a new holder comes.
-//! A raise unblocks the pop like any older write. Once it is proven that the pop has taken nothing, it goes
-//! back among the client's commands with the rest of its timeout, and is judged like a new one. A holder's pop does the
-//! same after a rename, because the reload waits for all writes under the old names.
+//! A queue's workers exit after an error, so the gate hides the unblocking of a *pop* (a built-in blocking write) that
+//! has no token. A higher token unblocks the pop like any older write. Once it is proven that the pop has taken
+//! nothing, it goes back among the client's commands with the rest of its timeout, and is judged like a new command.
+//! The same happens to a pop with a token if a reload renames its resource, because the reload waits for all writes
+//! under the old names.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +30,8 @@ use crate::wire::resp::addresses::ReplyPiece;
 impl<C: MachineContext> RedisMachine<'_, C> {
     // ---- when the client delays others
 
-    /// A higher token has arrived for one of [`RedisMachine::flights_to_watch`]. Cuts the command, or ends its wait.
+    /// A higher token has arrived for one of [`RedisMachine::flights_to_watch`]. Takes the command back if it is not sent
+    /// yet, or else ends its wait.
     pub fn on_fence_shut(&mut self, now: Instant) {
         self.now = now;
         if !self.cut_if_stale() {
@@ -37,7 +39,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// The flights by which this client may delay a raise.
+    /// The flights (admitted commands) of this client that a new holder may have to wait for.
     pub fn flights_to_watch(&self, takes_replies: bool) -> impl Iterator<Item = &C::Flight> {
         self.pending
             .flights_to_watch(takes_replies, self.outbox.is_paused)
@@ -69,7 +71,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(true)
     }
 
-    /// The blocking command, if a reload could overrule it.
+    /// The blocking command, if the rules of a reload could refuse it or rename its resource.
     pub fn exposed_command(&self) -> Option<&PendingReply<C::Flight>> {
         self.pending.blocking().filter(|reply| {
             reply.exposure.lacks_token
@@ -78,7 +80,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         })
     }
 
-    /// Whether a holder's pop blocks, and the gate can have it judged anew without an error for the client.
+    /// Whether a pop with a token is blocked, and can be judged by new rules without an error for the client.
     fn has_movable_pop(&self) -> bool {
         let blocked = self.pending.first().and_then(|first| first.kind.blocked());
         matches!(self.server.client_id, ClientIdState::Known(_))
@@ -109,11 +111,11 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     // ---- the replies
 
-    /// The first command has got [`UNBLOCKED`].
+    /// The oldest pending command has got the error [`UNBLOCKED`]. Sends the probe behind it.
     #[cold]
     pub(super) fn on_unblocked(&mut self, frame: &ReplySummary) -> Result<(), RedisSessionEnd> {
         let Some(blocked) = self.pending.first_blocked_mut() else {
-            // Later commands may be on their way, and nothing would tell their replies from a second one to this command.
+            // Later commands may be on their way. Their replies could not be told from a second reply to this command.
             return Err(RedisSessionEnd::Unblocked);
         };
         if blocked.unblocked_error().is_none() {
@@ -128,7 +130,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(())
     }
 
-    /// Settles the first command, which has got the error `unblocked` before this reply. The reply is its own or the probe's.
+    /// Settles the first command, which has got the error `unblocked` earlier. `frame` is its real reply, or the probe's.
     #[cold]
     pub(super) fn complete_unblocked(
         &mut self,

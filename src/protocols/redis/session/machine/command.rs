@@ -1,7 +1,7 @@
 //! The types that carry one Redis command through the stages of the session's state machine (`mod.rs` lists the stages).
 //!
 //! The machine does no I/O. If a stage lacks something, it returns a [`CommandNeed`], and the command waits. The *shell*, which
-//! does the session's I/O, then gets that thing, and resumes the command with an [`NeedResult`].
+//! does the session's I/O, then gets that thing, and resumes the command with a [`NeedResult`].
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -30,7 +30,9 @@ pub(super) struct CommandState<F> {
     /// The command needs a slot among `max_connections`, so it may not run on a spare connection.
     pub needs_slot: bool,
     pub request: AdmissionRequest,
+    /// The command's permit to be sent. It is unfenced until the command is admitted.
     pub flight: F,
+    /// The command's token has become the new highest token of a resource.
     pub has_raised: bool,
     pub exposure: ReloadExposure,
     /// The command writes without a fence, and its duration is measured for `fencegate traffic`.
@@ -97,7 +99,7 @@ pub(crate) enum CommandNeed {
     Keys,
     /// A slot among `max_connections`, in exchange for a spare connection.
     Slot,
-    /// A flight for tokens that can't pass at once: they raise their marks, and wait for older writes.
+    /// A flight for tokens that can't pass at once. A higher token has to be stored first, and older writes have to end.
     Flight,
     /// The durable record of this connection, so that it can be ended at the server later.
     Record,

@@ -97,7 +97,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(self.with_server(purpose, CommandStage::Admit))
     }
 
-    /// Takes `AUTH` or `HELLO` if the gate has credentials. The password is dropped. A token in the user's name counts.
+    /// Handles `AUTH` or `HELLO` if the gate logs in with its own credentials. The client's password is dropped, but a
+    /// token in the user's name counts.
     pub(super) fn take_login(&mut self, naming: Box<IdentityChange>, words: &[&[u8]]) -> StageResult {
         if naming.by == IdentityCommand::Hello {
             let words = hello_without_auth(words).ok_or(SYNTAX_ERROR)?;
@@ -127,7 +128,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(StageOutcome::Done(CommandDisposition::Answered))
     }
 
-    /// `FENCE REPORT`, by which `hold` and `verify` learn about their protection: see `wire/report.rs`.
+    /// `FENCE REPORT`, by which `fencegate hold` and `fencegate verify` ask whether writes are fenced. See
+    /// `wire/report.rs`.
     fn take_report(&mut self, arguments: &[&[u8]]) -> StageOutcome {
         match arguments {
             [b"ON"] => self.push_fencing(FencingStatus::Ok),

@@ -23,8 +23,8 @@ pub(crate) trait MachineContext {
     /// A flight (the permit to send a command), if the tokens for all these resources can pass without a wait.
     fn admit(&mut self, resources: &[CommandResource], write: bool) -> Option<Self::Flight>;
 
-    /// Like [`MachineContext::admit`] for one claim. It binds the unfenced `flight` where it stands, and returns whether that has
-    /// succeeded. `before` is an earlier flight with the same claim.
+    /// Like [`MachineContext::admit`] for one claim (a resource with its token). It turns the unfenced `flight` into a
+    /// fenced one in place, and returns whether that has succeeded. `before` is an earlier flight with the same claim.
     fn admit_into(
         &mut self,
         flight: &mut Self::Flight,
@@ -33,7 +33,7 @@ pub(crate) trait MachineContext {
         before: Option<&Self::Flight>,
     ) -> bool;
 
-    /// Why the marks would refuse these tokens at this moment. This raises nothing.
+    /// Why these tokens would be refused at this moment. This changes no resource's highest token.
     fn check_tokens(&self, resources: &[CommandResource]) -> Option<AdmissionError>;
 
     /// The refusal that the client and the log get for this denial.
@@ -42,10 +42,10 @@ pub(crate) trait MachineContext {
     /// Whether requests for this resource wait for the writes of a crashed gate, or for another gate.
     fn is_recovering(&self, resource: &str) -> bool;
 
-    /// Whether only new connections can use the gate's present keeper.
+    /// Whether the gate has replaced the keeper (the owner of all fences) that this connection uses.
     fn has_new_keeper(&self) -> bool;
 
-    /// The write has its reply, and may still take effect. Returns the time at which its doubt ends.
+    /// Records that a write may still take effect although it has its reply. Returns the time at which that doubt ends.
     fn leave_in_doubt(&mut self, flight: Self::Flight, resources: &[CommandResource]) -> Instant;
 
     /// Checks a login against the listener's `clients`. With `reports`, a failure is counted and logged.
@@ -88,7 +88,7 @@ pub(crate) enum MachineEvent<'e> {
         number: Option<u64>,
         has_raised: bool,
     },
-    /// `count` commands with one claim under this rule have passed, and have raised nothing.
+    /// The fast loop has admitted `count` commands under this rule. Each had one claim, and none had a new highest token.
     AdmittedUsual {
         rule: usize,
         has_token: bool,
@@ -99,7 +99,7 @@ pub(crate) enum MachineEvent<'e> {
         writes: u64,
         took: Duration,
     },
-    /// The server has needed this time for fenced writes on a connection that has no proof.
+    /// The server has needed this time for fenced writes, on a connection whose end wouldn't prove that they are over.
     TimeWithoutProof {
         writes: u64,
         took: Duration,

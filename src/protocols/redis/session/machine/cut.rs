@@ -1,8 +1,8 @@
 //! Cuts a Redis command that was admitted but is not sent yet, for example because a higher token has arrived meanwhile.
 //! The command is removed from the outbox, and its client gets an error in place of the reply.
 //!
-//! A command that needs no token waits for the raise instead, and is admitted again. That is not possible if the server
-//! has already got a part of it (S15 in `contributing/design.md`).
+//! A command that needs no token gets no error. It waits until the higher token is stored, and is admitted again. That
+//! is not possible if the server has already got a part of it (S15 in `contributing/design.md`).
 
 use super::RedisMachine;
 use super::command::AdmissionRequest;
@@ -47,7 +47,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let Some(next) = self.pending.next_unsent() else {
             return;
         };
-        // With TLS, the stale request may be a later one that stands in the same record.
+        // With TLS, the stale request may be a later one in the same TLS record.
         let stale = self.pending.first_stale().unwrap_or(next);
         let is_next = std::ptr::eq(stale, next);
         let muted = next.muted;

@@ -12,7 +12,7 @@ use crate::wire::resp::addresses::ReplyPiece;
 /// commands, which can be several transactions ahead.
 #[derive(Debug, Default)]
 pub struct ExecReplyEditor {
-    /// For each `FENCE`, how many elements of the server stand before its own.
+    /// For each `FENCE`, the number of the server's elements that precede its `+OK`.
     places: VecDeque<u64>,
     /// The commands that the server has queued.
     queued: u64,
@@ -23,12 +23,12 @@ pub struct ExecReplyEditor {
 /// How far the reply has come.
 #[derive(Debug, Default)]
 enum ExecReplyStage {
-    /// Only pushes have come.
+    /// The reply has not begun. Only RESP3 pushes may have come.
     #[default]
     Before,
     /// In the first line of the array, of which these bytes have come.
     Head(Vec<u8>),
-    /// So many elements of the server have passed.
+    /// This many of the server's elements have passed.
     Elements(u64),
 }
 

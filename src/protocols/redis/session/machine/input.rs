@@ -19,9 +19,9 @@ pub(crate) struct CommandInput {
     pub presence: ClientPresence,
     /// The next command can't be decided before more has come.
     needs_more: bool,
-    /// A large command is tried again when so many bytes of it have come. Each try reads all its words.
+    /// A large command is tried again when this many bytes of it have come. Each try reads all its words.
     retry_at_len: usize,
-    /// The caller has a command, and decides about it.
+    /// The caller has taken a command out, and has not given it back yet.
     is_deciding: bool,
     /// The number of the next command. Commands that take the fast loop (`pipeline.rs`) are not counted.
     pub number: u64,
@@ -89,13 +89,13 @@ pub(super) enum CommandDisposition {
 /// The words of a command.
 pub type ReceivedWords<'w> = SmallVec<[&'w [u8]; 8]>;
 
-/// A command that is larger is decided as soon as its keys have come, and then streamed.
+/// A command above this size is decided as soon as its keys have come, and then streamed.
 pub(crate) const STREAM_AT: usize = 64 * 1024;
-/// A session may hold this many bytes without a reservation. That is more than its input holds of whole commands.
+/// A session may hold this many bytes without borrowing from `max_pipeline_bytes`. Whole commands never need that much.
 pub(crate) const OWN_BYTES: usize = 256 * 1024;
 /// A command whose keys come later than this is refused.
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The memory for each word of a command beside its bytes: it stands in two lists.
+/// The memory that each word of a command needs beside its bytes: two lists refer to it.
 const WORD_BYTES: usize = 2 * size_of::<&[u8]>();
 
 impl CommandInput {
@@ -290,7 +290,7 @@ impl CommandInput {
         self.is_between_commands() && !self.is_deciding && !self.has_ended()
     }
 
-    /// For commands that stay in the buffer while they are decided.
+    /// The buffer and its parser, for the fast loop (`pipeline.rs`). It decides about commands without taking them out.
     #[inline]
     pub fn in_place(&mut self) -> (&mut ByteBuf, &mut CommandParser) {
         (&mut self.bytes, &mut self.parser)

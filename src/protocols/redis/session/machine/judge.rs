@@ -1,5 +1,6 @@
 //! The stage of the session's state machine that applies the rules to a Redis command whose keys are known. The rules map
-//! each key to a resource, and give a verdict: pass, refuse, observe, or compare the tokens. No mark is raised here.
+//! each key to a resource, and give a verdict: pass, refuse, observe, or compare the tokens. The comparison itself comes
+//! later, in `admit.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +74,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(StageOutcome::Go(CommandStage::Admit))
     }
 
-    /// Applies the rules, and stores the command's claims (each a resource with its token) in `self.notes`.
+    /// Applies the rules, and stores the command's claims (each a resource with its token) in `self.scratch`.
     fn extract_claims(
         &mut self,
         name: &str,

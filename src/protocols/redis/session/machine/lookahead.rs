@@ -1,5 +1,6 @@
-//! Looks ahead in a Redis pipeline for commands that will raise a mark. While one command waits for its raise, the gate
-//! starts their raises too. All of them then share one durable write to the ledger, and don't wait for one each.
+//! Looks ahead in a Redis pipeline for commands that will *raise* a mark, that is, bring a new highest token for a
+//! resource. A raise has to be stored durably. While one command waits for its raise, the gate starts the raises of the
+//! later commands too, so that all of them share one durable write.
 //!
 //! Nothing is decided here: each command is judged again when its turn comes. But a raise can't be undone, so this finds
 //! only raises that the commands would start themselves. It stops at a command whose reply could change the meaning of
@@ -29,13 +30,15 @@ use crate::wire::resp::{CommandParser, CommandStatus};
 pub(crate) struct UpcomingRequest {
     pub number: u64,
     pub request: AdmissionRequest,
+    /// The holder, the lock and the login that the client has named, for the log.
     pub stated: RawStatement,
 }
 
-/// Follows the connection through commands that are not taken yet.
+/// Tracks the state that the connection will have after each of the commands that are not taken yet.
 struct PipelineLookahead<'m> {
     config: MachineConfig<'m>,
     table: &'m CommandTable,
+    /// The server has accepted the last `MULTI` of the present user.
     takes_multi: bool,
     identity: ConnectionTokens,
     transaction: Option<MultiTransaction>,
@@ -50,7 +53,7 @@ struct PipelineLookahead<'m> {
 struct PresentedClaims(HashMap<Box<str>, (Claim, Option<u64>)>);
 
 impl<C: MachineContext> RedisMachine<'_, C> {
-    /// Whether raises may be started ahead. A request that the server has not got yet could be cut by one of them.
+    /// Whether raises may be started ahead. Not while a request is unsent, because one of these raises could make it stale.
     pub fn may_look_ahead(&self, waiting: &WaitingCommand<C::Flight>) -> bool {
         !waiting.received.behind().is_empty() && self.outbox.is_empty() && !self.is_ending
     }
@@ -115,7 +118,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 }
 
 impl PipelineLookahead<'_> {
-    /// Follows one command. `None` if nothing behind it is certain.
+    /// Tracks one command. `None` if the meaning of the commands behind it is not certain.
     fn follow(&mut self, words: &ReceivedWords<'_>) -> Option<()> {
         let rules = self.config.rules;
         if self.config.has_credentials && touches_secrets(words, true) {
@@ -192,7 +195,7 @@ fn request_of(claims: &RequestClaims, write: bool) -> Option<AdmissionRequest> {
     (claims.verdict() == Verdict::Compare).then(|| AdmissionRequest::of(claims, write))
 }
 
-/// Whether a command of the connection changes nothing.
+/// Whether this connection command changes nothing.
 fn is_idle(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"ping") || name.eq_ignore_ascii_case(b"echo")
 }

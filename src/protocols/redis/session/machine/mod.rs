@@ -1,5 +1,6 @@
-//! The state machine that makes all decisions of a Redis session. It does no I/O. A *shell* feeds it bytes and the time,
-//! gets what a command waits for, and carries out the effects (`context.rs`).
+//! The state machine that makes all decisions of a Redis session. It does no I/O. The *shell* (`../shell/`) does that: it
+//! feeds the machine bytes and the time, and carries out its effects (`context.rs`). If a command has to wait, for example
+//! for a connection to the server, the shell awaits that and resumes the command.
 //!
 //! A command passes these stages in order. `stages.rs` takes it from one to the next, and lets it wait for the shell.
 //!
@@ -97,17 +98,18 @@ pub(crate) struct RedisMachine<'a, C: MachineContext> {
     pub pending: PendingReplies<C::Flight>,
     reader: ReplyReader,
 
-    /// The buffer for the claims of the command that is being decided.
+    /// The buffer for the claims (each a resource with its token) of the command that is being decided.
     scratch: RedisScratch,
     /// The rules' last decision for a key that is read, and for one that is written. `pipeline.rs` reuses them.
     precedents: [Option<CachedClaim>; 2],
-    /// The number of the first command behind those whose raises were started ahead.
+    /// `lookahead.rs` has started to store the higher tokens of commands with numbers below this one. The fast loop
+    /// must not take these commands, because it doesn't number them.
     ahead_until: u64,
     /// No more commands are taken. The connection ends once the client has got all its replies.
     is_ending: bool,
     /// A command gets no reply, so the client would mistake any later reply for that command's.
     has_gap: bool,
-    /// The refusal that the client doesn't get, because its connection ends instead.
+    /// The error reply for an outage, if the gate closes the connection instead of sending it (`refuse.rs`).
     outage: Option<Vec<u8>>,
 }
 
@@ -131,7 +133,9 @@ pub(crate) struct MachineConfig<'a> {
     pub checks_logins: bool,
     /// The gate logs in at the server for its clients.
     pub has_credentials: bool,
+    /// `upstream.proof`: after a lost reply, the gate kills the session at the server to prove that its writes are over.
     pub has_proof: bool,
+    /// In an outage, the gate closes the client's connection instead of sending an error.
     pub disconnects_in_outages: bool,
     pub response_timeout: Duration,
 }
@@ -139,7 +143,7 @@ pub(crate) struct MachineConfig<'a> {
 /// A newer configuration, with which the connection goes on when its present commands are done.
 pub(crate) struct PendingReload {
     pub rules: Arc<RedisRules>,
-    /// It lets this client in, and connects to the server in the same way.
+    /// The new configuration lets this client in, and connects to the server in the same way.
     pub keeps_session: bool,
 }
 
@@ -221,7 +225,7 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
         machine
     }
 
-    /// After [`RedisSessionEnd::Replaced`].
+    /// The state with which the connection goes on after [`RedisSessionEnd::Replaced`].
     pub fn save(self) -> SavedMachineState {
         SavedMachineState {
             input: self.input,

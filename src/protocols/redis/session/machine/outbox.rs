@@ -31,7 +31,7 @@ pub(crate) struct CommandOutbox {
 #[derive(Debug, Default)]
 struct HeldTransaction {
     bytes: ByteBuf,
-    /// The length of the `MULTI` at their front. It is 0 once that may be sent.
+    /// The length of the `MULTI` at the front of `bytes`. It is 0 once the `MULTI` was released.
     multi_len: usize,
 }
 
@@ -104,7 +104,7 @@ impl CommandOutbox {
         self.has_ended
     }
 
-    /// Whether no byte may be sent now or after a pause.
+    /// Whether no bytes wait, apart from those of a held transaction.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
@@ -140,13 +140,14 @@ impl CommandOutbox {
         self.sent
     }
 
-    /// The connection is new, and the shell has sent so many bytes of its own on it.
+    /// Sets the first offset of a new connection, on which the shell has already sent `sent` bytes of its own.
     pub fn begin_at(&mut self, sent: u64) {
         debug_assert_eq!(self.end(), 0, "no request is queued without a connection");
         self.sent = sent;
     }
 
     #[inline]
+    /// Records a write to the socket, which has taken `sent` bytes in all. `has_moved`: this write was not blocked.
     pub fn record_write(&mut self, sent: u64, is_sealed: bool, has_moved: bool, now: Instant) {
         self.sent = sent;
         self.is_sealed = is_sealed;

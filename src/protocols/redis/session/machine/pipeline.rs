@@ -27,7 +27,7 @@ use crate::protocols::redis::keys::CommandKeys;
 use crate::wire::resp::CommandStatus;
 
 /// The usual commands that have arrived together. For each command that a method admits, the caller has to put the
-/// request into the outbox at the offsets `place`.
+/// request into the outbox at the offsets `range`.
 struct FastPathBatch<'b, C: MachineContext> {
     context: &'b mut C,
     config: &'b MachineConfig<'b>,
@@ -36,15 +36,15 @@ struct FastPathBatch<'b, C: MachineContext> {
     used: &'b mut UsedResources,
     /// See [`RedisMachine::write_limit`]. It is 0 until the session is recorded.
     write_limit: u64,
-    /// The rule of the last commands with one claim, and whether they had a token.
+    /// The rule of the last commands with one claim (a resource with its token), and whether they had a token.
     last: (usize, bool),
-    /// How many of them are not counted yet.
+    /// How many of these commands are not yet reported to the metrics.
     uncounted: u64,
     /// The flight of the last command of this batch, if the next one may share it.
     shared: Option<SharedFlightKind>,
 }
 
-/// The kind of flight that consecutive commands can share, as one run (`pending/runs.rs`).
+/// The kind of flight (the permit to be sent) that consecutive commands can share, as one run (`pending/runs.rs`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SharedFlightKind {
     /// They need no token.
@@ -164,7 +164,8 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
             return self.admit_one(claim, act.write, range);
         }
         self.take(act, once(key), scratch, range)?;
-        // A command with a precedent is not reported, and not checked against the limit.
+        // A command that reuses a precedent skips the report and the check of `write_limit`. So a decision becomes a
+        // precedent only if it needs neither.
         let claims = &scratch.claims;
         let is_reported =
             !claims.is_only_enforced() || claims.is_uncompared() && act.identity.carries_token();
@@ -242,6 +243,7 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
     }
 
     #[inline]
+    /// Adds a command whose tokens are not compared.
     fn add_free(&mut self, is_timed: bool, range: Range<u64>) {
         let shared = SharedFlightKind::Free { is_timed };
         if self.shared == Some(shared) {
@@ -308,6 +310,7 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
         Some(())
     }
 
+    /// Reports the uncounted commands to the metrics.
     fn count(&mut self) {
         let (rule, has_token) = self.last;
         if let count @ 1.. = std::mem::take(&mut self.uncounted) {

@@ -49,7 +49,7 @@ pub(crate) struct MultiTransaction {
     stage: MultiStage,
     /// It has sent `FENCE ENFORCED`, so no rule that only observes may take one of its commands.
     pub(super) needs_enforcing: bool,
-    /// The claims of the commands, each with the token that the connection had then.
+    /// The claims of the commands: each resource, with the token that the connection had when the command came.
     pub(super) claims: RequestClaims,
     /// How much memory the claims need.
     pub(super) held: usize,
@@ -62,6 +62,7 @@ pub(crate) struct MultiTransaction {
     /// The shell has registered the transaction, so that a graceful shutdown waits for it.
     pub is_tracked: bool,
     has_commands: bool,
+    /// How many `FENCE` commands it has.
     fences: usize,
 }
 
@@ -202,7 +203,7 @@ impl MultiTransaction {
         self.fences <= FENCES_MAX
     }
 
-    /// Where a `FENCE` stands that comes now.
+    /// The position in the transaction of a `FENCE` that comes now.
     pub fn place(&self) -> FencePosition {
         if self.has_commands {
             FencePosition::Later

@@ -24,7 +24,7 @@ pub(super) struct ReplyReader {
 /// Where bytes from the server go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ReplyRecipient {
-    /// To the client. They are no reply to a command.
+    /// To the client. The bytes are a pushed message, and no reply to a command.
     Unasked,
     /// To the client.
     Client,

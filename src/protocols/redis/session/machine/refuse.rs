@@ -51,7 +51,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         })
     }
 
-    /// Rules that only observe count a refused command too.
+    /// Reports a refused command, because rules that only observe count it too.
     fn report_refused(&mut self, command: &CommandState<C::Flight>, words: &[&[u8]]) {
         if let Some((name, kind)) = command.judged() {
             let act = self.config.act(name, kind, &self.profile.identity);
@@ -84,7 +84,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         error.for_command(name).for_key(key)
     }
 
-    /// Any reply tells whether the client is authenticated, so a `PING` is sent only if none is to come.
+    /// Lets the command wait for a reply. Any reply tells whether the client is authenticated, so a `PING` is sent only
+    /// if no reply is to come.
     fn postpone(&mut self) -> StageOutcome {
         if !self.pending.awaits_server() {
             self.send_own(ReplyKind::AuthProbe, &[b"PING"]);
@@ -214,8 +215,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// The outage that ends the connection, for a client that has asked for it. None of the client's unanswered commands
-    /// may have reached the server.
+    /// The error for the outage that ends the connection, if the client has asked for it with `FENCE REPORT OUTAGES`.
+    /// It is given only if none of the client's unanswered commands has reached the server.
     pub fn outage_to_push(&self) -> Option<&[u8]> {
         let is_complete = self.pending.is_empty() && self.reader.is_between_replies();
         let outage = self.outage.as_deref();

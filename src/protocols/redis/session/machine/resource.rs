@@ -15,7 +15,7 @@ use crate::protocols::redis::error_reply::RedisRefusal;
 /// no allocation.
 pub type CommandResources = SmallVec<[CommandResource; 1]>;
 
-/// An owned copy of a [`MergedClaim`] claim. The original is valid only until the next command is judged.
+/// An owned copy of a [`MergedClaim`]. The original is valid only until the next command is judged.
 #[derive(Clone, Debug)]
 pub struct CommandResource {
     name: InlineName,
@@ -26,6 +26,7 @@ pub struct CommandResource {
     format: TokenFormat,
     /// The command may change the resource.
     pub write: bool,
+    /// The command reads the resource, and names the lock that guards it.
     pub is_own_read: bool,
 }
 
@@ -60,7 +61,7 @@ impl CommandResource {
         }
     }
 
-    /// Copies of all claims that are compared with the durable marks.
+    /// Copies of all claims whose tokens are compared with the marks (each resource's highest token).
     pub fn all_of(claims: &RequestClaims) -> CommandResources {
         claims
             .enforced()

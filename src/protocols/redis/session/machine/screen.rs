@@ -84,7 +84,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// A replica only reports how far it has come.
+    /// Forwards a replica's `REPLCONF ACK`, which only reports how far the replica has come. It gets no reply.
     fn pass_ack(&mut self, words: &[&[u8]]) -> StageOutcome {
         self.outbox.queue(|out| write_command(out, words.iter().copied()));
         StageOutcome::Done(CommandDisposition::Answered)
@@ -155,7 +155,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 }
 
 /// Whether a client may send this command before its login. That holds for a login, and for the commands that the gate
-/// answers itself: `hold` sends its token before the job logs in.
+/// answers itself: `fencegate hold` sends its token before the program that it runs logs in.
 fn is_allowed_before_login(known: ConnectionCommand<'_>) -> bool {
     use ConnectionCommand::{Auth, ClientReply, Fence, Hello};
     matches!(

@@ -32,7 +32,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     ) -> StageResult {
         match command.role {
             CommandRole::Data { .. } => self.announce(command, words),
-            // The gate could not end a command that blocks because `MULTI` is refused.
+            // A transaction that may block stays held. If the server refused `MULTI`, one of its commands could
+            // block, and the gate could not end it.
             CommandRole::Exec { may_block: false } => self.release_transaction(),
             CommandRole::Exec { may_block: true } | CommandRole::Connection | CommandRole::Unknown => {}
         }
@@ -69,7 +70,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(StageOutcome::Done(CommandDisposition::Sent))
     }
 
-    /// Does all that has to come before a data command that passes.
+    /// Reports a data command that passes, and queues the gate's own requests and pushes that have to come before it.
     fn announce(&mut self, command: &CommandState<C::Flight>, words: &[&[u8]]) {
         let Some((name, kind)) = command.judged() else {
             return;
@@ -96,7 +97,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// The gate needs the connection's number to end a blocking command.
+    /// Sends `CLIENT ID` once. The gate needs that id to end a blocking command.
     fn ask_for_client_id(&mut self) {
         if self.profile.transaction.is_none() && self.server.client_id == ClientIdState::NotAsked {
             self.server.client_id = ClientIdState::Unknown;
@@ -104,8 +105,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// Tells a client with `FENCE REPORT ON` how its command is fenced. It learns of its first write without a fence, and
-    /// until then of each exempt command.
+    /// Tells a client with `FENCE REPORT ON` how its command is fenced. The client is told about its first write without
+    /// a fence, and until then about each command that is exempt from fencing.
     pub(super) fn push_fencing(&mut self, fencing: FencingStatus) {
         self.profile.wants_fencing = fencing.gap().is_none();
         let push = format!("{FENCING_PUSH}{}\r\n", fencing.word());

@@ -18,13 +18,13 @@ pub(crate) struct ServerConnState {
     /// The server's command table. It was read after this connection was opened.
     pub table: Option<Arc<CommandTable>>,
     pub record: RecordStage,
-    /// The end of this connection at the server would prove that its writes have settled.
+    /// The end of this connection at the server would prove that none of its writes can take effect later.
     pub is_provable: bool,
     /// The gate's own user may end this connection at the server.
     pub is_killable: bool,
 
     pub auth: ServerAuthState,
-    /// The client's login, if the gate keeps it for proof.
+    /// The client's login, if the gate keeps it so that it can kill old sessions as this user.
     pub login: Option<Arc<RedisUser>>,
     pub client_id: ClientIdState,
     pub(super) mode: ServerConnMode,
@@ -32,10 +32,10 @@ pub(crate) struct ServerConnState {
     pub(super) is_resp3: bool,
     /// The server has accepted the last `MULTI` of the present user.
     pub(super) takes_multi: bool,
-    /// Where the last `ASKING` stands among all bytes for the server.
+    /// The offset of the last `ASKING` in the stream to the server.
     pub(super) asking_at: Option<u64>,
 
-    /// When bytes of a reply came last, or a request was sent to a server that had nothing to do.
+    /// When `response_timeout` began: at the last bytes of a reply, or at a request to a server that had nothing to do.
     pub(super) heard_at: Option<Instant>,
     /// When the gate last went on reading replies, after it had waited for the client.
     pub(super) resumed_at: Option<Instant>,
@@ -58,7 +58,7 @@ pub(crate) enum RecordStage {
     /// There has been no chance to ask the server for the connection's id.
     #[default]
     NotAsked,
-    /// The server could not tell it yet.
+    /// The server could not tell the id yet.
     Postponed,
     Asking,
     /// Nothing more is to be asked.
@@ -77,7 +77,7 @@ pub(crate) enum ServerAuthState {
     Accepted,
 }
 
-/// The connection's number at the server, with which a blocking command can be ended.
+/// The connection's `CLIENT ID` at the server, with which a blocking command can be ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum ClientIdState {
     #[default]

@@ -154,7 +154,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             self.complete_unblocked(&unblocked.clone(), frame, give);
             return Ok(());
         }
-        // This write stays in doubt, which consumes its flight. The rest of its run shares that flight, so the session ends.
+        // This write may still run, and recording that consumes its flight. The later commands of its run
+        // (`pending/runs.rs`) share that flight, so the session ends.
         if first.followers > 0
             && first.may_still_run(frame)
             && let Some(run) = self.pending.pop()
@@ -276,7 +277,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// Leaves a write in doubt although it has a reply, because a module may still run it. Only time settles it.
+    /// Leaves a write in doubt although it has a reply, because a module may still run it. A new holder then waits for
+    /// `settle_after`.
     #[cold]
     fn leave_running(&mut self, reply: PendingReply<C::Flight>) {
         let until = self.context.leave_in_doubt(reply.flight, &reply.resources);
@@ -290,10 +292,12 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     // ---- the server's time
 
+    /// Whether killing this connection would prove that its writes are over.
     fn has_proof(&self) -> bool {
         self.server.is_provable && self.config.has_proof
     }
 
+    /// Reports how long the server has taken for this write.
     fn time(&mut self, reply: &PendingReply<C::Flight>) {
         let Some(sent) = reply.sent else { return };
         let is_write = reply.is_fenced_write() && !reply.in_transaction;
@@ -311,7 +315,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// The client takes replies again. The server's were not read meanwhile, so its time begins again.
+    /// The client takes replies again. The gate has not read from the server meanwhile, so `response_timeout` restarts.
     pub fn on_client_resumed(&mut self, now: Instant) {
         self.on_read(now);
         self.server.resumed_at = Some(now);
@@ -348,7 +352,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 }
 
-/// Reports the time of so many fenced `writes`. With 0, it is the time of a write without a fence.
+/// Reports how long this number of fenced `writes` has taken. With 0, it is the time of a write without a fence.
 #[inline]
 fn report_time(
     context: &mut impl MachineContext,
@@ -369,7 +373,7 @@ fn report_time(
     }
 }
 
-/// The time in which a reply has waited for the client doesn't count.
+/// How long the server has taken. The time in which a reply has waited for the client doesn't count.
 fn time_of_server(server: &ServerConnState, sent: Instant, now: Instant) -> Duration {
     now.saturating_duration_since(server.resumed_at.map_or(sent, |resumed_at| resumed_at.max(sent)))
 }

@@ -69,8 +69,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         self.now = now;
         let mut command = waiting.command;
         let failure = result.map(|result| command.apply(result)).err();
-        // The next commands are meant for a transaction, a database or a user that the connection doesn't
-        // have. They must not reach the server if it is back by then.
+        // If a command such as `MULTI`, `SELECT` or `AUTH` has failed, the next commands are meant for a transaction, a
+        // database or a user that the connection doesn't have. They must not reach the server if it is back by then.
         self.is_ending |= failure.is_some() && matches!(command.role, CommandRole::Connection);
         let taken = self.advance(waiting.received, command, failure)?;
         if !matches!(taken, InputProgress::Waiting(_)) {
@@ -181,8 +181,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             && self.outbox.room() > 0
     }
 
-    /// A large command goes on although earlier replies are unread. Otherwise it would keep its memory, and its rest would
-    /// fill the backlog too.
+    /// Whether a large command goes on although the client has not read earlier replies. Otherwise the command would keep
+    /// its memory, and its rest would also fill the backlog (`shell/memory/backlog.rs`).
     #[cold]
     pub fn takes_large_command(&self) -> bool {
         let needs_replies = self.pending.is_full() || self.awaits_barrier() || self.waits_for_new_rules();

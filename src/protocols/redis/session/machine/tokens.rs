@@ -1,7 +1,12 @@
-//! Handles the Redis commands by which a client presents a token: in a user's name, in a client's name, or with `FENCE`.
+//! Handles the Redis commands by which a client presents a fencing token: in a user's name (`AUTH`, `HELLO`), in a
+//! client's name (`CLIENT SETNAME`, `HELLO`), or with `FENCE`.
 //!
-//! The gate answers `FENCE` itself. Its forms are `FENCE token`, with labels behind it, and `FENCE TOKENS list`. In a
-//! transaction, `ENFORCED` may stand before either.
+//! The gate answers `FENCE` itself. Its forms are `FENCE token [LOCK name] [HOLDER text]` and `FENCE TOKENS list`. `LOCK`
+//! and `HOLDER` are the token's *labels*. In a transaction, `ENFORCED` may follow `FENCE` in both forms.
+//!
+//! After a bad token, the connection's older token must not count. `identity.clear` only forgets the tokens. If the client
+//! may miss the error, `identity.fail` also has its commands refused until it presents another token. `identity.refuse`
+//! is like `fail`, unless the refused text only repeats the present token.
 
 use std::sync::Arc;
 
@@ -20,10 +25,10 @@ use crate::protocols::redis::command::{ConnectionCommand, lower};
 use crate::protocols::redis::credentials::login_in;
 use crate::protocols::redis::error_reply::RedisRefusal;
 
-/// Why the arguments of a `FENCE` present nothing.
+/// Why the arguments of a `FENCE` give no token.
 pub(super) enum FenceArgumentsError<'w> {
     Empty,
-    /// The words behind the token are wrong. This is the error.
+    /// The words behind the token are wrong. The text is the error reply.
     Words(&'static str),
     /// No rule reads this token, or its labels are malformed.
     Text(&'w [u8], TokenTextError),
@@ -204,7 +209,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         if user.is_some_and(|user| RedisRules::is_meant_as_token(user) && is_unread(user)) {
             return self.object_to_misplaced(words[0]);
         }
-        // A transaction takes no names.
+        // These commands are refused inside a transaction, so their tokens count as refused.
         if self.profile.transaction.is_some() {
             for (carrier, text) in [(RedisTokenCarrier::User, user), (RedisTokenCarrier::Name, name)] {
                 match text.map(|text| rules.read_token(carrier, text)) {
@@ -254,6 +259,7 @@ fn is_label_with_token(words: &[&[u8]]) -> bool {
         && labels.iter().any(|label| RedisRules::is_meant_as_token(label))
 }
 
+/// Why no token could be parsed from `text`.
 fn why_unread(text: &[u8], unread: TokenTextError) -> String {
     let shown: String = text.escape_ascii().map(char::from).take(60).collect();
     match unread {

@@ -1,5 +1,5 @@
-//! Fences Redis transactions (`MULTI` to `EXEC`). The token of each command is checked as it arrives, but raises no mark
-//! before `EXEC`. Then all commands are admitted together, each with the token that it came with.
+//! Fences Redis transactions (`MULTI` to `EXEC`). The token of each command is checked as it arrives, but a higher token
+//! is not stored before `EXEC`. Then all commands are admitted together, each with the token that it came with.
 //!
 //! A transaction needs only one round trip, because the gate doesn't wait for the reply to `MULTI`. But if the server refuses
 //! `MULTI`, it runs each following command at once. So the gate *assumes* that the server accepts `MULTI` only if it has
@@ -41,7 +41,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             && self.profile.transaction.is_none()
     }
 
-    /// Adds a command that the rules let pass. Its claims are in `self.notes`.
+    /// Adds a command that the rules let pass. Its claims (each a resource with its token) are in `self.scratch`.
     pub(super) fn add_to_transaction(
         &mut self,
         command: &mut CommandState<C::Flight>,
@@ -156,7 +156,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         if self.pending.behind_multi().try_for_each(admit).is_some() {
             return self.outbox.release();
         }
-        // Only a request in the outbox can be cut.
+        // The commands stay held, so they give up their flights: only a request that is released can be taken back.
         for reply in self.pending.behind_multi() {
             reply.flight = MachineFlight::unfenced();
         }
@@ -196,8 +196,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         }
     }
 
-    /// Takes the reply to `EXEC`. After most errors, a server before version 6.2 still has the transaction's commands,
-    /// and a later `EXEC` could run them. If one may be on its way, the transaction is in doubt.
+    /// Checks the reply to `EXEC`. After most errors, a server before version 6.2 still has the transaction's commands,
+    /// and a later `EXEC` could run them. If such an `EXEC` may be on its way, the session ends with its writes in doubt.
     pub(super) fn check_exec(&mut self, frame: &ReplySummary) -> Result<(), RedisSessionEnd> {
         if !frame.is_error() || frame.starts_with(b"-EXECABORT") {
             return Ok(());

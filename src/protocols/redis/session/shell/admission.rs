@@ -1,5 +1,6 @@
-//! Lets a Redis command wait at its fences, when its tokens can't pass at once. A higher token has to be stored as the new
-//! mark, and older writes have to settle. The session keeps relaying its earlier commands meanwhile.
+//! Lets a Redis command wait when its tokens can't pass at once. A higher token first *raises* the resource's mark: it
+//! is stored durably as the highest token, and older writes have to end. Then the command gets its flight, the permit to
+//! be sent. The session keeps relaying its earlier commands meanwhile.
 
 use std::future::pending;
 use std::pin::pin;
@@ -18,14 +19,14 @@ use crate::protocols::redis::session::machine::{
     error_reply,
 };
 
-/// Why a request comes to its fences.
+/// Why a request's tokens are compared.
 #[derive(Clone, Copy)]
 pub(super) enum AdmissionPurpose<'w, 'a> {
     /// It is to be sent now.
     Send(&'w WaitingCommand<Flight<'a>>),
     /// Its tokens are compared early, so that an older holder gives up a slot among `max_connections`.
     FreeSlot,
-    /// It was admitted before, and a raise has cut it.
+    /// It was admitted before, and a raise has stopped it before it was sent.
     Readmit,
 }
 
@@ -120,7 +121,8 @@ impl<'a> RedisShell<'a> {
     /// Whether a lookahead in the pipeline may find a raise. Call it before the admission of the present command begins.
     fn has_more_ahead(&self, resource_claims: &[FenceClaim<'_>]) -> bool {
         let keeper = self.env.keeper;
-        // The last lookahead may only have joined the resources, or the gate may have left them since.
+        // Raises that were started ahead may not cover this command. The last lookahead may only have joined the resources
+        // (registered this gate as their user), or the gate may have left them since.
         let is_not_begun = || {
             keeper.would_raise(resource_claims)
                 && !resource_claims
@@ -151,7 +153,8 @@ impl<'a> RedisShell<'a> {
         }
     }
 
-    /// Asks for a new probe of orphaned sessions. This client's login may see sessions that the gate's own user can't.
+    /// Asks for a new check of the sessions whose replies were lost. This client's login may see sessions that the gate's
+    /// own user can't.
     fn demand_check(&mut self) {
         let registry = self.env.keeper.orphans();
         if std::mem::replace(&mut self.server.demanded_at, registry.count()) != registry.count() {

@@ -43,7 +43,7 @@ impl RedisClientSocket {
     #[inline]
     pub fn read(&mut self, input: &mut CommandInput) -> bool {
         let mut has_come = false;
-        // Until the socket has no more, so that a whole pipeline leaves by one system call.
+        // Reads until the socket has no more, so that a whole pipeline goes to the server in one system call.
         while input.wants_bytes() {
             let backlog = self.backlog.as_mut().filter(|backlog| !backlog.is_empty());
             let is_from_socket = backlog.is_none();
@@ -69,7 +69,7 @@ impl RedisClientSocket {
         self.backlog.is_some()
     }
 
-    /// Whether the budget has run out, and this connection has to give up its part.
+    /// Whether `max_pipeline_bytes` is used up, and this connection has to give its memory back.
     #[inline]
     pub fn is_evicted(&self) -> bool {
         self.backlog.as_deref().is_some_and(CommandBacklog::is_evicted)
@@ -77,7 +77,8 @@ impl RedisClientSocket {
 
     // ---- replies
 
-    /// Takes the machine's bytes for the client. The addresses of servers in them become those of their listeners.
+    /// A callback that takes the machine's bytes for the client. It replaces the addresses of servers in them by the
+    /// addresses of their listeners.
     #[inline]
     pub fn recipient(&mut self, gate: &RedisGate, is_gone: bool) -> impl FnMut(ReplyPiece<'_>) {
         move |piece| match piece {
@@ -202,4 +203,5 @@ const REPLIES_BYTES_MAX: usize = 256 * 1024;
 const LINGER: Duration = Duration::from_secs(2);
 /// How often to poll for acknowledgements. The kernel wakes no task for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a shutdown waits for the client to close its side.
 const DISMISSAL_MAX: Duration = Duration::from_millis(100);

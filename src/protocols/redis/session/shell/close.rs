@@ -1,7 +1,9 @@
-//! Ends a Redis session: closes the server's connection, leaves the unanswered writes in doubt, and closes the client's.
+//! Ends a Redis session. It closes the server's connection, then leaves the unanswered writes in doubt (they may still
+//! take effect), and then closes the client's connection.
 //!
-//! The order matters. A new lock holder waits for a write only until its flight has ended, or its doubt is over. So the
-//! server's connection is closed first, and no byte of a write can be sent after its flight has ended.
+//! The order matters. A new lock holder waits for a write only until its flight (its permit to be sent) has ended, or
+//! its doubt is over. So the server's connection is closed first, and no byte of a write can be sent after its flight
+//! has ended.
 
 use std::time::Instant;
 
@@ -49,7 +51,7 @@ impl RedisShell<'_> {
         for reply in std::mem::take(&mut machine.pending).into_entries() {
             lose(gate, reply.flight, &reply.resources, reason, recorded.as_mut());
         }
-        // The record outlasts a write that may still run, so that the run after a crash waits too.
+        // The connection's durable record stays while a write may still run, so that a gate also waits after a crash.
         if let Some(recorded) = recorded.filter(|_| machine.server.runs_until <= Some(Instant::now())) {
             recorded.ended();
         }

@@ -1,5 +1,5 @@
-//! Implements [`MachineContext`] for a running gate. Through it, the pure state machine of a Redis session compares tokens with
-//! the marks, checks logins, and reports to the metrics and the log.
+//! Implements [`MachineContext`] for a running gate. Through it, the pure state machine of a Redis session compares tokens
+//! with the marks (each resource's highest token), checks logins, and reports to the metrics and the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use crate::wire::resp::write_command;
 
 pub(super) struct ShellContext<'a> {
     env: SessionEnv<'a>,
-    /// Wakes this task when this instance ceases to be the owner. It is set with the first fenced request.
+    /// Wakes this task when this instance may no longer admit writes. It is set with the first fenced request.
     ownership: Option<ExpiryWaiter>,
     pub ahead: RaisedAhead,
 }
 
-/// The raises that were started ahead of their commands' turn in a pipeline, by the commands' numbers. A join of a
-/// resource is included, because it shows only later whether it raises the mark.
+/// The raises of marks that were started before their commands' turn in a pipeline, by the commands' numbers. This
+/// includes joins, in which the gate registers as a user of a resource, because a join may turn out to raise the mark.
 #[derive(Default)]
 pub(super) struct RaisedAhead(BTreeMap<u64, StartedRaise>);
 
@@ -212,7 +212,8 @@ impl RaisedAhead {
     }
 }
 
-/// Leaves a write that was sent in doubt. With a `session`, proof that this session is gone can end the doubt early.
+/// Leaves a sent write in doubt: it may still take effect. With a `session`, the server's confirmation that this
+/// session is gone can end the doubt early.
 pub(super) fn lose(
     gate: &RedisGate,
     flight: Flight<'_>,

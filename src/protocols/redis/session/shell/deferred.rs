@@ -1,7 +1,7 @@
 //! Keeps a Redis client's replies in order while one of them is not ready. That happens when a reply names a server, and
 //! the gate has to find out which listener's address to put in its place.
 //!
-//! The commands of these replies are settled already, so the wait delays only this client.
+//! No new lock holder waits for the commands of these replies any more, so the wait delays only this client.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-/// The parts in their order.
+/// The replies that wait, in their order.
 #[derive(Default)]
 pub struct DeferredReplies {
     /// The lock is there because a session waits for its client through a shared reference.

@@ -1,5 +1,5 @@
-//! The parts of a Redis session that don't change under one configuration: its gate, the keeper (which owns the fences
-//! and writes the marks), and the client's address and certificate.
+//! The parts of a Redis session that don't change under one configuration: its gate, the keeper (which tracks and stores
+//! each resource's highest token), and the client's address and certificate.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use crate::protocols::redis::{Redis, RedisCore, RedisGate, RedisPeer};
 #[derive(Clone, Copy)]
 pub(in crate::protocols::redis) struct SessionEnv<'a> {
     pub current_gate: &'a CurrentGate<Redis>,
-    /// When a new configuration replaces this gate, another session goes on with the connection.
+    /// The gate that serves this session. When a reload replaces it, another session goes on with the connection.
     pub serving: &'a GateOnCore<Redis>,
     /// The gate of `serving`.
     pub gate: &'a RedisGate,

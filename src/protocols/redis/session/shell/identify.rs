@@ -1,5 +1,5 @@
 //! Learns the identity of a session's connection at the Redis server: its client id, and the server's `run_id`. With these,
-//! a gate can kill the connection after a lost reply or a crash, which proves that its writes have settled.
+//! a gate can kill the connection after a lost reply or a crash, which proves that none of its writes can run later.
 //!
 //! The gate sends `CLIENT ID` and `INFO` on the connection itself, and hides their replies from the client.
 
@@ -181,8 +181,9 @@ impl RedisShell<'_> {
         Ok(self.server_capabilities().await?.ok())
     }
 
-    /// Every user may send `HELLO`, which tells the id. The control connection can tell the run, if its server has a
-    /// client with this id at this connection's address. Without that check it might lead to another server.
+    /// Finds the `run_id` and the client id for a user who may not send `INFO` or `CLIENT ID`. Every user may send `HELLO`,
+    /// which tells the id. The `run_id` comes from the gate's control connection. That connection might lead to another
+    /// server, so its server must list a client with this id at this connection's address.
     async fn identify_without_rights(
         &mut self,
         id: Option<i64>,

@@ -1,8 +1,8 @@
 //! The I/O half of a Redis session. The *shell* runs the pure state machine (`machine/`) in one task. It owns the two
 //! sockets and the timer, and gets the flights (the permits to send commands) from the fences. It decides about no command.
 //!
-//! [`RedisShell::serve`] is the main loop, and `steady.rs` a shorter one for usual commands. `needs.rs` gets what a command
-//! waits for, and `context.rs` carries out the machine's other effects.
+//! [`RedisShell::serve`] is the main loop, and `steady.rs` has a shorter loop for commands that wait for nothing. If a
+//! command has to wait, `needs.rs` awaits what it needs. `context.rs` carries out the machine's other effects.
 
 mod admission;
 mod client;
@@ -47,7 +47,7 @@ use crate::protocols::redis::error_reply::RedisRefusal;
 /// A client connection under one configuration.
 pub(in crate::protocols::redis) struct RedisShell<'a> {
     env: SessionEnv<'a>,
-    /// Tells that a reload ends the session.
+    /// Signals when a reload ends the session.
     open: OpenSession<RedisSettings>,
     client: RedisClientSocket,
     /// It is declared before `machine` and `record`, so that the connection is closed before its flights and its record end.
@@ -70,7 +70,7 @@ pub(in crate::protocols::redis) struct RedisSessionParts {
     tracking: ShutdownTracking,
 }
 
-/// After so many turns in which something was moved, other tasks get their turn.
+/// After this many turns in which something was moved, other tasks get their turn.
 const BUSY_TURNS_MAX: u32 = 16;
 
 impl RedisSessionParts {

@@ -1,6 +1,6 @@
-//! Gets what a Redis command waits for. The session's state machine does no I/O, so it stops a command with a [`CommandNeed`],
-//! such as a connection to the server or the raise of a mark. This file awaits that need, and resumes the command. The
-//! earlier commands go on meanwhile.
+//! Awaits what a Redis command needs before it can go on. The session's state machine does no I/O, so it stops a command
+//! with a [`CommandNeed`], such as a connection to the server or the storing of a higher token. This file awaits that
+//! need, and resumes the command. The earlier commands go on meanwhile.
 
 use std::time::{Duration, Instant};
 

@@ -1,11 +1,13 @@
-//! Records a Redis connection's identity durably in the ledger before its first fenced write. After a lost reply or a
-//! crash, a gate can then kill that connection at the server, so that new holders need not wait for `settle_after`.
+//! Records a Redis connection's identity (`run_id` and client id) before its first fenced write. The record goes to the
+//! ledger, the gate's durable storage. After a lost reply or a crash, a gate can then kill that connection at the server,
+//! so that new lock holders need not wait for `settle_after`.
 //!
 //! The gate queries the identity on the connection itself, and hides the replies from the client. A query would be queued
 //! in a transaction, and would use up `ASKING` and `CLIENT CACHING`, so it is sent before these. For a holder, it is sent
 //! before the first command: later its reply could be stuck behind replies that the client doesn't read yet.
 //!
-//! A first `MULTI` shares its round trip with the queries, and a first raise shares its wait with the record.
+//! To save time, a first `MULTI` is sent together with the queries. And if the first write brings a higher token, that
+//! token and the record are stored at the same time.
 
 use super::RedisShell;
 use super::identify::SessionIdState;
@@ -31,6 +33,7 @@ pub(super) struct RecordProgress {
     /// There has been a chance to ask.
     has_tried: bool,
     id_state: SessionIdState,
+    /// The record that [`RedisShell::begin_record`] has started to store.
     begun: Option<Box<PendingSessionRecord>>,
     recorded: Option<Box<(proof::StoreSession, RecordedSession)>>,
 }
@@ -165,7 +168,7 @@ impl RedisShell<'_> {
 
     // ---- when to query the connection's identity
 
-    /// Whether the server is to be asked before the next command, whatever that is.
+    /// Whether the client has presented a token, and its connection's identity has to be queried before any next command.
     pub(super) fn is_unknown_holder(&self) -> bool {
         !self.record.is_done && !self.record.has_tried && self.machine.profile.is_holder
     }

@@ -37,6 +37,7 @@ impl RedisShell<'_> {
         Ok(format!("+{}\r\n", report.text()).into())
     }
 
+    /// The report on a write by this command to the key `name`.
     fn report_on(&self, command: &str, name: &[u8]) -> GateReport {
         let rules = self.env.rules();
         let nobody = ConnectionTokens::default();
@@ -55,6 +56,7 @@ impl RedisShell<'_> {
         report
     }
 
+    /// Tests whether the gate could kill this client's session at the server.
     async fn try_proof(&mut self) -> Result<ProofStatus, NotSent> {
         let gate = self.env.gate;
         if self.machine.profile.needs_login() {

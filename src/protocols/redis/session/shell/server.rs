@@ -30,12 +30,12 @@ pub(super) struct ServerConn {
     /// The server's `run_id`, once this connection has told it.
     pub run: Option<Arc<str>>,
     pub spare: Option<SpareConnState>,
-    /// The registry's count of orphaned sessions when this client last asked for a probe of them.
+    /// The gate's count of orphaned sessions (those with lost replies) when this client last asked for a check of them.
     pub demanded_at: u64,
 }
 
 impl ServerConn {
-    /// Whether the socket is ready for one of the two. If not, this task is woken once that changes.
+    /// Whether the socket is writable (if `writes`) or readable (if `reads`). If not, this task is woken once that changes.
     #[inline]
     pub fn is_ready(&self, writes: bool, reads: bool, cx: &mut Context<'_>) -> bool {
         self.conn
@@ -56,7 +56,8 @@ impl ServerConn {
 }
 
 impl RedisShell<'_> {
-    /// Opens the connection, unless it is open. If such a command needs it, this also queries the connection's identity.
+    /// Opens the connection, unless it is open. If a command with this `purpose` needs it, this also queries the
+    /// connection's identity.
     pub(super) async fn ensure_connected(&mut self, purpose: ServerPurpose) -> Result<(), NotSent> {
         let is_new = self.server.conn.is_none();
         if is_new {

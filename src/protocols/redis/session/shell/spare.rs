@@ -26,7 +26,7 @@ pub(super) struct SpareConnState {
     is_refused: bool,
 }
 
-/// How long a client can keep a spare connection, apart from one wait for its raise and for a slot.
+/// How long a client can keep a spare connection, apart from one wait for its token's admission and for a slot.
 const SPARE_TIME: Duration = Duration::from_secs(5);
 
 impl SpareConnState {
@@ -37,8 +37,8 @@ impl SpareConnState {
 }
 
 impl RedisShell<'_> {
-    /// Opens a connection to the server, if need be a spare one. A client that neither has a token nor `logs_in` first
-    /// waits for a slot.
+    /// Opens a connection to the server, if need be a spare one. A client that has no token and is not logging in
+    /// (`logs_in`) waits for a slot before it gets a spare connection.
     pub(super) async fn open_or_spare(&mut self, logs_in: bool) -> Result<UpstreamConn, NotSent> {
         let RedisCore { pool, spare, .. } = self.env.core();
         let wanted = self.wanted_use();
@@ -72,10 +72,10 @@ impl RedisShell<'_> {
         }
     }
 
-    /// Gets a slot in exchange for a spare connection. Returns whether the request's tokens have raised a mark.
-    /// They have to be compared again afterwards.
+    /// Gets a slot in exchange for a spare connection. Returns whether one of the request's tokens has become its
+    /// resource's highest. The tokens have to be compared again afterwards.
     pub(super) async fn acquire_slot(&mut self, request: &AdmissionRequest) -> Result<bool, NotSent> {
-        // It is taken out, because the waits have limits of their own.
+        // The state is taken out, so that its deadline doesn't apply: the waits below have limits of their own.
         let spare = self.server.spare.take();
         let refused = spare.filter(|spare| spare.is_refused);
         let holder = request.has_token().then_some(request);

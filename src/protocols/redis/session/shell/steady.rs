@@ -62,8 +62,8 @@ impl RedisShell<'_> {
         .await
     }
 
-    /// Ready when the session is not steady any more. The loop is bounded: when the task has used its budget, the runtime
-    /// reports no socket as ready.
+    /// Relays commands and replies. It is ready when the session is not steady any more. The loop is bounded: when the
+    /// task has used its tokio budget, the runtime reports no socket as ready.
     #[inline(always)]
     fn move_bytes(
         &mut self,

@@ -10,15 +10,16 @@ use crate::protocols::redis::session::machine::CommandResource;
 
 #[derive(Default)]
 pub(super) struct ShutdownTracking {
-    /// Only with `stop_waits_for_sessions`.
+    /// Makes a shutdown wait for this lock holder. It is set only with `stop_waits_for_sessions`.
     holder: Option<TrackedSession>,
-    /// A transaction that arrives whole never has this.
+    /// Makes a shutdown wait for the open transaction. A transaction that arrives whole never has this.
     transaction: Option<TrackedSession>,
+    /// Wakes the session when a new holder needs a slot among `max_connections`.
     pub demand: Option<DemandWatch>,
 }
 
 impl RedisShell<'_> {
-    /// Call it after the machine has taken commands or replies.
+    /// Updates the registrations. Call it after the machine has taken commands or replies.
     #[inline]
     pub(super) fn track(&mut self) {
         let machine = &self.machine;

@@ -96,7 +96,7 @@ impl RedisShell<'_> {
         }
     }
 
-    /// Ready when a resting client has been idle for too long. `until` is its deadline if it reads no earlier replies.
+    /// Ready when a client has been idle for too long. `until` is its deadline, unless it is still reading earlier replies.
     pub(super) fn poll_idle(&mut self, cx: &mut Context<'_>, until: Instant) -> Poll<()> {
         loop {
             ready!(self.alarm.poll(cx, self.slow_reader.deadline(until)));
@@ -106,7 +106,8 @@ impl RedisShell<'_> {
         }
     }
 
-    /// `idle_timeout` is over. A client that still reads replies from the kernel's buffers gets more time.
+    /// Whether the client counts as idle once `idle_timeout` is over. It gets more time while it still reads replies
+    /// from the kernel's buffers.
     #[cold]
     fn has_been_idle(&mut self) -> bool {
         let timeout = self.env.gate.settings.keys.limits.idle_timeout;

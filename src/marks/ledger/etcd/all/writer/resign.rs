@@ -16,7 +16,7 @@ use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::values::json;
 
 impl TransactionWriter {
-    /// Ends the registration, and records that in etcd. `clean` says that all writes have settled.
+    /// Ends the gate's registration, and records that in etcd. `clean` says that no write can take effect any more.
     pub(in crate::marks::ledger::etcd::all) async fn resign(
         &mut self,
         clean: bool,

@@ -1,9 +1,9 @@
 //! The queue of replies that a Redis client still has to get, in the order of its commands. RESP has no request ids, so
 //! only this order matches a reply to its command.
 //!
-//! Each entry says whether its reply comes from the server or from the gate. It holds the command's flight, for which a new
-//! lock holder waits until the reply settles it. The requests stand in the outbox in the same order, without gaps, and each
-//! entry knows the range of offsets of its request.
+//! Each entry says whether its reply comes from the server or from the gate. It holds the command's flight (its permit to
+//! be sent), and a new lock holder waits for that flight until the reply arrives. The requests are in the outbox in the
+//! same order, without gaps, and each entry knows the range of offsets of its request.
 
 mod blocked;
 mod reply;
@@ -61,7 +61,7 @@ impl<F: MachineFlight> PendingReplies<F> {
             .push_back_mut(PendingReply::new(kind, F::unfenced(), range))
     }
 
-    /// Adds a plain reply if `admit` binds its flight. `admit` also gets the flight before it.
+    /// Adds a plain reply, if `admit` admits its flight. `admit` also gets the flight of the entry before.
     #[inline(always)] // so that the entry, which is large, is built in its place and not copied
     pub fn push_if(
         &mut self,
@@ -158,8 +158,8 @@ impl<F: MachineFlight> PendingReplies<F> {
         requests.map(|reply| (&mut reply.flight, reply.range.clone()))
     }
 
-    /// Notes that the server's socket has taken `sent` bytes in all. True if the server had nothing to do
-    /// before, so that its time begins now.
+    /// Notes that the server's socket has taken `sent` bytes in all. Returns true if the server had nothing to do
+    /// before, so that its `response_timeout` begins now.
     pub fn record_sent(&mut self, sent: u64, now: Instant) -> bool {
         let mut earlier = self.queue.range(..self.sent);
         let was_idle = !earlier.any(|reply| reply.kind.is_the_servers());

@@ -1,6 +1,6 @@
 //! One entry in a Redis session's queue of pending replies. It says where the reply comes from (the server or the gate),
-//! whether the client gets it, and what it changes in the connection's state. It also holds the command's flight, for
-//! which a new lock holder waits until the reply has arrived.
+//! whether the client gets it, and what it changes in the connection's state. It also holds the command's flight (its
+//! permit to be sent). A new lock holder waits for that flight until the reply has arrived.
 
 use std::ops::{BitOrAssign, Range};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(crate) struct PendingReply<F> {
     pub sent: Option<Instant>,
     /// The command stands in a transaction: the reply must say that it is queued.
     pub in_transaction: bool,
-    /// So many further commands share this entry: see `runs.rs`.
+    /// The number of further commands that share this entry: see `runs.rs`.
     pub followers: u32,
     /// The client wants no reply.
     pub muted: bool,
@@ -47,7 +47,7 @@ pub(crate) const STILL_COMING: u64 = u64::MAX;
 /// The reply to a command in a transaction.
 pub(crate) const QUEUED: &[u8] = b"+QUEUED\r\n";
 
-/// Which changes of the rules could stop a write that the present ones let pass.
+/// What makes a write vulnerable to a reload: new rules could stop it, although the present ones let it pass.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReloadExposure {
     /// The gate compares no token for one of its keys.
@@ -78,7 +78,7 @@ pub(crate) enum ReplyKind {
     /// The reply to a query of the gate. The gate keeps the whole reply.
     OwnQuery,
     Multi,
-    /// To a `MULTI` that the server is expected to accept: see `transaction.rs`.
+    /// The reply to a `MULTI` that the server is expected to accept: see `transaction.rs`.
     AssumedMulti,
     Exec,
     Discard,
@@ -88,7 +88,7 @@ pub(crate) enum ReplyKind {
     Monitor,
     /// After it the server sends its writes, and no replies.
     Sync,
-    /// To a command that gives the connection a name or a user.
+    /// The reply to a command that gives the connection a name or a user.
     Naming(Box<IdentityChange>),
     /// `left` confirmations of this kind, or an error.
     Subscriptions {
@@ -101,7 +101,7 @@ pub(crate) enum ReplyKind {
         confirmed: bool,
         failed: bool,
     },
-    /// To a command that may wait for other clients.
+    /// The reply to a command that may wait for other clients.
     Blocking(Box<BlockingCommand>),
 }
 
@@ -118,7 +118,7 @@ pub(crate) enum IdentityCommand {
 pub(crate) struct IdentityChange {
     pub changes: Vec<TokenChange>,
     pub by: IdentityCommand,
-    /// The login, if the gate keeps it for proof.
+    /// The login, if the gate keeps it so that it can kill old sessions as this user.
     pub login: Option<Arc<RedisUser>>,
     /// The login, if the listener has `clients`.
     pub checked: Option<CheckedRedisLogin>,
@@ -232,7 +232,7 @@ impl<F: MachineFlight> PendingReply<F> {
         self.flight.is_fenced_write()
     }
 
-    /// Whether a fenced write may still take effect after this reply, which the server gave in a module's place.
+    /// Whether a fenced write may still take effect after this reply: the server has aborted it, but a module may go on.
     #[inline]
     pub fn may_still_run(&self, frame: &ReplySummary) -> bool {
         let is_of_module = self.kind.blocked().is_none_or(|blocked| blocked.is_of_module);

@@ -13,7 +13,7 @@ use super::{MachineFlight, PendingReplies, PendingReply, ReplyKind};
 #[derive(Debug, Default)]
 pub(super) struct RunFollowers {
     pub(super) count: usize,
-    /// The lengths of those that were not sent, in their order.
+    /// The lengths of the followers that were not sent, in their order.
     pub(super) unsent: VecDeque<u32>,
 }
 
@@ -24,14 +24,14 @@ impl<F: MachineFlight> PendingReplies<F> {
         self.queue.len() + self.followers.count
     }
 
-    /// In a short pipeline, each write keeps its own flight, so that the metrics count it.
+    /// Whether writes may form runs. In a short pipeline, each write keeps its own flight, so that the metrics count it.
     #[inline]
     pub fn takes_runs_of_writes(&self) -> bool {
         self.commands() >= RUNS_OF_WRITES_FROM
     }
 
-    /// Adds a command of this length to the last entry. That must be plain, and its request must stand right before the
-    /// command in the outbox.
+    /// Adds a command of this length to the last entry. That entry must be plain, and its request must come right before
+    /// the command in the outbox.
     #[inline(always)]
     pub fn extend_last(&mut self, len: u32) {
         if let Some(last) = self.queue.back_mut() {

@@ -1,5 +1,6 @@
-//! The fast path for Redis replies. It handles a series of short, plain replies such as `+OK` in one pass: it settles
-//! their commands, and removes them from the queue of pending replies. Any other reply takes the general path.
+//! The fast path for Redis replies. It handles a series of short, plain replies such as `+OK` in one pass. It settles
+//! their commands, so that no new lock holder waits for them, and removes them from the queue of pending replies. Any
+//! other reply takes the general path.
 
 use std::time::Instant;
 

@@ -40,6 +40,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         self.commands() >= WINDOW_MIN && (self.has_all_commands() || self.queue.len() >= self.window.entries)
     }
 
+    /// Whether the limit on commands is reached.
     fn has_all_commands(&self) -> bool {
         let has_small_reply = self
             .last()
@@ -73,5 +74,5 @@ impl<F: MachineFlight> PendingReplies<F> {
 
 const WINDOW_MIN: usize = 512;
 const WINDOW_MAX: usize = 32 * 1024;
-/// Each reply makes room for so many further commands.
+/// Each reply makes room for this many further commands.
 const GROWTH: usize = 64;

@@ -16,7 +16,7 @@ use crate::base::buf::BUF_MIN;
 use crate::net::NetStream;
 use crate::protocols::redis::session::machine::STREAM_AT;
 
-/// It exists while the client takes no replies, or while bytes wait in it.
+/// A client's backlog. It exists while the client takes no replies, or while bytes wait in it.
 pub(crate) struct CommandBacklog {
     chunks: VecDeque<BacklogChunk>,
     /// Set with the first chunk.
@@ -41,10 +41,10 @@ pub(super) enum BacklogIntake {
     Discard,
 }
 
-/// How far the refusal of an evicted client has come.
+/// How far the refusal of an evicted client has come. A client is evicted when it has to give up its memory.
 #[derive(Clone, Copy)]
 pub(super) struct EvictionState {
-    /// So many commands still lack their error.
+    /// The number of commands that still lack their error.
     pub unanswered: u64,
     pub began: Instant,
     pub last_input: Instant,
@@ -52,7 +52,7 @@ pub(super) struct EvictionState {
 
 struct BacklogChunk {
     bytes: ByteBuf,
-    /// The first chunk belongs to the connection's own share.
+    /// `None` for the first chunk, which a connection may have without borrowing.
     _loan: Option<MemoryLoan>,
 }
 
@@ -69,7 +69,8 @@ enum BacklogWait {
 
 impl EvictionState {
     const TIMEOUT: Duration = Duration::from_secs(5);
-    /// The pause that ends a pipeline. A proxy such as `hold` reads the errors while it still has the pipeline's end to send.
+    /// After a pause of this length, the pipeline counts as ended. A proxy such as `fencegate hold` reads the errors
+    /// while it still has the pipeline's end to send.
     const PAUSE_MIN: Duration = Duration::from_millis(500);
 
     /// Whether a client that has got all its errors has finished its pipeline, or has had its time for that.
@@ -156,8 +157,8 @@ impl CommandBacklog {
         self.borrower = None;
     }
 
-    /// A client that reads, however slowly, is slowed down by its socket and needs no backlog. Without a `limit`, the bytes
-    /// are thrown away.
+    /// Reads commands into the backlog, once the client has stopped reading. A client that reads, however slowly, is slowed
+    /// down by its socket and needs no backlog. Without a `limit`, the bytes are thrown away.
     fn fill(&mut self, stream: &mut NetStream, limit: Option<usize>) -> io::Result<BacklogWait> {
         let now = self.record_progress(stream);
         if now < self.silent_since + SILENCE_MIN {
@@ -170,7 +171,7 @@ impl CommandBacklog {
                 Some(_) => return Ok(self.claim_room(now)),
             };
             match read {
-                // The session reads this end again, behind the backlog.
+                // The session sees this end of the stream again, after it has emptied the backlog.
                 Ok(0) => return Ok(BacklogWait::Nothing),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -202,7 +203,7 @@ impl CommandBacklog {
         now
     }
 
-    /// A chunk stays only if it has bytes.
+    /// Reads into the last chunk, and drops that chunk if it stays empty.
     fn read(&mut self, stream: &mut NetStream) -> io::Result<usize> {
         let last = self.chunks.back_mut().expect("the caller has made room");
         let read = stream.try_read(&mut last.bytes, usize::MAX);
@@ -249,7 +250,7 @@ impl CommandBacklog {
 }
 
 const CHUNK_BYTES: usize = 128 * 1024;
-/// After so many reads, other tasks get their turn.
+/// After this many reads, other tasks get their turn.
 const READS_MAX: usize = 32;
 /// A client that takes no byte for this long has stopped reading.
 const SILENCE_MIN: Duration = Duration::from_millis(50);

@@ -57,7 +57,7 @@ impl MemoryBorrower {
         borrower
     }
 
-    /// The connection that holds most, unless that is this one.
+    /// The connection with the largest backlog, if that is larger than this connection's.
     pub(super) fn larger_one(&self) -> Option<Arc<MemoryBorrower>> {
         let all = BORROWERS.lock();
         let largest = all

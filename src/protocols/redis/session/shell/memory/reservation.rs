@@ -70,7 +70,7 @@ impl MemoryReservation {
         }
     }
 
-    /// The session holds so much, and waits for its client.
+    /// Records that the session holds `held` bytes, and waits for its client.
     pub(super) fn await_client(&mut self, held: usize) {
         self.loans.truncate(steps(held));
         if self
@@ -89,6 +89,7 @@ impl MemoryReservation {
     }
 }
 
+/// How many loans a session needs to hold this many bytes.
 fn steps(held: usize) -> usize {
     held.saturating_sub(OWN_BYTES).div_ceil(STEP_BYTES)
 }
