@@ -56,7 +56,7 @@ impl ListenerAccess {
             let message = format!("can have {CLIENTS_MAX} entries; give the others another listener");
             reader.problem_at_key(&hosts.places, "clients", &message);
         }
-        let _only_for_the_command = hosts.lock_down;
+        let _unused_by_gate = hosts.lock_down;
         Some(ListenerAccess {
             hosts: hosts.allow.map(|keys| ClientAllowlist {
                 cidr: keys.cidr.into(),

@@ -68,11 +68,11 @@ impl ExaminedListener<'_> {
     }
 
     fn warning_about_unchecked_tokens(&self) -> Option<String> {
-        let is_open = matches!(self.listener.protocol, "http" | "redis")
+        let is_unchecked = matches!(self.listener.protocol, "http" | "redis")
             && self.keys["upstream"].get("credentials").is_none()
             && self.is_in_service()
             && self.accepts_any_host();
-        is_open.then(|| {
+        is_unchecked.then(|| {
             format!(
                 "a client that may not write to the store can still send a high token, and shut out the holder; add {}, or if \
                  the gate can't check the login, {ALLOW}",
@@ -106,14 +106,14 @@ impl ExaminedListener<'_> {
     /// Warns if two rules give the databases of one MySQL server different resources. A session can write to every
     /// database of its account, so it could bypass the other fence. `so_far` has the listeners up to this one.
     fn warning_about_split_server(&self, so_far: &[ExaminedListener<'_>]) -> Option<String> {
-        let is_beside =
+        let has_same_upstream =
             |other: &&ExaminedListener<'_>| other.listener.upstream.url == self.listener.upstream.url;
         let is_in_service = self.is_in_service();
         let mut own = self.rules_by_database().take_while(|_| is_in_service);
         let (rule, other) = own.find_map(|rule| {
             let mut others = so_far
                 .iter()
-                .filter(is_beside)
+                .filter(has_same_upstream)
                 .flat_map(ExaminedListener::rules_by_database);
             let shares_account =
                 |other: &Json| user(rule).zip(user(other)).is_none_or(|(one, two)| one == two);

@@ -46,7 +46,7 @@ fn of_another_protocol(protocols: &KnownProtocols, what: &'static str, name: &st
     let own = protocols.current?;
     let others = protocols.all.iter().filter(|(word, _)| *word != own);
     let words: Vec<&str> = others
-        .filter(|(_, keys)| has_like("a listener", &keys(), what, name))
+        .filter(|(_, keys)| has_key_in_map("a listener", &keys(), what, name))
         .map(|(word, _)| *word)
         .collect();
     let words = words.join(" or ");
@@ -54,9 +54,9 @@ fn of_another_protocol(protocols: &KnownProtocols, what: &'static str, name: &st
 }
 
 /// Whether this map or a nested one is called `what` and has the key `name`. This map is called `here`, and has `keys`.
-fn has_like(here: &str, keys: &[KeyDefinition], what: &str, name: &str) -> bool {
+fn has_key_in_map(here: &str, keys: &[KeyDefinition], what: &str, name: &str) -> bool {
     let is_below = |key: &KeyDefinition| {
-        nested_section(&key.shape).is_some_and(|(called, inner)| has_like(called, &inner, what, name))
+        nested_section(&key.shape).is_some_and(|(called, inner)| has_key_in_map(called, &inner, what, name))
     };
     (here == what && knows(keys, name)) || keys.iter().any(is_below)
 }

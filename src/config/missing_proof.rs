@@ -18,19 +18,22 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
         return;
     }
     let mut with_proof = Vec::new();
-    let mut asked = HashSet::new();
+    let mut backends_with_login = HashSet::new();
     for (at, one) in listeners.iter().enumerate() {
         let value = |key| shown.get(&*format!("listeners[{at}].upstream.{key}")).copied();
         if value("proof").is_some_and(|proof| proof == true) {
             let backend = one.listener.upstream.to_string();
             // At Redis, the gate always has a connection of its own.
             if one.listener.protocol == "redis" || value("username").is_some_and(|name| !name.is_null()) {
-                asked.insert(backend.clone());
+                backends_with_login.insert(backend.clone());
             }
             with_proof.push((backend, one));
         }
     }
-    for (backend, one) in with_proof.iter().filter(|(backend, _)| !asked.contains(backend)) {
+    for (backend, one) in with_proof
+        .iter()
+        .filter(|(backend, _)| !backends_with_login.contains(backend))
+    {
         let own = FenceIndex::of(enforced(one).cloned());
         let mut others = with_proof.iter().filter(|(other, _)| other != backend);
         let sharing =

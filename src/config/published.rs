@@ -155,8 +155,8 @@ fn write_key(out: &mut String, key: &KeyDefinition, indent: usize) {
     for line in wrapped(&key.text, 118 - indent) {
         let _ = writeln!(out, "{space}# {line}");
     }
-    let is_open = key.required || key.name == "rules";
-    let hash = if is_open { "" } else { "#" };
+    let is_uncommented = key.required || key.name == "rules";
+    let hash = if is_uncommented { "" } else { "#" };
     match &key.shape {
         ValueShape::Section(_, keys) if key.required || indent == 0 => {
             let _ = writeln!(out, "{space}{hash}{}:", key.name);

@@ -16,14 +16,14 @@ type PlacedFence = (FilePosition, FenceSummary);
 pub(super) fn check_rule_conflicts(reader: &mut ConfigReader, placed_fences: &[&PlacedFence]) {
     check_floors(reader, placed_fences);
     let sort = |(_, fence): &PlacedFence| (fence.format, fence.mode, fence.fold_case);
-    let mut sorts: HashMap<_, Vec<usize>> = HashMap::new();
+    let mut groups: HashMap<_, Vec<usize>> = HashMap::new();
     for (at, origin) in placed_fences.iter().enumerate() {
-        sorts.entry(sort(origin)).or_default().push(at);
+        groups.entry(sort(origin)).or_default().push(at);
     }
-    if sorts.len() < 2 {
+    if groups.len() < 2 {
         return;
     }
-    for (own, places) in sorts {
+    for (own, places) in groups {
         let index = FenceIndex::of(places.iter().map(|at| placed_fences[*at].1.clone()));
         let others = placed_fences
             .iter()

@@ -40,7 +40,7 @@ pub(super) fn choose(reader: &mut ConfigReader, places: &KeyPlaces, written: Pat
         None => (written.clone(), warning_about_folder(&written, &config)),
         Some(at_home) => {
             let starts = likely_starts(reader.home.as_deref().map(Path::new), &config);
-            let old = old_stores(&written, at_home.as_deref().ok(), &starts);
+            let old = old_ledgers(&written, at_home.as_deref().ok(), &starts);
             let decided = decide(&written, at_home, &old);
             reader.made(places, "path", decided)?
         }
@@ -71,7 +71,7 @@ fn warning_about_folder(written: &Path, config: &Path) -> Option<String> {
         )),
         (None, true) => warning_about_relative_path(written, config),
         (None, false) => {
-            warning_about_new_store(&whole).or_else(|| warning_about_relative_path(written, config))
+            warning_about_new_ledger(&whole).or_else(|| warning_about_relative_path(written, config))
         }
     }
 }
@@ -125,7 +125,7 @@ fn marks_beside(written: &Path, config: &Path) -> Option<PathBuf> {
 }
 
 /// The warning for a folder without marks, if its path was probably misspelled before.
-fn warning_about_new_store(whole: &Path) -> Option<String> {
+fn warning_about_new_ledger(whole: &Path) -> Option<String> {
     let old = misspelled(whole);
     let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect();
     (!old.is_empty()).then(|| {
@@ -221,7 +221,7 @@ fn merge_command(old: &[PathBuf], new: &Path) -> String {
 }
 
 /// Finds ledgers under the literal path, below the working folder or below one of `starts`.
-fn old_stores(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Vec<PathBuf> {
+fn old_ledgers(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Vec<PathBuf> {
     let identity = |folder: &Path| fs::metadata(folder).ok().map(|about| (about.dev(), about.ino()));
     let here = Some(absolute(written)).filter(|here| may_hold_marks(here));
     // Only this user's files count. Any user can make a folder in /tmp, and that must not keep this gate from starting.

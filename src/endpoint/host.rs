@@ -150,8 +150,12 @@ impl EndpointHost {
     pub(crate) async fn connect(&self) -> io::Result<NetStream> {
         let socket = match &self.address {
             HostAddress::Unix(path) => return Ok(NetStream::unix(UnixStream::connect(path).await?)),
-            HostAddress::Tcp { ip: Some(ip), .. } => timeout(CONNECT_MAX, dial((*ip, self.port))).await??,
-            HostAddress::Tcp { host, .. } => timeout(CONNECT_MAX, dial((&*host.name, self.port))).await??,
+            HostAddress::Tcp { ip: Some(ip), .. } => {
+                timeout(CONNECT_TIMEOUT, dial((*ip, self.port))).await??
+            }
+            HostAddress::Tcp { host, .. } => {
+                timeout(CONNECT_TIMEOUT, dial((&*host.name, self.port))).await??
+            }
         };
         socket.set_nodelay(true)?;
         let mut stream = NetStream::tcp(socket);
@@ -167,7 +171,7 @@ impl EndpointHost {
         let mut stream = match &self.address {
             HostAddress::Unix(_) => self.connect().await?,
             HostAddress::Tcp { .. } => {
-                let socket = timeout(CONNECT_MAX, dial_to_send(self.host_and_port())).await??;
+                let socket = timeout(CONNECT_TIMEOUT, dial_to_send(self.host_and_port())).await??;
                 socket.set_nodelay(true)?;
                 NetStream::tcp(socket)
             }
@@ -192,7 +196,7 @@ impl EndpointHost {
     /// Does the TLS handshake, unless the URL turns TLS off.
     pub(crate) async fn start_tls(&self, stream: NetStream) -> io::Result<NetStream> {
         match &self.tls {
-            Some(Ok(tls)) => timeout(CONNECT_MAX, tls.upgrade(stream)).await?,
+            Some(Ok(tls)) => timeout(CONNECT_TIMEOUT, tls.upgrade(stream)).await?,
             Some(Err(error)) => Err(io::Error::other(error.clone())),
             None => Ok(stream),
         }
@@ -244,4 +248,4 @@ pub(super) fn origin(places: &[EndpointHost], login: &str) -> (String, Vec<UrlOp
     (format!("{}://{login}{}", first.scheme, hosts.join(",")), query)
 }
 
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -114,7 +114,7 @@ impl OwnedHeldToken {
 
     /// Whether a higher token has been seen for the resource.
     pub(crate) fn is_stale(&self, keeper: &Keeper) -> bool {
-        let ask = |name| {
+        let claim_on = |name| {
             FenceClaim::new(
                 name,
                 Some(self.token),
@@ -124,7 +124,7 @@ impl OwnedHeldToken {
             )
         };
         self.resource()
-            .is_some_and(|name| keeper.fences.has_overtaken(&ask(name)))
+            .is_some_and(|name| keeper.fences.has_overtaken(&claim_on(name)))
     }
 }
 

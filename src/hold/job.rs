@@ -156,10 +156,11 @@ impl RunningJob {
     /// Whether the signal is going to suspend the job. Some programs, such as gunicorn, handle TTIN and TTOU as
     /// commands.
     pub(super) fn is_stopped_by(&self, signal: JobSignal) -> bool {
-        let may_be_order = self.receivers == SignalReceivers::Command
+        let may_be_control_signal = self.receivers == SignalReceivers::Command
             && signal.number != libc::SIGTSTP
             && !signal.has_reached_group;
-        signal.stops() && !(may_be_order && processes::catches(self.processes.command(), signal.number))
+        signal.stops()
+            && !(may_be_control_signal && processes::catches(self.processes.command(), signal.number))
     }
 
     /// Suspends the whole job, and then `hold` itself. It returns when `hold` continues; the job is still

@@ -70,8 +70,8 @@ pub(super) fn descendants_without_inner_jobs() -> Vec<ProcessInfo> {
     })
 }
 
-/// Lists the descendants, but doesn't descend below a process for which `is_open` is false.
-fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<ProcessInfo> {
+/// Lists the descendants, but doesn't descend below a process for which `may_descend` is false.
+fn descendants_through(may_descend: impl Fn(u32) -> bool) -> Vec<ProcessInfo> {
     let mut ids = Vec::new();
     let mut seen = HashSet::new();
     let mut at = 0;
@@ -79,7 +79,7 @@ fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<ProcessInfo> {
     for _ in 0..2 {
         ids.extend(top_level().into_iter().filter(|id| seen.insert(*id)));
         while let Some(&id) = ids.get(at) {
-            if is_open(id) {
+            if may_descend(id) {
                 ids.extend(children(id).into_iter().filter(|id| seen.insert(*id)));
             }
             at += 1;

@@ -114,7 +114,7 @@ impl ElectionQueue {
             .iter()
             .filter(|(_, owner)| *owner == EntryOwner::Process);
         if matches!(self.candidacy, Candidacy::Leading { .. }) && own.count() > 1 {
-            self.end(TWICE);
+            self.end(TWO_MATCHES);
         }
     }
 
@@ -211,7 +211,7 @@ fn find(queue: &[(ElectionEntry, EntryOwner)], entry: &ElectionEntry) -> Option<
 
 const ENDED: &str = "its place at the head of the election's queue is gone";
 const MISSED: &str = "it may have had a term that hold has not seen";
-const TWICE: &str = "two contenders match --identity: the command has joined the election anew, or the pattern also \
+const TWO_MATCHES: &str = "two contenders match --identity: the command has joined the election anew, or the pattern also \
                      matches another process";
 const WENT_BACK: &str = "the tokens of the lock service have gone back; it was restored or replaced";
 

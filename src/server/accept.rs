@@ -71,7 +71,7 @@ pub async fn accept(
                     });
                 }
             }
-            Err(error) if is_of_one_connection(&error) => {}
+            Err(error) if affects_only_one_connection(&error) => {}
             Err(error) => {
                 // The system has no file or memory left. Other connections may end meanwhile.
                 paced!(warn, %error, "a connection can't be accepted; trying again");
@@ -99,7 +99,7 @@ async fn acquire_permit(
     }
 }
 
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn affects_only_one_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::Interrupted

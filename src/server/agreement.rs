@@ -109,7 +109,7 @@ pub(super) struct RulesProposal {
     /// second just supplies lists of rules that other gates may have left out of their declarations.
     own: GateDeclaration,
     /// A parser of rules for each protocol that this gate has a listener of.
-    readers: HashMap<&'static str, SettingsParser>,
+    parsers: HashMap<&'static str, SettingsParser>,
     occasion: AgreementOccasion,
 }
 
@@ -120,10 +120,10 @@ impl RulesProposal {
         occasion: AgreementOccasion,
     ) -> RulesProposal {
         let listeners = config.listeners.iter();
-        let readers = listeners.map(|one| (one.listener.protocol, one.settings.reader()));
+        let parsers = listeners.map(|one| (one.listener.protocol, one.settings.reader()));
         RulesProposal {
             own,
-            readers: readers.collect(),
+            parsers: parsers.collect(),
             occasion,
         }
     }
@@ -357,7 +357,7 @@ impl GateComparison<'_> {
         let text = self
             .list(listener, &version.0)?
             .configuration(version.1.as_deref());
-        let reader = self.proposal.readers.get(&*listener.protocol);
+        let reader = self.proposal.parsers.get(&*listener.protocol);
         let settings: Rc<dyn AnySettings> = reader
             .and_then(|read| read(&text))
             .ok_or(AgreementError::Unreadable)?

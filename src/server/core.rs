@@ -161,7 +161,7 @@ struct LocalListener {
     part: Box<dyn CoreListener>,
     clients: usize,
     /// When the listener stopped taking connections.
-    left_at: Option<Instant>,
+    stopped_accepting_at: Option<Instant>,
 }
 
 /// How long after [`CoreMessage::StopAccepting`] a core may still get connections that were accepted before.
@@ -170,7 +170,10 @@ const LAST_CLIENTS_MAX: Duration = Duration::from_secs(10);
 impl LocalListener {
     /// Whether the listener was removed, has no clients, and can get no more.
     fn is_over(&self) -> bool {
-        self.clients == 0 && self.left_at.is_some_and(|at| at.elapsed() > LAST_CLIENTS_MAX)
+        self.clients == 0
+            && self
+                .stopped_accepting_at
+                .is_some_and(|at| at.elapsed() > LAST_CLIENTS_MAX)
     }
 }
 
@@ -197,7 +200,7 @@ async fn run(mut messages: mpsc::UnboundedReceiver<CoreMessage>, connections: &A
                     clients.insert(client.task.id(), client);
                 }
                 Some(CoreMessage::Open(id, gate)) => {
-                    let local = LocalListener { part: gate.part(), clients: 0, left_at: None };
+                    let local = LocalListener { part: gate.part(), clients: 0, stopped_accepting_at: None };
                     listeners.insert(id, local);
                 }
                 Some(CoreMessage::Replace(id, gate)) => {
@@ -207,7 +210,7 @@ async fn run(mut messages: mpsc::UnboundedReceiver<CoreMessage>, connections: &A
                 }
                 Some(CoreMessage::StopAccepting(id)) => {
                     if let Some(local) = listeners.get_mut(&id) {
-                        local.left_at = Some(Instant::now());
+                        local.stopped_accepting_at = Some(Instant::now());
                     }
                 }
                 Some(CoreMessage::Close) => {

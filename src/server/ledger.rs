@@ -196,15 +196,15 @@ fn open_file(
     let metrics = Arc::clone(metrics);
     let on_commit = Arc::new(move |took| metrics.commit_seconds.observe(took));
     let mut marks = LoadedMarks::default();
-    let mut misfits = IncomparableMarks::default();
+    let mut incomparable = IncomparableMarks::default();
     let progress = ProgressLine::start("checking and reading the marks", None);
     let (ledger, found) = FileLedger::open_as(true, path, settle_after, on_commit, &mut |name, mark| {
         progress.advance();
-        misfits.check_mark(kinds, name, mark.format);
+        incomparable.check_mark(kinds, name, mark.format);
         marks.load(name, mark.token)
     })?;
     drop(progress);
-    if let Some(complaint) = misfits.complaint() {
+    if let Some(complaint) = incomparable.complaint() {
         // This run has sent nothing, so the ledger keeps the earlier run's flag of a clean or unclean stop.
         ledger.close(found.clean)?;
         return Err(ServerError::OtherKinds(complaint));

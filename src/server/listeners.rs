@@ -33,7 +33,7 @@ pub struct ListenerSet {
     sockets: Vec<ListeningSocket>,
     open: Vec<OpenListener>,
     /// Listeners that a reload has removed, and that still have connections.
-    left_out: Vec<Weak<ListenerPhase>>,
+    removed_listeners: Vec<Weak<ListenerPhase>>,
     /// Gates that a reload has replaced or removed, and that may still have sessions.
     retired: Vec<RetiredGate>,
     /// The gates of `open`. Each gate gets this list, so that it can find the gates of the other listeners.
@@ -90,7 +90,7 @@ impl ListenerSet {
             permits: Arc::new(Semaphore::new(clients_max)),
             sockets: Vec::new(),
             open: Vec::new(),
-            left_out: Vec::new(),
+            removed_listeners: Vec::new(),
             retired: Vec::new(),
             siblings: Arc::default(),
             next: 0,
@@ -127,9 +127,9 @@ impl ListenerSet {
             );
             gone.phase.drain();
             self.cores.broadcast(|| CoreMessage::StopAccepting(gone.id));
-            self.left_out.push(Arc::downgrade(&gone.phase));
+            self.removed_listeners.push(Arc::downgrade(&gone.phase));
         }
-        self.left_out.retain(|phase| phase.strong_count() > 0);
+        self.removed_listeners.retain(|phase| phase.strong_count() > 0);
         self.retired.retain(|retired| retired.gate.strong_count() > 0);
         self.retired.extend(before.into_iter().map(|old| RetiredGate {
             id: old.id,
@@ -361,6 +361,6 @@ impl ListenerSet {
 
     fn phases(&self) -> impl Iterator<Item = Arc<ListenerPhase>> {
         let open = self.open.iter().map(|open| Arc::clone(&open.phase));
-        open.chain(self.left_out.iter().filter_map(Weak::upgrade))
+        open.chain(self.removed_listeners.iter().filter_map(Weak::upgrade))
     }
 }

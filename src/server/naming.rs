@@ -97,7 +97,8 @@ impl NamingSync {
         }
         self.take_over(&stored)?;
         let spellings = load_spellings(&self.config, ledger);
-        spellings.map_err(|error| MetadataError::Unavailable(format!("{UNSEARCHED}: {error}")))?;
+        spellings
+            .map_err(|error| MetadataError::Unavailable(format!("{SPELLING_SEARCH_FAILED}: {error}")))?;
         self.record_new_names(&self.config);
         self.has_served = true;
         self.declare(AgreementOccasion::Resume);
@@ -131,7 +132,7 @@ impl NamingSync {
             // A standby skips this search (`spellings.rs`), and makes it when its term begins.
             if keeper.is_owner() {
                 let spellings = load_spellings(after, keeper.ledger());
-                spellings.map_err(|error| ReloadError(format!("{UNSEARCHED}: {error}")))?;
+                spellings.map_err(|error| ReloadError(format!("{SPELLING_SEARCH_FAILED}: {error}")))?;
             }
             let rollout = self.rollout.as_mut();
             rollout
@@ -245,7 +246,7 @@ impl NamingSync {
         if keeper.is_owner()
             && let Err(error) = load_spellings(&self.config, keeper.ledger())
         {
-            tracing::debug!(%error, "{UNSEARCHED}");
+            tracing::debug!(%error, "{SPELLING_SEARCH_FAILED}");
         }
         Instant::now() + start.elapsed() * SEARCH_PAUSE_FACTOR
     }
@@ -323,7 +324,8 @@ pub(super) fn etcd_retry() -> Backoff {
     Backoff::new(Duration::from_millis(100), Duration::from_secs(1))
 }
 
-const UNSEARCHED: &str = "the marks can't be searched for other spellings of the ids that have a type now";
+const SPELLING_SEARCH_FAILED: &str =
+    "the marks can't be searched for other spellings of the ids that have a type now";
 /// The pause after a search for spellings is this many times as long as the search was.
 const SEARCH_PAUSE_FACTOR: u32 = 20;
 /// How often [`NamingSync::maintain`] looks for work.

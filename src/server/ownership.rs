@@ -42,7 +42,7 @@ pub struct OwnershipFollower {
     pub settle_after: SettleAfter,
     pub on_pause: OnPause,
     /// The configuration's `store`. It becomes `None` once a term has found out whether the marks are empty.
-    pub unexamined: Option<LedgerConfig>,
+    pub unchecked_ledger: Option<LedgerConfig>,
     /// Keeps the names of resources consistent with those of other gates and of earlier runs.
     pub naming: Arc<Mutex<NamingSync>>,
     /// The task that notices when the wait for a crashed owner's writes is over. Replacing the set aborts it.
@@ -97,7 +97,7 @@ impl OwnershipFollower {
 
     /// Checks once per process whether the marks are empty. If etcd doesn't answer, the next term checks again.
     async fn detect_empty_start(&mut self, ledger: &Arc<EtcdLedger>) -> PreviousRun {
-        let Some(store) = self.unexamined.take() else {
+        let Some(store) = self.unchecked_ledger.take() else {
             return PreviousRun::Gate;
         };
         let ledger = Arc::clone(ledger);
@@ -108,7 +108,7 @@ impl OwnershipFollower {
         };
         match tokio::task::spawn_blocking(examine).await {
             Ok(Ok(predecessor)) => return predecessor,
-            Ok(Err(store)) => self.unexamined = Some(*store),
+            Ok(Err(store)) => self.unchecked_ledger = Some(*store),
             Err(_panic) => {}
         }
         PreviousRun::Gate
@@ -148,12 +148,12 @@ impl OwnershipFollower {
     ) -> Result<(), ServerError> {
         let mut marks = LoadedMarks::default();
         let effective = self.effective.load();
-        let mut misfits = IncomparableMarks::default();
+        let mut incomparable = IncomparableMarks::default();
         for (name, mark) in &stored {
-            misfits.check_mark(&effective.kinds, name, mark.format);
+            incomparable.check_mark(&effective.kinds, name, mark.format);
             marks.load(name, mark.token);
         }
-        let fitting = misfits
+        let fitting = incomparable
             .complaint()
             .map(ServerError::OtherKinds)
             .map_or(Ok(()), Err);

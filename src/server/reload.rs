@@ -105,7 +105,7 @@ pub fn compare(before: &GateConfig, after: &GateConfig) -> Vec<String> {
             ));
         }
         let earlier = successor.predecessors.iter().map(|at| &before.listeners[*at]);
-        let typed = gets_a_type(configured, earlier.clone());
+        let typed = newly_typed_resource(configured, earlier.clone());
         lines.extend(typed.map(|resource| {
             format!(
                 "listener {}: the id in {resource} gets a type, and the names of locks stay as they are. So the holder of a lock \
@@ -128,7 +128,7 @@ pub fn compare(before: &GateConfig, after: &GateConfig) -> Vec<String> {
 }
 
 /// Finds a resource whose name has a typed id (such as `int`) under the new rules, and had none under the earlier ones.
-fn gets_a_type<'c>(
+fn newly_typed_resource<'c>(
     configured: &'c ConfiguredListener,
     earlier: impl Iterator<Item = &'c ConfiguredListener> + Clone,
 ) -> Option<&'c str> {
@@ -215,7 +215,7 @@ pub fn has_new_fences(before: &GateConfig, after: &GateConfig) -> bool {
 /// Refuses rules whose tokens can't be compared with the stored marks. It blocks on the ledger.
 pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadError> {
     const PAGE: usize = 1000;
-    let mut misfits = IncomparableMarks::default();
+    let mut incomparable = IncomparableMarks::default();
     let mut after = None;
     loop {
         let page = match keeper.list("", after.as_deref(), PAGE) {
@@ -225,11 +225,11 @@ pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadErro
             Err(error) => return Err(ReloadError(format!("the stored marks can't be read: {error}"))),
         };
         for fence in &page.fences {
-            misfits.check_mark(kinds, &fence.resource, fence.format);
+            incomparable.check_mark(kinds, &fence.resource, fence.format);
         }
         after = page.next;
         if after.is_none() {
-            return misfits.complaint().map(ReloadError).map_or(Ok(()), Err);
+            return incomparable.complaint().map(ReloadError).map_or(Ok(()), Err);
         }
     }
 }
@@ -265,7 +265,7 @@ pub fn grow_settle_after(
 }
 
 /// The warning for a reload that renames resources while writes of a crashed gate may still take effect.
-pub const WRITES_OF_A_CRASH: &str = "a gate has not stopped cleanly, and its writes under the old names of resources may \
+pub const CRASH_WRITES_WARNING: &str = "a gate has not stopped cleanly, and its writes under the old names of resources may \
     still take effect. If this reload merges resources, let their holders wait for settle_after";
 
 /// Logs what a new configuration has changed.

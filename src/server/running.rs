@@ -158,7 +158,7 @@ impl RunningServer {
                 effective: Arc::clone(&effective),
                 settle_after: settle_after.clone(),
                 on_pause,
-                unexamined: Some(config.store.clone()),
+                unchecked_ledger: Some(config.store.clone()),
                 naming: Arc::clone(&naming),
                 crash_wait: JoinSet::new(),
             };
@@ -191,7 +191,7 @@ impl RunningServer {
         tasks.spawn(end_crash_wait(current_keeper.get(), settle_after.clone()));
         tasks.spawn(Arc::clone(&proof).poll_upstreams());
         tasks.spawn(NamingSync::maintain(Arc::clone(&naming)));
-        tasks.spawn(sum_up_refusals(Arc::clone(&metrics)));
+        tasks.spawn(log_refusal_summaries(Arc::clone(&metrics)));
         ready.store(true, Ordering::SeqCst);
         let keeper = current_keeper.get();
         let role = if keeper.is_owner() { "active" } else { "standby" };
@@ -335,7 +335,7 @@ impl RunningServer {
         let agreed = naming.propose(&config, &effective, forget_old_names)?;
         let renames = new_renames(&config.listeners, &self.config.listeners);
         if !renames.is_empty() && self.current_keeper.get().doubts.has_unsettled_run() {
-            warnings.push(reload::WRITES_OF_A_CRASH.to_owned());
+            warnings.push(reload::CRASH_WRITES_WARNING.to_owned());
         }
         let barriers = RenameTracker::begin(self.current_keeper.get(), renames);
         let old_names = self.listeners.replace(
@@ -441,7 +441,7 @@ impl RunningServer {
 }
 
 /// Once a second, logs a summary of the refusals and raises that were only counted.
-async fn sum_up_refusals(metrics: Arc<Metrics>) {
+async fn log_refusal_summaries(metrics: Arc<Metrics>) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         metrics.log_repeated_refusals(false);

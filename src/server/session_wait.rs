@@ -152,7 +152,7 @@ impl<'a> SessionWait<'a> {
 
     fn log_each(&self, message: &str) {
         self.awaited()
-            .take(NAMED_MAX)
+            .take(LOGGED_SESSIONS_MAX)
             .for_each(|session| session.log(message));
     }
 
@@ -196,7 +196,7 @@ fn wait_timeout(shutdown_timeout: Duration, settle_after: Duration) -> Duration 
 const CLOSING: Duration = Duration::from_secs(2);
 const NEWCOMERS_MAX: Duration = Duration::from_secs(2);
 /// How many sessions the log lists at most.
-const NAMED_MAX: usize = 20;
+const LOGGED_SESSIONS_MAX: usize = 20;
 
 #[cfg(test)]
 mod tests {

@@ -96,8 +96,9 @@ pub trait SqlConversation: Clone + Send + Sync {
 /// request to cancel, a timeout or a broken connection. The listed codes and classes can't mean that, because they are
 /// about the statement, its data or its transaction.
 pub(super) fn interrupts(sqlstate: &[u8]) -> bool {
-    let mut verdicts = "0A 21 22 23 250 25P01 25P02 26 34 3B 3D 3F 40001 40P01 42 44 45 55P03 P0".split(' ');
-    !verdicts.any(|start| sqlstate.starts_with(start.as_bytes()))
+    let mut ordinary_codes =
+        "0A 21 22 23 250 25P01 25P02 26 34 3B 3D 3F 40001 40P01 42 44 45 55P03 P0".split(' ');
+    !ordinary_codes.any(|start| sqlstate.starts_with(start.as_bytes()))
 }
 
 /// What to do with the client's next bytes.

@@ -221,7 +221,7 @@ fn of_statement(items: &[SqlLexeme]) -> SqlIntent {
         b"commit" | b"rollback" if has(&["prepared"]) => SqlIntent::Write,
         b"begin" if has(&["atomic"]) => SqlIntent::Write,
         b"set" if sets_more_than_the_session(items) => SqlIntent::Write,
-        b"reset" | b"start" if items.get(1).is_some_and(|next| next.is_any(&OF_THE_SERVER)) => {
+        b"reset" | b"start" if items.get(1).is_some_and(|next| next.is_any(&SERVER_WIDE_TARGETS)) => {
             SqlIntent::Unknown
         }
         b"commit" | b"end" | b"rollback" | b"abort" | b"release" | b"deallocate" | b"discard" | b"close"
@@ -316,7 +316,7 @@ const END: &[u8] = b"\n;";
 const MYSQL_5_7: &[u8] = b"50700";
 const COMMON_WRITES: [&str; 5] = ["insert", "update", "delete", "replace", "merge"];
 /// With these, MySQL's `RESET` and `START` are about replication or stored settings.
-const OF_THE_SERVER: [&str; 6] = [
+const SERVER_WIDE_TARGETS: [&str; 6] = [
     "master",
     "binary",
     "persist",

@@ -107,7 +107,7 @@ pub fn wanted(bytes: &[u8]) -> usize {
 type ParsedProxyHeader<'a> = Result<Option<(ProxyHeader<'a>, usize)>, MalformedError>;
 
 fn binary(bytes: &[u8], max: usize) -> ParsedProxyHeader<'_> {
-    if !starts_alike(bytes, SIGNATURE) {
+    if !prefixes_match(bytes, SIGNATURE) {
         return Err(MalformedError("this is not a PROXY header"));
     }
     // Each byte is checked by itself, so that a wrong one is refused before the next has come.
@@ -216,7 +216,7 @@ fn split_tlv(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 // ---- version 1
 
 fn line(bytes: &[u8]) -> ParsedProxyHeader<'_> {
-    if !starts_alike(bytes, WORD) {
+    if !prefixes_match(bytes, WORD) {
         return Err(MalformedError("this is not a PROXY header"));
     }
     let window = &bytes[..bytes.len().min(LINE_MAX)];
@@ -255,7 +255,7 @@ fn port(text: &str) -> Option<u16> {
 }
 
 /// Whether both begin with the same bytes, as far as the shorter one goes.
-fn starts_alike(bytes: &[u8], wanted: &[u8]) -> bool {
+fn prefixes_match(bytes: &[u8], wanted: &[u8]) -> bool {
     bytes.iter().zip(wanted).all(|(a, b)| a == b)
 }
 

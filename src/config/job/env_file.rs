@@ -107,7 +107,7 @@ impl<'t> EnvFileScanner<'t> {
     }
 
     fn name(&mut self) -> Result<&'t str, EnvLineError> {
-        let name = self.take_until(|sign| !is_in_name(sign));
+        let name = self.take_until(|sign| !is_name_char(sign));
         is_name(name).then_some(name).ok_or(EnvLineError::NoAssignment)
     }
 
@@ -209,10 +209,10 @@ impl<'t> EnvFileScanner<'t> {
 }
 
 fn is_name(text: &str) -> bool {
-    text.starts_with(|first: char| !first.is_ascii_digit()) && text.chars().all(is_in_name)
+    text.starts_with(|first: char| !first.is_ascii_digit()) && text.chars().all(is_name_char)
 }
 
-fn is_in_name(sign: char) -> bool {
+fn is_name_char(sign: char) -> bool {
     sign.is_ascii_alphanumeric() || sign == '_'
 }
 

@@ -148,10 +148,10 @@ impl Refusal {
     }
 
     /// The refusal for a request that has waited until `drain_timeout`: either for older writes, or for the new mark to
-    /// be saved durably (`waits_for_the_store`).
+    /// be saved durably (`waits_for_ledger`).
     #[must_use]
-    pub fn late(waits_for_the_store: bool, resource_claims: &[FenceClaim<'_>]) -> Refusal {
-        let (reason, detail) = match waits_for_the_store {
+    pub fn late(waits_for_ledger: bool, resource_claims: &[FenceClaim<'_>]) -> Refusal {
+        let (reason, detail) = match waits_for_ledger {
             true => (Reason::StoreUnavailable, "the gate has not saved the token yet"),
             false => (
                 Reason::Draining,

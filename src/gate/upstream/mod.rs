@@ -42,10 +42,10 @@ pub(crate) use self::primary::{PrimarySearch, PrimaryTracker, SearchHandle, Upst
 pub use self::probe::{UpstreamProbeError, probe};
 use self::route::RouteRegistration;
 pub(crate) use self::route::{ConnDestination, UpstreamRoute};
+use self::silence::SilenceWatch;
 pub(crate) use self::slots::ReservePriority;
 pub use self::slots::{ConnPurpose, ConnSlot, ConnSlots, limit_connections};
 pub(crate) use self::writable::{PostgresTimeline, ServerRole, search_writable};
-use self::silence::SilenceWatch;
 use crate::base::ByteBuf;
 use crate::marks::keeper::{Flight, FlightCut};
 use crate::net::{ClientTls, NetStream, SplicePipe, TcpInfo};

@@ -77,9 +77,9 @@ impl OldAddressChecker {
 
     fn serve(&self) {
         let mut failed = HashSet::new();
-        let mut paid_until = Instant::now();
+        let mut rate_limited_until = Instant::now();
         loop {
-            let pause = paid_until.saturating_duration_since(Instant::now() + INTERVAL * BURST);
+            let pause = rate_limited_until.saturating_duration_since(Instant::now() + INTERVAL * BURST);
             for used in self.next_round(pause) {
                 match used.is_current() {
                     Ok(false) if self.queue.lock().old.insert(used.address) => used.warn_of_move(),
@@ -87,7 +87,7 @@ impl OldAddressChecker {
                     Ok(_) | Err(_) => {}
                 }
             }
-            paid_until = paid_until.max(Instant::now()) + INTERVAL;
+            rate_limited_until = rate_limited_until.max(Instant::now()) + INTERVAL;
         }
     }
 

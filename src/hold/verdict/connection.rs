@@ -66,11 +66,11 @@ impl ConnectionTracker {
         event: ConnectionEvent,
         context: &mut EventContext<'_>,
     ) -> Option<JobWarning> {
-        let spares_later_requests = match &event {
+        let keeps_pipeline_unparsed = match &event {
             ConnectionEvent::Finished(outcome) => outcome.failure_kind().is_none(),
             other => matches!(other, ConnectionEvent::Command(_)),
         };
-        while !spares_later_requests && !self.unread.is_empty() {
+        while !keeps_pipeline_unparsed && !self.unread.is_empty() {
             self.read_next(usize::MAX, context);
         }
         let warning = self.apply(event, context);

@@ -219,7 +219,7 @@ impl RepetitionTracker {
             return self.cuts.clear();
         }
         let mut attempts = FingerprintIndex::of(&self.attempts);
-        let wholes = FingerprintIndex::of(&self.attempts);
+        let whole_writes = FingerprintIndex::of(&self.attempts);
         let starts = FingerprintIndex::of(&self.starts);
         let mut setup_requests = BTreeSet::new();
         // Match the latest failure first. It has the fewest candidates, and can stand for earlier ones of the same
@@ -237,7 +237,7 @@ impl RepetitionTracker {
                     && starts
                         .next(checkpoint, loss.since)
                         .is_none_or(|(_, at, _)| at > known_at);
-                if !is_missing && wholes.next(content, loss.since).is_none() {
+                if !is_missing && whole_writes.next(content, loss.since).is_none() {
                     self.assumed.get_or_insert_with(|| loss.what.clone());
                 }
                 is_missing

@@ -18,7 +18,7 @@ pub(super) struct ResourceSearch {
     /// The resources of the write that is being checked, once the gate has named them.
     needed_resources: Option<Vec<String>>,
     /// The successfully written targets whose resources are not known yet. The latest write is at the end.
-    unasked: Vec<(JobRequestTarget, Moment)>,
+    unresolved_targets: Vec<(JobRequestTarget, Moment)>,
     /// When each resource was last written.
     written: HashMap<String, Moment>,
     last_write: Option<Moment>,
@@ -36,11 +36,11 @@ impl ResourceSearch {
             )
         });
         missing.reverse();
-        let mut unasked: Vec<_> = evidence.written.into_iter().collect();
-        unasked.sort_by_key(|(_, sent_at)| *sent_at);
+        let mut unresolved_targets: Vec<_> = evidence.written.into_iter().collect();
+        unresolved_targets.sort_by_key(|(_, sent_at)| *sent_at);
         ResourceSearch {
             missing,
-            unasked,
+            unresolved_targets,
             last_write: evidence.last_write,
             ..ResourceSearch::default()
         }
@@ -59,14 +59,14 @@ impl ResourceSearch {
         let Some(needed) = &self.needed_resources else {
             return missing.write.target.as_ref();
         };
-        let (target, sent_at) = self.unasked.last()?;
+        let (target, sent_at) = self.unresolved_targets.last()?;
         (!needed.is_empty() && *sent_at > missing.since).then_some(target)
     }
 
     pub(super) fn record_resources(&mut self, resources: Vec<String>) {
         if self.needed_resources.is_none() {
             self.needed_resources = Some(resources);
-        } else if let Some((_, sent_at)) = self.unasked.pop() {
+        } else if let Some((_, sent_at)) = self.unresolved_targets.pop() {
             for name in resources {
                 self.written.entry(name).or_insert(sent_at);
             }

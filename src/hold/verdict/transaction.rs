@@ -244,10 +244,10 @@ impl TransactionTracker {
     }
 
     pub(super) fn write_of(&self, sent: &SentRequest) -> Option<WriteRecord> {
-        Some(self.described(sent, sent.request.effect.fingerprint()?))
+        Some(self.to_write_record(sent, sent.request.effect.fingerprint()?))
     }
 
-    fn described(
+    fn to_write_record(
         &self,
         SentRequest { request, at }: &SentRequest,
         fingerprint: WriteFingerprint,
@@ -278,7 +278,7 @@ impl TransactionTracker {
         waiting.extend(command);
         self.may_wait |= waits;
         MissingWrite {
-            write: self.described(sent, WriteFingerprint::of((node, command))),
+            write: self.to_write_record(sent, WriteFingerprint::of((node, command))),
             failure: failure.clone(),
             repetition: match self.database {
                 _ if is_final => RepetitionRule::SameWrite,

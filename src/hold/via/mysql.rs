@@ -50,7 +50,7 @@ struct MysqlRelay {
     /// Whether the client's connection to the local port has TLS.
     has_client_tls: bool,
     /// The client has logged in, but may still refuse the local port's certificate.
-    has_open_check: bool,
+    may_refuse_certificate: bool,
     /// False if the login had no token, under `--follow`. The session is then reset when the job gets one.
     has_token: bool,
     prepared: Mutex<PreparedStatementMap>,
@@ -119,7 +119,7 @@ async fn pass_responses(
     let len_of = |bytes: &[u8]| Some(HEADER + header(bytes)?.0);
     while let Some(len) = packets
         .pass_until(len_of, START_BYTES, |start| {
-            responses.is_for_hold(start, prepared, session)
+            responses.needs_inspection(start, prepared, session)
         })
         .await?
     {
@@ -152,7 +152,10 @@ async fn pass_responses(
 async fn is_of_gate(refusal: &GateRefusal, packets: &mut RelayDirection, len: usize) -> bool {
     !refusal.cause_first().is_for_token()
         || packets.received.len() <= len
-            && matches!(timeout(END_MAX, packets.receive()).await, Ok(Ok(false) | Err(_)))
+            && matches!(
+                timeout(GATE_CLOSE_TIMEOUT, packets.receive()).await,
+                Ok(Ok(false) | Err(_))
+            )
 }
 
 /// Reports the fencing status that the gate has appended to the OK of a login, and returns the payload without it.
@@ -250,7 +253,7 @@ impl MysqlRelay {
             .unwrap_or_default();
         let whole_max = sql::start_max(session.port.is_strict).max(LOGIN_MAX);
         let mut wraps = false;
-        if self.has_open_check && ends_without_command(commands).await? {
+        if self.may_refuse_certificate && ends_without_command(commands).await? {
             self.report_refused_certificate(session);
             return Ok(());
         }
@@ -358,7 +361,7 @@ impl MysqlRelay {
                     }
                     if payload.first() == Some(&OK) {
                         payload = without_fencing(&payload, port).to_vec();
-                        self.has_open_check =
+                        self.may_refuse_certificate =
                             self.has_client_tls && self.login.as_ref().is_some_and(checks_after_login);
                     }
                     if let Some(why) = refusal(&payload) {
@@ -467,4 +470,4 @@ const LOGIN: &str = "the login";
 /// The packet by which a client of `sha256_password` asks for the server's public key.
 const SHA256_ASKS_FOR_KEY: [u8; 1] = [1];
 /// How long to wait for the gate to close the connection, which it does right after its refusal.
-const END_MAX: Duration = Duration::from_secs(2);
+const GATE_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

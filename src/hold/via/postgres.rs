@@ -143,7 +143,7 @@ impl RelayProtocol for PostgresRelay {
         // If psql sees the close together with a response, it silently drops the rest of its script. So wait for
         // its next statement, which then counts as failed.
         if self.is_psql && session.port.is_strict && !self.awaits_ready.load(Relaxed) {
-            let _is_idle = timeout(NEXT_STATEMENT_MAX, session.client_goes_on()).await;
+            let _is_idle = timeout(NEXT_STATEMENT_TIMEOUT, session.client_goes_on()).await;
         }
         ended
     }
@@ -449,5 +449,5 @@ async fn connect(place: &EndpointHost, first_packet: &[u8]) -> io::Result<RelayS
 }
 
 /// How long `hold` waits for psql's next statement after the gate has ended the session.
-const NEXT_STATEMENT_MAX: Duration = Duration::from_secs(2);
+const NEXT_STATEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 const TOKEN: &str = "fencegate.token";

@@ -83,7 +83,7 @@ async fn open(port: &LocalPort, presented: Option<&PresentedTokens>) -> io::Resu
         None => {}
     }
     let expects_push = presented.is_some() && !port.reporter.judge().gate(port.id).has_gap();
-    if expects_push && let Ok(Err(error)) = timeout(PUSH_MAX, gate.peek(1)).await {
+    if expects_push && let Ok(Err(error)) = timeout(PUSH_TIMEOUT, gate.peek(1)).await {
         return Err(error);
     }
     Ok(gate)
@@ -279,4 +279,4 @@ fn kept_max(requests: &CommandParser, received: &[u8]) -> usize {
 }
 
 /// The longest wait for the gate's push message. A real store sends none, and neither does a gate before version 0.7.
-const PUSH_MAX: Duration = Duration::from_millis(500);
+const PUSH_TIMEOUT: Duration = Duration::from_millis(500);

@@ -83,7 +83,12 @@ async fn is_alive(port: &LocalPort) -> bool {
         },
     };
     sleep(EXIT_DELAY).await;
-    match timeout(PROBE_MAX, tcp_greeting::open(port, port.term.presented(), node)).await {
+    match timeout(
+        PROBE_TIMEOUT,
+        tcp_greeting::open(port, port.term.presented(), node),
+    )
+    .await
+    {
         Ok(Ok((_, PrefaceResponse::Refused(_))) | Err(_)) | Err(_) => false,
         Ok(Ok(_)) => true,
     }
@@ -92,4 +97,4 @@ async fn is_alive(port: &LocalPort) -> bool {
 /// A pause before a check that a server is alive. A dying process may close its listener only after its connections.
 pub(super) const EXIT_DELAY: Duration = Duration::from_millis(100);
 /// How long the check of the store may take.
-const PROBE_MAX: Duration = Duration::from_secs(4);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);

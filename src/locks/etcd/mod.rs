@@ -210,9 +210,9 @@ impl EtcdLock {
         self.entry = None;
     }
 
-    async fn revoke(&self, lease: i64, is_made: bool) -> Result<(), LockError> {
+    async fn revoke(&self, lease: i64, is_known_to_exist: bool) -> Result<(), LockError> {
         match self.cluster.revoke(lease).await {
-            Err(LockError::Lost(_)) if !is_made => {
+            Err(LockError::Lost(_)) if !is_known_to_exist => {
                 // The request that creates the lease may still be on its way.
                 sleep(PAUSE).await;
                 self.cluster.revoke(lease).await.ok();
@@ -295,11 +295,11 @@ impl LockClient for EtcdLock {
     }
 
     async fn release(&mut self) -> Result<(), LockError> {
-        let is_made = self.entry.take().is_some();
+        let is_known_to_exist = self.entry.take().is_some();
         self.to_revoke
-            .extend(self.leases.drain(..).map(|lease| (lease.id, is_made)));
-        while let Some(&(lease, is_made)) = self.to_revoke.last() {
-            self.revoke(lease, is_made).await?;
+            .extend(self.leases.drain(..).map(|lease| (lease.id, is_known_to_exist)));
+        while let Some(&(lease, is_known_to_exist)) = self.to_revoke.last() {
+            self.revoke(lease, is_known_to_exist).await?;
             self.to_revoke.pop();
         }
         Ok(())

@@ -246,10 +246,14 @@ impl EtcdObserver {
             .filter_map(|event| Some((event.event_type(), event.kv()?)))
         {
             self.revision = Some(key.mod_revision());
-            if self.only_lock.as_ref().is_some_and(|lock| !is_of(lock, key)) {
+            if self
+                .only_lock
+                .as_ref()
+                .is_some_and(|lock| !belongs_to_lock(lock, key))
+            {
                 continue;
             }
-            changes.extend(self.change_own_lock(kind, key));
+            changes.extend(self.apply_to_single_key(kind, key));
             let Some((lock, suffix)) = split(key) else {
                 continue;
             };
@@ -270,7 +274,7 @@ impl EtcdObserver {
     }
 
     /// Applies an event to the single-key lock that has the key's name. Returns its new state, if that has changed.
-    fn change_own_lock(&mut self, kind: EventType, key: &KeyValue) -> Option<(String, LockState)> {
+    fn apply_to_single_key(&mut self, kind: EventType, key: &KeyValue) -> Option<(String, LockState)> {
         let lock = key.key_str().ok()?;
         let before = self.state(lock);
         self.leased.remove(lock);
@@ -329,7 +333,7 @@ fn split(key: &KeyValue) -> Option<(&str, &str)> {
 }
 
 /// Whether the key is `lock` itself or lies in its queue. The range between the two also has keys of longer names.
-fn is_of(lock: &str, key: &KeyValue) -> bool {
+fn belongs_to_lock(lock: &str, key: &KeyValue) -> bool {
     matches!(key.key().strip_prefix(lock.as_bytes()), Some([] | [b'/', ..]))
 }
 

@@ -114,9 +114,9 @@ impl MysqlHost {
             warnings: facts.warnings((purpose == SessionPurpose::SessionLock).then_some(self.ttl)),
         };
         // All versions of `hold` must choose the same server for a legacy URL: the first one that lets them write.
-        let is_frozen = self.is_legacy_url && !name.is_empty();
+        let is_legacy_lock = self.is_legacy_url && !name.is_empty();
         let overrides_read_only =
-            is_frozen && server_info.role != SqlServerRole::Primary && runner.may_write().await?;
+            is_legacy_lock && server_info.role != SqlServerRole::Primary && runner.may_write().await?;
         if overrides_read_only {
             server_info.role = SqlServerRole::Primary;
             server_info.warnings.push(OVERRIDES.into());

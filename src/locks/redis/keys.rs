@@ -142,8 +142,8 @@ fn new_id() -> String {
 
 /// The token in the value of a lock's key, if a [`RedisLocker`] has written that value.
 pub(super) fn token_in(value: &[u8]) -> Option<u64> {
-    let after_mark = str::from_utf8(value).ok()?.strip_prefix(VALUE_PREFIX)?;
-    after_mark.split_once(':')?.1.parse().ok()
+    let after_prefix = str::from_utf8(value).ok()?.strip_prefix(VALUE_PREFIX)?;
+    after_prefix.split_once(':')?.1.parse().ok()
 }
 
 /// The name of the key that stores the highest token so far. Its braces put it into the lock's cluster slot, unless the

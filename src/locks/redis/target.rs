@@ -88,7 +88,7 @@ impl RedisTarget {
             }
         };
         let layout = layout(&mut options)?;
-        refuse_rest(&options, url)?;
+        refuse_unknown_options(&options, url)?;
         let config = Arc::new(config);
         Ok(RedisTarget {
             topology,
@@ -341,7 +341,7 @@ impl RedisConnectConfig {
 }
 
 /// Fails on an unknown option. `options` are those that the other parsers have left.
-fn refuse_rest(options: &UrlOptions, url: &LockUrl) -> Result<(), RedisUrlError> {
+fn refuse_unknown_options(options: &UrlOptions, url: &LockUrl) -> Result<(), RedisUrlError> {
     let is_harmless = |name: &str| {
         let name = name.strip_prefix("sentinel").unwrap_or(name);
         HARMLESS.split(' ').any(|known| known == name)

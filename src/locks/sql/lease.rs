@@ -70,12 +70,12 @@ impl<M: SqlHost> SqlLease<M> {
         };
         self.may_hold = true;
         record_write_start(progress);
-        let trying =
-            self.database
-                .with_session(async |session| match claim_and_count(session, &row, last).await {
-                    Err(StatementError::Blocked) => Ok(LeaseAttempt::Blocked),
-                    outcome => outcome.map_err(LockError::from),
-                });
+        let trying = self.database.with_session(async |session| {
+            match claim_and_store_token(session, &row, last).await {
+                Err(StatementError::Blocked) => Ok(LeaseAttempt::Blocked),
+                outcome => outcome.map_err(LockError::from),
+            }
+        });
         timeout(TRY_MAX, trying)
             .await
             .map_err(|_late| progress.to_error())?
@@ -200,7 +200,7 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
     }
 }
 
-async fn claim_and_count(
+async fn claim_and_store_token(
     session: &mut impl SqlLockSession,
     row: &LeaseRow<'_>,
     last: u64,

@@ -113,7 +113,7 @@ pub(in crate::locks) async fn after_lease(
     progress: &AcquireProgress,
 ) -> Result<Option<u64>, LockError> {
     loop {
-        match within(TRY_MAX, token_of_ended(session)).await? {
+        match within(TRY_MAX, token_of_ended_lease(session)).await? {
             None if wait => progress.record(WaitReason::Holder),
             ended => return Ok(ended),
         }
@@ -122,7 +122,7 @@ pub(in crate::locks) async fn after_lease(
 }
 
 /// The lock's last token if its lease has ended, or `None` if the lease is held.
-async fn token_of_ended(session: &mut impl SqlLockSession) -> Result<Option<u64>, LockError> {
+async fn token_of_ended_lease(session: &mut impl SqlLockSession) -> Result<Option<u64>, LockError> {
     let response = session.run(LAST_TOKEN, StatementAccess::Read).await?;
     let last = response.value(0).unwrap_or_default();
     let lock = session.lock().to_owned();
@@ -130,11 +130,11 @@ async fn token_of_ended(session: &mut impl SqlLockSession) -> Result<Option<u64>
         return Ok(None);
     }
     // A read misses a renewal that is not committed yet, but a write waits for it. So this claims the row with no ttl.
-    let at_once = LeaseRow {
+    let expires_at_once = LeaseRow {
         holder: &random_id(),
         ttl: Duration::ZERO,
     };
-    Ok(at_once.claim(session, last).await?.then_some(last))
+    Ok(expires_at_once.claim(session, last).await?.then_some(last))
 }
 
 /// Reads the state of each lock. `fencegate_leases` is read only for locks whose last token belongs to a lease.

@@ -137,7 +137,7 @@ impl ZookeeperQueueEntry {
         if self.in_doubt.get() > 0 {
             let own = self.own_nodes(session, connection).await?;
             let mut candidates = own.windows(self.markers.len());
-            if let Some(found) = candidates.find(|nodes| self.is_whole(nodes)) {
+            if let Some(found) = candidates.find(|nodes| self.is_complete_entry(nodes)) {
                 return Ok(Some(found.to_vec()));
             }
         }
@@ -183,7 +183,7 @@ impl ZookeeperQueueEntry {
     }
 
     /// Whether these nodes are one complete entry: a node for each marker, with consecutive sequence numbers.
-    fn is_whole(&self, nodes: &[String]) -> bool {
+    fn is_complete_entry(&self, nodes: &[String]) -> bool {
         let first = sequence_of(&nodes[0]).unwrap_or_default();
         let mut expected = nodes.iter().zip(self.markers).zip(first..);
         expected.all(|((node, marker), sequence)| node.ends_with(&format!("{marker}{sequence:010}")))
@@ -297,8 +297,12 @@ impl ZookeeperQueueEntry {
         let reported_start = sent_at.min(covered_start);
         // A late renewal uses `covered_start` to outlast a move to another member. A standalone server has no such
         // move.
-        let is_alone = session.connection().layout == EnsembleLayout::Standalone;
-        let covered_start = if is_alone { reported_start } else { covered_start };
+        let is_standalone = session.connection().layout == EnsembleLayout::Standalone;
+        let covered_start = if is_standalone {
+            reported_start
+        } else {
+            covered_start
+        };
         self.proof.set(RenewalProof {
             reported_start,
             covered_start,

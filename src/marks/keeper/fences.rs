@@ -34,8 +34,8 @@ pub(crate) struct FenceSet {
 }
 
 impl FenceSet {
-    pub(super) fn new(marks: LoadedMarks, floors: Floors, presence: UsageTracking<'_>) -> FenceSet {
-        let begins_unjoined = !matches!(presence, UsageTracking::Unrecorded);
+    pub(super) fn new(marks: LoadedMarks, floors: Floors, usage_tracking: UsageTracking<'_>) -> FenceSet {
+        let begins_unjoined = !matches!(usage_tracking, UsageTracking::Unrecorded);
         FenceSet {
             table: match begins_unjoined {
                 true => marks.0.build_unjoined(),
@@ -45,7 +45,7 @@ impl FenceSet {
             leaving: Mutex::default(),
             eager_releases: EagerReleases::default(),
             begins_unjoined,
-            is_one_of_several: matches!(presence, UsageTracking::Shared(_)),
+            is_one_of_several: matches!(usage_tracking, UsageTracking::Shared(_)),
         }
     }
 

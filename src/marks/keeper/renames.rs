@@ -62,14 +62,17 @@ pub(crate) struct RenameTracker {
 impl RenameBarriers {
     /// Whether a raise to this token has to wait. `None` stands for any token.
     pub(super) fn blocks_raise(&self, resource: &str, token: Option<Token>) -> bool {
-        self.is_used() && self.blocks(resource, |_, passes| token.is_none() || token > passes)
+        self.is_used()
+            && self.blocks(resource, |_, highest_unblocked| {
+                token.is_none() || token > highest_unblocked
+            })
     }
 
     /// Whether a request with this token has to wait, even if the token is the mark.
     pub(super) fn blocks_request(&self, resource: &str, token: Token) -> bool {
         self.is_used()
-            && self.blocks(resource, |is_installed, passes| {
-                is_installed && Some(token) > passes
+            && self.blocks(resource, |is_installed, highest_unblocked| {
+                is_installed && Some(token) > highest_unblocked
             })
     }
 
@@ -97,7 +100,7 @@ impl RenameBarriers {
         for barriers in &*self.all.lock() {
             let barriers = &mut *barriers.lock();
             let mut fitting = barriers.names.iter().filter(|(name, _)| name.fits(resource));
-            if fitting.any(|(_, passes)| waits(barriers.is_installed, *passes)) {
+            if fitting.any(|(_, highest_unblocked)| waits(barriers.is_installed, *highest_unblocked)) {
                 barriers.blocked.insert(resource.into());
                 is_blocked = true;
             }

@@ -141,10 +141,10 @@ impl SweepState {
     }
 
     fn add(&mut self, name: Arc<str>, format: TokenFormat) {
-        let Some(fate) = self.rules.expiry_of(&name, format) else {
+        let Some(expiry) = self.rules.expiry_of(&name, format) else {
             return;
         };
-        let group = self.groups.entry(fate.after).or_insert_with(|| SweepGroup {
+        let group = self.groups.entry(expiry.after).or_insert_with(|| SweepGroup {
             polled_at: Instant::now(),
             marks: BTreeMap::new(),
         });
@@ -182,17 +182,18 @@ fn exclude_large_steps(
     rules: &ForgetPolicy,
     idle: &mut Vec<(Arc<str>, Floor)>,
 ) -> Result<(), LedgerError> {
-    let fate = |name: &str, floor: &Floor| rules.expiry_of(name, floor.mark.format);
+    let expiry = |name: &str, floor: &Floor| rules.expiry_of(name, floor.mark.format);
     let marks = idle
         .iter()
-        .filter_map(|(name, floor)| Some((&**name, floor.mark.token, fate(name, floor)?)));
+        .filter_map(|(name, floor)| Some((&**name, floor.mark.token, expiry(name, floor)?)));
     for mut limit in FloorLimit::all_for(marks, &keeper.fences.floors()) {
         if let Some(prefix) = limit.prefix_to_read() {
             each_mark(keeper, &prefix, |name, mark| limit.compare_with(&name, mark))?;
         }
         let highest = limit.highest_to_forget();
         idle.retain(|(name, floor)| {
-            Some(floor.mark.token) <= highest || fate(name, floor).is_none_or(|fate| !limit.applies_to(&fate))
+            Some(floor.mark.token) <= highest
+                || expiry(name, floor).is_none_or(|expiry| !limit.applies_to(&expiry))
         });
     }
     Ok(())
@@ -226,10 +227,10 @@ impl SweepGroup {
             };
             tracked.polls = tracked.polls.saturating_add(1);
             if tracked.polls > POLLS
-                && let Some(fate) = rules.expiry_of(name, tracked.format)
+                && let Some(expiry) = rules.expiry_of(name, tracked.format)
             {
-                let pattern = fate.pattern.clone();
-                let format = fate.format;
+                let pattern = expiry.pattern.clone();
+                let format = expiry.format;
                 let mark = Mark {
                     token,
                     format,

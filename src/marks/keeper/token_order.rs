@@ -50,7 +50,7 @@ impl TokenOrder {
             return None;
         };
         let rules = self.rules.load();
-        let fate = rules.expiry_of(fence_claim.name, fence_claim.format)?;
+        let expiry = rules.expiry_of(fence_claim.name, fence_claim.format)?;
         let seen = SeenToken {
             token,
             at: Instant::now(),
@@ -58,12 +58,12 @@ impl TokenOrder {
         let mut floors = self.floors.lock();
         let mut all = floors.iter_mut();
         let Some((.., history)) =
-            all.find(|(pattern, format, _)| pattern == fate.pattern && *format == fate.format)
+            all.find(|(pattern, format, _)| pattern == expiry.pattern && *format == expiry.format)
         else {
-            floors.push((fate.pattern.clone(), fate.format, TokenHistory::new(seen)));
+            floors.push((expiry.pattern.clone(), expiry.format, TokenHistory::new(seen)));
             return None;
         };
-        history.record(seen, fate.after / 4)
+        history.record(seen, expiry.after / 4)
     }
 }
 

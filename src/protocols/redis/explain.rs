@@ -87,7 +87,7 @@ pub fn explain(
             }
         }
     }
-    let act = RedisRuleInput {
+    let rule_input = RedisRuleInput {
         name,
         write,
         undeclared,
@@ -95,14 +95,14 @@ pub fn explain(
         from: ClientIdentity::at(asked.from),
     };
     for key in keys.of(&words, write) {
-        if let Some(captures) = rules.show_captures(&act, key) {
+        if let Some(captures) = rules.show_captures(&rule_input, key) {
             lines.add("captures", &captures);
         }
     }
     let mut scratch = RedisScratch::default();
-    rules.extract(&act, keys.of(&words, write), &mut scratch);
+    rules.extract(&rule_input, keys.of(&words, write), &mut scratch);
     if keys == CommandKeys::Withheld {
-        rules.refuse_unknown_keys(&act, &mut scratch);
+        rules.refuse_unknown_keys(&rule_input, &mut scratch);
     }
     for claim in scratch.claims.all() {
         let rule = &rules.rules[claim.rule];
@@ -115,12 +115,12 @@ pub fn explain(
             &format!("{} by rule {}, {token}", claim.resource, rule.name),
         );
     }
-    let mut takers = scratch
+    let mut matched_rules = scratch
         .claims
         .all()
         .map(|claim| claim.rule)
         .chain(scratch.claims.rule());
-    if takers.any(|rule| rules.former.scope(&rules.rules[rule]) == TokenScope::Transaction) {
+    if matched_rules.any(|rule| rules.former.scope(&rules.rules[rule]) == TokenScope::Transaction) {
         let scope = "transaction: a token counts only as FENCE at the start of this command's MULTI, and is compared again at EXEC";
         lines.add("scope", scope);
     }

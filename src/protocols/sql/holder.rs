@@ -139,14 +139,14 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
             let mut bytes = Vec::new();
             let read = timeout_at(
                 self.login_deadline,
-                read_proxy_header(&socket, PROXY_MAX, &mut bytes),
+                read_proxy_header(&socket, PROXY_HEADER_BYTES_MAX, &mut bytes),
             )
             .await;
             if let Err(wrong) = read.unwrap_or(Err(Some("no PROXY header came within login_timeout"))) {
                 self.refuse(&Refusal::new(Reason::BadRequest, wrong?));
                 return None;
             }
-            let (header, _) = ProxyHeader::parse(&bytes, PROXY_MAX).ok()??;
+            let (header, _) = ProxyHeader::parse(&bytes, PROXY_HEADER_BYTES_MAX).ok()??;
             self.origin.announced = header.addresses.map(|addresses| addresses.source);
             Arc::make_mut(&mut self.login).tlvs = header
                 .tlvs()
@@ -466,4 +466,4 @@ fn observed(claims: &RequestClaims) -> impl Iterator<Item = (&str, Claim)> {
 }
 
 /// The longest PROXY header, in bytes.
-const PROXY_MAX: usize = 64 * 1024;
+const PROXY_HEADER_BYTES_MAX: usize = 64 * 1024;

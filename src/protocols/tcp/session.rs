@@ -46,7 +46,7 @@ pub struct TcpSession<'a, 'k> {
     /// Wakes this task when a higher token arrives for one of the flight's resources.
     watch: Option<FlightWatch<'k>>,
     /// Whether the flight was committed when `watch` was made.
-    watched_as: bool,
+    watched_as_committed: bool,
     /// Wakes this task when this instance ceases to be the owner.
     expiry_waiter: Option<ExpiryWaiter>,
     alarm: DeadlineTimer,
@@ -126,7 +126,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
             to_backend: ToBackendState::Open,
             to_client: ToClientState::Open,
             watch: None,
-            watched_as: false,
+            watched_as_committed: false,
             expiry_waiter: None,
             alarm: DeadlineTimer::default(),
             moved_at: Instant::now(),

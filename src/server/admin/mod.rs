@@ -314,12 +314,12 @@ async fn metrics(State(admin): State<AdminState>, headers: HeaderMap) -> Result<
 
 /// `OpenMetrics` for clients that ask for it. All others get the older text format.
 fn accepted_format(headers: &HeaderMap) -> MetricsFormat {
-    let names_it = headers.get_all(header::ACCEPT).iter().any(|value| {
+    let wants_open_metrics = headers.get_all(header::ACCEPT).iter().any(|value| {
         value
             .to_str()
             .is_ok_and(|text| text.contains("application/openmetrics-text"))
     });
-    if names_it {
+    if wants_open_metrics {
         MetricsFormat::OpenMetrics
     } else {
         MetricsFormat::Prometheus

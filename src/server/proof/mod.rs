@@ -59,7 +59,7 @@ impl ProofCoordinator {
             state: Mutex::default(),
             changed: Notify::new(),
         };
-        proof.prepare(all, false).map_err(not_described)?;
+        proof.prepare(all, false).map_err(record_stores_error)?;
         current_keeper.get().orphans().set_upstreams(upstreams_of(all));
         Ok(Arc::new(proof))
     }
@@ -137,7 +137,7 @@ impl ProofCoordinator {
             Ok(()) => self.current_keeper.replace(keeper),
             // The keeper's term is over already, and the next term brings another keeper.
             Err(LedgerError::NotOwner | LedgerError::Closed) => {}
-            Err(error) => return Err(not_described(error)),
+            Err(error) => return Err(record_stores_error(error)),
         }
         self.changed.notify_one();
         Ok(())
@@ -226,6 +226,6 @@ fn upstreams_of(all: &[ConfiguredListener]) -> ProofUpstreams {
 #[error("the stores can't be recorded beside the marks: {0}")]
 struct RecordStoresError(LedgerError);
 
-fn not_described(error: LedgerError) -> ServerError {
+fn record_stores_error(error: LedgerError) -> ServerError {
     ServerError::System(std::io::Error::other(RecordStoresError(error)))
 }

@@ -113,7 +113,7 @@ impl ConfigDraft {
     }
 
     /// Whether the listener has rules that compare tokens, and all of them belong to the draft's job.
-    pub fn has_alone(&self, listener: &ExistingListener) -> bool {
+    pub fn owns_all_rules_of(&self, listener: &ExistingListener) -> bool {
         listener.fenced_rules().next().is_some() && listener.fenced_rules().all(|rule| self.owns(&rule.owner))
     }
 

@@ -94,7 +94,7 @@ pub(super) fn own_listeners(
             }
         }
     }
-    listeners.retain(|listener| draft.has_alone(listener));
+    listeners.retain(|listener| draft.owns_all_rules_of(listener));
     Ok(listeners)
 }
 

@@ -76,7 +76,7 @@ impl BodySelector {
     /// Whether both selectors are for JSON, and have the same steps up to their last `[*]`. Their values then pair by
     /// position, as with `$.orders[*].shop` and `$.orders[*].id`. Without any `[*]`, the values pair by document (line
     /// of JSON Lines), but a key that no document has gives no values at all.
-    pub(crate) fn walks_with(&self, other: &BodySelector) -> bool {
+    pub(crate) fn pairs_by_position(&self, other: &BodySelector) -> bool {
         self.format == BodyFormat::Json && other.format == BodyFormat::Json && self.walk() == other.walk()
     }
 

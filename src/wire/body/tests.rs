@@ -584,10 +584,13 @@ fn selectors_are_compared_by_their_steps() {
         BTreeSet::from(["$['id']", "$.id", "/id", "id"].map(hash)).len(),
         3
     );
-    assert!(selector("$.o[*].id").walks_with(&selector("$['o'][*].a.b")));
-    assert!(selector("$.a").walks_with(&selector("$.b")));
+    assert!(selector("$.o[*].id").pairs_by_position(&selector("$['o'][*].a.b")));
+    assert!(selector("$.a").pairs_by_position(&selector("$.b")));
     for other in ["$.p[*].id", "$.o[*].a[*]", "$.id", "id"] {
-        assert!(!selector("$.o[*].id").walks_with(&selector(other)), "{other}");
+        assert!(
+            !selector("$.o[*].id").pairs_by_position(&selector(other)),
+            "{other}"
+        );
     }
 }
 

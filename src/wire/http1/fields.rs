@@ -92,10 +92,10 @@ fn kind(name: &str) -> HopFieldKind {
 /// to fields for framing, routing and authentication, to hop-by-hop fields, and to fields that change which range,
 /// destination, path or method the request means.
 pub(super) fn is_forbidden_in_trailers(name: &str) -> bool {
-    const OF_THE_HEAD: [&str; 4] = ["trailer", "content-encoding", "content-range", "destination"];
+    const HEADER_ONLY_FIELDS: [&str; 4] = ["trailer", "content-encoding", "content-range", "destination"];
     match kind(name) {
         HopFieldKind::Plain | HopFieldKind::Gate | HopFieldKind::ForwardedProto => {
-            overridden_by(name).is_some() || OF_THE_HEAD.iter().any(|known| same_variable(name, known))
+            overridden_by(name).is_some() || HEADER_ONLY_FIELDS.iter().any(|known| same_variable(name, known))
         }
         _ => true,
     }
@@ -121,7 +121,7 @@ pub(super) fn read_fields<'b>(
         }
         if side == MessageSide::Request
             && matches!(kind, HopFieldKind::ContentLength | HopFieldKind::TransferEncoding)
-            && has_more_space(raw, fields, index)
+            && has_extra_whitespace(raw, fields, index)
         {
             if kind == HopFieldKind::TransferEncoding {
                 // No client writes that by accident.
@@ -278,7 +278,7 @@ impl<'b> HopFields<'b> {
 
 /// Whether a field has any whitespace around its value, apart from one space before it. HTTP allows that, but
 /// backends have read a length with a tab beside it in different ways.
-fn has_more_space(raw: &[u8], fields: &[Header<'_>], index: usize) -> bool {
+fn has_extra_whitespace(raw: &[u8], fields: &[Header<'_>], index: usize) -> bool {
     let field = &fields[index];
     let line = &raw[line_start(raw, field) + field.name.len() + 1..line_end(raw, fields, index) - 2];
     let line = line.strip_prefix(b" ").unwrap_or(line);

@@ -98,7 +98,7 @@ fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>, names: &str) -
         }
         out.push(b'\n');
     }
-    match unsigned > 0 || loses_a_field(request, names.split(';').chain([BODY_HASH])) {
+    match unsigned > 0 || drops_signed_field(request, names.split(';').chain([BODY_HASH])) {
         true => Err(HttpLoginError::Unsigned),
         false => Ok(()),
     }
@@ -106,14 +106,14 @@ fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>, names: &str) -
 
 /// Whether this field has to be among the signed ones. The time and the body's hash are signed in other places.
 fn must_be_signed(name: &str) -> bool {
-    match is_of_amazon(name) {
+    match has_amz_prefix(name) {
         true => !is_same(name, "x-amz-date") && !is_same(name, BODY_HASH),
         false => name.eq_ignore_ascii_case("host"),
     }
 }
 
 /// Whether a name begins with `x-amz-`. Some stores read `_` as `-`.
-pub(super) fn is_of_amazon(name: &str) -> bool {
+pub(super) fn has_amz_prefix(name: &str) -> bool {
     matches!(
         name.as_bytes(),
         [b'x' | b'X', b'-' | b'_', _, _, _, b'-' | b'_', ..]
@@ -122,7 +122,7 @@ pub(super) fn is_of_amazon(name: &str) -> bool {
 
 /// Whether `Connection` names a signed field. The gate would then drop that field as hop-by-hop, and an attacker can
 /// add `Connection` without breaking the signature.
-pub(super) fn loses_a_field<'n>(
+pub(super) fn drops_signed_field<'n>(
     request: LoginRequestHead<'_>,
     signed: impl Iterator<Item = &'n str> + Clone,
 ) -> bool {

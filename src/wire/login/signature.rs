@@ -66,7 +66,7 @@ impl<'a> SigV4Signature<'a> {
             body_hash: match request.only(BODY_HASH)? {
                 Some(hash) => hash,
                 None if request.has_body => return Err(NO_HASH),
-                None => HASH_OF_NOTHING,
+                None => EMPTY_BODY_HASH,
             },
         };
         parts.into_signature(request, buffer)
@@ -95,7 +95,7 @@ impl<'a> SigV4Signature<'a> {
                 (Some(one), Some(other)) if one != other => return Err(HttpLoginError::Unsigned),
                 (Some(hash), _) | (None, Some(hash)) => hash,
                 (None, None) if credential.ends_with(FOR_S3) => "UNSIGNED-PAYLOAD",
-                (None, None) => HASH_OF_NOTHING,
+                (None, None) => EMPTY_BODY_HASH,
             },
             credential,
         };
@@ -231,7 +231,7 @@ fn hex(hash: &[u8]) -> [u8; 64] {
 const SKEW_SECONDS_MAX: i64 = 15 * 60;
 const LIFETIME_SECONDS_MAX: u32 = 7 * 24 * 3600;
 const FOR_S3: &str = "/s3/aws4_request";
-const HASH_OF_NOTHING: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const EMPTY_BODY_HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const NO_TIME: HttpLoginError =
     HttpLoginError::Malformed("the signature needs x-amz-date, such as 20150830T123600Z");
 const NO_HASH: HttpLoginError =

@@ -8,7 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use percent_encoding::percent_decode_str;
 use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY};
 
-use super::canonical::{is_of_amazon, loses_a_field};
+use super::canonical::{drops_signed_field, has_amz_prefix};
 use super::{HttpLoginError, INCOMPLETE, LoginRequestHead};
 
 /// The signature in a presigned URL, and the text that it must be computed from.
@@ -57,7 +57,7 @@ impl<'a> SigV2Url<'a> {
 
 fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<(), HttpLoginError> {
     let mut fields = BTreeMap::<String, Vec<&[u8]>>::new();
-    for field in request.fields.iter().filter(|field| is_of_amazon(field.name)) {
+    for field in request.fields.iter().filter(|field| has_amz_prefix(field.name)) {
         fields
             .entry(field.name.to_ascii_lowercase())
             .or_default()
@@ -66,7 +66,7 @@ fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<(), 
     for (name, values) in &fields {
         out.extend([name.as_bytes(), b":", &values.join(&b','), b"\n"].concat());
     }
-    match loses_a_field(request, fields.keys().map(String::as_str).chain(CONTENT_FIELDS)) {
+    match drops_signed_field(request, fields.keys().map(String::as_str).chain(CONTENT_FIELDS)) {
         true => Err(HttpLoginError::Unsigned),
         false => Ok(()),
     }
@@ -84,7 +84,7 @@ fn write_resource(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<()
         let is_in = |names: &str| names.split(' ').any(|known| known == name);
         // boto3 repeats the signed fields in the query.
         let repeats_a_field = || {
-            (is_of_amazon(name) || CONTENT_FIELDS.contains(&name)) && request.values(name).eq([&value[..]])
+            (has_amz_prefix(name) || CONTENT_FIELDS.contains(&name)) && request.values(name).eq([&value[..]])
         };
         if is_in(SIGNED) {
             let equals = if value.is_empty() { "" } else { "=" };

@@ -31,7 +31,7 @@ pub struct MysqlConversation {
     /// See `SqlConversation::is_interrupted`.
     is_interrupted: bool,
     /// The next packet is the OK for a statement that the gate itself has sent.
-    is_own_due: bool,
+    awaits_own_response: bool,
     /// The id and the number of parameters of the statement that the last `COM_STMT_PREPARE` has made.
     prepared: Option<(u32, u16)>,
     /// The number of pipelined commands that wait behind the present one. Each expects an ordinary result.
@@ -140,7 +140,7 @@ impl MysqlConversation {
 
     /// Records that the gate sends its own statement before the client's next command. It must get a plain OK.
     pub(crate) fn send_own(&mut self) {
-        self.is_own_due = true;
+        self.awaits_own_response = true;
     }
 
     /// Whether a backslash in a string escapes the next byte.
@@ -180,7 +180,7 @@ impl MysqlConversation {
     }
 
     /// If the present response has ended, expects the response to the next command of the batch.
-    fn go_on_in_batch(&mut self) -> Result<(), MalformedError> {
+    fn advance_batch(&mut self) -> Result<(), MalformedError> {
         match self.expected {
             ExpectedPacket::File => {
                 return Err(MalformedError(
@@ -373,7 +373,8 @@ impl SqlConversation for MysqlConversation {
     #[inline]
     fn receive(&mut self, bytes: &[u8]) -> Result<usize, MalformedError> {
         if self.receiving.left == 0 {
-            let Some((len, sequence, start)) = packet_start(bytes).filter(|_| !self.is_own_due) else {
+            let Some((len, sequence, start)) = packet_start(bytes).filter(|_| !self.awaits_own_response)
+            else {
                 return Ok(0);
             };
             if !self.receiving.continues {
@@ -382,7 +383,7 @@ impl SqlConversation for MysqlConversation {
             self.receiving = PacketProgress::of_packet(len);
             self.sequence = sequence.wrapping_add(1);
             if self.queued > 0 {
-                self.go_on_in_batch()?;
+                self.advance_batch()?;
             }
         }
         let len = self.receiving.left.min(bytes.len());
@@ -392,14 +393,14 @@ impl SqlConversation for MysqlConversation {
 
     #[inline]
     fn receive_own(&mut self, bytes: &[u8]) -> Result<usize, MalformedError> {
-        if !self.is_own_due {
+        if !self.awaits_own_response {
             return Ok(0);
         }
         match packet_start(bytes).filter(|(len, ..)| HEADER + len <= bytes.len()) {
             None => Ok(0),
             Some((len, _, start @ [OK, ..])) => {
                 self.after_result(start)?;
-                self.is_own_due = false;
+                self.awaits_own_response = false;
                 Ok(HEADER + len)
             }
             Some(_) => Err(MalformedError("the server has refused to begin a transaction")),
@@ -412,7 +413,9 @@ impl SqlConversation for MysqlConversation {
 
     fn activity(&self) -> ServerActivity {
         match self.expected {
-            ExpectedPacket::Command if !self.is_receiving() && !self.is_own_due => ServerActivity::Idle,
+            ExpectedPacket::Command if !self.is_receiving() && !self.awaits_own_response => {
+                ServerActivity::Idle
+            }
             ExpectedPacket::Binlog => ServerActivity::Idle,
             ExpectedPacket::File => ServerActivity::Unfinished,
             _ => ServerActivity::Working,

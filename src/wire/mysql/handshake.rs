@@ -66,7 +66,7 @@ impl MysqlGreeting {
         let mut payload = self.payload.clone();
         let fixed = &mut payload[self.capabilities_at..];
         [fixed[0], fixed[1], fixed[5], fixed[6]] = known(self.capabilities, tls);
-        keep_known_of_mariadb(&mut fixed[14..18]);
+        mask_mariadb_capabilities(&mut fixed[14..18]);
         payload
     }
 }
@@ -130,7 +130,7 @@ impl LoginPacket {
         let capabilities = wanted & (greeting.capabilities | !(DEPRECATE_EOF | QUERY_ATTRIBUTES));
         let mut fixed = [0; TLS_REQUEST - 4];
         fixed.copy_from_slice(rest.take(TLS_REQUEST - 4)?);
-        keep_known_of_mariadb(&mut fixed[24..]);
+        mask_mariadb_capabilities(&mut fixed[24..]);
         Ok(LoginPacket {
             terms: SessionCapabilities {
                 capabilities,
@@ -396,7 +396,7 @@ fn known(capabilities: u32, tls: bool) -> [u8; 4] {
 }
 
 /// Keeps bulk operations and extended metadata among MariaDB's four bytes of capabilities.
-fn keep_known_of_mariadb(capabilities: &mut [u8]) {
+fn mask_mariadb_capabilities(capabilities: &mut [u8]) {
     capabilities[0] &= 0b1100;
     capabilities[1..].fill(0);
 }

@@ -268,8 +268,8 @@ impl PostgresStatements {
         let mut assignments = std::mem::take(&mut prepared.assignments);
         for value in values(body, prepared.parameters)? {
             self.may_change_syntax |= syntax_change(value).is_some();
-            let is_ours = names.has(value) || prepared.parameters == u64::MAX && names.is_in(value);
-            assignments.extend(is_ours.then(|| SettingAssignment::by_function(value)));
+            let is_reserved = names.has(value) || prepared.parameters == u64::MAX && names.is_in(value);
+            assignments.extend(is_reserved.then(|| SettingAssignment::by_function(value)));
         }
         self.portal = prepared.only_assigns.then(|| portal.to_vec());
         let effect = if prepared.only_assigns {

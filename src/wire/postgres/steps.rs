@@ -59,12 +59,12 @@ pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<Har
 
 pub(in crate::wire) fn lexer(syntax: StringSyntax) -> impl FnMut(&mut &[u8]) -> Option<SqlLexeme> {
     let mut lexer = PostgresLexer::default();
-    let mut is_lost = false;
+    let mut has_lexer_failed = false;
     lexer.restart(syntax);
     move |bytes| {
         let lexeme = lexer.next(bytes);
-        is_lost |= lexeme.is_err();
-        let kind = match lexeme.ok().filter(|_| !is_lost)?? {
+        has_lexer_failed |= lexeme.is_err();
+        let kind = match lexeme.ok().filter(|_| !has_lexer_failed)?? {
             PostgresLexeme::Sign(sign) => return Some(SqlLexeme::new(LexemeKind::Sign, &[sign])),
             PostgresLexeme::String if !lexer.text.is_whole() => LexemeKind::LongText,
             _ if !lexer.text.is_whole() => LexemeKind::Odd,
@@ -100,7 +100,7 @@ fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlSt
 
 /// The steps of a `COMMIT` or `ROLLBACK`. `rest` is what follows the keyword.
 fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
-    let _is_wordy = eat(&mut rest, &["work"]) || eat(&mut rest, &["transaction"]);
+    let _has_optional_word = eat(&mut rest, &["work"]) || eat(&mut rest, &["transaction"]);
     if step == SqlStep::Rollback && eat(&mut rest, &["to"]) {
         return Some(vec![SqlStep::Setting]);
     }

@@ -112,7 +112,7 @@ impl NamedCapture {
     /// Whether both captures take their values from the same elements of one list, so that the values pair by position.
     pub(super) fn pairs_with(&self, other: &NamedCapture) -> bool {
         match (&*self.sources, &*other.sources) {
-            ([IdSource::Body(mine)], [IdSource::Body(theirs)]) => mine.walks_with(theirs),
+            ([IdSource::Body(mine)], [IdSource::Body(theirs)]) => mine.pairs_by_position(theirs),
             _ => false,
         }
     }

@@ -119,7 +119,7 @@ impl HttpRules {
     }
 
     /// Whether every read under the rules `before` is surely still a read. A rule's own `safe_methods` can change that.
-    pub(super) fn has_reads_of(&self, before: &HttpRules) -> bool {
+    pub(super) fn keeps_reads_of(&self, before: &HttpRules) -> bool {
         fn match_key(rule: &HttpRule) -> impl PartialEq {
             let head = (
                 rule.path.as_str(),

@@ -241,12 +241,12 @@ impl HttpRules {
         found: Option<&HttpRule>,
         claims: &mut RequestClaims,
     ) -> Result<(), RuleObjection> {
-        let bound = view.write || found.is_some() || self.has_token(view);
+        let is_relevant = view.write || found.is_some() || self.has_token(view);
         if special.method_override && !self.former.http.allows_override {
             return Err(refuse_header(found));
         }
-        refuse_other_path(special, found, bound)?;
-        if special.connection && bound && self.loses_a_field(view.request.fields, found) {
+        refuse_other_path(special, found, is_relevant)?;
+        if special.connection && is_relevant && self.drops_signed_field(view.request.fields, found) {
             claims.object(deny(Reason::BadRequest, HOP_BY_HOP, found));
         }
         Ok(())
@@ -329,7 +329,7 @@ impl HttpRules {
 
     /// Whether `Connection` names a field that some rule matches on, or that the rule `found` reads. Such a field is
     /// hop-by-hop, so the backend would not get it.
-    fn loses_a_field(&self, fields: &[Header<'_>], found: Option<&HttpRule>) -> bool {
+    fn drops_signed_field(&self, fields: &[Header<'_>], found: Option<&HttpRule>) -> bool {
         fields
             .iter()
             .filter(|f| f.name.eq_ignore_ascii_case("connection"))
@@ -351,21 +351,21 @@ impl HttpRules {
 }
 
 /// Refuses a request without a rule if a field asks the backend for another method. A read could otherwise write.
-fn refuse_override(special: &SpecialFields<'_>, bound: bool) -> Result<(), RuleObjection> {
+fn refuse_override(special: &SpecialFields<'_>, is_relevant: bool) -> Result<(), RuleObjection> {
     match special.method_override {
         true => Err(deny(Reason::MethodOverride, OTHER_METHOD, None)),
-        false => refuse_other_path(special, None, bound),
+        false => refuse_other_path(special, None, is_relevant),
     }
 }
 
-/// Refuses a request that asks the backend for another path, if `bound` is true. `bound` says that the request writes,
+/// Refuses a request that asks the backend for another path, if `is_relevant` is true. `is_relevant` says that the request writes,
 /// carries a token, or matches a rule.
 fn refuse_other_path(
     special: &SpecialFields<'_>,
     rule: Option<&HttpRule>,
-    bound: bool,
+    is_relevant: bool,
 ) -> Result<(), RuleObjection> {
-    match special.path_override && bound {
+    match special.path_override && is_relevant {
         true => Err(deny(Reason::AmbiguousPath, OTHER_PATH, rule)),
         false => Ok(()),
     }

@@ -178,7 +178,7 @@ impl RuleList for HttpRules {
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
-        self.compare(before).is_stricter || super::changes_locks(self, before) || !self.has_reads_of(before)
+        self.compare(before).is_stricter || super::changes_locks(self, before) || !self.keeps_reads_of(before)
     }
 }
 

@@ -39,7 +39,7 @@ pub fn explain_match(rule: &HttpRule, head_match: HeadMatch, request: &HttpRuleI
         HeadMatch::Matches => format!(
             "matches, by the path {path}{}{}",
             captures(rule, request),
-            further(conditions)
+            describe_conditions(conditions)
         ),
         HeadMatch::OtherPath => format!("does not match: the path is not {path}"),
         HeadMatch::OtherMethod if rule.methods.is_none() => {
@@ -97,7 +97,7 @@ fn captures(rule: &HttpRule, request: &HttpRuleInput<'_>) -> String {
 }
 
 /// The conditions beside path and method, for a request that meets them.
-fn further(conditions: &RequestConditions) -> String {
+fn describe_conditions(conditions: &RequestConditions) -> String {
     let mut text = String::new();
     if !conditions.hosts.is_empty() {
         text += &format!(", the host {}", hosts(conditions));

@@ -41,8 +41,8 @@ impl RedisRules {
         scratch: &mut RedisScratch,
     ) {
         let mut captured = KeyCaptures::new();
-        let rule = self.enforcer(input, key, &mut captured);
-        let Some((rule, old)) = rule.zip(earlier.enforcer(input, key, &mut scratch.captured)) else {
+        let rule = self.enforcing_rule(input, key, &mut captured);
+        let Some((rule, old)) = rule.zip(earlier.enforcing_rule(input, key, &mut scratch.captured)) else {
             return;
         };
         let key = key.unwrap_or(NO_KEY);
@@ -93,7 +93,7 @@ impl RedisRules {
     }
 
     /// The rule that matches this key, or a write without keys, if that rule enforces.
-    fn enforcer(
+    fn enforcing_rule(
         &self,
         input: &RedisRuleInput<'_>,
         key: Option<CommandKey<'_>>,

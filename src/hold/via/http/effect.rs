@@ -13,7 +13,10 @@ pub(super) fn target(head: &RawHttpHead) -> JobRequestTarget {
     let query = head.target().split_once('?').map_or("", |(_, query)| query);
     let stays = |parameter: &&str| {
         let parameter = parameter.to_ascii_lowercase();
-        !parameter.is_empty() && !CHANGING.iter().any(|start| parameter.starts_with(start))
+        !parameter.is_empty()
+            && !PER_ATTEMPT_PARAMETERS
+                .iter()
+                .any(|start| parameter.starts_with(start))
     };
     let kept: Vec<&str> = query.split('&').filter(stays).collect();
     let mark = if kept.is_empty() { "" } else { "?" };
@@ -94,7 +97,7 @@ fn is_folder(head: &RawHttpHead, target: &JobRequestTarget) -> bool {
 }
 
 /// The prefixes of the query parameters that differ between two tries.
-const CHANGING: [&str; 6] = [
+const PER_ATTEMPT_PARAMETERS: [&str; 6] = [
     "x-amz-",
     "x-goog-",
     "x-id=",

@@ -157,7 +157,7 @@ async fn status_for(host: &str, path: &str, port: &LocalPort) -> Option<u16> {
         .header(QUESTION_FIELD, "GET");
     let request = request.body(Full::default()).ok()?;
     let asking = async { send_request(port.gate.hosts[0].connect().await?, request, 0).await };
-    let response = timeout(RESPONSE_MAX, asking).await.ok()?.ok()?;
+    let response = timeout(RESPONSE_TIMEOUT, asking).await.ok()?.ok()?;
     match response.headers().contains_key("fencegate-reason") {
         true => Some(FROM_GATE),
         false => Some(response.status().as_u16()),
@@ -176,6 +176,6 @@ const WORKAROUNDS: &str = ". Give --via an address that takes every name. Or kee
     local port as its HTTP proxy: --via http_proxy=URL";
 /// The status that stands for any response of the gate to a query.
 const FROM_GATE: u16 = 204;
-const RESPONSE_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most signatures in `for_gate`.
 const KEPT_MAX: usize = 100_000;

@@ -29,7 +29,7 @@ struct AwsChunkScanner {
     /// The hexadecimal chunk size at the start of the current line.
     size: u64,
     /// The size has been read, and the rest of its line is skipped.
-    is_behind_size: bool,
+    has_read_size: bool,
 }
 
 /// Sends a request with its body. `write` is the result of `effect::head_of_write`; without it no data is reported.
@@ -49,7 +49,7 @@ pub(super) async fn send(
     if let Err(BrokenSide::Receiver) = sent {
         // Read the rest anyway. Many clients send all before they read the refusal, and a repetition can then be
         // compared in full.
-        let _is_cut = timeout(REST_MAX, upload.skip_rest(requests)).await;
+        let _is_cut = timeout(SKIP_REST_TIMEOUT, upload.skip_rest(requests)).await;
     }
     sent
 }
@@ -145,9 +145,9 @@ impl AwsChunkScanner {
             && let Some(&byte) = payload.split_off_first()
         {
             match char::from(byte).to_digit(16) {
-                Some(digit) if !self.is_behind_size => self.size = self.size << 4 | u64::from(digit),
+                Some(digit) if !self.has_read_size => self.size = self.size << 4 | u64::from(digit),
                 _ if byte == b'\n' => self.left = std::mem::take(self).size,
-                _ => self.is_behind_size = true,
+                _ => self.has_read_size = true,
             }
         }
         let len = usize::try_from(self.left).map_or(payload.len(), |left| left.min(payload.len()));
@@ -157,4 +157,4 @@ impl AwsChunkScanner {
 }
 
 /// How long `hold` keeps reading a body after the gate has stopped accepting it.
-const REST_MAX: Duration = Duration::from_secs(1);
+const SKIP_REST_TIMEOUT: Duration = Duration::from_secs(1);

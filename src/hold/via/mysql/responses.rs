@@ -34,7 +34,7 @@ impl MysqlResponseTracker {
     /// Processes the start of a packet. Returns true if the caller has to inspect the packet: it is the OK of a
     /// `COM_CHANGE_USER`, or looks like a refusal of the gate. If it is no refusal after all, pass it to
     /// [`MysqlResponseTracker::follow`].
-    pub(super) fn is_for_hold(
+    pub(super) fn needs_inspection(
         &mut self,
         start: &[u8],
         prepared: &Mutex<PreparedStatementMap>,

@@ -85,7 +85,7 @@ pub(super) async fn check_gate(gate: &mut opening::RelaySocket) -> io::Result<()
         }
         gate.take(len).await
     };
-    let reply = timeout(PROBE_MAX, reading).await.map_err(io::Error::from)??;
+    let reply = timeout(PROBE_TIMEOUT, reading).await.map_err(io::Error::from)??;
     if !is_from_gate(&reply) {
         let why = "a reply has named this address, but it is no listener of fencegate. Only a gate of version 0.4 or \
                    later keeps clients of a cluster away from the servers";
@@ -102,4 +102,4 @@ pub(super) async fn check_gate(gate: &mut opening::RelaySocket) -> io::Result<()
 
 const NO_PORT: &str = "no local port can be opened";
 /// How long [`check_gate`] waits for the reply.
-const PROBE_MAX: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);

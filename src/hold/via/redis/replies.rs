@@ -32,7 +32,7 @@ pub(super) struct RedisReplyTracker {
     aborted_by: Option<GateRefusal>,
     is_desynchronized: bool,
     /// Whether it is known yet if a gate is at the other end.
-    is_known: bool,
+    is_gate_checked: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl RedisReplyTracker {
     /// The fast path: reports the complete, simple, successful replies at the start of `bytes`. Returns their length.
     fn take_successes(&self, bytes: &[u8], session: &RelaySession<'_, RedisCommandMeta>) -> usize {
         let is_between = self.replies.is_between() && self.start.is_empty();
-        if !is_between || !self.is_known || self.is_monitor || self.subscribed != [0, 0] {
+        if !is_between || !self.is_gate_checked || self.is_monitor || self.subscribed != [0, 0] {
             return 0;
         }
         let mut rest = bytes;
@@ -126,18 +126,18 @@ impl RedisReplyTracker {
             if fencing == Some(FencingStatus::Exempt) {
                 session.report(ConnectionEvent::Exempt);
             }
-            self.is_known = true;
+            self.is_gate_checked = true;
             return ReplyDisposition::Muted;
         }
         if self.start.starts_with(OUTAGE_PUSH.as_bytes()) {
             return self.report_outage(session);
         }
-        if !self.is_known
+        if !self.is_gate_checked
             && !self.start.starts_with(b"-FENCED ")
             && session.with_oldest_meta(|meta| meta.has_token) == Some(true)
         {
             session.port.report_fencing("", None);
-            self.is_known = true;
+            self.is_gate_checked = true;
         }
         let frame = self.replies.frame();
         if let Some(disposition) = self.classify_push(frame, session) {

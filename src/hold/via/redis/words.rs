@@ -14,7 +14,7 @@ pub(super) struct JobRedisCommand<'c> {
     /// In a call of a script, all that follows the script or its hash.
     pub(super) arguments: &'c [u8],
     /// All bytes after the command's name. `None` for an inline command, which is typed as a plain line.
-    behind_name: Option<&'c [u8]>,
+    after_name: Option<&'c [u8]>,
 }
 
 impl<'c> JobRedisCommand<'c> {
@@ -25,14 +25,14 @@ impl<'c> JobRedisCommand<'c> {
             bytes: &received[..len],
             is_whole: !requests.is_passing(),
             arguments: requests.behind(received, len, 1).unwrap_or_default(),
-            behind_name: requests.behind(received, len, 0).filter(|_| !requests.is_line()),
+            after_name: requests.behind(received, len, 0).filter(|_| !requests.is_line()),
         }
     }
 
     /// The arguments after the name, or after the script if `has_script`. They are encoded as in a RESP array.
     pub(super) fn data(&self, has_script: bool) -> Cow<'c, [u8]> {
-        if let Some(behind_name) = self.behind_name {
-            return if has_script { self.arguments } else { behind_name }.into();
+        if let Some(after_name) = self.after_name {
+            return if has_script { self.arguments } else { after_name }.into();
         }
         let mut data = b"\r\n".to_vec();
         for word in self.words.iter().skip(1 + usize::from(has_script)) {

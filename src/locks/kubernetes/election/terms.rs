@@ -13,7 +13,7 @@ pub(super) struct TermTracker {
     /// The identity of an earlier process that also matches `--identity`. That process may still be running.
     predecessor: Option<String>,
     /// The predecessor has written the Lease since the start, so it is still running.
-    has_met_predecessor: bool,
+    has_predecessor_written: bool,
     /// All writes up to this version of the cluster have been applied.
     version: u64,
     /// The Lease at `version`. `None` if it didn't exist.
@@ -30,7 +30,7 @@ impl TermTracker {
         TermTracker {
             identity,
             predecessor: None,
-            has_met_predecessor: false,
+            has_predecessor_written: false,
             version: 0,
             last: None,
             style: ElectorStyle::Usual,
@@ -51,7 +51,9 @@ impl TermTracker {
 
     /// The predecessor's identity, if the predecessor has written the Lease since the start.
     pub(super) fn living_predecessor(&self) -> Option<&str> {
-        self.predecessor.as_deref().filter(|_| self.has_met_predecessor)
+        self.predecessor
+            .as_deref()
+            .filter(|_| self.has_predecessor_written)
     }
 
     pub(super) fn version(&self) -> u64 {
@@ -78,7 +80,7 @@ impl TermTracker {
             let is_edit = both.is_some_and(|(last, new)| last.is_unrenewed(new));
             if !is_edit && holder.is_some_and(|holder| self.identity.matches(holder)) {
                 match holder == self.predecessor.as_deref() {
-                    true => self.has_met_predecessor = true,
+                    true => self.has_predecessor_written = true,
                     false => self.token = state.as_ref().map(|record| record.version),
                 }
             }

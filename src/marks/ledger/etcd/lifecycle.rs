@@ -53,7 +53,7 @@ pub(super) struct AgentLifecycle {
     /// Whether etcd's members were asked for their versions. That happens after etcd's first response.
     pub(super) has_checked_versions: Cell<bool>,
     /// Whether this gate has done the trial read of all marks, which shows early that it can read them.
-    pub(super) could_read: Cell<bool>,
+    pub(super) has_done_trial_read: Cell<bool>,
     /// Whether the latest term has ended because its renewals came too late.
     pub(super) too_slow: Cell<bool>,
 }
@@ -139,7 +139,7 @@ impl AgentLifecycle {
                 .inspect_owner_lease(&self.cluster, lease, marker)
                 .await;
             // A gate that can't read the marks should fail at its start, and not when it has to take over.
-            if !self.could_read.replace(true)
+            if !self.has_done_trial_read.replace(true)
                 && let Ok(Err(error)) = timeout(
                     TRIAL_READ_MAX,
                     all_marks(&self.cluster, prefix_state.origin.revision, |_| ()),

@@ -225,7 +225,7 @@ impl EtcdAgent {
             stop: stopped,
             leases: OwnerLeases::default(),
             has_checked_versions: Cell::new(false),
-            could_read: Cell::new(false),
+            has_done_trial_read: Cell::new(false),
             too_slow: Cell::new(false),
         };
         let (metadata, serve_metadata) = metadata::open(Arc::clone(&cluster));

@@ -137,7 +137,7 @@ fn warnings(listener: &ListenerTraffic) -> Vec<String> {
     let fences = listener
         .resources
         .chunk_by(|a, b| a.rule == b.rule && a.fence == b.fence);
-    warnings.extend(fences.filter_map(unlike_resources));
+    warnings.extend(fences.filter_map(warning_about_odd_names));
     if let Some(slowest) = listener
         .slowest_write_ms
         .filter(|ms| *ms > listener.settle_after_ms)
@@ -152,7 +152,7 @@ fn warnings(listener: &ListenerTraffic) -> Vec<String> {
 
 /// Warns of resources whose names look unlike the others of the same rule and fence. Each of `forms` has the names
 /// with one form of ids. The form with many names counts as the usual one, or else the form with the plainest ids.
-fn unlike_resources(forms: &[SimilarNames]) -> Option<String> {
+fn warning_about_odd_names(forms: &[SimilarNames]) -> Option<String> {
     let plain_ids = |form: &SimilarNames| {
         form.ids
             .iter()

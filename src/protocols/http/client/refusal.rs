@@ -156,8 +156,8 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         if let Some(lock) = stale.and_then(|resource| gate.settings.rules.former.guards.name_of(&resource)) {
             reply.fields.push(("Fencegate-Lock", encoded(&lock)));
         }
-        let of_hold = facts.filter(|facts| facts.fencing.is_some());
-        let access = of_hold.map(|facts| RequestAccess::of(facts.write));
+        let facts_for_hold = facts.filter(|facts| facts.fencing.is_some());
+        let access = facts_for_hold.map(|facts| RequestAccess::of(facts.write));
         reply
             .fields
             .extend(access.map(|access| (ACCESS_FIELD, access.word().into())));

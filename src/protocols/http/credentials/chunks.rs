@@ -69,8 +69,8 @@ impl SignedChunks {
         }
         let fields = head.take("content-encoding");
         let codings = fields.iter().flat_map(|value| value.split(|byte| *byte == b','));
-        let is_of_the_object = |coding: &&[u8]| !coding.is_empty() && !coding.eq_ignore_ascii_case(CODING);
-        let mut codings: Vec<_> = codings.map(<[u8]>::trim_ascii).filter(is_of_the_object).collect();
+        let is_object_coding = |coding: &&[u8]| !coding.is_empty() && !coding.eq_ignore_ascii_case(CODING);
+        let mut codings: Vec<_> = codings.map(<[u8]>::trim_ascii).filter(is_object_coding).collect();
         if self.checksum.is_some() {
             // Garage recognizes `aws-chunked` only as the first coding, and only without a space after the comma.
             codings.insert(0, CODING);

@@ -134,7 +134,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
                     }
                     Ok(BodyPiece::End { consumed, trailers }) => {
                         if !self.client_gone {
-                            let trailers = reader.plain_trailers(&conn.inbox.filled()[trailers]);
+                            let trailers = reader.repaired_trailers(&conn.inbox.filled()[trailers]);
                             match self.gate.settings.credentials() {
                                 Some(_) => self.side.finish(&without_cookies(&trailers)),
                                 None => self.side.finish(&trailers),

@@ -38,7 +38,7 @@ pub struct FrameScanner {
     block: Vec<u8>,
     block_max: usize,
     /// The current header block is incomplete, so CONTINUATION frames must follow.
-    open: bool,
+    is_block_open: bool,
     since: Option<Instant>,
     table: HpackPathTable,
     /// The streams whose path had a fragment.
@@ -73,31 +73,31 @@ impl FrameScanner {
     pub fn scan(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         // Whether a frame has ended in this call and has left no header block open. A block that is incomplete at the
         // end of the call then began after that frame, so its timer starts now.
-        let mut began_anew = false;
+        let mut passed_frame_boundary = false;
         while !bytes.is_empty() {
             if self.skip > 0 {
                 let skipped = self.skip.min(bytes.len());
                 self.skip -= skipped;
                 bytes = &bytes[skipped..];
-                began_anew |= self.skip == 0 && !self.open;
+                passed_frame_boundary |= self.skip == 0 && !self.is_block_open;
             } else if self.part.is_empty()
                 && let Some(len) = frame_len(bytes).filter(|len| *len <= bytes.len())
-                && is_head(bytes)
+                && carries_header_block(bytes)
             {
                 self.take(&bytes[..len])?;
                 bytes = &bytes[len..];
-                began_anew |= !self.open;
+                passed_frame_boundary |= !self.is_block_open;
             } else {
                 // The frame header is completed first, because it has the frame's length.
                 let wanted = frame_len(&self.part).unwrap_or(HEADER_LEN) - self.part.len();
                 let (more, rest) = bytes.split_at(wanted.min(bytes.len()));
                 self.part.extend_from_slice(more);
                 bytes = rest;
-                began_anew |= self.take_part()? && !self.open;
+                passed_frame_boundary |= self.take_part()? && !self.is_block_open;
             }
         }
-        let arriving = self.open || !self.part.is_empty();
-        if began_anew || !arriving {
+        let arriving = self.is_block_open || !self.part.is_empty();
+        if passed_frame_boundary || !arriving {
             self.since = None;
         }
         if arriving && self.since.is_none() {
@@ -111,7 +111,7 @@ impl FrameScanner {
         let Some(len) = frame_len(&self.part) else {
             return Ok(false);
         };
-        if !is_head(&self.part) || len > FRAME_MAX {
+        if !carries_header_block(&self.part) || len > FRAME_MAX {
             self.skip = len - HEADER_LEN;
             self.part.clear();
             return Ok(self.skip == 0);
@@ -136,11 +136,11 @@ impl FrameScanner {
         if self.block.len() + piece.len() > self.block_max {
             return Err(REFUSED.into());
         }
-        self.open = flags & END_HEADERS == 0;
-        if self.open || !self.block.is_empty() {
+        self.is_block_open = flags & END_HEADERS == 0;
+        if self.is_block_open || !self.block.is_empty() {
             self.block.extend_from_slice(piece);
         }
-        if self.open {
+        if self.is_block_open {
             return Ok(());
         }
         let block = std::mem::take(&mut self.block);
@@ -162,7 +162,7 @@ fn frame_len(bytes: &[u8]) -> Option<usize> {
     Some(HEADER_LEN + (a << 16 | b << 8 | c))
 }
 
-fn is_head(frame: &[u8]) -> bool {
+fn carries_header_block(frame: &[u8]) -> bool {
     matches!(frame[3], HEADERS | CONTINUATION)
 }
 

@@ -78,7 +78,7 @@ pub(super) fn check(
         reader.problem_at_key(&keys.limits.places, "max_body_bytes", message);
     }
     if rules.iter().any(|rule| rule.own_safe_methods().is_some()) {
-        warn_of_own_methods(reader, keys, (read, rules));
+        warn_of_rule_safe_methods(reader, keys, (read, rules));
     }
     options
 }
@@ -115,7 +115,7 @@ fn refuse_beside_s3(
 
 /// Warns about rules with their own `safe_methods`, if a request that such a rule counts as a write can still pass as a
 /// read.
-fn warn_of_own_methods(
+fn warn_of_rule_safe_methods(
     reader: &mut ConfigReader,
     keys: &HttpKeys,
     (read, rules): (&[ReadHttpRule], &[HttpRule]),

@@ -104,7 +104,7 @@ fn token_header(text: &str) -> Result<Box<str>, String> {
     if text.eq_ignore_ascii_case("cookie") {
         return Err("for a token in a cookie, write token: { cookie: NAME }".into());
     }
-    if is_taken(text) {
+    if is_reserved_by_http(text) {
         return Err(format!(
             "{text} has a meaning of its own in HTTP and can't carry a token; Fencing-Token is a good name"
         ));
@@ -181,7 +181,7 @@ fn is_of_the_connection(name: &str) -> bool {
 }
 
 /// Whether HTTP gives the field another meaning, so that it can't carry a token.
-fn is_taken(name: &str) -> bool {
+fn is_reserved_by_http(name: &str) -> bool {
     let name = &*name.to_ascii_lowercase();
     is_of_the_connection(name)
         || matches!(

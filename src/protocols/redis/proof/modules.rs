@@ -26,10 +26,10 @@ pub(super) fn modules(reply: &RespValue) -> Option<Vec<String>> {
         return None;
     };
     // In a cluster, `search` passes changes of an index on to the other nodes.
-    let is_alone = reply.get(b"mode").and_then(RespValue::text) == Some(b"standalone");
+    let is_standalone = reply.get(b"mode").and_then(RespValue::text) == Some(b"standalone");
     let name = |module: &RespValue| Some(String::from_utf8_lossy(module.get(b"name")?.text()?).into_owned());
     let mut names: Vec<String> = all.iter().map(name).collect::<Option<_>>()?;
-    names.retain(|name| !(WRITE_IN_PLACE.contains(&&**name) || is_alone && name == "search"));
+    names.retain(|name| !(WRITE_IN_PLACE.contains(&&**name) || is_standalone && name == "search"));
     names.sort();
     Some(names)
 }

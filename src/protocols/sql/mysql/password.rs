@@ -75,7 +75,7 @@ async fn send_own_key(packets: &mut PacketSequence, client: &mut SqlClientConn) 
 /// If the client has used another key, the server gets an empty password, and refuses it.
 async fn decrypt(encrypted: Vec<u8>, nonce: &[u8]) -> Vec<u8> {
     let decrypting = compute(move || OWN_KEY.get()?.as_ref()?.oaep_decrypt::<Sha1>(&encrypted).ok());
-    let (secret, ()) = tokio::join!(decrypting, sleep(DECRYPTION));
+    let (secret, ()) = tokio::join!(decrypting, sleep(DECRYPTION_TIME_MIN));
     secret.map_or(NO_PASSWORD.to_vec(), |secret| mixed(&secret, nonce))
 }
 
@@ -114,7 +114,7 @@ fn is_encrypted(response: &[u8]) -> bool {
 }
 
 /// Each decryption takes at least this long, so that its duration reveals nothing.
-const DECRYPTION: Duration = Duration::from_millis(50);
+const DECRYPTION_TIME_MIN: Duration = Duration::from_millis(50);
 const NO_PASSWORD: [u8; 1] = [0];
 const NEEDS_TLS: &str =
     "the password can't be encrypted with the server's RSA key; set upstream.tls in this listener";

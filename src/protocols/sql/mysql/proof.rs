@@ -88,12 +88,16 @@ impl SessionQueries for Mysql {
         for SqlSessionId { id, user, .. } in sessions {
             findings.push(match conn.query(&format!("KILL CONNECTION {id}")).await {
                 Ok(_) => ProbeFinding::Alive,
-                Err(SqlQueryError::Error { code: UNKNOWN, .. }) => ProbeFinding::Gone,
+                Err(SqlQueryError::Error {
+                    code: NO_SUCH_THREAD, ..
+                }) => ProbeFinding::Gone,
                 // It is in a trigger or routine of another definer. A later `KILL` finds it outside.
-                Err(SqlQueryError::Error { code: DENIED, .. }) if user.is_some() && *user == own.user => {
-                    ProbeFinding::Alive
-                }
-                Err(SqlQueryError::Error { code: DENIED, .. }) => without_right(conn, *id).await?,
+                Err(SqlQueryError::Error {
+                    code: KILL_DENIED, ..
+                }) if user.is_some() && *user == own.user => ProbeFinding::Alive,
+                Err(SqlQueryError::Error {
+                    code: KILL_DENIED, ..
+                }) => without_right(conn, *id).await?,
                 Err(SqlQueryError::Error { text, .. }) => ProbeFinding::Unprovable(text.into()),
                 Err(broken) => return Err(broken),
             });
@@ -276,5 +280,5 @@ const RIGHTS_FOR_SYSTEM_USERS: &str = "SELECT CONCAT('' /*!80016 , 'PROCESS,SYST
 const NO_RIGHT: &str =
     "the old session belongs to another user; set upstream.username to a user with CONNECTION ADMIN";
 /// The errors of `KILL`: there is no such session, and the user may not kill it.
-const UNKNOWN: u16 = 1094;
-const DENIED: u16 = 1095;
+const NO_SUCH_THREAD: u16 = 1094;
+const KILL_DENIED: u16 = 1095;

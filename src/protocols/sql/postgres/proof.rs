@@ -33,8 +33,8 @@ impl SessionQueries for Postgres {
         pg_terminate_backend. Only a superuser can end a superuser's session";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<SqlSessionId, SqlQueryError> {
-        let run = exact(RUN);
-        let start = exact("backend_start");
+        let run = exact_time(RUN);
+        let start = exact_time("backend_start");
         let sql = format!(
             "SELECT pg_catalog.concat_ws(' ', pid, {start}, {run}, {DATABASE}) FROM {ACTIVITY}({OWN_PID})"
         );
@@ -66,8 +66,8 @@ impl SessionQueries for Postgres {
         _own: &SqlSessionId,
         sessions: &[&SqlSessionId],
     ) -> Result<Vec<ProbeFinding>, SqlQueryError> {
-        let start = exact("backend_start");
-        let run = exact(RUN);
+        let start = exact_time("backend_start");
+        let run = exact_time(RUN);
         // A pooler may send each statement to another server.
         let recorded = sessions.first().map(|it| hex_digits(&it.run)).unwrap_or_default();
         let pids = sessions.iter().fold(String::from(OWN_PID), |mut pids, session| {
@@ -102,7 +102,7 @@ async fn terminate(
     session: &SqlSessionId,
 ) -> Result<ProbeFinding, SqlQueryError> {
     let pid = session.id;
-    let start = exact("backend_start");
+    let start = exact_time("backend_start");
     let recorded = hex_digits(&session.start);
     let sql = format!(
         "SELECT pg_catalog.pg_terminate_backend(pid) FROM {ACTIVITY}({pid}) WHERE {start} {IS} '{recorded}'"
@@ -123,7 +123,7 @@ fn hex_digits(time: &str) -> String {
 }
 
 /// A time as a text that no setting changes.
-fn exact(time: &str) -> String {
+fn exact_time(time: &str) -> String {
     format!("pg_catalog.encode(pg_catalog.timestamptz_send({time}), 'hex')")
 }
 

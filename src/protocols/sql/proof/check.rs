@@ -224,15 +224,16 @@ impl OrphanProber {
         let is_overdue =
             |orphan: &Arc<OrphanedSession>| overdue.iter().any(|other| Arc::ptr_eq(orphan, other));
         fresh.retain(|orphan| orphan.finding().is_none() || is_overdue(orphan));
-        for round in 1..=OVERDUE_LINGERS {
+        for round in 1..=OVERDUE_PROBE_ROUNDS_MAX {
             self.probe::<D>(conn, orphans, false).await?;
             fresh.retain(|orphan| {
-                orphan.finding() == Some(ProbeFinding::Alive) && (round < LINGERS || is_overdue(orphan))
+                orphan.finding() == Some(ProbeFinding::Alive)
+                    && (round < PROBE_ROUNDS_MAX || is_overdue(orphan))
             });
             if fresh.is_empty() {
                 break;
             }
-            sleep(LINGER).await;
+            sleep(PROBE_ROUND_PAUSE).await;
             orphans = fresh.clone();
         }
         Ok(())
@@ -385,8 +386,8 @@ const NOT_ASKED: &str = "upstream.proof was off when the new holder logged in";
 const ROUND: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 /// The pause between the probes in `first_probe`.
-const LINGER: Duration = Duration::from_millis(10);
+const PROBE_ROUND_PAUSE: Duration = Duration::from_millis(10);
 /// How often `first_probe` probes an orphan that is still alive.
-const LINGERS: usize = 4;
+const PROBE_ROUNDS_MAX: usize = 4;
 /// The same limit for an orphan whose `settle_after` is over.
-const OVERDUE_LINGERS: usize = 100;
+const OVERDUE_PROBE_ROUNDS_MAX: usize = 100;

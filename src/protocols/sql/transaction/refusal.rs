@@ -39,8 +39,8 @@ impl<C: SqlConversation> TransactionRelay<C> {
             return Err(end);
         };
         let is_stopping = session.holder.is_stopping();
-        let keeps_session =
-            is_ordinary(refusal) || refusal.reason == Reason::NotOwner && self.stays_without_lease(session);
+        let keeps_session = is_about_transaction(refusal)
+            || refusal.reason == Reason::NotOwner && self.stays_without_lease(session);
         if !keeps_session || is_stopping || session.has_quit || !self.take_back(session) {
             return Err(end);
         }
@@ -208,7 +208,7 @@ fn with_effect(failure: &TransactionRefusal, effect: StatementOutcome) -> Transa
 }
 
 /// Whether a refusal is about the transaction, and not about its connection.
-fn is_ordinary(refusal: &Refusal) -> bool {
+fn is_about_transaction(refusal: &Refusal) -> bool {
     match refusal.reason {
         Reason::StaleToken
         | Reason::MissingToken

@@ -144,8 +144,8 @@ impl SqlTransaction {
         holder: &mut SqlHolder<'_, D>,
         message: &MessageSteps,
     ) -> Result<MessageHandling, SqlSessionEnd> {
-        if let Some(course) = self.after_refusal(message) {
-            return Ok(course);
+        if let Some(handling) = self.after_refusal(message) {
+            return Ok(handling);
         }
         let mut past = self.queued;
         let mut works = false;

@@ -58,10 +58,10 @@ impl TcpSession<'_, '_> {
                 self.expiry_waiter = flight.expiry_waiter();
             }
             let committed = flight.is_committed();
-            let watches = self.watch.is_some() && self.watched_as == committed;
+            let watches = self.watch.is_some() && self.watched_as_committed == committed;
             if !watches && flight.is_fenced_write() && !self.was_cut {
                 self.watch = Some(flight.watch());
-                self.watched_as = committed;
+                self.watched_as_committed = committed;
             }
         }
         let is_at_rest = self.resting && self.outbox.is_empty() && self.reply.is_empty();

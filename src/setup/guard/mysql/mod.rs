@@ -34,11 +34,11 @@ pub(super) fn install(TableGuard { table, policy }: &TableGuard, product: SqlPro
     statements.push("SET @mode_before_guard = @@sql_mode, sql_mode = 'NO_ENGINE_SUBSTITUTION'".into());
     // No write may come between a DROP and its CREATE.
     statements.extend((!can_replace).then(|| format!("LOCK TABLES {target} WRITE")));
-    for hook @ TriggerSpec { timing, event, .. } in &TRIGGERS {
-        if !(can_replace && hook.is_needed_for(policy)) {
-            statements.push(hook.removal(table));
+    for trigger @ TriggerSpec { timing, event, .. } in &TRIGGERS {
+        if !(can_replace && trigger.is_needed_for(policy)) {
+            statements.push(trigger.removal(table));
         }
-        if hook.is_needed_for(policy) {
+        if trigger.is_needed_for(policy) {
             statements.push(format!(
                 "{} TRIGGER {} {timing} {event} ON {target} FOR EACH ROW\n{}",
                 if can_replace {
@@ -46,8 +46,8 @@ pub(super) fn install(TableGuard { table, policy }: &TableGuard, product: SqlPro
                 } else {
                     "CREATE"
                 },
-                hook.name(table),
-                hook.body(policy, TriggerVersion::Second).trim_end()
+                trigger.name(table),
+                trigger.body(policy, TriggerVersion::Second).trim_end()
             ));
         }
     }
@@ -57,7 +57,7 @@ pub(super) fn install(TableGuard { table, policy }: &TableGuard, product: SqlPro
 }
 
 pub(super) fn remove(table: &TableName) -> Vec<String> {
-    let mut statements: Vec<_> = TRIGGERS.iter().map(|hook| hook.removal(table)).collect();
+    let mut statements: Vec<_> = TRIGGERS.iter().map(|trigger| trigger.removal(table)).collect();
     statements.push(check_not_renamed(table));
     statements
 }
@@ -162,7 +162,7 @@ fn check_table(table: &TableName) -> String {
     let condition = format!(
         "EXISTS (SELECT 1 FROM information_schema.TABLES JOIN information_schema.ENGINES USING (ENGINE)\n    \
          WHERE {} AND TRANSACTIONS = 'YES')",
-        is_about(table)
+        table_condition(table)
     );
     assertion(
         &condition,
@@ -211,7 +211,7 @@ fn check_column(table: &TableName, (name, encoding): (&str, ColumnEncoding)) -> 
     };
     let condition = format!(
         "EXISTS (SELECT 1 FROM information_schema.COLUMNS\n    WHERE {} AND {}\n    AND ({fits}))",
-        is_about(table),
+        table_condition(table),
         // The catalogue's own comparison may ignore accents and spaces at the end.
         format_args!("HEX(LOWER(COLUMN_NAME)) = HEX(LOWER({}))", literal(name))
     );
@@ -228,7 +228,7 @@ fn assertion(condition: &str, message: &str) -> String {
 }
 
 /// The SQL condition that selects this table's rows in `information_schema`.
-fn is_about(table: &TableName) -> String {
+fn table_condition(table: &TableName) -> String {
     format!(
         "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
         schema(table),

@@ -21,7 +21,7 @@ use crate::wire::report::{FencingStatus, QUESTION_FIELD, REPORT_FIELD};
 ///
 /// # Errors
 /// The store refuses the login. Some stores check it only for the paths that they know.
-pub(super) async fn may_stand_in(
+pub(super) async fn may_replace_put(
     file: &mut ScratchFile<'_>,
     status: StatusCode,
 ) -> Result<bool, ClientError> {

@@ -11,7 +11,7 @@ use hyper::Response;
 
 use super::account;
 use super::claims::UNKNOWN_REQUEST;
-use super::required_headers::{RequiredHeaders, is_denied, policy_in, policy_of};
+use super::required_headers::{RequiredHeaders, is_denied, policy_in, policy_target};
 use crate::base::context::ContextError;
 use crate::base::percent::{encoded, encoded_path};
 use crate::clients::http::{HttpStoreLogin, OutgoingHead, PASSWORD, field, s3_code};
@@ -96,7 +96,7 @@ impl<'p> ProbeUpload<'p> {
         if !is_denied(plain) {
             return Ok(None);
         }
-        let of_bucket = policy_in(self.request("GET", &policy_of(&self.path), &[]).await);
+        let of_bucket = policy_in(self.request("GET", &policy_target(&self.path), &[]).await);
         let of_user = with_step_timeout(account::policy(self.probe.server, &self.login)).await;
         for required_headers in RequiredHeaders::all(
             &[of_bucket, of_user.unwrap_or_default()],

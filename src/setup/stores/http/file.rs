@@ -5,7 +5,7 @@ use bytes::Bytes;
 use hyper::Response;
 
 use super::account;
-use super::required_headers::{RequiredHeaders, is_denied, policy_in, policy_of};
+use super::required_headers::{RequiredHeaders, is_denied, policy_in, policy_target};
 use crate::base::Reason;
 use crate::base::percent::encoded;
 use crate::clients::http::{HttpStoreLogin, OutgoingHead, field, is_of_s3, refusal_in, s3_code};
@@ -57,7 +57,7 @@ impl<'p> ScratchFile<'p> {
             return Ok(plain);
         }
         let mut policies = vec![policy_in(
-            self.request(&gates[0], None, "GET", &policy_of(subject), "")
+            self.request(&gates[0], None, "GET", &policy_target(subject), "")
                 .await,
         )];
         if let Some(store) = &self.target.store {

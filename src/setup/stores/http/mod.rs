@@ -49,7 +49,7 @@ impl StoreDriver for HttpStore {
 
     async fn draft(&self, draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()> {
         let (buckets, folders) = location::inspect(draft, urls).await?;
-        draft.steps.add_risk(LONG_REQUESTS);
+        draft.steps.add_risk(LONG_REQUESTS_RISK);
         s3::add(draft, &buckets).await?;
         draft::add(draft, &folders).await
     }
@@ -132,7 +132,7 @@ impl ScratchObject for ScratchFile<'_> {
         }
         let response = self.first_put(token).await?;
         let status = response.status();
-        self.is_claimed = claims::may_stand_in(self, status).await?;
+        self.is_claimed = claims::may_replace_put(self, status).await?;
         match self.is_claimed {
             true => claims::raise(self, token)
                 .await
@@ -169,5 +169,5 @@ impl ScratchObject for ScratchFile<'_> {
     }
 }
 
-const LONG_REQUESTS: &str =
+const LONG_REQUESTS_RISK: &str =
     "An HTTP write of over 60 s can land late after a crash or stop. For those, raise upstream.settle_after.";

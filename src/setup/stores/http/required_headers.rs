@@ -66,7 +66,7 @@ pub(super) fn is_denied(response: &Response<Bytes>) -> bool {
 }
 
 /// The request target that reads the policy of this path's bucket.
-pub(super) fn policy_of(encoded_path: &str) -> String {
+pub(super) fn policy_target(encoded_path: &str) -> String {
     format!("/{}?policy", encoded_path.split('/').nth(1).unwrap_or_default())
 }
 

@@ -27,7 +27,7 @@ pub(super) async fn compare(target: &VerifyTarget, server: &Endpoint) -> Result<
     if !matches!(file.login, HttpStoreLogin::S3(_)) {
         return Ok(CheckOutcome::Unknown("the job has no keys".into()));
     }
-    let lost = lost_right(target, server, &file.login, reads_through_gate).await;
+    let lost = excess_right(target, server, &file.login, reads_through_gate).await;
     Ok(match (lost, has_copy) {
         (Ok(Some(lost)), true) => CheckOutcome::failure(format!("{lost}. {COPY}")),
         (Ok(Some(lost)), false) => CheckOutcome::warning(format!(
@@ -42,7 +42,7 @@ pub(super) async fn compare(target: &VerifyTarget, server: &Endpoint) -> Result<
 }
 
 /// Describes a right that the job has through the gate, but not at the store. `None` if none was found.
-async fn lost_right(
+async fn excess_right(
     target: &VerifyTarget,
     server: &Endpoint,
     login: &HttpStoreLogin,

@@ -58,19 +58,19 @@ fn of_path(path: &str) -> Vec<AlternativeSpelling> {
             FOLD,
         ));
         let all_encoded: String = segment.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        all.push((format!("{before}/{all_encoded}{after}"), NARROW));
-        all.extend([".", "%20", ";a"].map(|end| (format!("{before}{own}{end}{after}"), NARROW)));
+        all.push((format!("{before}/{all_encoded}{after}"), NARROW_RULE_HINT));
+        all.extend([".", "%20", ";a"].map(|end| (format!("{before}{own}{end}{after}"), NARROW_RULE_HINT)));
         if let Some(rest) = after.strip_prefix('/') {
             all.extend(
                 ["\\", "%5C", "%2F", "//", "/./"]
-                    .map(|slash| (format!("{before}{own}{slash}{rest}"), NARROW)),
+                    .map(|slash| (format!("{before}{own}{slash}{rest}"), NARROW_RULE_HINT)),
             );
         }
     }
     all
 }
 
-const NARROW: &str =
+const NARROW_RULE_HINT: &str =
     "write the folder's name into the rule's path, and let the listener deny unmatched writes";
 const WITHOUT_S3: &str = "the store is S3, and the listener lacks the key s3, so a bucket in the host or keys in a body get \
     past the rules; add s3: {} to the listener, with domains: [the store's host names]";

@@ -194,7 +194,7 @@ impl ReachableDatabases {
             draft.steps.add_note(format!(
                 "{}: the gate {verb} these databases: {}.",
                 account.server.address(),
-                first_of(databases)
+                abbreviated_list(databases)
             ));
         }
         let fence = fence(draft, resource);
@@ -214,7 +214,7 @@ impl ReachableDatabases {
 }
 
 /// Names the first few databases, for a note to the user. The rule in the file has all of them.
-fn first_of(databases: &[String]) -> String {
+fn abbreviated_list(databases: &[String]) -> String {
     match databases.split_at_checked(NAMED_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => databases.join(", "),

@@ -39,8 +39,10 @@ async fn bucket_in<'n>(name: &'n str, location: &HttpLocation<'_>) -> io::Result
             Some((&name[..bucket.len()], domain))
         }
         (_, Some("NoSuchBucket")) => None,
-        (_, Some("NoSuchKey")) if lists_files(location).await? => as_at_amazon(name).or(name.split_once('.')),
-        _ => as_at_amazon(name),
+        (_, Some("NoSuchKey")) if lists_files(location).await? => {
+            split_amazon_host(name).or(name.split_once('.'))
+        }
+        _ => split_amazon_host(name),
     })
 }
 
@@ -51,7 +53,7 @@ async fn lists_files(location: &HttpLocation<'_>) -> io::Result<bool> {
 }
 
 /// Splits a host name of Amazon's form, `BUCKET.s3.…` or `BUCKET.s3-…`, into the bucket and the domain.
-fn as_at_amazon(name: &str) -> Option<(&str, &str)> {
+fn split_amazon_host(name: &str) -> Option<(&str, &str)> {
     let at = name.rfind(".s3.").max(name.rfind(".s3-"))?;
     Some((&name[..at], &name[at + 1..]))
 }

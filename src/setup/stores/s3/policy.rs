@@ -66,11 +66,11 @@ impl PolicyResources {
 /// policy variable, so it becomes `?`, which matches any one character.
 fn with_wildcards(path: &str) -> String {
     let mut name = String::new();
-    let mut signs = path.chars().peekable();
-    while let Some(character) = signs.next() {
+    let mut characters = path.chars().peekable();
+    while let Some(character) = characters.next() {
         match character {
-            '{' | '}' if signs.next_if_eq(&character).is_some() => name.push(character),
-            '{' => name.extend(signs.find(|character| *character == '}').map(|_| '*')),
+            '{' | '}' if characters.next_if_eq(&character).is_some() => name.push(character),
+            '{' => name.extend(characters.find(|character| *character == '}').map(|_| '*')),
             '$' => name.push('?'),
             other => name.push(other),
         }

@@ -60,7 +60,7 @@ impl ExistingJobs {
                     .fenced_rules()
                     .any(|rule| rule.condition("user") == Some(&account.user))
             };
-            if draft.has_alone(&listener) && accounts.iter().all(takes) {
+            if draft.owns_all_rules_of(&listener) && accounts.iter().all(takes) {
                 found.own = Some(listener);
             }
         }

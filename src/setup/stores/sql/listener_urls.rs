@@ -6,12 +6,12 @@ use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::{ExistingListener, ExistingRule};
 use crate::setup::error::SetupInputError;
 
-/// A URL for each user and database in the listener's rules. `of_tools` are maintenance databases, such as `postgres`.
+/// A URL for each user and database in the listener's rules. `maintenance_databases` are maintenance databases, such as `postgres`.
 /// Such a database counts only if a resource is named after it. A rule without a database gets `fallback`, if any.
 pub(in crate::setup::stores) fn urls_of(
     listener: &ExistingListener,
     server: &Endpoint,
-    of_tools: &[&str],
+    maintenance_databases: &[&str],
     fallback: Option<&str>,
 ) -> Result<Vec<Endpoint>, SetupInputError> {
     let mut places = Vec::new();
@@ -19,7 +19,7 @@ pub(in crate::setup::stores) fn urls_of(
         let user = rule.condition("user").filter(|user| is_plain(user));
         let user = user.ok_or_else(|| missing_key_error(rule, "user"))?;
         let database = database_of(rule, server).filter(|name| is_plain(name));
-        let is_own = |name: &&str| !of_tools.contains(name) || in_resource(rule, name);
+        let is_own = |name: &&str| !maintenance_databases.contains(name) || in_resource(rule, name);
         places.push((rule, user, database.filter(is_own)));
     }
     let mut named = Vec::new();

@@ -18,7 +18,7 @@ pub(super) enum Leniency {
 }
 
 impl BodyReader {
-    /// A reader for the body of a store's response. Send its trailers through [`BodyReader::plain_trailers`].
+    /// A reader for the body of a store's response. Send its trailers through [`BodyReader::repaired_trailers`].
     pub(crate) fn lenient(framing: BodyFraming, trailer_bytes_max: usize) -> BodyReader {
         BodyReader {
             leniency: Leniency::Allowed,
@@ -34,7 +34,7 @@ impl BodyReader {
 
     /// The trailers of [`BodyPiece::End`] in the form that is sent to the client: repaired, if the body had a defect.
     #[inline]
-    pub(crate) fn plain_trailers<'t>(&self, trailers: &'t [u8]) -> Cow<'t, [u8]> {
+    pub(crate) fn repaired_trailers<'t>(&self, trailers: &'t [u8]) -> Cow<'t, [u8]> {
         match self.had_defect() {
             true => Cow::Owned(repair_trailers(trailers)),
             false => Cow::Borrowed(trailers),

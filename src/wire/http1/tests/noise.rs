@@ -280,7 +280,7 @@ fn read_leniently(raw: &[u8], step: usize) -> Result<Option<[Vec<u8>; 2]>, BodyF
             BodyPiece::End { trailers, .. } => {
                 return Ok(Some([
                     payload,
-                    reader.plain_trailers(&inbox[trailers]).into_owned(),
+                    reader.repaired_trailers(&inbox[trailers]).into_owned(),
                 ]));
             }
         }

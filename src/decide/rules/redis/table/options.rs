@@ -57,7 +57,7 @@ impl CommandOptions {
             .filter(|(at, _)| *at < words.len())
             .collect();
         // An unknown option of a newer server may have values. After it, any word could be the name of an option.
-        let mut is_in_step = true;
+        let mut knows_all_options = true;
         let mut at = self.from;
         while let Some(word) = words.get(at) {
             at += 1;
@@ -66,7 +66,7 @@ impl CommandOptions {
                 .iter()
                 .find(|(name, _)| is_keyword(word, name.as_bytes()))
             else {
-                is_in_step = false;
+                knows_all_options = false;
                 continue;
             };
             let rest = &words[at..];
@@ -74,18 +74,18 @@ impl CommandOptions {
                 Values(values) => (0, values),
                 Destination => (rest.len().min(1), 1),
                 Keys | KeysAndIds
-                    if !is_in_step && rest.iter().any(|word| is_keyword(word, name.as_bytes())) =>
+                    if !knows_all_options && rest.iter().any(|word| is_keyword(word, name.as_bytes())) =>
                 {
                     return with_written(keys, at, rest.len());
                 }
                 KeysAndIds => return with_written(keys, at, rest.len().div_ceil(2)),
                 Keys => {
-                    keys.retain(|(at, _)| !is_in_step || !words[*at].is_empty());
+                    keys.retain(|(at, _)| !knows_all_options || !words[*at].is_empty());
                     return with_written(keys, at, rest.len());
                 }
             };
             keys = with_written(keys, at, count);
-            if is_in_step {
+            if knows_all_options {
                 at += values;
             }
         }

@@ -29,7 +29,9 @@ impl TransactionBatch {
     }
 
     pub(super) fn writes(&self) -> bool {
-        self.memberships.iter().any(|(_, acts)| !acts.is_empty())
+        self.memberships
+            .iter()
+            .any(|(_, planned_ops)| !planned_ops.is_empty())
             || self.len() + self.leaves.len() > self.memberships.len()
     }
 }

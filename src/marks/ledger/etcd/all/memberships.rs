@@ -282,7 +282,8 @@ impl MembershipTable {
     pub(super) fn next_leave(&mut self) -> Option<ResourceId> {
         loop {
             let id = self.leaves.pop()?;
-            if matches!(self.take_plan(id), PlannedStep::Do(acts) if acts == [PlannedOp::Unuse]) {
+            if matches!(self.take_plan(id), PlannedStep::Do(planned_ops) if planned_ops == [PlannedOp::Unuse])
+            {
                 return Some(id);
             }
             self.schedule(id, Duration::ZERO);
@@ -315,7 +316,7 @@ impl MembershipTable {
         loop {
             let (_, id) = *self.due_queue.first().filter(|(at, _)| *at <= now)?;
             match self.take_plan(id) {
-                PlannedStep::Do(acts) => return Some((id, acts)),
+                PlannedStep::Do(planned_ops) => return Some((id, planned_ops)),
                 PlannedStep::Wait => return Some((id, Vec::new())),
                 PlannedStep::Rest => self.drop_if_empty(id),
             }

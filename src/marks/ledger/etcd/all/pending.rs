@@ -38,10 +38,10 @@ pub(super) async fn list(
 }
 
 async fn read(registration: &Registration, names: &[String]) -> Option<Vec<WaitingChange>> {
-    let subjects = names
+    let resource_txns = names
         .iter()
         .map(|name| ResourceTxn::for_non_member(&registration.cluster.keys, name));
-    let reads: Vec<_> = subjects
+    let reads: Vec<_> = resource_txns
         .clone()
         .map(|resource_txn| resource_txn.operation(&[]))
         .collect();
@@ -50,7 +50,7 @@ async fn read(registration: &Registration, names: &[String]) -> Option<Vec<Waiti
         .transact(&Txn::new().and_then(reads))
         .await
         .ok()?;
-    let pending = subjects
+    let pending = resource_txns
         .zip(response.op_responses())
         .filter_map(|(resource_txn, response)| {
             let view = resource_txn.read(&[], Some(response), Revision(0)).ok()?.view;

@@ -20,15 +20,15 @@ pub(super) struct ResourceRaisers {
 }
 
 impl ResourceRaisers {
-    /// The origin of the token `level`, which `acts` write. A reset has none.
-    pub(super) fn of(&self, level: MarkLevel, acts: &[PlannedOp]) -> Option<&Arc<RaiseRecord>> {
-        if acts.contains(&PlannedOp::Audit) {
+    /// The origin of the token `level`, which `planned_ops` write. A reset has none.
+    pub(super) fn of(&self, level: MarkLevel, planned_ops: &[PlannedOp]) -> Option<&Arc<RaiseRecord>> {
+        if planned_ops.contains(&PlannedOp::Audit) {
             return None;
         }
         let pending = self
             .pending
             .as_ref()
-            .filter(|_| acts.contains(&PlannedOp::Unwant));
+            .filter(|_| planned_ops.contains(&PlannedOp::Unwant));
         self.own
             .iter()
             .chain(pending)

@@ -63,12 +63,12 @@ impl<'s> ResourceTxn<'s> {
         }
     }
 
-    /// Builds the operation that executes `acts` and then reads the view. A branch that writes the mark skips these
+    /// Builds the operation that executes `planned_ops` and then reads the view. A branch that writes the mark skips these
     /// reads, because its comparisons already imply the view. Each read would make a raise slower in etcd.
-    pub(super) fn operation(&self, acts: &[PlannedOp]) -> TxnOp {
-        match conditional_write(acts) {
+    pub(super) fn operation(&self, planned_ops: &[PlannedOp]) -> TxnOp {
+        match conditional_write(planned_ops) {
             Some(conditional) => self.conditional_operation(&conditional),
-            None => TxnOp::txn(Txn::new().and_then(self.branch(acts))),
+            None => TxnOp::txn(Txn::new().and_then(self.branch(planned_ops))),
         }
     }
 
@@ -85,12 +85,12 @@ impl<'s> ResourceTxn<'s> {
         TxnOp::txn(tested.and_then(then).or_else(self.branch(conditional.otherwise)))
     }
 
-    fn branch(&self, acts: &[PlannedOp]) -> Vec<TxnOp> {
-        if let Some(conditional) = conditional_write(acts) {
+    fn branch(&self, planned_ops: &[PlannedOp]) -> Vec<TxnOp> {
+        if let Some(conditional) = conditional_write(planned_ops) {
             return vec![self.conditional_operation(&conditional)];
         }
-        let mut operations = self.acts(acts);
-        if written_mark(acts).is_none() {
+        let mut operations = self.planned_ops(planned_ops);
+        if written_mark(planned_ops).is_none() {
             let uses = GetOptions::new().with_prefix().with_keys_only();
             operations.extend([
                 TxnOp::get(self.keys.mark(self.name), None),
@@ -104,7 +104,7 @@ impl<'s> ResourceTxn<'s> {
     /// Decodes the response to [`ResourceTxn::operation`]. `revision` is that of the whole transaction.
     pub(super) fn read(
         &self,
-        mut acts: &[PlannedOp],
+        mut planned_ops: &[PlannedOp],
         mut response: Option<TxnOpResponse>,
         revision: Revision,
     ) -> Result<ResourceOutcome, EtcdOpenError> {
@@ -113,28 +113,28 @@ impl<'s> ResourceTxn<'s> {
             let Some(TxnOpResponse::Txn(taken)) = response else {
                 return Err(mismatch());
             };
-            if let Some(conditional) = conditional_write(acts) {
-                acts = if taken.succeeded() {
+            if let Some(conditional) = conditional_write(planned_ops) {
+                planned_ops = if taken.succeeded() {
                     conditional.then
                 } else {
                     conditional.otherwise
                 };
             }
-            if conditional_write(acts).is_none() {
+            if conditional_write(planned_ops).is_none() {
                 break ranges_read(&taken).collect();
             }
             response = taken.op_responses().pop();
         };
-        if let Some(level) = written_mark(acts) {
+        if let Some(level) = written_mark(planned_ops) {
             let view = ResourceView {
                 mark: Some((level, revision)),
-                is_user: acts.contains(&PlannedOp::Use),
+                is_user: planned_ops.contains(&PlannedOp::Use),
                 ..ResourceView::default()
             };
             return Ok(ResourceOutcome {
                 view,
                 before: reads.iter().flatten().next().map(read_level).transpose()?,
-                raised_by: self.raisers.of(level, acts).cloned(),
+                raised_by: self.raisers.of(level, planned_ops).cloned(),
             });
         }
         let [mark, pending_change, uses] = reads.try_into().map_err(|_| mismatch())?;
@@ -173,23 +173,26 @@ impl<'s> ResourceTxn<'s> {
             .collect()
     }
 
-    fn acts(&self, acts: &[PlannedOp]) -> Vec<TxnOp> {
-        acts.iter().map(|act| self.act(act, acts)).collect()
+    fn planned_ops(&self, planned_ops: &[PlannedOp]) -> Vec<TxnOp> {
+        planned_ops
+            .iter()
+            .map(|planned_op| self.planned_op(planned_op, planned_ops))
+            .collect()
     }
 
-    /// Translates `act`, which is an element of `acts`.
-    fn act(&self, act: &PlannedOp, acts: &[PlannedOp]) -> TxnOp {
-        let raiser = |level| self.raisers.of(level, acts).map(|record| &**record);
+    /// Translates `planned_op`, which is an element of `planned_ops`.
+    fn planned_op(&self, planned_op: &PlannedOp, planned_ops: &[PlannedOp]) -> TxnOp {
+        let raiser = |level| self.raisers.of(level, planned_ops).map(|record| &**record);
         let keys = self.keys;
         let audit = || self.audit.clone().expect("a reset has its entry");
-        match act {
+        match planned_op {
             PlannedOp::If(tests, then, otherwise) => {
                 let when = self.comparisons(tests, then);
                 TxnOp::txn(
                     Txn::new()
                         .when(when)
-                        .and_then(self.acts(then))
-                        .or_else(self.acts(otherwise)),
+                        .and_then(self.planned_ops(then))
+                        .or_else(self.planned_ops(otherwise)),
                 )
             }
             PlannedOp::Use => TxnOp::put(keys.usage_record(self.id, self.me), "", None),
@@ -250,11 +253,13 @@ struct ConditionalWrite<'a> {
     otherwise: &'a [PlannedOp],
 }
 
-fn conditional_write(acts: &[PlannedOp]) -> Option<ConditionalWrite<'_>> {
-    let [PlannedOp::If(tests, then, otherwise)] = acts else {
+fn conditional_write(planned_ops: &[PlannedOp]) -> Option<ConditionalWrite<'_>> {
+    let [PlannedOp::If(tests, then, otherwise)] = planned_ops else {
         return None;
     };
-    let may_write = |acts: &[PlannedOp]| written_mark(acts).is_some() || conditional_write(acts).is_some();
+    let may_write = |planned_ops: &[PlannedOp]| {
+        written_mark(planned_ops).is_some() || conditional_write(planned_ops).is_some()
+    };
     (may_write(then) || may_write(otherwise)).then_some(ConditionalWrite {
         tests,
         then,
@@ -263,17 +268,18 @@ fn conditional_write(acts: &[PlannedOp]) -> Option<ConditionalWrite<'_>> {
 }
 
 /// The mark that these operations write, if any. After that write no change is pending, and no other gate has joined.
-fn written_mark(acts: &[PlannedOp]) -> Option<MarkLevel> {
-    acts.iter().find_map(|act| match act {
+fn written_mark(planned_ops: &[PlannedOp]) -> Option<MarkLevel> {
+    planned_ops.iter().find_map(|planned_op| match planned_op {
         PlannedOp::Mark(level) => Some(*level),
         _ => None,
     })
 }
 
 /// Whether the operations may add an entry to the audit trail.
-pub(super) fn audits(acts: &[PlannedOp]) -> bool {
-    acts.iter()
-        .any(|act| matches!(act, PlannedOp::If(_, then, _) if then.contains(&PlannedOp::Audit)))
+pub(super) fn audits(planned_ops: &[PlannedOp]) -> bool {
+    planned_ops
+        .iter()
+        .any(|planned_op| matches!(planned_op, PlannedOp::If(_, then, _) if then.contains(&PlannedOp::Audit)))
 }
 
 /// Estimates the bytes that the operations for this resource add to a request, including an audit entry.

@@ -276,13 +276,13 @@ fn publish_statuses(registration: &Registration, waits: &mut Vec<(GateId, Option
     let roster = registration.roster.borrow();
     let keeper = registration.keeper();
     let now = Instant::now();
-    let is_timely = |gate: &RosterGate| {
+    let is_wait_running = |gate: &RosterGate| {
         gate.unclean_run
             .as_ref()
             .map(|unclean_run| now < unclean_run.until())
     };
     let ended = roster.gates.iter().filter(|(id, _)| roster.has_ended(**id));
-    let present: Vec<_> = ended.map(|(id, gate)| (*id, is_timely(gate))).collect();
+    let present: Vec<_> = ended.map(|(id, gate)| (*id, is_wait_running(gate))).collect();
     if std::mem::replace(waits, present) != *waits {
         registration.reconsider();
     }

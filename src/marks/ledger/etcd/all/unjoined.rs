@@ -61,14 +61,14 @@ pub(super) async fn raise(
     target: &dyn Fn(MarkLevel) -> Option<MarkLevel>,
 ) -> Result<Option<(MarkLevel, MarkLevel)>, EtcdReadError> {
     let mut resource_txn = ResourceTxn::for_non_member(&registration.cluster.keys, name);
-    let mut acts = Vec::new();
+    let mut planned_ops = Vec::new();
     let mut raised = None;
     for _ in 0..ROUNDS_MAX {
         let parts = TxnParts {
-            then: vec![resource_txn.operation(&acts)],
+            then: vec![resource_txn.operation(&planned_ops)],
             ..TxnParts::default()
         };
-        let response = match acts.is_empty() {
+        let response = match planned_ops.is_empty() {
             true => registration.cluster.transact_checking_stamp(parts).await?,
             false => registration.cluster.write(parts).await?,
         };
@@ -76,14 +76,14 @@ pub(super) async fn raise(
             continue;
         }
         let ResourceOutcome { view, raised_by, .. } = resource_txn.read(
-            &acts,
+            &planned_ops,
             response.op_responses().into_iter().next(),
             Revision(response.origin()?.revision),
         )?;
         let at = |revision: Option<Revision>| revision.unwrap_or_default();
         let mark_at = at(view.mark.map(|mark| mark.1));
         let pending_change_at = at(view.want.map(|pending_change| pending_change.1));
-        if !acts.is_empty() && mark_at.max(pending_change_at).0 == response.origin()?.revision {
+        if !planned_ops.is_empty() && mark_at.max(pending_change_at).0 == response.origin()?.revision {
             return Ok(raised);
         }
         let (highest, is_pending) = match (view.want, view.mark) {
@@ -104,7 +104,7 @@ pub(super) async fn raise(
         ];
         resource_txn.lost_at = registration.roster.borrow().lost_at;
         let is_free = view.others.is_empty() && !lost::is_blocked(registration, name, RaiseWait::Over);
-        acts = vec![match (is_free, raised.is_some()) {
+        planned_ops = vec![match (is_free, raised.is_some()) {
             (true, is_raised) if is_raised || is_pending => PlannedOp::If(
                 [unchanged, vec![TxnCondition::NoOthers]].concat(),
                 vec![PlannedOp::Mark(level), PlannedOp::Unwant],

@@ -59,7 +59,7 @@ pub(super) struct TransactionWriter {
     /// The backoff after failed transactions.
     retry: Backoff,
     /// The most top-level operations in a transaction. The rest of etcd's limit is for the nested ones.
-    width: usize,
+    operations_max: usize,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
 }
 
@@ -86,7 +86,7 @@ impl TransactionWriter {
             erased: Vec::new(),
             lazy_at: Instant::now(),
             retry: Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
-            width: WIDTH_USUAL,
+            operations_max: WIDTH_USUAL,
             on_commit,
         }
     }
@@ -251,9 +251,9 @@ impl TransactionWriter {
     fn next_batch(&mut self) -> TransactionBatch {
         let mut batch = TransactionBatch::default();
         let now = Instant::now();
-        batch.lost = self.lost.take(self.width.div_ceil(2));
+        batch.lost = self.lost.take(self.operations_max.div_ceil(2));
         batch.lost_at = self.registration.roster.borrow().lost_at;
-        while batch.len() < self.width.div_ceil(2)
+        while batch.len() < self.operations_max.div_ceil(2)
             && let Some(session) = self.sessions.pop_first()
         {
             batch.sessions.push(session);
@@ -261,8 +261,8 @@ impl TransactionWriter {
         let mut bytes = self.record.bytes();
         // No usage record may be deleted before etcd has all lost sessions.
         while self.lost.is_empty()
-            && batch.len() < self.width
-            && let Some((id, acts)) = self.memberships.next(now)
+            && batch.len() < self.operations_max
+            && let Some((id, planned_ops)) = self.memberships.next(now)
         {
             let slot = self.memberships.slot(id);
             bytes += resource_txn::bytes(&slot.name) + slot.raisers.bytes();
@@ -270,15 +270,15 @@ impl TransactionWriter {
                 self.memberships.retry(id);
                 break;
             }
-            batch.memberships.push((id, acts));
+            batch.memberships.push((id, planned_ops));
         }
-        let room = (self.width + ERASED_MIN).saturating_sub(batch.len());
+        let room = (self.operations_max + ERASED_MIN).saturating_sub(batch.len());
         batch.erased = self.erased.split_off(self.erased.len().saturating_sub(room));
         if self.lost.is_empty()
             && (batch.writes() || self.memberships.leaves.due(now).is_some_and(|due| due <= now))
         {
             batch.leaves = std::iter::from_fn(|| self.memberships.next_leave())
-                .take(self.width * 3 / 2)
+                .take(self.operations_max * 3 / 2)
                 .collect();
         }
         batch
@@ -321,7 +321,7 @@ impl TransactionWriter {
             Err(SequencerError::Failure(EtcdError::TooManyOperations | EtcdError::RequestTooLarge))
                 if batch.len() + batch.leaves.len() > ERASED_MIN + 2 =>
             {
-                self.width = (self.width / 2).max(1);
+                self.operations_max = (self.operations_max / 2).max(1);
                 self.put_back(batch);
             }
             Err(SequencerError::Failure(failure)) => self.fail_batch(batch, &failure.to_ledger_error()),
@@ -353,23 +353,23 @@ impl TransactionWriter {
         let mut number = match batch
             .memberships
             .iter()
-            .any(|(_, acts)| resource_txn::audits(acts))
+            .any(|(_, planned_ops)| resource_txn::audits(planned_ops))
         {
             true => next_audit(&self.registration.cluster).await?,
             false => 0,
         };
-        for (id, acts) in &batch.memberships {
+        for (id, planned_ops) in &batch.memberships {
             let mut resource_txn = self.resource_txn(*id, batch.lost_at);
             let slot = self.memberships.slot(*id);
             if let Some((PendingChange::Reset(level, _), audit)) =
                 slot.pending_change().zip(slot.audit.as_ref())
-                && resource_txn::audits(acts)
+                && resource_txn::audits(planned_ops)
             {
                 let entry = values::write_reset(&slot.name, &mark_of(level), audit);
                 resource_txn.audit = Some((number, entry));
                 number += 1;
             }
-            operations.push(resource_txn.operation(acts));
+            operations.push(resource_txn.operation(planned_ops));
         }
         operations.extend(leaves::operation(keys, me, &batch.leaves));
         let recorded = batch.sessions.iter();
@@ -408,10 +408,10 @@ impl TransactionWriter {
         }
         let last = responses.rfind(|response| matches!(response, TxnOpResponse::Txn(_)));
         lost::apply_response(&self.registration, last, revision.0).map_err(over)?;
-        for (id, acts) in batch.memberships {
+        for (id, planned_ops) in batch.memberships {
             match self
                 .resource_txn(id, batch.lost_at)
-                .read(&acts, responses.next(), revision)
+                .read(&planned_ops, responses.next(), revision)
             {
                 Ok(outcome) => self.memberships.apply_outcome(id, outcome, commit),
                 Err(error) => self

@@ -142,7 +142,7 @@ impl PipelineLookahead<'_> {
                 let open = transaction.take().filter(|queued| queued.abort_error().is_none());
                 self.found = open.and_then(|queued| request_of(&queued.claims, queued.write));
             }
-            (ConnectionCommand::Harmless, _, [name, ..]) if is_idle(name) => self.record_command(),
+            (ConnectionCommand::Harmless, _, [name, ..]) if is_ping_or_echo(name) => self.record_command(),
             _ => return None,
         }
         Some(())
@@ -196,6 +196,6 @@ fn request_of(claims: &RequestClaims, write: bool) -> Option<AdmissionRequest> {
 }
 
 /// Whether this connection command changes nothing.
-fn is_idle(name: &[u8]) -> bool {
+fn is_ping_or_echo(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"ping") || name.eq_ignore_ascii_case(b"echo")
 }

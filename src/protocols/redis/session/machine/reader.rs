@@ -149,7 +149,7 @@ fn recipient<F>(
             None => return Ok(None),
         }
     }
-    let first = first.filter(|first| first.kind.is_the_servers());
+    let first = first.filter(|first| first.kind.is_from_server());
     let first = first.ok_or(RespError::Unasked)?;
     let is_error = matches!(bytes[0], b'-' | b'!');
     if is_error && let Some(blocked) = first.kind.blocked() {

@@ -199,7 +199,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// Drops the command of which only a part has come. No other can follow, because the server may be waiting for the rest.
     pub fn abandon_streaming(&mut self) {
         self.outbox.end_requests();
-        self.pending.drop_half_come();
+        self.pending.drop_incomplete_last();
     }
 
     // ---- the socket

@@ -77,7 +77,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                 self.refuse_token(RedisTokenCarrier::Fence, text, unread).into()
             }
             FenceArgumentsError::Text(text, unread) => {
-                RedisRefusal::new(Reason::MalformedToken, why_unread(text, unread)).into()
+                RedisRefusal::new(Reason::MalformedToken, why_unparsable(text, unread)).into()
             }
         })?;
         let presented = rules.present(&mut self.profile.identity, &change, place);
@@ -182,7 +182,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             ReplyMode::On => self.profile.identity.clear(),
             ReplyMode::SkipNext | ReplyMode::Off => self.profile.identity.fail(carrier),
         }
-        let detail = why_unread(text, unread) + "; the connection now has no token";
+        let detail = why_unparsable(text, unread) + "; the connection now has no token";
         RedisRefusal::new(Reason::MalformedToken, detail)
     }
 
@@ -194,7 +194,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     ) -> Result<(), NotSent> {
         let rules = self.config.rules;
         let (user, name) = match known {
-            ConnectionCommand::Harmless if is_label_with_token(words) => {
+            ConnectionCommand::Harmless if has_token_in_client_info(words) => {
                 return self.object_to_misplaced(words[0]);
             }
             ConnectionCommand::SetName(name) => (None, Some(name)),
@@ -202,11 +202,11 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             ConnectionCommand::Hello { user, name } => (user, name),
             _ => return Ok(()),
         };
-        let is_unread = |user| {
+        let is_ignored = |user| {
             let change = rules.read_token(RedisTokenCarrier::User, user);
             change.is_ok_and(|change| !change.has_token())
         };
-        if user.is_some_and(|user| RedisRules::is_meant_as_token(user) && is_unread(user)) {
+        if user.is_some_and(|user| RedisRules::is_meant_as_token(user) && is_ignored(user)) {
             return self.object_to_misplaced(words[0]);
         }
         // These commands are refused inside a transaction, so their tokens count as refused.
@@ -250,7 +250,7 @@ pub(super) fn read_fence<'w>(
 }
 
 /// Whether this is `CLIENT SETINFO`, or a `CLIENT SETNAME` with too many words, and has a token.
-fn is_label_with_token(words: &[&[u8]]) -> bool {
+fn has_token_in_client_info(words: &[&[u8]]) -> bool {
     let [first, second, labels @ ..] = words else {
         return false;
     };
@@ -260,7 +260,7 @@ fn is_label_with_token(words: &[&[u8]]) -> bool {
 }
 
 /// Why no token could be parsed from `text`.
-fn why_unread(text: &[u8], unread: TokenTextError) -> String {
+fn why_unparsable(text: &[u8], unread: TokenTextError) -> String {
     let shown: String = text.escape_ascii().map(char::from).take(60).collect();
     match unread {
         TokenTextError::Token => format!("{shown:?} contains no token that a rule of this listener reads"),

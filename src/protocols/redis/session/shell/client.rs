@@ -182,7 +182,7 @@ impl RedisClientSocket {
 
     /// Closes the connection in a shutdown. A pool doesn't close its side of an idle connection, so this waits only briefly.
     pub async fn close_for_shutdown(self, alarm: &mut DeadlineTimer) {
-        linger::close_within(self.stream, alarm, DISMISSAL_MAX).await;
+        linger::close_within(self.stream, alarm, SHUTDOWN_LINGER_MAX).await;
     }
 
     /// Closes the connection of a client that may still be sending. Closing it at once would cause a reset,
@@ -204,4 +204,4 @@ const LINGER: Duration = Duration::from_secs(2);
 /// How often to poll for acknowledgements. The kernel wakes no task for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a shutdown waits for the client to close its side.
-const DISMISSAL_MAX: Duration = Duration::from_millis(100);
+const SHUTDOWN_LINGER_MAX: Duration = Duration::from_millis(100);

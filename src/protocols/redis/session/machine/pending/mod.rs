@@ -128,18 +128,18 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     /// Whether any reply of the server is to come.
     pub fn awaits_server(&self) -> bool {
-        self.queue.iter().any(|reply| reply.kind.is_the_servers())
+        self.queue.iter().any(|reply| reply.kind.is_from_server())
     }
 
     /// Where the oldest request begins that has no reply.
     pub fn unanswered_from(&self) -> Option<u64> {
-        let oldest = self.queue.iter().find(|reply| reply.kind.is_the_servers());
+        let oldest = self.queue.iter().find(|reply| reply.kind.is_from_server());
         oldest.map(|oldest| oldest.range.start)
     }
 
     /// Whether no reply of the server is to come behind the first one.
     pub fn awaits_only_first(&self) -> bool {
-        !self.queue.iter().skip(1).any(|reply| reply.kind.is_the_servers())
+        !self.queue.iter().skip(1).any(|reply| reply.kind.is_from_server())
     }
 
     /// Whether the server may have got a fenced write to which it has not replied.
@@ -154,7 +154,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     #[inline]
     pub fn unsent(&mut self) -> impl Iterator<Item = (&mut F, Range<u64>)> {
         let unsent = self.queue.range_mut(self.sent..);
-        let requests = unsent.filter(|reply| reply.kind.is_the_servers());
+        let requests = unsent.filter(|reply| reply.kind.is_from_server());
         requests.map(|reply| (&mut reply.flight, reply.range.clone()))
     }
 
@@ -162,10 +162,10 @@ impl<F: MachineFlight> PendingReplies<F> {
     /// before, so that its `response_timeout` begins now.
     pub fn record_sent(&mut self, sent: u64, now: Instant) -> bool {
         let mut earlier = self.queue.range(..self.sent);
-        let was_idle = !earlier.any(|reply| reply.kind.is_the_servers());
+        let was_idle = !earlier.any(|reply| reply.kind.is_from_server());
         let mut has_request = false;
         while let Some(reply) = self.queue.get_mut(self.sent) {
-            if reply.kind.is_the_servers() {
+            if reply.kind.is_from_server() {
                 if reply.range.end > sent {
                     break;
                 }
@@ -186,7 +186,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     fn next_unsent_index(&self) -> Option<usize> {
-        (self.sent..self.queue.len()).find(|index| self.queue[*index].kind.is_the_servers())
+        (self.sent..self.queue.len()).find(|index| self.queue[*index].kind.is_from_server())
     }
 
     /// The first entry whose request was not sent whole and may not be sent any more.
@@ -219,7 +219,7 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     fn move_requests(&mut self, from: usize, moved: impl Fn(u64) -> u64) {
         for later in self.queue.range_mut(from..) {
-            if later.kind.is_the_servers() {
+            if later.kind.is_from_server() {
                 later.range.start = moved(later.range.start);
                 // A request that is still coming from the client has no end yet.
                 if later.range.end != STILL_COMING {
@@ -265,7 +265,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Drops the last entry, if its request is still coming from the client.
-    pub fn drop_half_come(&mut self) {
+    pub fn drop_incomplete_last(&mut self) {
         if self
             .queue
             .back()
@@ -318,7 +318,7 @@ impl<F: MachineFlight> PendingReplies<F> {
 
     #[inline]
     pub fn begins_with_own(&self) -> bool {
-        self.first().is_some_and(|first| !first.kind.is_the_servers())
+        self.first().is_some_and(|first| !first.kind.is_from_server())
     }
 
     /// Takes the first entry if it is a reply of the gate's own. Also says whether the client wants it.

@@ -126,7 +126,7 @@ pub(crate) struct IdentityChange {
 
 impl ReplyKind {
     /// Whether the reply comes from the server.
-    pub fn is_the_servers(&self) -> bool {
+    pub fn is_from_server(&self) -> bool {
         !matches!(self, ReplyKind::Own(_))
     }
 

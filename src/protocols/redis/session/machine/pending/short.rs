@@ -21,7 +21,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         mut time: impl FnMut(Instant, u64),
     ) -> (usize, bool) {
         let mut settled = 0;
-        let mut fine = false;
+        let mut has_success = false;
         let mut count = 0;
         let mut writes: Option<(Instant, u64)> = None;
         let mut oldest_unfenced = None;
@@ -36,7 +36,7 @@ impl<F: MachineFlight> PendingReplies<F> {
                 && let Some((len, is_fine)) = plain_reply(&bytes[settled..])
             {
                 settled += len;
-                fine |= is_fine;
+                has_success |= is_fine;
                 taken += 1;
             }
             if let (Some(sent), true) = (reply.sent, taken > 0 && reply.is_fenced_write()) {
@@ -71,7 +71,7 @@ impl<F: MachineFlight> PendingReplies<F> {
             self.queue.clear();
             self.own_bytes = 0;
         }
-        (settled, fine)
+        (settled, has_success)
     }
 }
 

@@ -37,11 +37,12 @@ impl PipelineWindow {
 impl<F: MachineFlight> PendingReplies<F> {
     #[inline]
     pub(super) fn is_window_full(&self) -> bool {
-        self.commands() >= WINDOW_MIN && (self.has_all_commands() || self.queue.len() >= self.window.entries)
+        self.commands() >= WINDOW_MIN
+            && (self.is_at_command_limit() || self.queue.len() >= self.window.entries)
     }
 
     /// Whether the limit on commands is reached.
-    fn has_all_commands(&self) -> bool {
+    fn is_at_command_limit(&self) -> bool {
         let has_small_reply = self
             .last()
             .is_some_and(|last| last.is_fenced_write() || last.in_transaction);
@@ -58,7 +59,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     pub fn widen(&mut self, borrow: impl FnOnce(usize) -> bool) {
         let entries = self.window.entries;
         if self.queue.len() >= entries
-            && !self.has_all_commands()
+            && !self.is_at_command_limit()
             && borrow(entries * size_of::<PendingReply<F>>())
         {
             self.window.entries *= 2;

@@ -233,7 +233,7 @@ impl CommandBacklog {
     /// Evicts stalled reservations, or else the connection that holds most. A client that only reads slowly doesn't evict itself.
     fn claim_room(&self, now: Instant) -> BacklogWait {
         let own = self.borrower.as_ref().expect("the caller has tried to borrow");
-        match own.larger_one() {
+        match own.largest_other() {
             _ if MemoryBorrower::evict_stalled() => {}
             Some(other) => other.evict(),
             None if now >= self.silent_since + SILENCE_MAX => own.evict(),

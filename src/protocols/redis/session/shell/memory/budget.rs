@@ -58,7 +58,7 @@ impl MemoryBorrower {
     }
 
     /// The connection with the largest backlog, if that is larger than this connection's.
-    pub(super) fn larger_one(&self) -> Option<Arc<MemoryBorrower>> {
+    pub(super) fn largest_other(&self) -> Option<Arc<MemoryBorrower>> {
         let all = BORROWERS.lock();
         let largest = all
             .iter()
