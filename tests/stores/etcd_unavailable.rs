@@ -13,7 +13,7 @@ use crate::harness::skips::assert_passed_in_child;
 fn an_etcd_that_is_unavailable_costs_next_to_nothing() {
     const ALONE: &str = "FENCEGATE_TEST_ALONE";
     if std::env::var_os(ALONE).is_none() {
-        let name = "stores::etcd_away::an_etcd_that_is_away_costs_next_to_nothing";
+        let name = "stores::etcd_unavailable::an_etcd_that_is_unavailable_costs_next_to_nothing";
         let mut alone = Command::new(std::env::current_exe().unwrap());
         return assert_passed_in_child(&run(alone.args([name, "--exact"]).env(ALONE, "1")));
     }

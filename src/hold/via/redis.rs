@@ -159,7 +159,7 @@ impl RelayProtocol for RedisRelay<'_> {
                 {
                     // Reset the parser, because it may have seen the start of the series' first command.
                     requests = CommandParser::default();
-                    at = at + len;
+                    at += len;
                     continue;
                 }
                 match take_command(

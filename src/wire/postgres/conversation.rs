@@ -220,7 +220,7 @@ impl PostgresConversation {
             (b'E', _) => {
                 self.is_closing = ends_session(body);
                 self.has_answered = true;
-                self.errors = self.errors + 1;
+                self.errors += 1;
                 self.has_failed = true;
                 let sqlstate = body
                     .split(|byte| *byte == 0)

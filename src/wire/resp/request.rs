@@ -273,13 +273,13 @@ impl CommandParser {
                 };
                 at += behind;
                 bytes = length + 2;
-                words = words - 1;
+                words -= 1;
             }
             let there = &buf[at..];
             let taken = there.len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
             check_end(&there[..taken], bytes)?;
-            at = at + taken;
-            bytes = bytes - taken as u64;
+            at += taken;
+            bytes -= taken as u64;
             if bytes > 0 {
                 break;
             }

@@ -65,8 +65,8 @@ pub(super) fn read_query(
         let moved = into.count().saturating_sub(firm);
         into.firm.truncate(firm);
         let tail = into.tail.get_or_insert_default();
-        tail.least = tail.least + moved;
-        tail.most = tail.most + moved;
+        tail.least += moved;
+        tail.most += moved;
     }
     Ok(true)
 }

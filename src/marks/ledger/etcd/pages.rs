@@ -153,7 +153,7 @@ impl<'c> SmallPages<'c> {
             self.shared
                 .truncate(self.shared.len().saturating_sub(widening).max(self.prefix_len));
             self.pages.ended = false;
-            steps = steps + 1;
+            steps += 1;
         }
     }
 }

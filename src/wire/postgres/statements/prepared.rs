@@ -54,7 +54,7 @@ impl PreparedAssignments {
             .iter_mut()
             .for_each(SettingAssignment::make_later);
         self.assignments.truncate(ASSIGNMENTS_MAX);
-        self.parameters = self.parameters | other.parameters;
+        self.parameters |= other.parameters;
         self.only_assigns = false;
     }
 }
@@ -126,7 +126,7 @@ impl PreparedStatements {
         }
         if parameters != 0 || self.prepared.contains_key(name) {
             let prepared = self.remember(name)?;
-            prepared.parameters = prepared.parameters | parameters;
+            prepared.parameters |= parameters;
             prepared.only_assigns = false;
         }
         Ok(())

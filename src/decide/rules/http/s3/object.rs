@@ -167,8 +167,8 @@ impl PathSegments {
             }
             if is_empty || first_control < end || self.tail.is_some() {
                 let tail = self.tail.get_or_insert_default();
-                tail.least = tail.least + usize::from(!is_empty);
-                tail.most = tail.most + 1;
+                tail.least += usize::from(!is_empty);
+                tail.most += 1;
             } else {
                 self.firm.push(start..end);
             }

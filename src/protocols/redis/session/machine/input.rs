@@ -239,7 +239,7 @@ impl CommandInput {
                     }
                     CommandStatus::More if self.parser.known().is_some() => {
                         self.progress = InputMode::Skipping;
-                        count = count + 1;
+                        count += 1;
                         continue;
                     }
                     CommandStatus::More => 0,
