@@ -215,7 +215,7 @@ impl WatchedFiles for AllowedClient {
 /// Shows the paths, and never what is in the files.
 impl fmt::Debug for AllowedClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Client")
+        f.debug_tuple("AllowedClient")
             .field(&self.name)
             .field(&self.files)
             .finish()

@@ -88,7 +88,7 @@ impl<L: Send + Sync + 'static> UpstreamCredentials<L> {
 /// Shows the paths, and never what is in the files.
 impl<L> fmt::Debug for UpstreamCredentials<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Credentials")
+        f.debug_tuple("UpstreamCredentials")
             .field(&self.files)
             .field(&self.allow)
             .finish()

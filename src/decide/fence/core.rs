@@ -334,7 +334,7 @@ impl FenceCore {
 
     /// Takes the mark that a join has read from the ledger. The fence must be unjoined.
     pub fn learn(&mut self, fast_path: &FastPath, mark: Option<Token>, is_joined: bool) {
-        assert!(self.is_unjoined(fast_path), "only a fence that is away joins");
+        assert!(self.is_unjoined(fast_path), "only an unjoined fence joins");
         self.mark = mark;
         self.highest = mark;
         fast_path.shut();
@@ -388,7 +388,7 @@ impl FenceCore {
                 );
                 assert!(
                     !fast_path.is_shut() && fast_path.mark() == self.mark,
-                    "F1: the door shows the mark: {self:?} {fast_path:?}"
+                    "F1: the fast path shows the mark: {self:?} {fast_path:?}"
                 );
             }
             FenceStep::Draining | FenceStep::Unstored { .. } => {

@@ -300,10 +300,10 @@ impl FastPath {
         let flags = if mark.is_some() { 0 } else { UNMARKED } | if is_joined { 0 } else { UNJOINED };
         let mark = mark.unwrap_or(Token(0));
         let word = self.word.load(Ordering::Acquire);
-        assert!(word & SHUT != 0, "a door is opened only after it was shut");
+        assert!(word & SHUT != 0, "a fast path is opened only after it was shut");
         assert!(
             word & COUNT_MASK == 0,
-            "F3: a door opens only when all older flights have settled"
+            "F3: a fast path opens only when all older flights have settled"
         );
         // Release: a reader that sees the new token also sees SHUT, or a later word, when it reads `word`
         // again.
@@ -337,7 +337,7 @@ impl FastPath {
 
 impl fmt::Debug for FastPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Door")
+        f.debug_struct("FastPath")
             .field("shut", &self.is_shut())
             .field("mark", &self.mark())
             .field("committed", &self.committed())

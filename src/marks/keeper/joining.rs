@@ -60,7 +60,9 @@ impl Keeper {
                 let done = move |result: Result<(), _>| keeper.joined(join, result.map(|()| None));
                 uses.join(ResourceId::of(&name), Box::new(done));
             }
-            UsageTracking::Unrecorded => unreachable!("a fence is away only if the ledger records uses"),
+            UsageTracking::Unrecorded => {
+                unreachable!("a fence is unjoined only if the ledger has usage records")
+            }
         }
     }
 

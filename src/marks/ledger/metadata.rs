@@ -172,7 +172,7 @@ impl MetadataStore {
 
 impl std::fmt::Debug for MetadataStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Memos").finish_non_exhaustive()
+        f.debug_struct("MetadataStore").finish_non_exhaustive()
     }
 }
 

@@ -29,7 +29,7 @@ pub struct RecoveryRecord<'l> {
 
 impl Debug for RecoveryRecord<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Footprint").finish_non_exhaustive()
+        f.debug_struct("RecoveryRecord").finish_non_exhaustive()
     }
 }
 

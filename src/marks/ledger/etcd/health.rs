@@ -49,7 +49,7 @@ impl EtcdHealth {
 
 impl std::fmt::Debug for EtcdHealth {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Health")
+        f.debug_struct("EtcdHealth")
             .field("probe", &self.probe)
             .finish_non_exhaustive()
     }

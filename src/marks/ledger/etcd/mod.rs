@@ -341,7 +341,9 @@ impl Drop for EtcdAgent {
 
 impl std::fmt::Debug for EtcdAgent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Agent").field("status", &self.status()).finish()
+        f.debug_struct("EtcdAgent")
+            .field("status", &self.status())
+            .finish()
     }
 }
 

@@ -39,6 +39,6 @@ pub(crate) enum DeclareError {
     #[error(transparent)]
     Write(EtcdError),
     /// The registration has ended before the rules were published.
-    #[error("this gate is entering the crew again; repeat the reload")]
+    #[error("this gate is registering in etcd again; repeat the reload")]
     RegistrationEnded,
 }

@@ -456,7 +456,7 @@ impl MembershipTable {
         work: impl FnOnce(&mut Membership, &PlanContext<'_>) -> T,
     ) -> T {
         let registration = &*self.registration;
-        let slot = self.slots.get_mut(&id).expect("a seat that is due has its place");
+        let slot = self.slots.get_mut(&id).expect("a due membership has a slot");
         let name = &*slot.name;
         let has_own = slot.membership.has_own() || slot.membership.proposed_token().is_some();
         // The new lock holder's login lets its gate ask the store whether old sessions are gone. A gate without such a
