@@ -21,6 +21,7 @@ mod member;
 mod member_choice;
 mod metadata;
 mod one;
+mod open_error;
 mod pages;
 mod prefix_state;
 mod probe;
@@ -49,13 +50,13 @@ pub use self::adopt::{AdoptionResult, PrefixReader, PrefixSummary, adopt};
 use self::all::{DeclareError, GroupLedgerHandle};
 pub(crate) use self::all::{GateStatus, GateStatusKind, RulesCheck, WaitingChange};
 use self::cluster::EtcdCluster;
-use self::error::EtcdError;
 pub(crate) use self::health::EtcdHealth;
 use self::jobs::{AgentJob, QueuedChange, WaitingCaller};
 use self::leases::OwnerLeases;
 use self::lifecycle::AgentLifecycle;
 pub(crate) use self::metadata::open_metadata;
 use self::one::sessions::OwnerSessions;
+pub use self::open_error::EtcdOpenError;
 use self::probe::WriteProbe;
 use self::quota::{DatabaseSize, DatabaseSizes};
 pub use self::settings::{EtcdLedgerLogin, EtcdLedgerSettings};
@@ -96,53 +97,6 @@ pub enum OwnershipEvent {
     /// This gate can't serve. No other event follows.
     Fatal(EtcdOpenError),
 }
-
-/// Why the ledger in etcd can't be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum EtcdOpenError {
-    /// The settings can't be used.
-    #[error("{0}")]
-    Settings(String),
-    /// A key has a value that fencegate never writes.
-    #[error("etcd: the key {key:?} can't be read: {what}; {RECOVERY_HINT}")]
-    Unreadable {
-        /// The key.
-        key: String,
-        /// What is wrong with its value.
-        what: String,
-    },
-    /// Another version of this program has written the value.
-    #[error(
-        "etcd: the key {key:?} has format {found}, which this version does not know; run the version that wrote it"
-    )]
-    Version {
-        /// The key.
-        key: String,
-        /// The format of its value.
-        found: u64,
-    },
-    /// A key is gone.
-    #[error("etcd: the key {key:?} is missing, although {beside:?} exists; {RECOVERY_HINT}")]
-    Incomplete {
-        /// The missing key.
-        key: String,
-        /// A key that shows that the prefix was in use.
-        beside: String,
-    },
-    /// A thread could not be started, or etcd did not answer.
-    #[error("{0}")]
-    Failed(String),
-}
-
-impl From<EtcdError> for EtcdOpenError {
-    fn from(failure: EtcdError) -> EtcdOpenError {
-        EtcdOpenError::Failed(failure.to_string())
-    }
-}
-
-/// The hint in errors about unreadable marks. It describes the only safe way to recover.
-const RECOVERY_HINT: &str = "give this gate a new prefix, once no client holds a lock from before or the token source has \
-     been raised above every token ever issued (never put back an older copy: it would admit stale tokens)";
 
 /// The role of this gate for the prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
