@@ -10,13 +10,13 @@ use std::sync::LazyLock;
 const NAMES: &[&str] = &[
     // A resource's highest token changes although other gates use the resource.
     "raise-ignores-users",
-    // A gate serves a resource, and the others don't know it.
+    // A gate serves a resource, and the other gates don't know that it does.
     "join-records-no-use",
     // A gate gives a resource up, or accepts a higher token, while the store still works on its writes.
     "leave-without-draining",
     // The same, while a write whose response was lost can still take effect.
     "leave-during-doubt",
-    // The other gates delete a retired gate's records of the resources it uses at once, without a wait.
+    // When a gate is retired, the other gates delete its usage records at once, without waiting for its writes.
     "no-wait-after-retiring",
     // A gate keeps serving when it hasn't heard from etcd for `owner_ttl`.
     "no-renewal",

@@ -34,7 +34,7 @@ pub(crate) struct GateReport {
     pub(crate) knows_s3: bool,
     /// The listener relies on the store to drop an upload that the gate breaks off.
     pub(crate) cuts_uploads: bool,
-    /// Whether the gate could end the client's session at the store. It is only set if the query was about proof.
+    /// Whether the gate could end the client's session at the store. It is only set if the query has asked for this.
     pub(crate) proof: Option<ProofStatus>,
     /// The kinds of the listener's `clients`. Empty if it checks no login.
     #[serde(default)]

@@ -83,7 +83,7 @@ impl HostSet {
         if let Ok(network) = bare.parse().or_else(|_| bare.parse::<IpAddr>().map(IpNet::from)) {
             return HostSet::of(network);
         }
-        // A resolver would read `10.1` as an address.
+        // A name needs a letter, because a resolver would read `10.1` as an address.
         let is_name = text.contains(|sign: char| sign.is_ascii_alphabetic())
             && text
                 .chars()

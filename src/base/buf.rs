@@ -153,7 +153,7 @@ impl ByteBuf {
     }
 
     /// Like [`ByteBuf::release`], but a buffer that has grown to at most [`BUF_MAX`] keeps its memory. Its connection
-    /// will probably need that size again. From the pool, the large memory could go to a connection that needs one byte.
+    /// will probably need that size again, whereas the pool might give the memory to a connection that needs one byte.
     #[inline]
     pub fn release_unless_grown(&mut self) {
         if !(BUF_MIN + 1..=BUF_MAX).contains(&self.capacity()) {

@@ -18,8 +18,8 @@ pub fn same_variable(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().map(plain).eq(b.bytes().map(plain))
 }
 
-/// Whether `name` equals `known`, ignoring letter case. `known` must be in lower case. Its length is a constant, for
-/// the comparisons that run at nearly every request.
+/// Whether `name` equals `known`, ignoring letter case. `known` must be in lower case. Its length is a compile-time
+/// constant for speed, because nearly every request needs these comparisons.
 #[inline(always)] // the name then becomes a part of the instructions
 pub(crate) fn is_named<const N: usize>(name: &str, known: &[u8; N]) -> bool {
     let name = name.as_bytes();

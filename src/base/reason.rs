@@ -5,7 +5,7 @@
 //! Match on [`Reason`] without a catch-all, so that a new reason gets its status, its metric and its reply in each
 //! protocol.
 
-/// The start of the detail of `stale-token` if the mark is above the tokens that its lock service issues now.
+/// The start of the detail of `stale-token` if the mark is above the tokens that the lock service issues now.
 /// `fencegate hold` and the admin page search for these words.
 pub(crate) const WENT_BACK: &str = "tokens went back in the lock service";
 /// The start of the detail of `upstream-failed` if the gate has stopped a statement for a temporary cause. `hold`
@@ -38,11 +38,11 @@ pub enum Reason {
     NotAllowed,
     /// The request asks for an upgrade, and an upgraded connection can't be fenced.
     UpgradeRefused,
-    /// Older writes were not settled within `drain_timeout`, or the wait after a crash is not over.
+    /// Older writes had not ended within `drain_timeout`, or the wait after a crash is not over.
     Draining,
     /// The mark could not be made durable.
     StoreUnavailable,
-    /// This instance doesn't own the marks, so it may not admit writes.
+    /// This instance is not the active gate for these marks, so it may not admit writes.
     NotOwner,
     /// Too many requests are waiting.
     Overloaded,
@@ -57,7 +57,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether clients retry after this reason. The gate therefore gives such a reason only if the request had no effect.
+    /// Whether clients retry after this reason. The gate may give such a reason only if the request had no effect.
     pub(crate) fn invites_retry(self) -> bool {
         match self {
             Reason::Draining

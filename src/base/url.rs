@@ -147,8 +147,8 @@ impl UrlHost {
     }
 }
 
-/// Whether the first `@` after a `?` belongs to the query, as in `HOST?password=a@b`. It may also end a login, as in
-/// `USER:a?b=c@HOST/PATH`. `text` is what follows `://`.
+/// Decides what the first `@` after a `?` means. True if it belongs to the query, as in `HOST?password=a@b`. False if
+/// it ends a login, as in `USER:a?b=c@HOST/PATH`. `text` is what follows `://`.
 fn has_at_in_query(text: &str) -> bool {
     let Some((head, query)) = text.split_once('?') else {
         return false;

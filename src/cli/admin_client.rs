@@ -264,5 +264,5 @@ pub(super) fn not_a_gate_error() -> CliError {
     CliError::runtime("the answer doesn't come from fencegate; is this its admin address?")
 }
 
-/// The limit for a response. A page of 1,000 fences is smaller, even with the longest names.
+/// The limit for a response. The gate's list of 1,000 resources is smaller, even with the longest names.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;

@@ -60,7 +60,7 @@ pub(super) fn run(arguments: &CheckArgs) -> Result<(), CliError> {
         )?;
     }
     if let Some(old) = &arguments.against {
-        // The older file may fail to load because its marks (the stored tokens) are not where it says. The newer file
+        // The older file may fail to load because the stored tokens are not at the path that it names. The newer file
         // may be the fix for that.
         let before = super::load(old).map(|(before, _)| before);
         let before = before.or_else(|_| super::load_for_client(old))?;

@@ -81,8 +81,8 @@ fn read_body(argument: &str) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The listener that `--listener` names, or that is at the URL's address. Otherwise the first HTTP listener,
-/// because a request without an address is nearly always a path, and else the first of all.
+/// The listener that `--listener` names, or the listener at the URL's address. Otherwise the first HTTP listener,
+/// because a request without an address is nearly always a path. Without an HTTP listener, the first listener.
 fn choose_listener<'c>(
     config: &'c GateConfig,
     arguments: &ExplainArgs,

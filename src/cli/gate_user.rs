@@ -50,8 +50,9 @@ impl GateUser {
         (user.uid != ROOT && capabilities & READS_ALL_FILES == 0).then_some(user)
     }
 
-    /// The owner of the folder in which the gate stores its tokens (the marks). Otherwise the user of the packaged
-    /// service, if `path` is its configuration. A service manager can give that user further groups.
+    /// Infers the gate's user from the owner of the folder with the stored tokens. If that folder is missing or root's,
+    /// it is the packaged service's user, provided that `path` is that service's configuration. A service manager can
+    /// give the user further groups.
     pub(super) fn of_files(path: &Path, config: &GateConfig) -> Option<GateUser> {
         let marks = match &config.store {
             LedgerConfig::File { path } => fs::metadata(path).ok(),
@@ -143,7 +144,7 @@ impl UnreadableConfig {
             None => GateUser::of_files(in_use, config),
         }?;
         let file = path.display().to_string();
-        // Any other file may be a draft, which gets its owner when it is installed.
+        // Only an installed file must be readable itself. Any other may be a draft that gets its owner later.
         let is_installed = path == in_use && (is_certain || is_packaged(path));
         let problems = user.run_as(|| {
             if is_installed && let Err(error) = File::open(path) {

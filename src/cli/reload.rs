@@ -37,7 +37,8 @@ pub(super) fn run(arguments: &ReloadArgs) -> Result<(), CliError> {
             response.value["detail"].as_str().unwrap_or_default()
         )));
     }
-    // A gate that still waits for old writes returns an error, but already uses the new file. The error says so.
+    // The gate returns an error while it still waits for old writes, although it already uses the new file. The member
+    // `reloaded` of the response shows this case.
     let in_use = response.value.get("reloaded").cloned();
     let (reloaded, outcome) = match (response.error_for_status(), in_use) {
         (Ok(response), _) => (response.value, Ok(())),
@@ -60,7 +61,7 @@ pub(super) fn run(arguments: &ReloadArgs) -> Result<(), CliError> {
 /// it waits for old writes.
 const TIME_LIMIT: Duration = Duration::from_secs(60).saturating_add(OLD_WRITES_WAIT_MAX);
 
-/// The timeout for reading the gate's configuration. It is short, because only the summary needs that.
+/// The timeout for reading the gate's configuration. It is short, because only the summary of changes depends on it.
 const SUMMARY_TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// The configuration that the gate uses now. It is null if the gate doesn't show it.

@@ -62,8 +62,8 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, CliError> {
     if let Err(failure) = &ended {
         tracing::error!("{failure}");
         if file.is_some() {
-            // A person or a service manager that starts the gate looks at standard error first, which may be
-            // closed.
+            // A person or a service manager that starts the gate looks at standard error first. That stream may be
+            // closed, so an error is ignored.
             let _closed = writeln!(std::io::stderr(), "{failure}");
         }
     }

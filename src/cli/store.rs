@@ -193,8 +193,8 @@ fn locate(
 fn export(location: &LedgerLocation, to: &Path, without_metadata_lists: bool) -> Result<(), CliError> {
     let dump = location.read_existing()?;
     let mut metadata_lists = dump.metadata_lists;
-    // Keep only the id and the metadata that is in effect. Older versions can't read an export with metadata, and the
-    // next start writes the other lists anew.
+    // Keep only the id and the metadata that is in effect. Older versions can't read an export with metadata, and a
+    // gate writes the other lists anew at its next start.
     metadata_lists.retain(|metadata_list, entries| {
         !without_metadata_lists
             && entries

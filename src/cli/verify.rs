@@ -110,8 +110,8 @@ pub(super) fn run(arguments: &VerifyArgs) -> Result<ExitCode, CliError> {
     }))
 }
 
-/// A line that identifies this lock. The URL's options can have passwords, so only the lock's name is taken from
-/// them.
+/// A line that identifies this lock. The URL's options can contain passwords, so of these options only `lock=NAME` is
+/// included.
 fn without_login(lock: &LockSpec) -> String {
     let name = lock.name.as_deref().unwrap_or_default();
     let Some(UrlParts {

@@ -52,8 +52,9 @@ impl S3Keys {
         }
     }
 
-    /// The job's keys if they are in a variable or a file. It fetches nothing. This is for a login at a gate, which refuses
-    /// wrong keys. So it also accepts files that botocore refuses, because the job may use another SDK.
+    /// The job's keys if they are in a variable or a file. It fetches nothing. It also accepts files that botocore
+    /// refuses, because the job may use another SDK. Such a guess is safe, because the keys are for a login at a gate,
+    /// and the gate refuses wrong keys.
     pub fn find_fixed(region: Option<&str>) -> Option<S3Keys> {
         let job = JobAwsEnvironment::of_process();
         let credentials = match job.find() {
@@ -166,7 +167,7 @@ impl S3Keys {
         fields: &[(&str, &str)],
         body: SignableBody<'_>,
     ) -> io::Result<Vec<(&'static str, String)>> {
-        // Fail here. If the store refused the expired keys, the caller would conclude that it is closed to the job.
+        // Fail here. If the store refused the expired keys, the caller would conclude that the job can't write there.
         if self
             .credentials
             .expiry()
@@ -188,7 +189,7 @@ impl S3Keys {
             .time(SystemTime::now())
             .settings(settings);
         let params = params.build().expect("all parameters are set").into();
-        // Stores sign the path as the SDKs spell it.
+        // A store checks the signature against the path as the SDKs encode it.
         let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
         let path = encoded(&percent_decode_str(path).decode_utf8_lossy()).replace("%2F", "/");
         let request = SignableRequest::new(

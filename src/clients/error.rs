@@ -22,7 +22,8 @@ pub(crate) enum ClientError {
     /// The store has answered with an error.
     #[error("{message}")]
     Rejected { kind: StoreErrorKind, message: String },
-    /// The store requires a password, and the job has none in `places`, or a wrong one.
+    /// The store requires a password, and the job (the user's program) has none or a wrong one. `places` says where
+    /// the password is looked for.
     #[error(
         "{store} refuses the login of {user}; put the job's user into the URL, and its password into {places}"
     )]

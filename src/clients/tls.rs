@@ -19,7 +19,7 @@ use crate::net::{
 #[derive(Clone, Debug)]
 pub(crate) struct ServiceTls {
     pub(crate) files: ClientTlsFiles,
-    /// Which other client's rules for certificates are followed.
+    /// The standard client, such as a Go program or a database's driver, whose rules for certificates are followed.
     pub(crate) like: CertRules,
     /// The name that the server's certificate must have. `None` leaves that to [`ClientTls::for_host`].
     pub(crate) name: Option<String>,

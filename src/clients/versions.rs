@@ -62,7 +62,7 @@ impl ServerVersion {
             match name {
                 "redis_version" => redis = Some(value),
                 "valkey_version" => valkey = Some(value),
-                // A proxy that makes the reply up has no such id, or one of zeros.
+                // A proxy that invents the reply has no build id, or an id of only zeros.
                 "redis_build_id" => is_built = value.bytes().any(|digit| digit != b'0'),
                 "gcc_version" => {}
                 _ if name.ends_with("_version") => return None,
@@ -77,7 +77,7 @@ impl ServerVersion {
 
     /// Parses the version of MySQL or MariaDB from the greeting, or from the variable `version`.
     pub(crate) fn of_mysql(text: &str) -> Option<ServerVersion> {
-        // MariaDB 10 puts this before its version, for the replicas of MySQL.
+        // MariaDB 10 puts `5.5.5-` before its version, for the replicas of MySQL.
         let (number, suffix) = split_number(text.strip_prefix("5.5.5-").unwrap_or(text));
         if suffix.starts_with("-MariaDB") {
             return Self::read(MARIADB, number);

@@ -38,7 +38,8 @@ pub(crate) fn warn_if_old(version: Option<ServerVersion>, address: impl Display)
     }
 }
 
-/// Warns if the server at the other end of `stream` is too old. It names that address, as a URL can stand for several.
+/// Warns if the server at the other end of `stream` is too old. The warning names the peer's address, because a URL can
+/// have several addresses.
 pub(crate) fn warn_if_peer_is_old(version: Option<ServerVersion>, stream: &NetStream) {
     if version.as_ref().is_some_and(ServerVersion::is_too_old) {
         match stream.peer_address() {

@@ -46,8 +46,8 @@ impl ConfigReader {
     }
 }
 
-/// Warns of each rule that never gets some method or command, because an earlier rule with `action: pass` matches it
-/// first. `hidden` gets the earlier rule and the later one, and returns the name of that method or command.
+/// Warns if an earlier rule with `action: pass` shadows a later rule for some method or command. The callback `hidden`
+/// gets the earlier rule and the later rule, and returns the name of the shadowed method or command, if there is any.
 pub(crate) fn warn_of_hidden_rules<K, F, R: AnyRule>(
     reader: &mut ConfigReader,
     read: &[ParsedRule<K, F>],

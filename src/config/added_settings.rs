@@ -2,8 +2,8 @@
 //! field by field, so the structs can't get new fields. A new key puts its value here instead. No code may read a
 //! setting back from the JSON copy of the configuration, which is kept for display.
 
-/// Values of newer keys. The `check` of a section stores them in [`super::ConfigReader`]. Each listener gets a copy, with
-/// the values of the top-level keys and of its own keys.
+/// Values of newer keys. A section's `check` method stores them in [`super::ConfigReader`]. Each listener gets a copy,
+/// which has the values of the top-level keys and of that listener's keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AddedSettings {
     /// Whether `store.active` is `all`.

@@ -47,15 +47,15 @@ pub(crate) struct AllowedClient {
     pub(crate) name: String,
     pub(crate) is_read_only: bool,
     pub(crate) kind: LoginKind,
-    /// The last valid secrets from the files. Logins are compared with `account`, and never with these.
+    /// Watches the files, and caches their last valid contents. Logins are compared only with `account`.
     files: FromFiles<ClientSecrets>,
     /// The secrets in force. `None` while the files can't be used: the old secret must not stay valid, because an
     /// operator may remove a file to revoke it.
     account: ArcSwapOption<ClientSecrets>,
 }
 
-// The public `ConfigReader` contains clients, and callers may rely on its marker traits. The `ClientSecrets` are
-// replaced in one atomic step, so a panic never leaves them half changed.
+// The public `ConfigReader` contains an `AllowedClient`, and callers may rely on the reader being `RefUnwindSafe`. The
+// `ClientSecrets` are replaced in one atomic step, so a panic never leaves them half changed.
 impl std::panic::RefUnwindSafe for AllowedClient {}
 
 /// The files that hold a client's secret, for each kind of login.
@@ -151,6 +151,7 @@ impl AllowedClient {
 }
 
 impl LoginFiles {
+    /// Parses the secrets from the contents of these files.
     fn account(&self, contents: &FileContents) -> Result<ClientSecrets, TlsFileError> {
         let (id, secret) = match self {
             LoginFiles::Password { user, .. } => (user.clone(), password_in(contents, "password_file")?),
@@ -172,6 +173,7 @@ impl LoginFiles {
 
 impl ClientSecrets {
     #[cold]
+    /// Whether `basic`, which is `user:password` in Base64, has this client's user name.
     fn is_user_of(&self, basic: &[u8]) -> bool {
         let pair = BASE64_STANDARD_NO_PAD.decode(basic).unwrap_or_default();
         pair.split(|byte| *byte == b':').next() == Some(self.id.as_bytes())

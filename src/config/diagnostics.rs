@@ -33,7 +33,7 @@ impl<const MAX: usize> Diagnostics<MAX> {
         self.is_truncated && !self.is_empty()
     }
 
-    /// Marks that a limit is reached. Reading stops as soon as there is a message.
+    /// Records that the caller has reached a limit of its own. Reading stops as soon as there is a message.
     pub(super) fn truncate(&mut self) {
         self.is_truncated = true;
     }

@@ -117,7 +117,7 @@ fn expanded(text: &str, environment: EnvLookupFn<'_>, bytes_max: usize) -> Resul
             out.push('$');
             rest = tail;
         } else if let Some(inside) = rest.strip_prefix('{') {
-            // A failed search for the paired brace reads the whole text, so it is not repeated.
+            // A failed search for the matching brace reads the whole text. So after one failure, the first `}` is used.
             let paired = has_pairs.then(|| closing_brace(inside)).flatten();
             has_pairs = paired.is_some();
             let end = paired

@@ -104,7 +104,7 @@ impl ExaminedListener<'_> {
     }
 
     /// Warns if two rules give the databases of one MySQL server different resources. A session can write to every
-    /// database of its account, so it could bypass the other fence. `so_far` has the listeners up to this one.
+    /// database of its account, so it could bypass the other resource's token check. `so_far` ends with this listener.
     fn warning_about_split_server(&self, so_far: &[ExaminedListener<'_>]) -> Option<String> {
         let has_same_upstream =
             |other: &&ExaminedListener<'_>| other.listener.upstream.url == self.listener.upstream.url;

@@ -137,8 +137,8 @@ fn have_proof(reader: &ConfigReader, listeners: usize) -> Vec<bool> {
         .collect()
 }
 
-/// The time from the end of a gate's etcd lease until another gate has retired it. etcd checks for expired leases
-/// every 0.5 s, and the other gate then waits 0.4 s.
+/// The time from the end of a failed gate's etcd lease until another gate treats that gate as gone. etcd checks for
+/// expired leases every 0.5 s, and the other gate then waits 0.4 s.
 const RETIREMENT: Duration = Duration::from_secs(1);
 /// The suggested `drain_timeout` leaves this much extra time for a slow etcd.
 const MARGIN: Duration = Duration::from_secs(5);

@@ -53,7 +53,8 @@ fn of_another_protocol(protocols: &KnownProtocols, what: &'static str, name: &st
     (!words.is_empty()).then(|| format!("; it is for protocol: {words}, and this listener's is {own}"))
 }
 
-/// Whether this map or a nested one is called `what` and has the key `name`. This map is called `here`, and has `keys`.
+/// Searches a map and its nested maps for a map called `what` that has the key `name`. `here` and `keys` are the
+/// name and the keys of the map where the search starts.
 fn has_key_in_map(here: &str, keys: &[KeyDefinition], what: &str, name: &str) -> bool {
     let is_below = |key: &KeyDefinition| {
         nested_section(&key.shape).is_some_and(|(called, inner)| has_key_in_map(called, &inner, what, name))

@@ -43,8 +43,8 @@ pub trait ScalarKind {
     /// The text is invalid. The message says how to correct it.
     fn parse(text: &str) -> Result<Self::Value, String>;
 
-    /// Parses a value while a configuration is read. A kind overrides this to warn, or to record the canonical
-    /// spelling.
+    /// Parses a value while a configuration is read. A kind overrides this to warn, or to record the canonical form
+    /// in which the value is displayed.
     #[doc(hidden)]
     fn parse_in(
         _reader: &mut ConfigReader,
@@ -102,7 +102,7 @@ impl ConfigReader {
         };
         let item = ConfigItem::new(node, at, map.places.path(name));
         let value = K::read(self, &item);
-        // Clear the spellings even after a problem. They are keyed by node address, and a default's node is freed here.
+        // Clear this map even after a problem. Its keys are node addresses, and a default's node is freed on return.
         let respelled = std::mem::take(&mut self.canonical_spellings);
         let value = value?;
         let shown = K::shape().show(node, &respelled);
@@ -141,8 +141,8 @@ pub trait ConfigSection: Sized {
 /// With `= "limits" => Other {`, the section needs a method `fn check(self, &mut ConfigReader) -> Option<Other>`.
 /// It checks whether the keys fit together, and makes the value that the program gets.
 ///
-/// With `= "limits" + Added {`, the map also has the keys of the section `Added`, and the struct has no field for them.
-/// That section needs a method `fn add_to(self, &mut ConfigReader)`.
+/// With `= "limits" + Added {`, the map also has the keys of the section `Added`, but the struct has no field for them.
+/// `Added` needs a method `fn add_to(self, &mut ConfigReader)`, which stores their values in the reader.
 #[macro_export]
 macro_rules! section {
     ($(#[doc = $about:literal])+ $vis:vis struct $name:ident = $what:literal { $($keys:tt)+ }) => {

@@ -59,7 +59,7 @@ pub struct CheckedListener<S> {
     pub fences: Vec<(FilePosition, FenceSummary)>,
 }
 
-/// The settings of one address that accepts requests for one backend, as far as they don't depend on the protocol.
+/// The settings of one listener that don't depend on its protocol.
 #[derive(Clone, Debug)]
 pub struct ListenerConfig {
     /// Its name, for metrics and logs.
@@ -134,9 +134,9 @@ impl UpstreamConfig {
         }
     }
 
-    /// Whether the sessions that stay open through a reload are at the server that this upstream leads to. `earlier`
-    /// is the upstream before the reload. The answer is also yes if either URL names several servers, because the gate
-    /// then resets the sessions at any other server.
+    /// Whether this upstream can take over the sessions that stay open through a reload. `earlier` is the upstream
+    /// before the reload. It can if the URLs are equal. It also can if either URL names several servers, because the
+    /// gate then disconnects the sessions that are at a server other than the current one.
     pub(crate) fn takes_sessions_of(&self, earlier: &UpstreamConfig) -> bool {
         self.url == earlier.url || self.url.has_several_servers() || earlier.url.has_several_servers()
     }

@@ -87,7 +87,8 @@ pub(super) fn guards(all: &[LockServiceKeys]) -> Arc<LockMappings> {
     Arc::new(LockMappings::new(all.iter().filter_map(|keys| keys.names().ok())))
 }
 
-/// Checks the entries against each other and against the fences of all rules. Returns the entries that have a `url`.
+/// Checks the entries against each other, and against `fences`: the resources and token formats of all rules.
+/// Returns the entries that have a `url`.
 pub(super) fn check(
     reader: &mut ConfigReader,
     all: &[LockServiceKeys],

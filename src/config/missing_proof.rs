@@ -14,7 +14,7 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
     let shown: HashMap<_, _> = reader.shown.iter().map(|(key, value)| (&**key, value)).collect();
     let is = |key, word: &str| shown.get(key).is_some_and(|value| *value == word);
     if is("store.kind", "memory") || is("store.kind", "etcd") && !is("store.active", "all") {
-        // If the marks are kept in these ways, proof doesn't shorten the wait after a crash.
+        // With these kinds of ledger, proof doesn't shorten the wait after a crash.
         return;
     }
     let mut with_proof = Vec::new();
@@ -23,7 +23,7 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
         let value = |key| shown.get(&*format!("listeners[{at}].upstream.{key}")).copied();
         if value("proof").is_some_and(|proof| proof == true) {
             let backend = one.listener.upstream.to_string();
-            // At Redis, the gate always has a connection of its own.
+            // The gate always has its own connection to Redis, so it can ask there without `upstream.username`.
             if one.listener.protocol == "redis" || value("username").is_some_and(|name| !name.is_null()) {
                 backends_with_login.insert(backend.clone());
             }
@@ -49,7 +49,7 @@ pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S
     }
 }
 
-/// The fences of the listener's rules that enforce, without those that only observe.
+/// The fences (a resource and its token) of the listener's rules with `mode: enforce`.
 pub(super) fn enforced<S>(one: &CheckedListener<S>) -> impl Iterator<Item = &FenceSummary> {
     let fences = one.fences.iter().map(|(_, fence)| fence);
     fences.filter(|fence| fence.mode == RuleMode::Enforce)

@@ -134,7 +134,7 @@ pub struct Config<S> {
     pub reload_on_change: bool,
     /// How long a stopping gate still accepts connections, so that a load balancer can notice the stop.
     pub drain_delay: Duration,
-    /// How long a stopping gate waits after `drain_delay` for writes that are in flight or in doubt.
+    /// How long a stopping gate waits after `drain_delay` for writes that are in flight or whose outcome is unknown.
     pub shutdown_timeout: Duration,
     /// The lock services that the gate watches and queries: the entries of `locks` that have a `url`.
     pub locks: Vec<LockServiceConfig>,
@@ -174,7 +174,7 @@ impl<S> Config<S> {
         self.listeners.first().map(|one| &one.listener.added)
     }
 
-    /// The fences of all rules, whatever protocol they are for.
+    /// The fences (a resource and its token) of all rules, whatever protocol they are for.
     pub fn fences(&self) -> impl Iterator<Item = FenceSummary> {
         let fences = self.listeners.iter().flat_map(|one| &one.fences);
         fences.map(|(_, fence)| fence.clone())

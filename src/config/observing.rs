@@ -75,8 +75,8 @@ pub(super) fn mode_of_rule(reader: &mut ConfigReader, rule: &KeyPlaces, mode: Ru
     RuleMode::Observe
 }
 
-/// Refuses the gate's own secrets for the store at a listener that observes, because every request would get the
-/// gate's rights. `upstream` has the positions of the keys under the listener's `upstream`.
+/// Reports a problem if an observing listener has the gate's own secrets for the store, because every request would get
+/// the gate's rights. `upstream` has the positions of the keys under the listener's `upstream`.
 pub(super) fn refuse_gate_credentials(
     reader: &mut ConfigReader,
     listener: &KeyPlaces,

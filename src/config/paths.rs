@@ -14,7 +14,7 @@ use crate::base::home;
 /// # Errors
 /// The home folder is not known.
 pub(crate) fn resolve_file_path(path: PathBuf, home: Option<&OsStr>) -> Result<PathBuf, String> {
-    // Expanded, `~name` alone would be a home folder, and not a file.
+    // A path of one component, such as `~name`, stays literal. Expanded, it would be a home folder, and not a file.
     let is_plain_name = path.components().count() == 1;
     match home::expand(&path, home) {
         Some(expanded) if !is_plain_name && !path.exists() => expanded,

@@ -22,7 +22,7 @@ use crate::base::Secret;
 use crate::net::ServerTls;
 use crate::{section, words};
 
-/// The settings of the admin address, where operators get health, metrics and the state of the fences.
+/// The settings of the admin address, where operators get health, metrics and each resource's highest token.
 #[derive(Clone, Debug)]
 pub struct AdminConfig {
     /// A loopback address, unless clients must show a token or a certificate.
@@ -175,8 +175,8 @@ impl AdminKeys {
     }
 }
 
-/// How much longer than the largest `settle_after` a stop may take. It covers requests that are under way
-/// when the stop begins.
+/// How much longer than the largest `settle_after` a graceful shutdown may take. The margin covers the requests that
+/// are in flight when the shutdown begins.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(15);
 
 impl ProcessKeys {

@@ -51,7 +51,7 @@ fn section(keys: &[KeyDefinition]) -> Json {
 fn described(key: &KeyDefinition) -> Json {
     let mut value = shape(&key.shape);
     value["description"] = key.text.clone().into();
-    // The released `ValueShape` can't say that a list may be empty.
+    // `safe_methods` may be an empty list. `ValueShape` can't express that, and can't change because it is public API.
     if key.name == "safe_methods" {
         value["minItems"] = 0.into();
     }

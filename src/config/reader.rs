@@ -143,14 +143,14 @@ pub struct ConfigReader {
     pub(super) guards: Arc<LockMappings>,
     /// The behaviour that `version` selects. That key is read before the listeners too.
     pub(crate) behaviour: VersionBehaviour,
-    /// The added settings of the whole configuration, and of the listener that is being read.
+    /// The settings that have no field in a public struct: the top-level ones, and those of the current listener.
     pub(crate) added: AddedSettings,
     pub(super) shared_values: Arc<super::SharedValues>,
     /// Each value that was read, with its path. See [`assemble`].
     pub(super) shown: Vec<(String, Json)>,
     /// The known protocols, for a hint about a key that belongs to another protocol.
     pub(super) protocols: KnownProtocols,
-    /// The canonical spellings of the current key's values, by the memory addresses of their nodes.
+    /// The canonical text of the current key's values, for display. The map's keys are the addresses of the nodes.
     pub(super) canonical_spellings: HashMap<usize, String>,
     pub(super) regex_cache: RegexCache,
     /// The TLS options in the backend's URL of the listener that is being read.
@@ -310,7 +310,7 @@ impl ConfigReader {
         for entry in entries.iter() {
             let is_known = keys.iter().any(|key| *key.name == *entry.key);
             let is_anchor = item.path.is_empty() && entry.key.starts_with("x-");
-            // YAML can split an unquoted URL into keys. Such a key may be a piece of a password, so it is not quoted.
+            // YAML can split an unquoted URL into keys. Such a key may be part of a password, so the message omits it.
             let is_from_url =
                 follows_url && is_bare_key(entry) || entry.key.contains('@') || entry.key.contains("://");
             follows_url =
@@ -351,7 +351,7 @@ impl ConfigReader {
             .ok()
     }
 
-    /// Reports that a key is missing which is needed here, although it is optional elsewhere.
+    /// Reports a missing key that is optional in general, but that the other keys of this map make necessary.
     pub fn lacks(&mut self, places: &KeyPlaces, keys: &[KeyDefinition], name: &str) {
         if let Some(key) = keys.iter().find(|key| key.name == name) {
             self.missing(places, key);

@@ -52,8 +52,8 @@ const COMPARED_ELSEWHERE: &[&str] = &[
     "rules.forget_after",
 ];
 
-/// Keys that are read again for each request, so a connection can move to the reloaded gate. `trusted_proxies` is not
-/// among them, because it decides at the start of a connection whether the gate believes a PROXY header.
+/// Keys that are read again for each request, so an open connection can switch to the new configuration.
+/// `trusted_proxies` is not among them: it decides at the start of a connection whether a PROXY header is trusted.
 const OF_REQUESTS: &[&str] = &[
     "clients",
     "s3",

@@ -70,8 +70,8 @@ impl WebIdentityKeys {
 }
 
 impl ListenerKeys {
-    /// Reports a listener that would let clients use its role without a login, and returns whether the listener is
-    /// safe. A check of the client's address is not enough, because every process of a host has that address.
+    /// Reports a problem if clients could use this listener's IAM role without a login. Returns true if they can't. A
+    /// check of the client's address is not enough, because every process of a host has that address.
     pub(crate) fn check_role_clients(&self, reader: &mut ConfigReader, upstream: &KeyPlaces) -> bool {
         let verifies = self.tls.iter().any(|tls| tls.client_ca_file.is_some());
         let is_safe = verifies || reader.access.checks_logins();

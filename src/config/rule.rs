@@ -212,8 +212,8 @@ pub(crate) struct DrainDelays {
     pub(crate) settle_after: Duration,
 }
 
-/// The default `drain_timeout` is this much longer than the sum of the [`DrainDelays`]. The margin covers the write of the
-/// new mark to the ledger, and the time between two checks of the clock.
+/// The default `drain_timeout` is this much longer than the sum of the [`DrainDelays`]. The margin covers the time to
+/// store the new mark durably, and the time between two checks of the clock.
 const DRAIN_MARGIN: Duration = Duration::from_secs(5);
 
 /// One rule whose keys are read and checked. `K` has the protocol's keys, and `F` is the protocol's type for a fence.
@@ -286,8 +286,8 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
 }
 
 /// The keys of each fence of a rule. A rule has either `resource` and `token` for one fence, or a list `fences`. A
-/// rule with `action: deny` has no fence. `several` is the value of `fences`, and `one` builds the keys of a single
-/// fence. `None` means that a problem was reported.
+/// rule with `action: deny` has no fence. The parameter `several` is the value of `fences`, and the callback `one`
+/// builds a single fence from `resource` and `token`. `None` means that a problem was reported.
 pub fn fences_of<R, T, F: ConfigSection>(
     reader: &mut ConfigReader,
     (places, action): (&KeyPlaces, RuleAction),

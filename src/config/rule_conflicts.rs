@@ -38,8 +38,9 @@ pub(super) fn check_rule_conflicts(reader: &mut ConfigReader, placed_fences: &[&
     }
 }
 
-/// Warns of a fence whose resources fall under the floor of another rule. The floor is the lowest token for resources
-/// whose marks are forgotten (`forget_after`). There is no warning if both rules forget the same names.
+/// Warns if one rule's *floor* also applies to the resources of another rule. A rule with `forget_after` deletes unused
+/// marks, and its floor is then the lowest token that a resource without a mark accepts. There is no warning if both
+/// rules have `forget_after` and the same name pattern.
 fn check_floors(reader: &mut ConfigReader, placed_fences: &[&PlacedFence]) {
     let forgets = |fence: &FenceSummary| fence.shape.forget_after.is_some();
     let fences = placed_fences.iter().map(|(_, fence)| fence);

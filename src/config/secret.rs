@@ -23,7 +23,7 @@ scalars! {
         => |reader, item, path| random_in(&reader.file(item, File::parse(path)?)?);
 }
 
-/// Reads a secret that will also stand in an access policy. It must be long enough, and only letters and digits.
+/// Reads a secret that is also written into the store's access policy. It must be long enough, and alphanumeric.
 fn random_in(path: &Path) -> Result<Secret, String> {
     let secret = read_secret(path)?;
     // In an access policy, other characters than letters and digits can have a special meaning.
@@ -67,7 +67,7 @@ pub(super) fn own_password_in(
 }
 
 impl ConfigReader {
-    /// Reads `upstream.password_file`, and gives it to the listener that is being read.
+    /// Reads `upstream.password_file`, and keeps the password in the reader until the current listener is built.
     pub(crate) fn own_password(&mut self, upstream: &KeyPlaces, path: &Path) -> Option<OwnPassword> {
         self.own_password = own_password_in(self, upstream, "password_file", path);
         self.own_password.clone()

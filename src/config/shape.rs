@@ -41,7 +41,8 @@ pub enum ValueShape {
     Listeners,
 }
 
-/// A placeholder key. A [`ValueShape::Section`] with only this key describes a map of sections whose names the user chooses.
+/// A placeholder key. If it is the only key of a [`ValueShape::Section`], the user chooses the keys of that map, and
+/// each value is a section.
 pub(crate) const ANY_NAME: &str = "NAME";
 
 /// The description of one key: everything except the code that reads it.
@@ -63,7 +64,7 @@ pub struct KeyDefinition {
 
 impl ValueShape {
     /// The value as JSON, for display. `None` for a section, whose keys are recorded one by one. `respelled` has the
-    /// canonical spellings, by the memory addresses of their nodes.
+    /// canonical text of some values, keyed by the memory address of the value's node.
     pub(super) fn show(
         &self,
         node: &YamlNode,

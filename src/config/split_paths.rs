@@ -46,8 +46,8 @@ impl<'c> SplitPathCheck<'c> {
     }
 }
 
-/// The resources that `init` generated. They are taken from all rules for a folder that has the rules `move` and `job`.
-/// All rules count, so that correcting only some of them doesn't end the warning.
+/// The resources that `init` generated. This finds each folder that has both a rule `move` and a rule `job`, and takes
+/// the resources of all rules for that folder. So the warning stays if the user corrects only some of the rules.
 fn resources_of_init(listener: &Json) -> impl Iterator<Item = &str> {
     let rules = || entries(&listener["rules"]);
     let folders = |name| -> HashSet<&str> {

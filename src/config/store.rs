@@ -319,7 +319,7 @@ fn prefix(text: &str) -> Result<String, String> {
         && text.starts_with('/')
         && text.ends_with('/')
         && !text.chars().any(char::is_control);
-    // A gate with a shorter prefix would read keys below its `mark/` or `audit/` as its own.
+    // Another gate with a shorter prefix would mistake our keys for its own keys below `mark/` or `audit/`.
     if text.split('/').any(|part| matches!(part, "mark" | "audit")) {
         return Err(format!(
             "{text:?} has a part named mark or audit; below these, another gate with a shorter prefix keeps its marks and its audit trail"

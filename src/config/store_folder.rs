@@ -76,7 +76,7 @@ fn warning_about_folder(written: &Path, config: &Path) -> Option<String> {
     }
 }
 
-/// Explains why a gate must not create a new ledger in `folder`: it has no marks, but there are some beside `config`.
+/// A message if `folder` has no marks, but marks lie beside the file `config`. A gate must then create no new ledger.
 pub(crate) fn missed_marks(folder: &Path, config: &Path) -> Option<String> {
     let beside = marks_beside(folder, config).filter(|_| !may_hold_marks(folder))?;
     Some(format!(
@@ -107,7 +107,8 @@ fn is_from_init(folder: &Path) -> bool {
     folder.extension().is_some_and(|end| end == "marks")
 }
 
-/// Finds other marks that the path would name if it began at the configuration's folder. `config` may be a symlink.
+/// Resolves `written` from the configuration's folder instead of the working folder. Returns the result if it is a
+/// different folder and has marks. `config` may be a symlink.
 fn marks_beside(written: &Path, config: &Path) -> Option<PathBuf> {
     let own = fs::canonicalize(written).ok();
     let files = [absolute(config), fs::canonicalize(config).ok()?];
@@ -124,7 +125,7 @@ fn marks_beside(written: &Path, config: &Path) -> Option<PathBuf> {
     folders.find(|folder| Some(folder) != own.as_ref() && may_hold_marks(folder))
 }
 
-/// The warning for a folder without marks, if its path was probably misspelled before.
+/// The warning for a folder without marks, if an earlier, misspelled version of its path has left marks elsewhere.
 fn warning_about_new_ledger(whole: &Path) -> Option<String> {
     let old = misspelled(whole);
     let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect();
@@ -207,7 +208,7 @@ fn merge_command(old: &[PathBuf], new: &Path) -> String {
     let new = quoted(new);
     let one = |old: &PathBuf| {
         let mut moved = old.with_added_extension("moved");
-        // An earlier run of this command may have used the name.
+        // An earlier run of the command may already have left a folder with this name.
         while moved.symlink_metadata().is_ok() {
             moved.add_extension("again");
         }

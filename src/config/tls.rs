@@ -105,7 +105,7 @@ impl ClientTlsKeys {
             false => ClientTls::load,
         };
         let loaded = match load(files, self.server_name.as_deref().unwrap_or(host)) {
-            // The name or the file comes from the URL, so the problem is reported there.
+            // The faulty name or file comes from the URL and not from a key, so the problem is reported at `url`.
             Err(invalid)
                 if !self.places.has(invalid.key) && (invalid.key != "ca_file" || self.ca_file.is_some()) =>
             {
@@ -177,7 +177,7 @@ pub(super) fn load_upstream_tls(
 }
 
 impl ClientTlsKeys {
-    /// Reads the files for the servers of `url`. Each needs a certificate for its own host, or for `server_name`.
+    /// Reads the files for the servers of `url`. Each server's certificate must be for its host, or for `server_name`.
     pub(super) fn load_for_server_list(
         &self,
         reader: &mut ConfigReader,

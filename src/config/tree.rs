@@ -122,7 +122,7 @@ struct TreeSize {
 }
 
 impl<'t> TreeReader<'t> {
-    /// Reads the one document. Empty ones, as a lone `---` makes them, don't count.
+    /// Reads the file's only YAML document. Empty documents, such as a lone `---` makes, are ignored.
     fn document(&mut self, keys: &str) -> Result<YamlNode, FatalYamlError> {
         let mut root = None;
         let mut start = self.end;
@@ -302,7 +302,7 @@ struct YamlMapBuilder {
 }
 
 impl YamlMapBuilder {
-    /// Adds the entry. If its key is there already, nothing is added, and the position of the first one is returned.
+    /// Adds the entry. If the map already has its key, this adds nothing and returns the position of the earlier entry.
     fn add(&mut self, entry: &YamlEntry) -> Option<FilePosition> {
         let first = self.places.get(&entry.key).copied();
         if first.is_none() {

@@ -5,6 +5,7 @@ use std::fmt;
 
 use crate::endpoint::options::OptionError;
 
+/// The field `right` of a variant is the example of the right syntax.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UpstreamUrlError {
     #[error("the URL of a Unix socket can't have options or a password; {right}")]

@@ -115,7 +115,7 @@ pub(super) fn clean_duration<S: ScalarKind>(
     S::parse(text)
 }
 
-/// Parses the size of a head, and records its canonical spelling. The other `clean_` functions do so for their kinds.
+/// Parses the size of an HTTP head, and records its canonical spelling. The next two functions do so for other sizes.
 fn clean_size(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<usize, String> {
     reader.set_canonical_spelling(item, units::size(text)?.1);
     head_size(text)

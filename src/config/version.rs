@@ -12,7 +12,7 @@ pub struct VersionBehaviour {
     /// An HTTP store may take an hour for its response. Meanwhile the gate checks whether the store's host has
     /// died, and whether a reading client has left.
     pub awaits_long_requests: bool,
-    /// If the gate keeps its tokens in etcd, the kernel kills a `fencegate serve` that is paused past its etcd lease.
+    /// If the gate keeps its state in etcd, the kernel kills a `fencegate serve` that is paused past its etcd lease.
     pub dies_when_paused: bool,
     /// If the store is down or the gate stops, a client of Redis or MySQL sees a lost connection, and no error reply.
     pub disconnects_in_outages: bool,

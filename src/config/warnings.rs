@@ -50,7 +50,7 @@ impl ConfigReader {
         }
     }
 
-    /// Records a list for display as the gate uses it, in place of its spelling in the file.
+    /// Records a list for display in the form that the gate uses, and not as it is written in the file.
     pub(crate) fn show_list<'w>(
         &mut self,
         places: &KeyPlaces,
@@ -61,8 +61,8 @@ impl ConfigReader {
     }
 }
 
-/// Warns of a rule whose writes all match earlier rules. `shadow` gets a rule and some of the earlier rules that
-/// overlap with it. It returns the earlier rules that together match all writes of that rule.
+/// Warns of a rule whose writes all match earlier rules. The callback `shadow` gets a rule, and some of the earlier
+/// rules that overlap with it. The callback returns the earlier rules that together match all writes of that rule.
 pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
     reader: &mut ConfigReader,
     read: &[ParsedRule<K, F>],

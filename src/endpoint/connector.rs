@@ -13,7 +13,7 @@ use crate::net::{ClientTls, ClientTlsFiles, NetStream, TlsSession, WatchedFiles}
 
 pub(super) enum EndpointConnector {
     Checking(ClientTls),
-    /// Accepts any certificate. The TLS configuration that was loaded first is used while the files can't be.
+    /// Accepts any certificate. While the TLS files can't be loaded, the configuration from the first load is used.
     Trusting(ClientTlsFiles, Arc<ClientConfig>, ServerName<'static>),
 }
 

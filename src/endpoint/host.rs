@@ -84,7 +84,7 @@ impl EndpointHost {
     }
 
     /// The host of another Redis listener of this gate, with the same TLS options. If this host has a name and the other
-    /// listener has only an IP address, the other's certificate must have this host's name.
+    /// listener has only an IP address, that listener's certificate must have this host's name.
     pub(super) fn for_sibling_listener(&self, name: &str, port: u16) -> Result<EndpointHost, UrlError> {
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(UrlError::NotAdvertised);

@@ -74,7 +74,7 @@ pub(crate) enum UrlProtocol {
     Tcp,
 }
 
-/// Whether a URL leads to a gate or to a store. The name in a gate's certificate is always checked.
+/// Whether a URL leads to a gate or to a store. Only a store's URL can turn off just the check of the host name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EndpointKind {
     Gate,

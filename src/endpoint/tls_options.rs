@@ -29,7 +29,7 @@ pub(super) struct UrlTlsOptions {
     pub(super) pair: Option<(PathBuf, PathBuf)>,
     /// The option to add to the job's URL, so that its driver doesn't insist on TLS to the local port.
     pub(super) switch_off: Option<String>,
-    /// These settings as URL options for a `hold` that the job starts, spelled so that older versions read them too.
+    /// These settings as URL options, for a nested `hold` that the job starts. Older versions can read them too.
     pub(super) query: Vec<UrlOption>,
 }
 
@@ -71,7 +71,7 @@ impl UrlTlsOptions {
         let counts = |one: &&UrlOption| !has_own_mode || one.name != "sslmode";
         let defaults = inherited.0.iter().filter(counts);
         let all = UrlOptions(defaults.chain(&given.0).cloned().collect());
-        // Given such a file, SQLAlchemy's drivers for MySQL insist on TLS.
+        // SQLAlchemy's drivers for MySQL insist on TLS if the URL names a CA file or a client certificate.
         let has_file = !is_postgres && !driver.is_empty() && all.find("sslca sslcert").is_some();
         let mode = mode(&all)?.unwrap_or(if has_file {
             DatabaseTlsMode::Require
@@ -118,7 +118,7 @@ impl UrlTlsOptions {
         }
     }
 
-    /// Sets the field `waives_name` by the rule in [`waives_name`]. `given` are all options of a database's URL.
+    /// Sets the field `waives_name` from the function [`waives_name`]. `given` has all options of a database's URL.
     pub(super) fn waive_name(&mut self, given: UrlOptions, is_postgres: bool) {
         let mut all = from_environment(is_postgres);
         all.0.extend(given.0);
@@ -208,8 +208,8 @@ fn demands_check(setting: &UrlOption) -> bool {
     }
 }
 
-/// Whether the options say that a certificate from their CA file needn't have the host's name. The mode alone doesn't
-/// say so, because `verify-ca` checks the name too.
+/// Whether the options turn off host name verification for a certificate from their CA file. The mode alone can't
+/// do that, because fencegate verifies the host name even with `verify-ca`.
 pub(crate) fn waives_name(options: &UrlOptions) -> bool {
     let mode = options.get("sslmode").and_then(DatabaseTlsMode::read);
     let is_asked_for = options.flag(AS_LIBPQ).is_ok_and(|flag| flag == Some(true))

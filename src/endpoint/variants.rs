@@ -31,7 +31,7 @@ impl Endpoint {
             .then(|| [self.checking_certificate(), self.with_tls(&off)])
     }
 
-    /// The same URL, but it checks the server's certificate if it has TLS, even if an option turns that check off.
+    /// The same URL, but with TLS it always checks the server's certificate, even if an option turns that check off.
     pub(crate) fn checking_certificate(&self) -> Result<Endpoint, UrlError> {
         match self.hosts[0].tls_mode {
             DatabaseTlsMode::Disable => Ok(self.clone()),
@@ -40,7 +40,8 @@ impl Endpoint {
         }
     }
 
-    /// The same URL with TLS, and with a check of the certificate and its name. Printed URLs keep that check.
+    /// The same URL with TLS, and with verification of the certificate and the host name. URLs that are printed from
+    /// the result demand that verification too.
     pub(crate) fn checking_name(&self) -> Result<Endpoint, UrlError> {
         self.with_tls(&UrlTlsOptions {
             waives_name: false,
@@ -64,7 +65,8 @@ impl Endpoint {
         })
     }
 
-    /// The same URL without a certificate check, for a gate that this process has started. This host may not know its CA.
+    /// The same URL without a certificate check. It is for a gate that this process has started, because this host
+    /// may not trust the CA of that gate's certificate.
     pub(crate) fn trusting_any_certificate(&self) -> Result<Endpoint, UrlError> {
         self.with_tls(&UrlTlsOptions {
             checks_certificate: false,

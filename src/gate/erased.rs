@@ -39,8 +39,8 @@ pub trait AnySettings: Debug + Send + Sync {
         before: Option<&dyn AnyGate>,
     ) -> Arc<dyn AnyGate>;
 
-    /// [`AnySettings::gate`] for a listener that takes over the clients of several gates. The gate that it replaces comes
-    /// first in `before`.
+    /// [`AnySettings::gate`] for a listener that takes over the clients of several gates. The listener's own previous
+    /// gate comes first in `before`.
     fn merged_gate(
         &self,
         listener: &Arc<ListenerConfig>,
@@ -92,7 +92,7 @@ pub trait AnySettings: Debug + Send + Sync {
     #[doc(hidden)]
     fn inherit(&self, _before: &[&dyn AnySettings]) {}
 
-    /// Takes over the resource names of settings that an earlier run or another gate had. The gate may exist already.
+    /// Takes over the resource names from the settings of an earlier run or another gate. This gate may exist already.
     #[doc(hidden)]
     fn recall(&self, _earlier: &dyn AnySettings) {}
 
@@ -120,7 +120,7 @@ pub trait AnySettings: Debug + Send + Sync {
         vec![describe().into()]
     }
 
-    /// A function that parses other settings of the same protocol.
+    /// A function that parses another configuration into settings of the same protocol.
     #[doc(hidden)]
     fn reader(&self) -> fn(&str) -> Option<Box<dyn AnySettings>> {
         |_| None

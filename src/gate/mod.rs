@@ -206,8 +206,8 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         false
     }
 
-    /// Ends these orphaned sessions at the gate's servers, and returns one finding for each, in the same order. An
-    /// orphaned session awaits proof: the store's confirmation that it is gone, so that no write of it can still land.
+    /// Ends these orphaned sessions at the gate's servers, and returns one finding for each, in the same order. A write
+    /// of such a session can still land until the store confirms that the session is gone (the *proof*).
     ///
     /// The call need not wait for a session to end, because it is repeated while one is alive. It runs on a thread that
     /// serves no clients, and is dropped after `PROOF_MAX`.
@@ -323,7 +323,7 @@ impl<P: Protocol> Gate<P> {
         let slots_before = before
             .first()
             .map(|before| (&before.listener.upstream, &before.slots));
-        // Among the earlier gates, only the replaced one shares its phase with this gate.
+        // Of the gates in `before`, only this listener's own previous gate has the same `phase`.
         let replaced = before
             .first()
             .filter(|before| Arc::ptr_eq(&before.phase, &context.phase));
@@ -407,8 +407,8 @@ impl<P: Protocol> Gate<P> {
         &self.decisions(None).upstream_failures
     }
 
-    /// Warns if fenced writes took longer than `settle_after`, the time after which the gate assumes that a write can
-    /// no longer take effect. The store has worked on `writes` of them for the time `took`, and could not give proof.
+    /// Warns if `writes` fenced writes took longer than `settle_after`, after which the gate assumes that a write can't
+    /// take effect. Call it for writes whose end the store couldn't confirm if the response were lost.
     #[inline]
     pub(crate) fn check_duration(&self, writes: u64, took: Duration, client: IpAddr) {
         let settle_after = self.listener.upstream.settle_after;

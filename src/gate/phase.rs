@@ -83,8 +83,8 @@ impl ListenerPhase {
     }
 
     /// The grace period of sessions when the process stops. It is half of `shutdown_timeout`, or less if necessary.
-    /// After the gate has ended a session, its writes may still take effect for `settle_after`. That time should fit
-    /// into the rest of `shutdown_timeout`.
+    /// After the gate has ended a session, the session's writes may still take effect for `settle_after`. That time
+    /// should fit into the rest of `shutdown_timeout`.
     pub(crate) fn session_grace_period(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
         match shutdown_timeout.saturating_sub(settle_after) {
             Duration::ZERO => shutdown_timeout / 2,

@@ -49,7 +49,7 @@ pub(crate) fn proof_of(finding: Option<ProbeFinding>, works: &str, rights: &str)
 }
 
 impl<P: Protocol> Gate<P> {
-    /// Builds the report on a write with these claims. `miss` is called if no rule matches, to find the nearest one.
+    /// Builds the report on a write with these claims. If no rule matches, `miss` is called to find the nearest rule.
     pub(crate) fn report_on(&self, claims: &RequestClaims, miss: impl FnOnce() -> NearMiss) -> GateReport {
         let rules = P::rules(&self.settings);
         let keeper = self.current_keeper.get();

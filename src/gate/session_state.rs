@@ -76,8 +76,8 @@ pub(crate) struct OwnedHeldToken {
     format: TokenFormat,
 }
 
-/// Identifies a lock holder, together with its token. Different locks can issue the same token. So two sessions
-/// have the same holder only if they also have one of these keys in common.
+/// A key that, together with a token, identifies a lock holder. Different locks can issue the same token. So two
+/// sessions with equal tokens have the same holder only if they also share one of these keys.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum HolderKey {
     Resource(String),
@@ -86,7 +86,7 @@ pub(crate) enum HolderKey {
 }
 
 impl<'a> HeldToken<'a> {
-    /// The token of the first claim that has one.
+    /// The first token among the request's claims (its resources with their tokens).
     #[inline]
     pub(crate) fn in_claims(claims: &'a RequestClaims) -> Option<HeldToken<'a>> {
         claims.all().find_map(|claim| {
@@ -175,7 +175,7 @@ impl SessionStates {
 }
 
 impl TrackedSession {
-    /// Records who the client is. `claims` are those of the whole session, and not of one transaction.
+    /// Records who the client is. `claims` are the resources and tokens of the whole session, not of one transaction.
     pub(crate) fn describe(&self, address: IpAddr, stated: Arc<RawStatement>, claims: &RequestClaims) {
         *self.client.lock() = Some(SessionClient {
             address,

@@ -175,7 +175,7 @@ impl<S> OpenSession<S> {
         self.flags.is_outdated.load(Ordering::Relaxed)
     }
 
-    /// Whether the store runs commands for the session that no fence covers.
+    /// Whether the store runs commands for the session whose tokens were not checked.
     pub(crate) fn is_loose(&self) -> bool {
         self.flags.is_loose.load(Ordering::Relaxed)
     }

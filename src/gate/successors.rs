@@ -63,7 +63,7 @@ impl<P: Protocol> Gate<P> {
         self.keys().of_rules.is_subset(&earlier.keys().of_rules)
     }
 
-    /// Like [`Gate::accepts_like`]. It is also false if only this gate speaks TLS to the backend.
+    /// Like [`Gate::accepts_like`], but also false if this gate speaks TLS to the backend and `earlier` doesn't.
     fn connects_like(&self, earlier: &Gate<P>) -> bool {
         let lacks_tls = self.listener.upstream.tls.is_some() && earlier.listener.upstream.tls.is_none();
         !lacks_tls && self.accepts_like(earlier)
@@ -93,7 +93,7 @@ impl<P: Protocol> Gate<P> {
         }
     }
 
-    /// How long a write is in doubt if its response is lost now. A reload since its admission can make that longer.
+    /// How long a write is in doubt if its response is lost now. A reload after the write began can lengthen that time.
     pub(crate) fn settle_after(&self) -> Duration {
         let successors = self.successors.load();
         let later = successors.iter().map(|next| next.listener.upstream.settle_after);

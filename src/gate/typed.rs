@@ -281,7 +281,7 @@ fn downcast_gate<P: Protocol>(gate: &dyn AnyGate) -> Option<&Gate<P>> {
 #[derive(Debug)]
 struct TypedCoreListener<P: Protocol> {
     current_gate: CurrentGate<P>,
-    /// The earlier gates are tracked, because requests that began under one return their connections to its pool.
+    /// The earlier gates. A request that began under such a gate returns its connection to that gate's pool.
     replaced: Mutex<Vec<Weak<GateOnCore<P>>>>,
     recheck: RecheckTask,
 }

@@ -66,8 +66,8 @@ pub(super) async fn acquire(
                     progress.record(WaitReason::Error(LockError::Away(reason)));
                     sleep(RETRY).await;
                 }
-                // Retry briefly even with `--try`. The service may be electing a leader, and all machines would
-                // skip this run.
+                // Retry briefly even with `--try`. The service may be electing a leader, and without a retry all
+                // machines would skip this run.
                 Err(LockError::Away(_) | LockError::Lost(_)) if began.elapsed() < RETRY_FOR => {
                     sleep(RETRY / 4).await
                 }
@@ -153,8 +153,8 @@ pub(super) async fn give_up(asked: &mut [PreparedLock]) {
 }
 
 impl AcquireError {
-    /// Turns the failure into the error of `hold`. Users ignore the exit code for a busy lock, so it is used only
-    /// if the service has confirmed another holder.
+    /// Turns the failure into the error of `hold`. Users often ignore the exit code for a busy lock, so that code is
+    /// used only if the service has confirmed another holder.
     pub(super) async fn explain(self, prepared: &mut PreparedLock, options: &HoldOptions) -> HoldError {
         let PreparedLock { lock, shown, .. } = prepared;
         let began = Instant::now();
@@ -196,13 +196,13 @@ impl AcquireError {
     }
 }
 
-/// The token of another holder. It releases first, because a request that seemed to fail may have acquired the lock.
+/// The token of another holder. This releases first, because a request that seemed to fail may have acquired the lock.
 async fn other_holder(lock: &mut dyn Lock) -> Result<Option<LockToken>, LockError> {
     lock.release().await?;
     lock.holder().await
 }
 
-/// Releases the locks at the same time, so that a silent service delays no other. A lock for whose index
+/// Releases the locks concurrently, so that a silent service doesn't delay the others. A lock for whose index
 /// `is_lost` is true gets one try and no message. Returns whether all are released.
 pub(super) async fn release_all(locks: &mut [PreparedLock], is_lost: impl Fn(usize) -> bool) -> bool {
     let releases = locks.iter_mut().enumerate().map(|(at, prepared)| {
@@ -257,8 +257,8 @@ pub(super) async fn wait_for_others(
     }
 }
 
-/// For this long after it has seen another holder, `hold` retries if the service refuses it, as in a certificate
-/// renewal.
+/// For this long after `hold` has seen another holder, it retries if the service refuses its requests. Such a refusal
+/// can come from a certificate renewal.
 const CERT_RENEWAL_MAX: Duration = Duration::from_secs(60);
 /// How long an unavailable service is retried with `--try`, and for a release.
 const RETRY_FOR: Duration = Duration::from_secs(3);

@@ -37,7 +37,7 @@ pub(super) async fn judge(
     {
         review.record_refused_connection(why);
     }
-    // The queries can show that the job has repeated a failed write. Without an answer in time, it counts as failed.
+    // The queries can show that the job has retried a failed write. Without a timely answer, the write stays failed.
     let _late = timeout(SEARCH_MAX, run_queries(&mut review, plan)).await;
     if code != 0 {
         // Add a message only if `hold` has seen a cause. A job that has failed for its own reasons has reported

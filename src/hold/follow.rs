@@ -65,7 +65,7 @@ async fn run(
         return Err(HoldError::new(LOST, why));
     };
     if job.got_term_or_int() {
-        // The command has resigned while it shuts down. A second TERM would cut its clean-up short.
+        // The command has given up its leadership during its shutdown. A second TERM would cut its clean-up short.
         if let Ok(code) = timeout(grace, job.ended()).await {
             return judge(job.outcome(code), &ports, plan).await;
         }

@@ -61,8 +61,8 @@ pub(super) struct RunningJob {
 pub(super) enum LeftoverPolicy {
     /// `hold` waits for them, and keeps the lock meanwhile.
     KeepsLock,
-    /// If the command has failed, `hold` doesn't wait for them. They could keep the leadership of a crashed service for
-    /// ever.
+    /// If the command has failed, `hold` doesn't wait for these processes. They could keep a crashed service the leader
+    /// for ever.
     FailsToo,
 }
 
@@ -129,9 +129,9 @@ impl RunningJob {
     /// Passes a signal that `hold` has received on to the job.
     pub(super) fn signal(&mut self, signal: JobSignal) {
         let is_for_all = self.receivers == SignalReceivers::All;
-        // Some signals are passed on although the caller of `hold` ignores them. A shell ignores INT and QUIT for
-        // background programs, but these may set their own handlers. The HUP of a logout must not reach a job
-        // under `nohup` at all.
+        // Some signals are passed on although the caller of `hold` has set them to be ignored. A shell ignores INT and
+        // QUIT for background programs, but those programs may set their own handlers. The HUP of a logout must not
+        // reach a job under `nohup` at all.
         let may_be_handled =
             !is_for_all || matches!(signal.number, libc::SIGINT | libc::SIGQUIT | libc::SIGTERM);
         if signal.is_ignored && (signal.has_reached_group || !may_be_handled) {
@@ -309,7 +309,7 @@ impl RunningJob {
         );
     }
 
-    /// Reaps exited children, and records the command's exit status. Returns the children that the reaper had before.
+    /// Reaps exited children, and records the command's exit status. Returns the reaper's children from before the call.
     fn reap(&mut self) -> Vec<u32> {
         let reaped = self.reaper.reap(self.processes.command());
         self.status = self.status.or(reaped.status);

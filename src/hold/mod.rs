@@ -262,7 +262,7 @@ impl HoldError {
         HoldError::new(FAILED, message)
     }
 
-    /// Adds the token that `hold` has in this term.
+    /// Adds to the error the token that `hold` has at this moment, if it has one.
     fn during(self, term: &HolderTerm) -> HoldError {
         HoldError {
             token: term.presented().map(|presented| presented.shown().to_owned()),

@@ -109,8 +109,8 @@ impl PresentedTokens {
         words.collect::<Vec<_>>().join(" ")
     }
 
-    /// Whether the user has given `--lock-name` or several locks. In a protocol where an older gate would refuse lock
-    /// names, they are sent only if this is true.
+    /// Whether the user has given `--lock-name` or several locks. In some protocols an older gate would refuse lock
+    /// names. There the names are sent only if this is true.
     pub(super) fn is_name_asked_for(&self) -> bool {
         self.is_name_asked_for
     }

@@ -103,7 +103,7 @@ fn time_left(locks: &HeldLocks) -> Duration {
     ends.min().unwrap_or_default().since(boot_now())
 }
 
-/// The timeout for one record. The first one needs six round trips.
+/// The timeout for one write of the record. The first write needs six round trips.
 const RECORD_MAX: Duration = Duration::from_secs(3);
 /// The longest time for all tries to record the end.
 const END_MAX: Duration = Duration::from_secs(15);

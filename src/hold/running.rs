@@ -49,8 +49,8 @@ pub(super) async fn run_under_locks(
     locks.release(outcome, options, signals).await
 }
 
-/// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
-/// closed and the command has ended. `kept_until` is set to the end of `--at-least`, if that applies to this run.
+/// Presents the token for each `--claim` and runs the command, while it renews the locks. When it returns, the ports
+/// are closed and the command has ended. `kept_until` is set to the end of `--at-least`, if that applies to this run.
 async fn run_in_term(
     mut renewals: LockRenewals<'_>,
     term: &Arc<HolderTerm>,

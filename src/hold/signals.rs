@@ -25,7 +25,7 @@ pub(super) struct SignalStream {
     file: AsyncFd<File>,
     /// The last signal that asked `hold` to end, and when it came. This detects duplicates.
     last: Option<(i32, Instant)>,
-    /// Tells whether a signal went to the whole process group. It is set only if the job is in that group.
+    /// A helper process that shows whether a signal went to the whole process group. Set only if the job is in that group.
     witness: Option<GroupSignalWitness>,
     was_group_interrupted: bool,
 }
@@ -212,7 +212,7 @@ fn set_of(numbers: impl IntoIterator<Item = i32>) -> libc::sigset_t {
 }
 
 const DUPLICATE_WINDOW: Duration = Duration::from_millis(100);
-/// After this time without a signal, the signals that only the witness has got are dropped.
+/// After this time without a signal, signals that reached only the [`GroupSignalWitness`] are forgotten.
 const STRAY_AFTER: Duration = Duration::from_millis(500);
 const STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
 /// Signals that concern only `hold` itself, and neither terminate nor suspend it.

@@ -1,6 +1,6 @@
 //! Resolves the names in `fencegate hold --may-skip`. That option names routes to a gate (each is a `--via` or a
-//! `--catch`) that the user's command doesn't use in every run. Without it, an unused route causes a warning, or a
-//! failure under `--strict`.
+//! `--catch`) that the user's command doesn't use in every run. Without the option, an unused route causes a warning,
+//! or a failure under `--strict`.
 
 use super::arguments::HoldArgumentError;
 use super::catch::CatchSpec;

@@ -43,8 +43,8 @@ pub(super) async fn before_job(plan: &HoldPlan<'_>) -> Result<Vec<(usize, Writin
     Ok(writing_reads)
 }
 
-/// Checks SQL and TCP routes again. Such a session learns only at its start that it is fenced, and a reload may
-/// change that.
+/// Checks SQL and TCP routes again. The gate says only at the start of such a session that it is fenced, and a reload
+/// of the gate's configuration may change that.
 pub(super) async fn after_job(review: &mut JobReview, plan: &HoldPlan<'_>) {
     for (route, (_, gate)) in plan.gates().enumerate() {
         if !matches!(gate.protocol, UrlProtocol::Http | UrlProtocol::Redis)

@@ -92,6 +92,7 @@ impl HolderTerm {
         self.reaches(BEGUN).await;
     }
 
+    /// Waits until the query with this number, or a later one, has been answered.
     async fn reaches(&self, query: u64) {
         let mut answered = self.last_answered.subscribe();
         let _the_sender_lives = answered.wait_for(|answered| *answered >= query).await;
@@ -164,8 +165,8 @@ impl HolderTerm {
 /// The environment variable that the command gets under `--follow`, in place of a token.
 pub(super) const FOLLOWER: &str = "FENCEGATE_FOLLOWER";
 const BEGUN: u64 = u64::MAX;
-/// The longest wait of a request for the election. After a longer one, it could get a token that its client knew
-/// nothing of.
+/// How long a request waits for a query of the election. After a longer wait, the request could get the token of a
+/// term that began after its client had sent it.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -24,8 +24,8 @@ pub(crate) struct VerifyPlan<'o> {
     plan: HoldPlan<'o>,
     /// The names of the locks, as they are sent to the gate.
     pub(crate) lock_names: Vec<String>,
-    /// Whether `verify` can get tokens. It can't from an election or a barrier, where other processes cause a new
-    /// token.
+    /// Whether `verify` can get tokens. It can't if the lock is an election or a barrier, because a new token then
+    /// depends on other processes.
     pub(crate) has_tokens: bool,
 }
 

@@ -414,7 +414,7 @@ impl LocalPort {
         matches!(self.purpose, PortPurpose::Caught(_))
     }
 
-    /// Whether this is an [`InternalPort`], whose clients are in this process. They get the cause of a failure as an error.
+    /// Whether this is an [`InternalPort`], whose clients are in this process. They get a failure's cause as an error.
     fn is_own(&self) -> bool {
         self.warnings.is_silent()
     }

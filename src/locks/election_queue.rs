@@ -108,7 +108,7 @@ impl ElectionQueue {
             Candidacy::Leading { token, .. } if self.own_token() != Some(*token) => self.end_term(),
             Candidacy::Leading { .. } | Candidacy::Ended(_) => {}
         }
-        // While another process leads, two matching entries are harmless: the older one usually expires before its turn.
+        // While another process leads, two matching entries are harmless: the older one usually expires unelected.
         let own = self
             .queue
             .iter()

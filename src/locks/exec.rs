@@ -89,7 +89,7 @@ impl ExecLock {
 }
 
 impl LockClient for ExecLock {
-    /// The command prints a token only if this machine leads, so a token doesn't show another holder.
+    /// The command prints a token only if this machine leads, so it never reports another holder's token.
     const IS_HOLDER_PROOF: bool = false;
 
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {

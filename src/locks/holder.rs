@@ -17,11 +17,11 @@ pub(crate) struct LockHolder {
     pub(crate) start: Option<HolderSince>,
     /// The service's own name for the holder, such as the id of a database session.
     pub(crate) label: Option<String>,
-    /// The holder has stopped renewing, but the service keeps its name until the next holder comes.
+    /// The holder has stopped renewing, but the service keeps the holder's name until the next holder comes.
     pub(crate) seems_abandoned: bool,
 }
 
-/// A process of `hold`. The host name may come from another machine, so escape it before you show it.
+/// A process of `fencegate hold`. The host name may come from another machine, so escape it before you show it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct HolderProcess {
     pub(crate) host: String,

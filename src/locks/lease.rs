@@ -23,7 +23,7 @@ pub struct Lease {
 }
 
 /// The range of the ttl of an `exec:` lock. No service counts this ttl: it only limits how long the job goes on without
-/// a response from the lock's command. So it grows with that command's run time, unless the user has chosen the ttl.
+/// a response from the lock's command. So the ttl grows with that command's run time, unless the user has set the ttl.
 #[derive(Clone, Copy, Debug)]
 struct CommandTtl {
     least: Duration,

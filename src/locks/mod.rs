@@ -386,7 +386,7 @@ impl ServiceUrl {
         (service.observe)(&self.read(service, &mut Vec::new())?)
     }
 
-    /// Normalizes a lock's name to the spelling that `hold` sends for this service.
+    /// Normalizes a lock's name to the form that `fencegate hold` sends to this service.
     pub(crate) fn plain_name<'n>(&self, name: &'n str) -> &'n str {
         service_of(&self.text).map_or(name, |service| service.naming.normalize(name))
     }

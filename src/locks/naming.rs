@@ -29,7 +29,7 @@ pub(crate) struct LockRank {
 }
 
 impl NamingRule {
-    /// The spelling of a name that `hold` sends, and that a gate expects.
+    /// The form of a name that `hold` sends, and that a gate expects.
     pub(super) fn normalize(self, name: &str) -> &str {
         match self {
             NamingRule::Path => name.trim_matches('/'),

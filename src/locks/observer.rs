@@ -46,8 +46,8 @@ pub trait LockObserver {
         Box::pin(async { Ok(None) })
     }
 
-    /// An upper bound like [`LockObserver::ceiling`] for each of these locks, where the service can tell. `None` if the
-    /// service never can.
+    /// An upper bound like [`LockObserver::ceiling`] for each of these locks, or `None` for a lock whose bound is
+    /// unknown. The outer `None` means that the service never knows such bounds.
     fn ceilings<'a>(&'a mut self, _locks: &'a [String]) -> Option<BoxFuture<'a, Vec<Option<Token>>>> {
         None
     }

@@ -19,8 +19,8 @@ impl OsAccount {
         let mut buffer = vec![0; 16 * 1024];
         let mut found = std::ptr::null_mut();
         let mut entry = std::mem::MaybeUninit::<libc::passwd>::uninit();
-        // SAFETY: the call writes only to these three. If it sets `found`, that points to `entry`, whose texts
-        // end with a zero and lie in `buffer`.
+        // SAFETY: the call writes only to `entry`, `buffer` and `found`. If it sets `found`, that pointer points to
+        // `entry`. The strings of `entry` end with a zero and lie in `buffer`.
         unsafe {
             libc::getpwuid_r(
                 rustix::process::geteuid().as_raw(),

@@ -66,8 +66,8 @@ pub(crate) async fn output_of(mut command: Command, bytes_max: u64) -> io::Resul
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .kill_on_drop(true);
-    // In a session of its own, so that processes that the command leaves behind don't count as part of
-    // the job. SAFETY: `setsid` may be called between fork and exec.
+    // Run the helper in a new session, so that processes that it leaves behind don't count as part of the job.
+    // SAFETY: `setsid` may be called between fork and exec.
     unsafe {
         command.pre_exec(|| {
             setsid()?;

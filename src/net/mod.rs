@@ -148,8 +148,8 @@ impl NetStream {
         Ok(&buf.filled()[..len])
     }
 
-    /// Writes all of `bytes`. It must not carry a fenced request: between its system calls, it never checks whether
-    /// the gate has aborted the request for a newer token.
+    /// Writes all of `bytes`. Don't use it for a request that has a fencing token: between its system calls, it never
+    /// checks whether the gate has aborted the request for a newer token.
     ///
     /// # Errors
     /// Those of the socket.
@@ -309,8 +309,8 @@ impl NetStream {
         }
     }
 
-    /// How many bytes at the front of the next write can't be changed any more, because the socket has taken
-    /// a part of their TLS record. Either they are sent as they are, or nothing can be sent on this
+    /// How many bytes at the front of the next write are fixed, because the socket has already taken a part of their
+    /// TLS record. The next write must begin with exactly these bytes, or nothing more can be sent on this
     /// connection.
     #[must_use]
     pub fn sealed(&self) -> usize {
@@ -320,8 +320,8 @@ impl NetStream {
         }
     }
 
-    /// Limits the length of a write to one TLS record. Of a longer write, the peer could read the first records
-    /// although [`NetStream::try_write`] has reported no byte as taken.
+    /// Limits the length of a write to one TLS record. With a longer write, the peer could read the first records
+    /// while [`NetStream::try_write`] still reports zero bytes written.
     #[inline]
     pub(crate) fn exact_len(&self, len: usize) -> usize {
         match &self.io {
@@ -330,7 +330,7 @@ impl NetStream {
         }
     }
 
-    /// Whether nothing has come since the last read, neither bytes nor an end. It costs a system call only
+    /// Whether nothing has arrived since the last read: neither bytes nor an end of stream. It costs a system call only
     /// with `ask_kernel`.
     pub fn is_silent(&mut self, ask_kernel: bool) -> bool {
         let read = match &mut self.io {
@@ -417,7 +417,7 @@ impl NetStream {
         self.probe_when_idle(Duration::from_secs(60), Duration::from_secs(15));
     }
 
-    /// Like [`NetStream::keep_alive`], but detects that within `limit`, or within five seconds if that is longer.
+    /// Like [`NetStream::keep_alive`], but detects a vanished peer within `limit`, or five seconds if that is longer.
     pub(crate) fn keep_alive_within(&self, limit: Duration) {
         let pause = (limit / 6).max(Duration::from_secs(1));
         self.probe_when_idle(pause, pause);
@@ -430,8 +430,8 @@ impl NetStream {
         }
     }
 
-    /// From now on a write takes only the bytes for which the peer has room. The kernel ends the connection if
-    /// one of them is not acknowledged within `timeout`, even while this process is stopped.
+    /// Limits further writes to the peer's receive window. The kernel ends the connection if a written byte is not
+    /// acknowledged within `timeout`, even while this process is stopped.
     pub(crate) fn keep_to_window(&mut self, timeout: Duration) {
         if self.window.is_none() && self.tcp_socket().is_some() {
             self.window = Some(Box::new(ReceiveWindow::new(timeout)));

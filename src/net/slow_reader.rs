@@ -19,8 +19,8 @@ const BYTES_PER_TIMEOUT: f64 = 512.0 * 1024.0;
 /// A client that has stopped is found after at most so many timeouts.
 const TIMEOUTS_MAX: f64 = 10.0;
 
-/// Extends one timeout while the peer still reads. Wait until [`SlowReader::deadline`], and then check the peer.
-/// If it reads, the deadline has moved. Without a [`TcpInfo`], as for a Unix socket, the deadline never moves.
+/// Extends one timeout while the peer still reads. Wait until [`SlowReader::deadline`], then call a `_reads` method,
+/// which moves the deadline if the peer reads. Without a [`TcpInfo`], as for a Unix socket, the deadline never moves.
 #[derive(Debug, Default)]
 pub(crate) struct SlowReader(Option<Box<ReadProgress>>);
 
@@ -34,7 +34,7 @@ struct ReadProgress {
 }
 
 impl SlowReader {
-    /// The caller's own deadline, or a later one.
+    /// The later of the caller's deadline `own` and the extended deadline.
     #[inline]
     pub(crate) fn deadline(&self, own: Instant) -> Instant {
         self.0.as_ref().map_or(own, |seen| own.max(seen.deadline))

@@ -18,8 +18,8 @@ use super::{NetStream, ReceiveWindow, StreamTransport};
 /// The size of a pipe. A larger one would hardly be faster, and an aborted write would throw more bytes away.
 const PIPE_BYTES: usize = 256 * 1024;
 
-/// How many pipes there may be at once. Other streams use buffers. This is half of what the kernel gives
-/// to a user without privileges, whose other processes need pipes too.
+/// The most pipes at once. Further streams are copied through buffers. The default takes half of the pipe memory that
+/// the kernel allows an unprivileged user, because that user's other processes need pipes too.
 static PIPES_MAX: AtomicUsize = AtomicUsize::new(128);
 static PIPES: AtomicUsize = AtomicUsize::new(0);
 

@@ -17,9 +17,9 @@ pub fn recv(socket: &TcpStream, bytes: &mut Vec<u8>, max: usize) -> io::Result<u
     // SAFETY: the kernel has filled so many bytes at the start of the spare capacity.
     unsafe { bytes.set_len(bytes.len() + len) };
     if len < max {
-        // A short read means that the kernel has no more. Clearing the runtime's readiness saves the next read its
-        // system call. No input is missed: later bytes cause a new event, and the runtime never forgets that the peer
-        // has ended its side.
+        // A short read means that the kernel has no more bytes. Clear the runtime's readiness flag, so that the next
+        // read makes no useless system call. No input is missed: later bytes cause a new event, and the runtime never
+        // forgets that the peer has closed its side.
         let _cleared = socket.try_io(Interest::READABLE, super::would_block);
     }
     Ok(len)

@@ -14,7 +14,7 @@ use tokio::time::Sleep;
 pub struct DeadlineTimer {
     /// It is created on first use, because many connections never need it.
     sleep: Option<Pin<Box<Sleep>>>,
-    /// The data and vtable addresses of the waker that `sleep` holds. Meanwhile no other waker can have these addresses.
+    /// The data and vtable addresses of the waker in `sleep`. While `sleep` holds that waker, no other can have them.
     wakes: Option<(usize, usize)>,
 }
 

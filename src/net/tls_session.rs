@@ -42,7 +42,7 @@ pub struct TlsSession {
     /// incomplete, so the outcome of its write is unknown.
     ended: bool,
     /// Ciphertext that the socket has not taken yet. While it has records with the caller's data, further output
-    /// stays in rustls. So those records have been sent completely exactly when this is empty.
+    /// stays in rustls. So an empty buffer means that those records have been sent completely.
     out: ByteBuf,
     /// How many of the caller's bytes are in the records in `out`.
     sealed: usize,
@@ -173,8 +173,8 @@ impl TlsSession {
         })
     }
 
-    /// As [`TlsSession::try_write`], but bytes that were taken may wait here for [`TlsSession::poll_flush`]. It
-    /// must not carry requests.
+    /// Like [`TlsSession::try_write`], but accepted bytes may wait here for [`TlsSession::poll_flush`]. Don't use it
+    /// for clients' requests, because the caller can't tell when the last byte leaves.
     pub fn try_buffer(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.flush()?;
         let taken = bytes.len().min(SEAL_MAX);

@@ -101,7 +101,8 @@ impl WindowState {
         }
         if self.room > 0 {
             self.waits_since = None;
-            // Set the timeout only now. Bytes from before this `ReceiveWindow` may have been waiting for room until now.
+            // Set the timeout only once there is room. Until then, bytes that were written before this `ReceiveWindow`
+            // existed may still wait for the window, and the timeout would end a healthy connection.
             if !self.has_timeout {
                 SockRef::from(socket).set_tcp_user_timeout(Some(self.timeout))?;
                 self.has_timeout = true;

@@ -61,7 +61,7 @@ struct EventRing {
     next: u64,
     /// The latest events, without a gap.
     kept: VecDeque<(Arc<GateEvent>, EventRemarks)>,
-    /// From this number on, every event got a number of its own. Before it, some events may have gone uncounted.
+    /// From this number on, the numbering has no gaps. Before it, events may have been dropped without a number.
     counted_from: u64,
     followers: usize,
     next_follower: u64,
@@ -124,7 +124,7 @@ impl EventBus {
         }
         let mut wakers = Vec::new();
         let mut state = self.0.state.lock();
-        // Report the last second's surplus before `has_room` begins a new second.
+        // Report how many refusals the last second left out, before `has_room` begins a new second.
         self.append_left_out(&mut state, &mut wakers);
         if state.refusals.has_room(Instant::now(), REFUSALS_PER_SECOND_MAX) {
             let kind = GateEventKind::Refused(Box::new(RefusedEvent::of(refusal)));
@@ -182,7 +182,7 @@ impl EventBus {
     }
 }
 
-/// A position in the events of one run. The subscriber has seen everything up to it.
+/// A position in the events of one run of the process. The subscriber has seen everything up to this position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EventPosition {
     /// Identifies the run of the process.

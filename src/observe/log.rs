@@ -108,7 +108,7 @@ impl RunningLog {
     pub fn finish(self) {
         let (done, ended) = mpsc::channel();
         let guard = self.guard;
-        // On a thread of its own: the guard prints to standard output when the queue is full, and that may
+        // Drop the guard on another thread. If the queue is full, the guard prints to standard output, and that may
         // block too.
         let flush = std::thread::Builder::new().spawn(move || {
             drop(guard);
@@ -134,7 +134,7 @@ impl LogHandle {
 
     /// From now on lines of this level and the more severe ones are written.
     pub fn set_level(&self, level: LevelFilter) {
-        // Before the change, because the new level may hide this line too.
+        // Log this warning before the change, because the new level may hide it too.
         if level < LevelFilter::INFO && self.set_level.clone_current() >= Some(LevelFilter::INFO) {
             tracing::warn!("{}", record::QUIET);
         }

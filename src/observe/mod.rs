@@ -63,7 +63,7 @@ pub use crate::released::names::observe::*;
 pub enum RequestDecision {
     /// Let through; its token was the highest seen.
     Admitted,
-    /// Let through; the request was the first with its token.
+    /// Let through; the request was the first with a new highest token.
     Raised,
     /// Refused: a higher token was seen.
     Stale,
@@ -73,9 +73,9 @@ pub enum RequestDecision {
     Malformed,
     /// Refused: no rule allows it.
     Unmatched,
-    /// Refused for now: draining, store, ownership, overload.
+    /// Refused for now: older writes are draining, the token can't be stored, or the gate is on standby or overloaded.
     Unavailable,
-    /// Let through without a comparison.
+    /// Let through without a token check.
     Passed,
 }
 
@@ -119,7 +119,7 @@ const DECISIONS: [(RequestDecision, &str); 8] = [
 #[derive(Clone, Debug)]
 pub struct DecisionCounters {
     counts: RuleCounts,
-    /// The listener's warnings. A listener has several sets of counters, and uses this field only in the last one.
+    /// The listener's warnings. A listener has several `DecisionCounters`, and uses this field only in the last one.
     pub(crate) warnings: Arc<ListenerWarnings>,
     /// The failures of the store. All rules of a listener share these counters.
     pub(crate) upstream_failures: UpstreamFailures,
@@ -167,7 +167,7 @@ impl DecisionCounters {
         }
     }
 
-    /// Counts a request that goes through without a comparison. `unfenced_write` is as for
+    /// Counts a request that goes through without a token check. With `unfenced_write`, this also calls
     /// [`DecisionCounters::count_unfenced`].
     pub fn count_free(&self, unfenced_write: bool) {
         self.count(RequestDecision::Passed);
@@ -176,8 +176,8 @@ impl DecisionCounters {
         }
     }
 
-    /// Counts a write that goes through without a token: its rule has a place for a token, or no rule matches
-    /// it. Its decision is counted separately.
+    /// Counts a write that goes through without a token, either although its rule expects a token, or because no rule
+    /// matches it. The request's decision is counted separately.
     pub fn count_unfenced(&self) {
         self.counts.add_unfenced(1);
     }
@@ -208,7 +208,7 @@ pub struct Metrics {
     pub upstream_seconds: DurationHistogram,
     /// The metrics of TLS.
     pub tls: TlsMetrics,
-    /// The metrics of ownership.
+    /// Whether this instance is the active gate, and how often that has changed.
     pub owner: OwnerMetrics,
     /// Whether the lock services answer.
     pub locks: LockHealth,
@@ -237,7 +237,7 @@ pub struct GaugeLevels {
     pub in_doubt: i64,
     /// Resources whose state is in memory.
     pub fences: i64,
-    /// Resources that have a mark from a rule in observe mode.
+    /// Resources that have a highest token from a rule in observe mode.
     pub observed: i64,
     /// Whether this instance may let fenced requests through.
     pub owner: bool,

@@ -20,7 +20,7 @@ pub(crate) fn instance() -> String {
 pub enum OwnershipChange {
     /// The instance became the owner.
     Elected,
-    /// The instance could not be sure of its lease any more, and reset the requests under way.
+    /// The instance could not be sure of its etcd lease any more, and reset the connections of requests in flight.
     Lapsed,
     /// The instance is sure of its lease again, and it is still the same lease.
     Regained,

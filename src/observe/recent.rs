@@ -49,7 +49,7 @@ pub(crate) struct TimelineWithRaisers {
     pub(crate) raisers: Arc<Vec<RaiserInfo>>,
 }
 
-/// The refusals of one client with the same rule, reason, resource and token, and the same description of itself.
+/// Repeated refusals of one client. They agree in rule, reason, resource, token, and the client's self-description.
 #[derive(Clone, Debug)]
 pub struct RepeatedRefusal {
     /// Stays the same while the process runs.
@@ -152,7 +152,8 @@ impl RecentActivity {
             example: RefusalExample::of(refusal),
         };
         let (kept, kept_remarks) = refusals.touch(id, share, || (new(), EventRemarks::default()));
-        // Keep the latest remarks. The advice that a mere read has raised the mark ends when that reader writes.
+        // Keep the latest remarks, because they can change. For example, the advice that a mere read has raised the
+        // mark no longer applies once that reader has written.
         kept_remarks.clone_from(remarks);
         kept.count += 1;
         kept.last_ms = kept.last_ms.max(now_ms);
@@ -193,8 +194,8 @@ impl RecentActivity {
         cause: HandOverCause,
         raiser: RaiserInfo,
     ) {
-        // A resource's first mark counts towards a separate share of the `FairMap`, so that a flood of new names
-        // doesn't evict the real hand-overs.
+        // A full `FairMap` evicts from its largest share. The first marks of resources count towards a separate share,
+        // so that a flood of new names doesn't evict the real hand-overs.
         let share = ShareId(self.hasher.hash_one((cause.client(), before.is_some())));
         let key = self.hasher.hash_one(resource);
         let hand_over = HandOver {

@@ -10,10 +10,10 @@ pub use crate::released::names::observe::record::*;
 pub const RAISED: &str = "raised: a new holder has taken over";
 /// A higher mark is durable, because a lock service said that the holder is gone.
 pub const SHUT_OUT: &str = "raised: the holder has lost its lock";
-/// The number of raises that have no line of their own.
+/// The number of raises (changes to a higher mark) that have no line of their own.
 pub(crate) const RAISED_AGAIN: &str =
     "raised again and again: log.max_raises_per_second leaves these raises out";
-/// A reset is durable.
+/// An operator's change of a mark is durable.
 pub const RESET: &str = "an operator has reset a fence";
 /// One refusal.
 pub const REFUSED: &str = "refused";
@@ -44,10 +44,10 @@ pub const LEASE_EXPIRED: &str =
 pub const REGAINED: &str = "this instance is still the owner, and goes on";
 /// A term of ownership ends.
 pub const STANDBY: &str = "this instance is no longer the owner: it is on standby";
-/// The process starts with the wait after a crash.
+/// The process starts after a crash, so higher tokens wait as for [`ELECTED_AFTER_CRASH`].
 pub const STARTED_AFTER_CRASH: &str =
     "the earlier run did not stop cleanly: raises wait until its last writes can no longer take effect";
-/// The first gate after `store create` begins with the wait after a crash.
+/// The first gate after `fencegate store create` waits in the same way as after a crash.
 pub(crate) const STARTED_AFTER_LOSS: &str =
     "these marks replace lost ones: raises wait until earlier writes can no longer take effect";
 /// The process has begun without any mark.

@@ -26,8 +26,8 @@ const IN_FULL_MAX: u32 = 5;
 const GROUPS_MAX: usize = 1024;
 /// How many refusals of all clients are written in full in a second.
 const IN_FULL_PER_SECOND_MAX: u32 = 100;
-/// How many resources are counted by name in one group, and in all groups. Each takes a line, and all lines
-/// of a window must fit into the queue of the log.
+/// The most resources that are counted by name: in one group, and in all groups together. Each resource takes a log
+/// line, and all lines of a window must fit into the log's queue.
 const NAMES_PER_GROUP_MAX: usize = 16;
 const NAMES_MAX: usize = 256;
 

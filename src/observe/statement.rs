@@ -14,7 +14,7 @@ use percent_encoding::percent_decode;
 const PART_BYTES_MAX: usize = 256;
 /// So many encoded bytes are enough to see that a part is too long.
 const ENCODED_BYTES_MAX: usize = 3 * (PART_BYTES_MAX + 1);
-/// How many different statements of raises are kept at most. The latest half is always kept.
+/// The most distinct statements of raisers that are cached. The newer half of them is never evicted.
 const KEPT_MAX: usize = 16_384;
 
 /// The hint for a write that is stale because a read has raised the mark.

@@ -16,7 +16,7 @@ pub struct UpstreamLevels {
     pub(crate) is_reachable: bool,
     /// The part of `max_connections` that every client can use.
     pub(crate) common: SlotOccupancy,
-    /// The part that is reserved for holders.
+    /// The part that is reserved for lock holders.
     pub(crate) reserved: SlotOccupancy,
     /// How many connections the limit of open files allows to all stores together.
     pub(crate) files_max: usize,
@@ -98,7 +98,7 @@ impl UpstreamHealth {
         }
     }
 
-    /// The counters exist from now on, so that Prometheus sees the first failure as an increase.
+    /// A listener's failure counters. They start at zero, so that Prometheus sees the first failure as an increase.
     pub(super) fn failures(&self, listener: &str) -> UpstreamFailures {
         let counter = |reason: &str| {
             let labels = [("listener", listener.to_owned()), ("reason", reason.to_owned())];

@@ -22,14 +22,14 @@ pub(crate) struct ListenerWarnings {
     /// The time of the slowest write so far, rounded up.
     slowest_seconds: AtomicU64,
     began: Instant,
-    /// The rate limit of sampling. Each sample uses up one second, and this is the first unused second since `began`.
+    /// The sampling rate limit, in seconds since `began`. Each sample adds one, up to [`BURST`] ahead of the present.
     sampled_until: AtomicU64,
     has_seen_s3: AtomicBool,
     kept: Mutex<Vec<ListenerWarning>>,
 }
 
-// The public `DecisionCounters` holds this type, and was released with this trait. A panic can't leave a partial warning in
-// `kept`.
+// The public `DecisionCounters` holds this type, and must stay `RefUnwindSafe`. A panic can't leave a partial warning
+// in `kept`.
 impl std::panic::RefUnwindSafe for ListenerWarnings {}
 
 /// One warning, with a request that has caused it.
@@ -66,7 +66,7 @@ impl ListenerWarnings {
         }
     }
 
-    /// Examines the first writes of a burst, and then one a second.
+    /// Runs `examine` to find the nearest rule, but only for the first writes of a burst, and then once a second.
     pub(crate) fn sample(&self, examine: impl FnOnce() -> NearMiss) -> UncomparedWrite {
         let now = self.began.elapsed().as_secs();
         let next = |until: u64| (until < now + BURST).then_some(until.max(now) + 1);
@@ -146,7 +146,7 @@ impl ListenerWarnings {
     }
 
     /// Stores a warning, and returns whether it should be logged. A write that misses a rule by one letter is stored
-    /// apart from writes that are far from every rule, so that those can't hide it.
+    /// apart from writes that are far from every rule, so that the distant writes can't hide the near miss.
     fn keep(&self, new: &ListenerWarning) -> bool {
         let mut kept = self.kept.lock();
         let is_alike = |old: &ListenerWarning| {

@@ -205,8 +205,8 @@ fn rename_warning(mine: &DeclaredListener, its: &DeclaredListener) -> Option<Str
 /// The digest of a list of rules, and the `s3.domains` of its listener.
 type RulesVersion = (String, Option<Vec<String>>);
 
-/// The present rules of a listener, followed by its earlier ones. `s3.domains` is included only if both `listener`
-/// and `beside` have declared that key, which older versions don't.
+/// The present rules of a listener, followed by its earlier rules. `s3.domains` is included only if both `listener`
+/// and the compared listener `beside` have declared that key. Older versions of fencegate don't declare it.
 fn versions(listener: &DeclaredListener, beside: &DeclaredListener) -> Vec<RulesVersion> {
     let reading = beside.reading.as_ref().and(listener.reading.as_ref());
     let digests = [&listener.rules].into_iter().chain(&listener.earlier).enumerate();
@@ -298,9 +298,9 @@ impl GateComparison<'_> {
         Ok(())
     }
 
-    /// Whether the other listener keeps earlier names that this gate would lack at its start. A holder from before the
-    /// rename is known only under those names. A starting gate normally reads them from etcd (`naming_entries.rs`). They
-    /// are missing there if the other gate's version doesn't save them, and may be missing if the rules are too large.
+    /// Whether the other gate's listener `its` keeps earlier names that this gate would lack at its start. A holder from
+    /// before the rename is known only under those names. A starting gate normally reads them from etcd
+    /// (`naming_entries.rs`). But older versions don't save them there, and very large rules may not be saved either.
     fn lacks_names_of(&self, mine: &DeclaredListener, its: &DeclaredListener) -> bool {
         let are_stored =
             its.reading.is_some() && its.earlier.iter().all(|digest| self.list(its, digest).is_ok());
@@ -329,7 +329,7 @@ impl GateComparison<'_> {
         Ok(renaming == Some(RenameEffect::Renamed))
     }
 
-    /// How the entry `at` of a listener's [`versions`] names the requests that the present rules of `other` fence.
+    /// Compares the resource names under the entry `at` of a listener's [`versions`] with those of `other` at present.
     fn renaming(
         &self,
         (one, at): (&DeclaredListener, usize),
@@ -377,8 +377,8 @@ impl GateComparison<'_> {
 }
 
 /// Objects if the gates have different locks for a resource, because the tokens of two locks would then be compared
-/// with each other. A reload only warns of this. No gate can serve both locks, so an objection would keep the first
-/// gate from changing its lock.
+/// with each other. A reload only warns of this. No gate can serve both locks at once, so an objection there would
+/// make it impossible to change a lock one gate at a time.
 fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), AgreementError> {
     let entries = |listeners: &[DeclaredListener]| -> Vec<LockNames> {
         let reading = listeners.first().and_then(|listener| listener.reading.as_ref());
@@ -406,8 +406,8 @@ fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<
     }
 }
 
-/// The listener among `others` that corresponds to `listener`, which is one of `all`. It has the same name, or else
-/// the same port and a name that `all` doesn't have.
+/// The other gate's listener (in `others`) that corresponds to `listener`. `all` are the listeners of the same gate as
+/// `listener`. The counterpart has the same name, or else the same port and a name that is not in `all`.
 fn counterpart<'d>(
     listener: &DeclaredListener,
     all: &[DeclaredListener],

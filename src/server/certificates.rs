@@ -130,7 +130,7 @@ impl SecretFileWatcher {
     }
 }
 
-/// The files with which a listener logs in to its backend. The keys of a role are left to `roles.rs`.
+/// The files with which a listener logs in to its backend. Temporary keys are refreshed by `roles.rs` instead.
 fn secrets_of(configured: &ConfiguredListener) -> impl Iterator<Item = Arc<dyn WatchedFiles>> {
     let listener = &configured.listener;
     let of_sentinels = listener.sentinels.iter().flat_map(|access| &access.login);

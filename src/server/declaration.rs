@@ -40,7 +40,7 @@ pub(super) struct DeclaredListener {
     pub(super) rules: String,
     /// The digests of the earlier rules under whose resource names the listener also fences.
     pub(super) earlier: Vec<String>,
-    /// Versions up to 0.6.0 neither write nor read this field. It is in no digest, so all versions get the same digests.
+    /// Versions up to 0.6.0 neither write nor read this field. No digest covers it, so all versions get equal digests.
     pub(super) reading: Option<RequestParsing>,
 }
 
@@ -188,8 +188,8 @@ pub(super) fn locks_of(config: &GateConfig, shown: &Value) -> Vec<[String; 2]> {
         .flatten()
         .filter_map(|entry| {
             let resource = entry["resource"].as_str()?;
-            // The resource's template is passed as if it were a name, and it matches itself. So the result is the
-            // template of the lock's name, as the lock service spells it.
+            // The resource's template is passed as if it were a resource name, and a template matches itself. So the
+            // result is the template of the lock's name, in the form that the lock service uses.
             Some([
                 resource.to_owned(),
                 config.listeners.first()?.settings.lock_of(resource)?,
@@ -348,7 +348,7 @@ fn naming_keys(rule: &Value) -> Value {
     naming_keys
 }
 
-/// Removes the defaults of a rule or a fence, so that an older version can read it if no new key is in use.
+/// Removes the keys with default values, so that an older version can read the rule or fence if it uses no new key.
 fn drop_defaults(keys: &mut Value) {
     let Value::Object(keys) = keys else { return };
     keys.retain(|key, value| {

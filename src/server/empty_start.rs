@@ -22,13 +22,14 @@ struct EmptyStart {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum PreviousRun {
     Gate,
-    /// No gate has served from these marks. If they aren't flagged as clean, `store create` has made them after a loss.
+    /// No gate has served from these marks. Unless they are flagged as clean, `store create` made them after
+    /// earlier marks were lost.
     Nobody,
 }
 
 impl PreviousRun {
     /// Returns the log message that explains why higher tokens have to wait after this start. If the marks were lost,
-    /// it also tells `keeper`, so that its refusals name that cause.
+    /// this also records the loss in `keeper` (the state of all resources), so that refusals can name that cause.
     pub(super) fn explain_wait(self, keeper: &Keeper, after_crash: &'static str) -> &'static str {
         match self {
             PreviousRun::Gate => after_crash,
@@ -50,8 +51,8 @@ pub(super) fn detect(
     // No guarantee depends on this list, so a full disk or a damaged list doesn't stop a start.
     let earlier: Option<EmptyStart> = metadata_lists.read(MetadataList::Start).unwrap_or_default().pop();
     let is_empty = ledger.floors().is_empty() && ledger.scan("", None, 1)?.is_empty();
-    // The versions that gave the marks no id didn't record their starts either. So a missing record proves
-    // something only if the marks have an id.
+    // Old versions of fencegate gave the marks no id, and didn't record empty starts either. So a missing record
+    // means "no gate has served" only if the marks have an id.
     let has_id = || {
         metadata_lists
             .read::<MarksId>(MetadataList::Id)

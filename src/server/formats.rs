@@ -21,9 +21,9 @@ pub(super) struct FormatChangeError {
     after: TokenFormat,
 }
 
-/// Compares each fence (a rule's resource template with its token format) in `present` with those in `earlier`, where
-/// the latest comes first. The search stops at an earlier fence with the same template and format, so changes from
-/// before that fence don't count.
+/// Compares each fence (a rule's resource template with its token format) in `present` with those in `earlier`.
+/// `earlier` is ordered from newest to oldest. The search stops at an earlier fence with the same template and format,
+/// so changes from before that fence don't count.
 pub(super) fn check_formats(
     earlier: impl Iterator<Item = FenceSummary>,
     present: impl Iterator<Item = FenceSummary>,

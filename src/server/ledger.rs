@@ -38,7 +38,7 @@ pub struct OpenedLedger {
     pub settle_after: SettleAfter,
 }
 
-/// Closes the ledger once: at the end of the process, or earlier to hand shared marks over.
+/// Closes the ledger once: at the end of the process, or earlier to hand the marks in etcd over to another instance.
 pub struct LedgerCloser {
     current_keeper: Arc<CurrentKeeper>,
     agent: Option<Arc<EtcdAgent>>,

@@ -147,8 +147,8 @@ impl ListenerSet {
     pub fn end_outdated_sessions(&self, all: &[ConfiguredListener]) -> usize {
         let end = |retired: &RetiredGate| {
             let latest = self.open.iter().find(|open| open.id == retired.id);
-            // Other listeners' rules count only if this listener is gone or has another backend now. Otherwise its new
-            // sessions can bypass those rules too, so ending the old ones would gain nothing.
+            // The rules of other listeners count only if this listener is gone or has another backend now. Otherwise
+            // new sessions of this listener can bypass those rules too, so ending old sessions would gain nothing.
             let has_left = latest.is_none_or(|latest| {
                 !latest
                     .listener
@@ -186,8 +186,8 @@ impl ListenerSet {
         }
     }
 
-    /// Waits for the *loose* sessions: those in which a store still runs a command that earlier rules let pass, and that
-    /// the present rules would fence. Returns a warning if that takes longer than `timeout`.
+    /// Waits for the *loose* sessions, in which a store still runs a command that the present rules would fence. The
+    /// earlier rules let that command pass. Returns a warning if the wait takes longer than `timeout`.
     pub async fn wait_for_loose_sessions(&self, timeout: Duration) -> Option<String> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -313,7 +313,7 @@ impl ListenerSet {
         self.phases().for_each(|phase| phase.drain());
     }
 
-    /// Shortens the sessions' grace period after the listeners close, because they have had their time to finish.
+    /// Shortens the grace period that sessions get after the listeners close. Call it if they have had time to finish.
     pub fn shorten_grace(&self) {
         self.phases().for_each(|phase| phase.shorten_grace());
     }

@@ -120,8 +120,8 @@ pub enum ServerError {
     #[error(transparent)]
     OpenEtcd(#[from] etcd::EtcdOpenError),
     /// The marks don't fit the configuration. There are four causes: they can't be compared with the tokens of the rules;
-    /// their metadata lists can't be read; the folder has no marks, while there are some beside the configuration; or
-    /// they are not the marks of `store.id`.
+    /// their metadata lists can't be read; the marks' folder is empty, but there are marks next to the configuration
+    /// file; or they are not the marks of `store.id`.
     #[error("{0}")]
     OtherKinds(String),
     /// An address can't be listened on.
@@ -156,7 +156,7 @@ pub enum ServerError {
 }
 
 /// Runs the gates of `config` until the process is told to stop. A reload reads `source` again.
-/// Unlike `fencegate serve`, it never has the process killed, so a paused gate can send late in any `version`.
+/// Unlike `fencegate serve`, this never arms the kill timer. So a paused gate can send a write late, in any `version`.
 ///
 /// # Errors
 /// [`ServerError`]: the gate could not start, or its stop was unclean.
@@ -177,7 +177,7 @@ pub(crate) fn run_with(
     task::runtime()?.block_on(serve(on_pause, config, source, log))
 }
 
-/// An error text if the marks' folder has no marks, while there are some beside the configuration `file`. The gate
+/// An error text if the configured folder has no marks, but there are marks next to the configuration `file`. The gate
 /// must not start then, because it would begin with empty marks.
 pub(crate) fn missed_marks(store: &LedgerConfig, file: &Path) -> Option<String> {
     let LedgerConfig::File { path: folder } = store else {

@@ -31,14 +31,15 @@ use crate::server::admin::{EffectiveConfig, ReloadError};
 /// The state of the synchronization. It is locked during a reload, and while a term begins. Otherwise a term that
 /// began during a reload could serve under rules that were compared neither with the marks nor with the other gates.
 pub(super) struct NamingSync {
+    /// Holds the keeper: the in-memory state of all resources.
     current_keeper: Arc<CurrentKeeper>,
-    /// Puts the names that this gate fences into its recovery record, which others read after its crash.
+    /// Stores the names that this gate fences beside the marks, so that other gates know them if this gate crashes.
     proof: Arc<ProofCoordinator>,
     config: Arc<GateConfig>,
     effective: Arc<EffectiveConfig>,
     /// Publishes the rules for the other gates. It exists only with `store.active: all`.
     rollout: Option<DeclarationPublisher>,
-    /// The entries that this gate has saved last.
+    /// The entries of this gate's last successful save.
     saved: Vec<NamingEntry>,
     /// `Some` if a save is still due. The value says whether that save has to forget the old names.
     unsaved: Option<bool>,
@@ -87,7 +88,7 @@ impl NamingSync {
         Ok(Arc::new(Mutex::new(naming)))
     }
 
-    /// Takes over the stored names, and saves this gate's own. The gate must not serve before this has succeeded.
+    /// Takes over the stored names, and saves this gate's own names. The gate must not serve before this has succeeded.
     pub(super) fn recall(&mut self, ledger: &dyn Ledger) -> Result<(), RecallError> {
         let stored = self.current_keeper.metadata_lists().read(MetadataList::Names)?;
         match self.names().check_formats(&stored) {
@@ -129,7 +130,8 @@ impl NamingSync {
         };
         let keeper = self.current_keeper.get();
         let mut ask_other_gates = || {
-            // A standby skips this search (`spellings.rs`), and makes it when its term begins.
+            // Search the marks for other spellings of ids, such as `007` for `7` (`spellings.rs`). A standby does
+            // this when its term begins.
             if keeper.is_owner() {
                 let spellings = load_spellings(after, keeper.ledger());
                 spellings.map_err(|error| ReloadError(format!("{SPELLING_SEARCH_FAILED}: {error}")))?;
@@ -237,9 +239,9 @@ impl NamingSync {
         }
     }
 
-    /// Searches the marks again for other spellings of typed ids (`spellings.rs`). Another active gate may still have
-    /// rules in which the id has no type, and create such marks. Returns the time of the next search, which is chosen so
-    /// that searching takes only a small share of etcd's time.
+    /// Searches the marks again for other spellings of typed ids, such as `007` for 7 (`spellings.rs`). Another active
+    /// gate may still create such marks, if the id has no type in its rules. Returns the time of the next search,
+    /// which is chosen so that searching takes only a small share of etcd's time.
     fn search_again(&mut self) -> Instant {
         let keeper = self.current_keeper.get();
         let start = Instant::now();
@@ -251,9 +253,9 @@ impl NamingSync {
         Instant::now() + start.elapsed() * SEARCH_PAUSE_FACTOR
     }
 
-    /// Publishes this gate's rules for the first time. If these rules have served before, they take over the stored
-    /// names first, and so continue a rename. Other rules may be a mistake, so they must agree with the running gates
-    /// without the stored names. Returns false if etcd doesn't answer.
+    /// Publishes this gate's rules for the first time. If a gate has served with these rules before, this gate first
+    /// takes over the stored names, and so continues a rename. Rules that have never served may be a mistake, so they
+    /// must agree with the running gates without the stored names. Returns false if etcd doesn't answer.
     fn declare_first(&mut self) -> bool {
         if self.rollout.is_none() {
             return true;

@@ -105,8 +105,8 @@ impl<'c> NamingEntries<'c> {
         self.listeners.iter().enumerate().map(take).collect()
     }
 
-    /// Adds this gate's entries to `stored`, and removes those that they supersede. With `forget`, it removes all other
-    /// entries of these listeners.
+    /// Adds this gate's entries to `stored`, and removes the stored entries that are superseded. With `forget`, it
+    /// removes all other entries of this gate's listeners.
     pub(super) fn record(&self, stored: &mut Vec<NamingEntry>, forget: bool) {
         let own = self.entries();
         let before = stored.clone();
@@ -170,7 +170,7 @@ impl<'c> NamingEntries<'c> {
             .any(|own| own.description == entry.description)
     }
 
-    /// Whether the listener with index `at` has the entry's rules, or gives resources the same names as they do.
+    /// Whether the listener with index `at` has the entry's rules, or other rules that give resources the same names.
     fn has_names_of(&self, at: usize, entry: &NamingEntry) -> bool {
         let configured = &self.listeners[at];
         let renaming = || configured.settings.renaming(&*entry.settings(configured)?);

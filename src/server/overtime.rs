@@ -22,8 +22,8 @@ pub struct StopOvertime {
     until: Instant,
     /// Sessions are waited for only until this moment.
     sessions_until: Instant,
-    /// Whether to wait for requests other than writes too, such as a download. Such a request delays the next instance,
-    /// unless the instances share their state in etcd: then the next one takes over while this process still runs.
+    /// Whether to wait for requests other than writes too, such as a download. Such a request delays the next instance.
+    /// The exception is state shared in etcd: the next instance then takes over while this process still runs.
     waits_for_requests: bool,
     round_began: Instant,
     /// The end of the wait for this round.
@@ -32,8 +32,8 @@ pub struct StopOvertime {
 }
 
 impl StopOvertime {
-    /// Begins the first round. `is_shared` says whether other instances can own the marks. `left` is the rest of
-    /// `shutdown_timeout`.
+    /// Begins the first round. `is_shared` says whether other instances can take over through etcd. `left` is the rest
+    /// of `shutdown_timeout`.
     pub fn begin(
         keeper: &Keeper,
         config: &GateConfig,

@@ -220,7 +220,7 @@ pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadErro
     loop {
         let page = match keeper.list("", after.as_deref(), PAGE) {
             Ok(page) => page,
-            // A standby checks each mark later, when it reads it.
+            // A standby gate can't list the marks. It checks each mark later, when the mark is read.
             Err(LedgerError::NotOwner) => return Ok(()),
             Err(error) => return Err(ReloadError(format!("the stored marks can't be read: {error}"))),
         };
@@ -252,8 +252,8 @@ pub fn grow_settle_after(
         )));
     }
     match keeper.record_settle_after(settle_after) {
-        // A standby saves the value when it next becomes the owner. An owner whose lease has only expired may
-        // resume without saving it.
+        // A standby saves the value when it next acquires the lease in etcd. But a gate that renews its expired lease
+        // may resume without saving the value.
         Ok(()) | Err(LedgerError::NotOwner) => {
             largest.grow(settle_after);
             Ok(())

@@ -122,8 +122,8 @@ impl RunningServer {
         let discovery_record = DiscoveryRecord::publish(&source.path, &config.admin).inspect_err(|error| {
             tracing::warn!(%error, "commands with -c FILE will find this gate only while the file is valid");
         });
-        // The watcher starts before the listeners open, so that no higher token is accepted without its lock's
-        // confirmation.
+        // The watcher starts before the listeners open, so that no higher token is accepted before the lock service
+        // has confirmed it.
         let watcher = LockWatcher::new(&config.locks, &current_keeper, &metrics)?;
         watcher.start();
         let roles = RoleRenewals::start(&config, &metrics).await;
@@ -440,7 +440,7 @@ impl RunningServer {
     }
 }
 
-/// Once a second, logs a summary of the refusals and raises that were only counted.
+/// Once a second, logs a summary of the refusals and the token increases that were counted but not logged singly.
 async fn log_refusal_summaries(metrics: Arc<Metrics>) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;

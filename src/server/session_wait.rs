@@ -50,8 +50,8 @@ impl<'a> SessionWait<'a> {
         wait
     }
 
-    /// A second, short wait for the sessions that have opened since this wait began. A new holder ends the old holder's
-    /// session, and with it the first wait. Without the second wait, that new holder would be cut during its login.
+    /// A second, short wait for the sessions that have opened since this wait began. A new holder's token ends the old
+    /// holder's session, and so the first wait. Without a second wait, the new holder would be dropped during login.
     pub fn for_newcomers(&self, listeners: &ListenerSet) -> SessionWait<'a> {
         let mut sessions = listeners.sessions();
         sessions.retain(|session| !session.tracks_requests());
@@ -76,7 +76,7 @@ impl<'a> SessionWait<'a> {
         let Some(session) = self.next(listeners).filter(|_| Instant::now() < self.until) else {
             return false;
         };
-        // Notice the session's end at once, so that the job's next connection finds the port closed and is not cut.
+        // Notice the session's end at once. The client's next connection is then refused, rather than dropped midway.
         let _has_ended = tokio::time::timeout(pause, session.ended()).await;
         true
     }

@@ -24,7 +24,7 @@ pub struct GracefulStop<'a> {
     pub config: &'a GateConfig,
     pub current_keeper: &'a CurrentKeeper,
     pub cores: &'a WorkerCores,
-    /// Tells whether a store is about to confirm that an old session is gone, which would end a doubt early.
+    /// Tells whether a store is about to confirm that an old session is gone. Its writes are then no longer in doubt.
     pub proof: &'a ProofCoordinator,
     pub ready: &'a AtomicBool,
     pub listeners: &'a mut ListenerSet,
@@ -149,10 +149,10 @@ impl<'a> GracefulStop<'a> {
     }
 
     /// Waits until no connection is open and no write can still take effect, or until the deadline. Before the deadline,
-    /// it *seals* the keeper, so that no further write sends its last byte to the store.
+    /// it *seals* the keeper (the state of all resources), so that no further write sends its last byte to the store.
     async fn wait_until_settled(&mut self, has_overtime: bool, deadline: Instant) {
         let seal_at = has_overtime.then(|| Instant::now() + LAST_WRITES);
-        // The backend needs a moment to finish with an upload that is cut.
+        // The backend needs a moment to finish with an upload that the gate aborts.
         let cut_at = deadline - LAST_WRITES.min(self.config.shutdown_timeout / 4);
         while Instant::now() < deadline {
             let keeper = self.current_keeper.get();

@@ -16,8 +16,8 @@ use crate::gate::AnySettings;
 pub type ConfiguredListener = CheckedListener<Box<dyn AnySettings>>;
 
 /// The index of the old listener in `before` that `listener` replaces. `all` are the new listeners. The match is the
-/// old listener with the same name. If there is none, it is the old listener at the same address, unless a new
-/// listener has that listener's name.
+/// old listener with the same name. If there is none, the match is the old listener at the same address, provided
+/// that its name is not among the new listeners.
 pub fn replaced_by<'l>(
     listener: &ListenerConfig,
     all: &[ConfiguredListener],

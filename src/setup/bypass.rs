@@ -10,7 +10,7 @@ use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, UrlError};
 use crate::locks::random_id;
 
-/// The check for a path at which no write is harmless. It only tries to connect. So it can report the store as closed
+/// The check for a path where any write could do harm. It only tries to connect. So it can report the store as closed
 /// only if the server is unreachable.
 pub(super) async fn without_write(server: &Endpoint, job: JobHints<'_>) -> BypassVerdict {
     let name = String::new();

@@ -28,7 +28,7 @@ pub(crate) enum StoreUrlError {
     UnknownData,
     #[error("name the store's host and port, and no socket")]
     Socket,
-    /// The same files would get two fences, and neither would know the other's tokens. The URLs are numbered from 1.
+    /// Two rules would fence the same files, and neither would see the other's tokens. The URLs are numbered from 1.
     #[error("one fence covers the stores {0} and {1}; name only one, the larger")]
     Overlap(usize, usize),
 }

@@ -28,7 +28,7 @@ pub(crate) struct VerifyTarget {
     pub(super) own_resource: String,
     /// The tables that must have a guard (the triggers of `fencegate guard`).
     pub(super) guards: Vec<NamedGuard>,
-    /// The gates in front of the target. The write with the newer of the two tokens goes to the first gate.
+    /// The gates in front of the target. Of `verify`'s two tokens, the newer one is sent to the first gate.
     pub(super) gates: Vec<TargetGate>,
     pub(crate) store: Option<StoreServers>,
 }

@@ -44,7 +44,7 @@ const CHECKSUMS: &[(&str, usize)] = &[
 #[derive(Clone, Debug)]
 pub struct AwsChunkedRewriter {
     state: AwsChunkedState,
-    /// The part of the current line that has come.
+    /// The part of the current line that has arrived.
     line: Vec<u8>,
     /// The length of the payload.
     length: u64,

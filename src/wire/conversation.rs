@@ -71,7 +71,7 @@ pub trait SqlConversation: Clone + Send + Sync {
         None
     }
 
-    /// The message of [`SqlConversation::flush`], if only buffered responses are missing and it was not sent yet.
+    /// The message of [`SqlConversation::flush`], if it was not sent yet and only buffered responses are outstanding.
     #[doc(hidden)]
     fn due_flush(&self) -> Option<&'static [u8]> {
         None
@@ -88,13 +88,13 @@ pub trait SqlConversation: Clone + Send + Sync {
     #[doc(hidden)]
     fn set_interrupted(&mut self, _is_interrupted: bool) {}
 
-    /// An error message for the client. `None` if the client would read none before it has sent more.
+    /// An error message for the client. `None` if the client wouldn't read the message until it has sent more bytes.
     fn error(&self, reason: Reason, text: &str) -> Option<Vec<u8>>;
 }
 
-/// Whether an error with this SQLSTATE may have interrupted the server while it waited for another server: after a
-/// request to cancel, a timeout or a broken connection. The listed codes and classes can't mean that, because they are
-/// about the statement, its data or its transaction.
+/// Whether an error with this SQLSTATE may have interrupted the server while it waited for another server. A cancel
+/// request, a timeout or a broken connection can do that. The listed codes and classes can't, because they are about
+/// the statement, its data or its transaction.
 pub(super) fn interrupts(sqlstate: &[u8]) -> bool {
     let mut ordinary_codes =
         "0A 21 22 23 250 25P01 25P02 26 34 3B 3D 3F 40001 40P01 42 44 45 55P03 P0".split(' ');

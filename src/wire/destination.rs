@@ -34,7 +34,7 @@ pub(crate) enum PrefaceResponse {
 }
 
 impl PrefaceDestination {
-    /// `TO -`, which names no node. Its address is not canonical, so it can't equal that of a real session.
+    /// `TO -`, which names no node. Its address is `0.0.0.0:0`, which no real session has in canonical form.
     pub(crate) const CLAIM: PrefaceDestination = PrefaceDestination {
         address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
         is_only: false,

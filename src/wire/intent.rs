@@ -132,10 +132,10 @@ impl<'t> SqlText<'t> {
                 }
                 items.clear();
             } else if self.dialect == SqlDialect::Mysql && item.is("[") {
-                // With MariaDB's `sql_mode=MSSQL`, it begins a name.
+                // With MariaDB's `sql_mode=MSSQL`, `[` begins a quoted name, which the lexer can't read.
                 break;
             } else if items.is_empty() && item.is_any(&COMMON_WRITES) {
-                // These statements can be long, and their rest can't change the result.
+                // These statements can be long, and the remaining text can't change the result.
                 return IntentScan {
                     intent: SqlIntent::Write,
                     unfinished: None,
@@ -312,7 +312,7 @@ fn is_unknown_function(name: &SqlLexeme) -> bool {
 
 /// Appended to a text, this ends any open lexeme, line comment and statement.
 const END: &[u8] = b"\n;";
-/// Every server runs a conditional comment with a lower version. MariaDB skips the versions from this one to 99999.
+/// Every server runs a conditional comment whose version is below this one. MariaDB skips versions 50700 to 99999.
 const MYSQL_5_7: &[u8] = b"50700";
 const COMMON_WRITES: [&str; 5] = ["insert", "update", "delete", "replace", "merge"];
 /// With these, MySQL's `RESET` and `START` are about replication or stored settings.

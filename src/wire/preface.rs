@@ -42,7 +42,7 @@ pub enum PrefaceStatus<'a> {
 /// [`MalformedError`] for bytes that begin as a preface and can't become one.
 pub fn parse(bytes: &[u8], max: usize) -> Result<PrefaceStatus<'_>, MalformedError> {
     match parse_with_extras(bytes, max)? {
-        // The caller of this function would silently ignore the destination, so the line is refused.
+        // `parse` can't return a destination. The line is refused, so that the destination is not silently ignored.
         (_, rest) if rest.destination.is_some() => Err(WRONG),
         (begins, _) => Ok(begins),
     }

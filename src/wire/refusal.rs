@@ -70,7 +70,7 @@ impl GateRefusal {
         }
     }
 
-    /// Whether the gate has stopped a statement for a temporary cause, and nothing more of it can take effect.
+    /// Whether the gate has stopped a statement for a temporary cause, and the statement can have no further effect.
     pub(crate) fn is_interruption(&self) -> bool {
         self.reason == Some(Reason::UpstreamFailed) && self.text.contains(INTERRUPTED)
     }

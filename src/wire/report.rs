@@ -18,7 +18,7 @@
 /// Whether the gate would stop this write if its token were stale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FencingStatus {
-    /// The gate would stop it, or the request is not a write.
+    /// The gate would stop the write, or the request is not a write.
     Ok,
     /// The request's rule has `action: pass`, so it needs no fence. This says nothing about other requests.
     Exempt,
@@ -63,8 +63,8 @@ impl FencingStatus {
     }
 }
 
-/// Whether the rules count an HTTP request as a write. A refusal includes this if the gate has read the head. A
-/// response of the store includes it only if the method suggests the opposite.
+/// Whether the rules count an HTTP request as a write. The gate adds this to a refusal if it has parsed the request's
+/// head. It adds this to a response of the store only if the method suggests the opposite.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RequestAccess {
     Read,

@@ -56,7 +56,7 @@ pub(crate) enum ClientEncoding {
     Ascii,
     /// A byte above 128 begins a two-byte character, whose second byte can look like a backslash, as in Big5 and GBK.
     Pairs,
-    /// Like `Pairs`, but some of these bytes are characters of their own.
+    /// Like `Pairs`, but the bytes 0xA0 to 0xDF are single-byte characters.
     ShiftJis,
 }
 

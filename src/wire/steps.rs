@@ -30,7 +30,7 @@ pub(crate) enum SqlStep {
     /// It first commits any open transaction, as MySQL's `BEGIN` does.
     ImplicitCommit,
     Rollback,
-    /// It changes something in the session that a rollback would undo, and no data.
+    /// It changes no data, but changes session state that a rollback would restore.
     Setting,
     /// It changes no data, but the transaction takes its snapshot.
     Read,
@@ -162,9 +162,9 @@ pub(super) fn eat_alias(items: &mut &[SqlLexeme]) {
     }
 }
 
-/// Calls `take` with the lexemes and the bytes of each statement, until it returns false for an unknown one.
-/// Returns the text from the first unknown statement on. `next` is a lexer: each call consumes and returns one
-/// lexeme.
+/// Calls `take` with the lexemes and the bytes of each statement, until `take` returns false because it doesn't know
+/// the statement. Returns the text from the first unknown statement on. `next` is a lexer: each call consumes and
+/// returns one lexeme.
 pub(super) fn each_statement(
     sql: &[u8],
     mut next: impl FnMut(&mut &[u8]) -> Option<SqlLexeme>,
@@ -228,8 +228,8 @@ pub(super) fn blank_markers(
 pub(crate) struct HarmlessStatements(Vec<Arc<[SqlLexeme]>>);
 
 impl HarmlessStatements {
-    /// Parses the entries. `None` unless each text is one statement that could be harmless. `lexer` makes a lexer
-    /// for each.
+    /// Parses the entries. `None` unless each text is one statement that could be harmless. `lexer` makes a new lexer
+    /// for each text.
     pub(super) fn of<'a, L: FnMut(&mut &[u8]) -> Option<SqlLexeme>>(
         texts: impl IntoIterator<Item = &'a str>,
         lexer: impl Fn() -> L,

@@ -99,8 +99,8 @@ impl AdminAddress {
     }
 }
 
-/// The records of the gates that were started with this file. Links are resolved only if no path matches without
-/// that.
+/// The records of the gates that were started with this file. If no record has the same folder and file name, the paths
+/// are compared again with all symbolic links resolved.
 fn started_with<'n>(file: &Path, records: &'n [DiscoveryRecord]) -> Vec<&'n DiscoveryRecord> {
     let with = |is_same: fn(&Path, &Path) -> bool| -> Vec<&DiscoveryRecord> {
         let fitting = records.iter().filter(|record| record.has_our_variables());

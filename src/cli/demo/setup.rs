@@ -27,6 +27,7 @@ pub struct ServerProcess {
 /// lease, but it can't recall the requests that a holder has sent.
 pub struct DemoLock {
     token: u64,
+    /// When the current lease ends.
     pub ends: Instant,
 }
 

@@ -62,8 +62,8 @@ const CORRECT_BALANCE: i64 = OPENING + A.1 + B.1;
 /// Two old bookings that add up to nothing. Many of them make an upload of some 300 kB.
 const OLDER: &str = "older-booking +5\nits-reversal -5\n";
 const OLDER_PAIRS: usize = 9_000;
-/// The time limit for B's write. If the gate had to wait for A's write to end, that would take its `settle_after`.
-/// This limit is lower, so it shows that B has not waited.
+/// The time limit for B's write. If the gate had to wait for A's write to end, B would wait for the 2 s of the setting
+/// `settle_after`. This limit is lower, so it shows that B has not waited.
 const AT_ONCE_MS: u128 = 1500;
 
 /// Plays the acts.

@@ -90,7 +90,7 @@ struct DemoJob {
     log: PathBuf,
     /// The lock's token.
     token: u64,
-    /// The script's process, which leads its group.
+    /// The script's process, which is the leader of its process group.
     script: Pid,
 }
 

@@ -35,7 +35,7 @@ pub(super) fn run(arguments: &ListArgs, session: &AdminSession) -> Result<(), Cl
         } else {
             table.lines(fences)
         };
-        // A page can be empty, because the gate leaves out fences that have gone while it read them.
+        // A page can be empty, because the gate leaves out fences that were removed while it built the page.
         if !text.is_empty() && print_part(&text)?.is_break() {
             return Ok(());
         }

@@ -11,8 +11,8 @@ use crate::gate::GateConfig;
 use crate::server::keys_for_restart;
 use crate::setup::draft::StartAction;
 
-/// Refuses a new resource whose name an earlier rule could also produce. A mark belongs to a name, whichever listener
-/// uses it, so the two rules would share a mark.
+/// Refuses a new resource whose name an earlier rule could also produce. A mark belongs to the resource's name and not
+/// to a listener, so the two rules would share a mark.
 pub(super) fn refuse_shared_names(before: &GateConfig, after: &GateConfig) -> Result<(), CliError> {
     let old: Vec<_> = before.fences().collect();
     let is_new = |shape: &str| old.iter().all(|old| old.shape.as_str() != shape);
@@ -33,8 +33,8 @@ pub(super) fn refuse_shared_names(before: &GateConfig, after: &GateConfig) -> Re
     Ok(())
 }
 
-/// Finds out how the changed file gets into use. Only a gate that was started with this file is asked, because
-/// another gate may listen at the file's admin address.
+/// Finds out whether the gate needs a reload or a restart to use the changed file. Only a gate that was started with
+/// this file is asked, because another gate may listen at the file's admin address.
 pub(super) fn start_action(path: &Path, after: &GateConfig) -> StartAction {
     let Some(options) = AdminOptions::for_running_gate(path) else {
         return StartAction::Unknown;

@@ -9,7 +9,7 @@ use crate::cli::error::CliError;
 use crate::config::read_env_file;
 use crate::setup::draft::ConfigDraft;
 
-/// Writes the file, which has no secret. The folder's owner becomes its owner, because that user may have called
+/// Writes the file, which has no secret. It gets the same owner as the folder, because that user may have called
 /// `init` through `sudo`.
 pub(super) fn write(draft: &mut ConfigDraft, files: &mut NewFiles) -> Result<(), CliError> {
     if !draft.has_job_file() {
@@ -35,8 +35,8 @@ pub(super) fn write(draft: &mut ConfigDraft, files: &mut NewFiles) -> Result<(),
     files.add_owned(path, &draft.job_file(), like_folder)
 }
 
-/// Whether `init` runs with all variables of this file, as `hold` would read them. If not, the file may belong to
-/// another job.
+/// Whether every variable of this file is set to the same value in the environment of `init`. If not, the file may
+/// belong to another job.
 fn is_loaded(env_file: &Path) -> bool {
     let is_set = |(name, value): &(String, String)| std::env::var(name).is_ok_and(|own| own == *value);
     env_file.is_file() && read_env_file(env_file).is_ok_and(|all| !all.is_empty() && all.iter().all(is_set))

@@ -26,7 +26,7 @@ pub(super) enum SecretAccess {
 /// private earlier secret, or that of the configuration. It is never readable for all users.
 pub(super) fn secret_access(path: &Path, config: &GateConfig) -> SecretAccess {
     let earlier: Vec<&Path> = secret_files(config).collect();
-    // The user is inferred from the owner of the gate's data folder, who may never have run the gate.
+    // The user is only inferred from the owner of the gate's data folder. That owner may never have run the gate.
     let is_trusted = |user: &GateUser| {
         is_packaged(path)
             || earlier.is_empty()
@@ -45,7 +45,7 @@ pub(super) fn secret_access(path: &Path, config: &GateConfig) -> SecretAccess {
     let most_private = readers.min_by_key(|(uid, group)| (group.is_some(), *uid == ROOT));
     let like_configuration = || {
         let metadata = path.metadata().ok()?;
-        // A user's own file may have its group by chance.
+        // Only the group of a root-owned, non-public file counts. A user's own file may have its group by chance.
         let is_for_group = metadata.uid() == ROOT && metadata.mode() & ALL_READ == 0;
         Some((
             metadata.uid(),
@@ -73,7 +73,7 @@ fn secret_files(config: &GateConfig) -> impl Iterator<Item = &Path> {
 /// The file's group, if all its members can read the file.
 fn reading_group(path: &Path, metadata: &Metadata) -> Option<u32> {
     let path = path.canonicalize().ok()?;
-    // With an ACL, the bits of the group are only a limit for its entries.
+    // With an ACL, the mode's group bits are only the ACL's mask, and don't show what the group may do.
     let has_acl = rustix::fs::getxattr(&path, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok();
     let lets_in = |folder: Metadata| {
         let bit = if folder.gid() == metadata.gid() {

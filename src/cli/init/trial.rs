@@ -145,8 +145,8 @@ fn for_this_host(mut listener: Value, bind: SocketAddr) -> Value {
             map.remove(key);
         }
     }
-    // An earlier `fencegate lock-down` may have given the gate its own S3 user. Use the job's keys instead. That user
-    // lacks the rights for a new bucket, and the lock-down for the new configuration removes it.
+    // An earlier `fencegate lock-down` may have given the gate its own S3 user. Use the job's keys instead. The gate's
+    // user lacks the rights for a new bucket, and the next `fencegate lock-down` removes that user anyway.
     let of_job = listener.pointer("/clients/0/s3").cloned().unwrap_or_default();
     let has_secret = listener.pointer("/upstream/referer_file").is_some();
     if let Some(own) = listener.pointer_mut("/upstream/credentials/s3")

@@ -111,14 +111,14 @@ impl SystemdUnit {
         Ok(())
     }
 
-    /// Refuses marks or a log of an earlier gate with which the unit could not start. Returns whether there are marks.
+    /// Fails if an earlier gate has left marks or a log that would stop the unit's start. Returns whether marks exist.
     fn check_earlier_files(&self) -> Result<bool, CliError> {
         let marks = Path::new(UNIT_MARKS);
         let inside = fs::read_dir(marks).into_iter().flatten().flatten();
         let mut paths = [marks.into(), UNIT_LOG.into()]
             .into_iter()
             .chain(inside.map(|entry| entry.path()));
-        // A file system that is mounted for the marks has this folder.
+        // `lost+found` is exempt: it exists if a file system of its own is mounted for the marks.
         let is_foreign = |path: &PathBuf| {
             !path.ends_with("lost+found")
                 && path

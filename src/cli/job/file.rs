@@ -100,7 +100,7 @@ fn overrides(flag: &JobSetting, written: &JobSetting) -> bool {
         // A `--via` replaces only the entry of the same name. Otherwise the job would reach the other stores
         // directly.
         true => flag.key.shape() != KeyShape::Pairs || flag.pair_name() == written.pair_name(),
-        // Only another lock can replace the lock.
+        // A flag removes a key that it conflicts with. But a lock in the file gives way only to another lock.
         false => flag.conflicts_with(written) && (flag.key.is_service() || !written.key.is_service()),
     }
 }
@@ -128,8 +128,8 @@ fn add_defaults(settings: &mut Vec<JobSetting>, file: &JobFile) {
 }
 
 /// Whether this lock must keep the short default ttl. ZooKeeper ends a session after 40 s, unless it is set up for
-/// more. An `exec:` command runs four times in each ttl, so with a longer ttl a deposed leader would run on for
-/// longer.
+/// more. An `exec:` lock checks its leadership four times in each ttl, so a longer ttl would let a deposed leader run
+/// on for longer.
 fn needs_short_ttl(setting: &JobSetting) -> bool {
     let url = setting.text();
     let is_zookeeper = UrlParts::split(url).is_some_and(|parts| parts.family() == "zookeeper");

@@ -15,7 +15,7 @@ use crate::config::JobFile;
 use crate::hold::{HoldError, HoldOptions, checks};
 
 pub(super) fn check_settings<V: JobCommand>(file: &mut JobFile, settings: &[JobSetting]) {
-    // A key with a problem of its own gives no setting, but it isn't missing.
+    // A key with an invalid value gives no setting, but it must not be reported as missing too.
     let is_given =
         |key: &JobKey| file.place(&key.name).is_some() || settings.iter().any(|one| one.is(&key.name));
     let lacks_lock = !KEYS.iter().any(|key| key.is_service() && is_given(key));

@@ -73,12 +73,12 @@ pub(super) fn import(
     if let Some(owner) = dump.as_ref().and_then(|dump| dump.owner.as_ref()) {
         return Err(owned_error(owner));
     }
-    // Check the export before becoming the owner. So a refused import leaves the marker unchanged, which records
-    // whether the last owner has stopped cleanly.
+    // Check the export before becoming the owner. A refused import then doesn't change the marker, the ledger's record
+    // of whether the last owner has stopped cleanly.
     let existing = dump.map(|dump| dump.snapshot).unwrap_or_default();
     let marker = ImportPlan::new(&existing, imported)?.marker;
     let settings = EtcdLedgerSettings {
-        // If this process is killed, the next owner has to wait as long as after the import.
+        // If this process is killed, the next owner must wait for old writes as long as after a complete import.
         settle_after: SettleAfter::new(marker.settle_after),
         instance: format!("fencegate store import, {}", settings.instance),
         ..settings.clone()
@@ -88,7 +88,7 @@ pub(super) fn import(
     let (ledger, existing) = wait_for_ownership(&agent, events)?;
     let plan = ImportPlan::new(&existing, imported)?;
     // The floors come last. A floor is the lowest accepted token for resources without a mark. If the floors came
-    // first and the import failed, a repeated import would lift the marks that are still missing to them.
+    // first and the import failed, a second import would raise each mark that is still missing to its floor.
     let written = write(&ledger, &plan.changes).and_then(|()| match plan.floors.is_empty() {
         true => Ok(()),
         false => change_floors_blocking(&*ledger, FloorChange::raising(plan.floors.clone())),

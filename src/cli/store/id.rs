@@ -87,7 +87,7 @@ pub(super) fn check_import(
     }
 }
 
-/// The id for a new configuration with this folder. Marks that are there already keep theirs.
+/// The id for a new configuration with this folder. If the folder already has marks with an id, it is that id.
 pub(in crate::cli) fn id_for(folder: &Path) -> Result<MarksId, CliError> {
     match FoundId::in_folder(folder)? {
         FoundId::Id(id) => Ok(id),
@@ -95,7 +95,8 @@ pub(in crate::cli) fn id_for(folder: &Path) -> Result<MarksId, CliError> {
     }
 }
 
-/// Makes the marks of a new configuration, unless there are some, and gives them the id. The first start doesn't wait.
+/// Creates empty marks in the folder if it has none, and gives the marks this id. After new marks, the gate's first
+/// start doesn't wait for old writes.
 pub(in crate::cli) fn prepare(folder: &Path, id: &MarksId) -> Result<(), CliError> {
     let location = LedgerLocation::File(folder.to_owned());
     if location.id()? == FoundId::NoMarks {

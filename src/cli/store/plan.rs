@@ -145,8 +145,9 @@ impl ImportPlan {
     }
 }
 
-/// Lifts a mark that only one side (the ledger or the export) has to the other side's floor, if that is higher. The
-/// other side may have forgotten a higher mark of this resource. Its floor would no longer apply once there is a mark.
+/// For a resource with a mark on only one side (the ledger or the export): that mark, raised to the other side's
+/// floor. `None` unless that floor is higher. The other side may have forgotten a higher mark of this resource, and a
+/// floor doesn't apply to a resource that has a mark.
 fn lifted(name: &str, mark: &Mark, floors: &Floors) -> Option<Mark> {
     let token = floors.floor_for(name, mark.format)?.mark.token;
     (token > mark.token).then_some(Mark { token, ..*mark })
@@ -179,8 +180,8 @@ fn check_formats(existing: &LedgerContents, imported: &LedgerContents) -> Result
     )))
 }
 
-/// Merges two markers. The result is clean only if both were. After an unclean stop, writes that were in flight can
-/// still take effect during `settle_after`, so the longest such time of an unclean side counts.
+/// Merges the two sides' records of their last stop. The result is clean only if both are. After an unclean stop,
+/// writes in flight can still take effect during `settle_after`, so the longest such time of an unclean side counts.
 fn marker(existing: RunMarker, imported: RunMarker) -> RunMarker {
     match (existing.clean, imported.clean) {
         (true, false) => imported,

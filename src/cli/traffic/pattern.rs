@@ -45,8 +45,8 @@ impl IdsByPrefix {
         IdsByPrefix(by_prefix)
     }
 
-    /// The shape for a path's rule. An id loses its type if ids of other types follow the same prefix, because a
-    /// rule with a type would refuse these. A trailing slash is removed, because patterns ignore it.
+    /// The shape for a path's rule. An id loses its type if ids of other types follow the same prefix, because a rule
+    /// with a type would refuse those other ids. A trailing slash is removed, because patterns ignore it.
     pub(super) fn widen(&self, shape: &str) -> String {
         let shape = shape
             .strip_suffix('/')
@@ -110,7 +110,7 @@ pub(super) fn for_key(shape: &str) -> Option<PatternDraft> {
     Some(draft(pattern, &all))
 }
 
-/// The pattern for a user's name. `None` if it has a `*` of its own.
+/// The pattern for a user's name. `None` if the name itself contains a `*`.
 pub(super) fn for_user(shape: &str) -> Option<String> {
     let write = |piece: ShapePiece| match piece {
         ShapePiece::Text(text) => (!text.contains('*')).then_some(text),

@@ -16,7 +16,7 @@ struct SuggestedRule {
     resource: String,
     /// A warning about what the gate can't know for this rule.
     caveat: Option<&'static str>,
-    /// Sorts the narrower rules first, so that a pattern with an id doesn't capture another rule's fixed word.
+    /// Sorts the narrower rules first, so that `/orders/{id}` doesn't capture the requests of `/orders/new`.
     width: PatternWidth,
 }
 

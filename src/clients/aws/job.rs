@@ -196,7 +196,7 @@ pub(super) async fn keys_of(source: RoleSource) -> Result<Credentials, KeysError
     Ok(keys)
 }
 
-/// The keys in one section. They never come from several sections, and the access key decides whether there are any.
+/// The keys in one section; values of several sections are never mixed. `None` if the section has no access key.
 fn in_section(
     file: &AwsFile,
     name: &str,

@@ -42,7 +42,8 @@ struct CachedKeys {
 #[error("the gate has no valid keys for the store: {0}")]
 pub(crate) struct NoKeysError(String);
 
-/// When a role's keys are renewed next, on two clocks. The earlier one counts, because the wall clock can be set back.
+/// When a role's keys are renewed next, on the wall clock and on the monotonic clock. The deadline that comes first
+/// counts, because the wall clock can be set back.
 pub(crate) struct RenewalDeadline(SystemTime, Instant);
 
 impl AwsRole {

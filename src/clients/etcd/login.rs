@@ -65,8 +65,9 @@ impl EtcdLogin {
         }
     }
 
-    /// Sends a request with a client that was made for this login. Logs in first if that is needed, and again if etcd
-    /// refuses the token. Each change of a user or a role ends all logins with JWT, and such changes often come in a row.
+    /// Sends a request with a client that was made for this login. Logs in first if needed, and again each time etcd
+    /// refuses the token, up to a limit. Each change of a user or a role invalidates all JWTs, and such changes often
+    /// come in a row.
     pub(crate) async fn call<T>(
         &self,
         client: &Client,
@@ -92,8 +93,9 @@ impl EtcdLogin {
 
     /// Starts a login if one is needed, and returns the attempt if the request must wait for it.
     ///
-    /// A token that gets no responses is replaced too, while requests go on with it. etcd's simple tokens name an index of
-    /// its log, and a restored etcd holds their requests back until it has reached that index.
+    /// If requests with the current token get no responses, a new login starts too, but requests don't wait for it.
+    /// The reason: etcd's "simple" tokens contain a log index, and a restored etcd holds back requests with such a
+    /// token until its log has reached that index.
     fn attempt_to_wait_for(
         &self,
         client: &Client,
@@ -233,5 +235,5 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(15);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The backoff is this much longer after a wrong password. That costs etcd a hash too, and only an operator can fix it.
+/// The backoff is this much longer after a wrong password. Each retry costs etcd a hash, and only an operator can help.
 const REFUSAL_FACTOR: u32 = 8;

@@ -225,8 +225,8 @@ async fn carry(library: RelaySide, server: RelaySide) -> io::Result<()> {
 /// would log it as aborted. So this type sends one when it is dropped, also at the end of the process.
 struct RelayedSession {
     stream: AsyncIoAdapter,
-    /// The server has answered the last request. If not, it may be waiting for a lock, and must first see the
-    /// connection end.
+    /// The server has answered the last request. If not, the server may be waiting for a lock. No `COM_QUIT` is sent
+    /// then, so that the server sees the end of the connection first.
     has_answered: bool,
 }
 

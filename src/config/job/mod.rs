@@ -121,8 +121,8 @@ impl JobFile {
         self.read(key, read).unwrap_or_default()
     }
 
-    /// Reads pairs, and returns each as `NAME=URL`. The file may have them in that form or as a map, alone or in a
-    /// list.
+    /// Reads pairs of a name and a URL, and returns each as `NAME=URL`. In the file, the value is `NAME=URL`, a map
+    /// from names to URLs, or a list of these.
     pub(crate) fn pairs(&mut self, key: &str) -> Vec<PlacedValue<String>> {
         let read = |reader: &mut ConfigReader, item: &ConfigItem<'_>| {
             let entries = one_or_list(item);

@@ -64,7 +64,7 @@ impl ReferenceTables {
         self.0.insert(at, ReferenceTable { title, paths, rows });
     }
 
-    /// Adds the table of a map, unless there is an equal one. Returns the title of that table.
+    /// Adds the table of a map, unless an equal table exists. Returns the title of the new or the existing table.
     fn add_map(&mut self, path: String, protocol: Option<&str>, keys: &[KeyDefinition]) -> String {
         let at = self.0.len();
         let rows = self.rows(&path, protocol, keys);
@@ -81,7 +81,7 @@ impl ReferenceTables {
         self.0[at].title.clone()
     }
 
-    /// The rows of these keys. It adds the tables that they link to.
+    /// The rows for these keys. For each key with a nested map, this also adds that map's table.
     fn rows(&mut self, path: &str, protocol: Option<&str>, keys: &[KeyDefinition]) -> Vec<ReferenceRow> {
         let row = |key: &KeyDefinition| {
             let mut value = in_words(&key.shape);

@@ -41,8 +41,8 @@ pub enum ClaimComparison {
 pub enum FenceStep {
     /// The highest token seen is durable and open, or none was seen yet.
     Open,
-    /// A raise or a reset waits for older flights, for the end of doubts, or for the end of the wait after a
-    /// crash.
+    /// A raise or a reset waits until older flights have settled, including those in doubt, or until the wait after a
+    /// crash is over.
     Draining,
     /// The ledger was asked to make this mark durable. This commit is the ledger's, and not that of a flight.
     Committing(PersistRequest),
@@ -93,7 +93,7 @@ pub struct FenceCore {
     step: FenceStep,
     /// An operator's reset that is not durable yet.
     reset: Option<Token>,
-    /// When each flight in doubt counts as settled, the earliest first.
+    /// The *doubts*: for each flight in doubt, the moment at which it counts as settled. The earliest comes first.
     doubts: SmallVec<[Moment; 2]>,
 }
 
@@ -164,8 +164,8 @@ impl FenceCore {
         }
     }
 
-    /// Checks `max_step`. If `claim` would raise the fence by more, returns the token that it would raise from. The
-    /// first token of a resource may have any size. Changes nothing.
+    /// Checks `max_step`. If `claim` would raise the fence by more than that, returns the token that it would raise
+    /// from. The first token of a resource may have any size. Changes nothing.
     #[must_use]
     pub fn leaps(&self, claim: Claim, max_step: Option<u64>) -> Option<Token> {
         let (Claim::Token(token), Some(max_step)) = (claim, max_step) else {
@@ -286,8 +286,8 @@ impl FenceCore {
     }
 
     /// Takes the response of a ledger that has finished the change. If other gates share the ledger, `mark` can differ
-    /// from the requested one. `is_joined` says whether the ledger still records that this gate uses the resource.
-    /// Without that record, the fast path admits nothing.
+    /// from the requested one. `is_joined` says whether the ledger still records that this gate uses the resource (the
+    /// gate has *joined* it). Without that record, the fast path admits nothing.
     pub fn conclude(
         &mut self,
         fast_path: &FastPath,
@@ -310,7 +310,7 @@ impl FenceCore {
             self.step = FenceStep::Open;
             fast_path.open(mark, is_joined);
         } else {
-            // A higher token or a reset came while the ledger stored this mark. It follows at once, and
+            // A higher token or a reset came while the ledger stored this mark. That change starts at once, and
             // requests that waited for this mark are refused.
             self.step = FenceStep::Draining;
         }
@@ -368,7 +368,7 @@ impl FenceCore {
         self.doubts.insert(at, until);
         let _last = fast_path.settle(); // `advance` below looks at the count itself
         let effects = self.advance(fast_path, now, not_before);
-        // The doubt must be removed also if no raise waits for it.
+        // Set a timer even if no raise is waiting, so that the doubt is removed when it ends.
         FenceEffects {
             timer: Some(effects.timer.map_or(until, |timer| timer.min(until))),
             ..effects

@@ -53,8 +53,8 @@ const UNJOINED: u64 = 1 << 58;
 /// One step of the generation, a number of 26 bits that changes each time the fast path opens.
 const GENERATION: u64 = 1 << 32;
 const GENERATION_MASK: u64 = (UNJOINED - 1) & !(GENERATION - 1);
-/// Set if the gate will leave the resource (undo its join) right after its requests. Each request then has to pin
-/// the fence, which counts it as a user in the table, so that the gate knows when the last request has ended.
+/// Set if the gate will leave the resource (undo its join) as soon as its requests have ended. Each request then has to
+/// *pin* the fence (be counted as its user in the table), so that the gate knows when the last request has ended.
 const EAGER_RELEASE: u64 = 1 << 31;
 /// The number of committed flights: 31 bits, far more than there can be sockets.
 const COUNT_MASK: u64 = EAGER_RELEASE - 1;
@@ -261,7 +261,7 @@ impl FastPath {
     }
 
     /// Makes the fence unjoined and returns true, unless it is in use or was used since the last call. The caller must
-    /// hold the core's lock, and the core must be at rest.
+    /// hold the core's lock. The core must have no raise, no reset, and no flight whose response is lost.
     pub fn leave(&self) -> bool {
         let word = self.word.fetch_or(UNUSED, Ordering::AcqRel);
         word & (SHUT | UNUSED | COUNT_MASK) == UNUSED

@@ -31,7 +31,7 @@ pub(crate) struct JoinPurpose {
 }
 
 impl JoinPurpose {
-    /// The purpose of a join that no mark refuses.
+    /// The purpose of a join that succeeds whatever the mark is.
     pub(crate) const ANY: JoinPurpose = JoinPurpose {
         claim: Claim::Without { until_fenced: false },
         format: TokenFormat::Integer,

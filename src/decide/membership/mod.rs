@@ -89,7 +89,7 @@ pub struct PlanContext<'a> {
     pub me: GateId,
     /// The resource's floor: its lowest valid token if it has no mark, because marks can be forgotten.
     pub floor: Option<Token>,
-    /// Whether all changes of marks must wait. An earlier run that kept no usage records may still write anywhere.
+    /// Whether all changes of marks must wait, because an earlier run without usage records may still write anywhere.
     pub is_held: bool,
     /// Whether a gate is known to be retired.
     pub is_retired: &'a dyn Fn(GateId) -> bool,

@@ -16,8 +16,8 @@ use crate::decide::owner::Revision;
 pub enum TxnCondition {
     /// The mark has this revision.
     MarkIs(Revision),
-    /// There is a mark, at or above the first token and below the second, whose format is comparable with this one.
-    /// The condition may also fail if the ledger can't compare the mark.
+    /// A mark exists, and `first token <= mark < second token`. Its format is comparable with the given format. The
+    /// condition may also fail if the ledger can't compare the mark.
     MarkBetween(TokenFormat, Token, Token),
     /// The pending change has this revision.
     WantIs(Revision),

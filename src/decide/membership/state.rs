@@ -86,7 +86,7 @@ pub struct Membership {
     goal: MembershipGoal,
     /// The change that began at this gate, if there is one.
     own: Option<LocalChange>,
-    /// The ledger was seen to have `own`, or a higher token, as its pending change. When that change is gone, `own` is
+    /// A view has shown `own`, or a higher token, as the pending change. Once that pending change is gone, `own` is
     /// done.
     is_pending: bool,
     /// If `own` is a reset: the mark that it may replace.
@@ -119,8 +119,8 @@ impl Membership {
         }
     }
 
-    /// Sets the goal to finish a change. The fence must be shut and drained. If `own` is `None`, the change is another
-    /// gate's.
+    /// Sets the goal to finish a change. The fence must have stopped admitting requests, and must have drained. If
+    /// `own` is `None`, the change is another gate's.
     pub fn conclude(&mut self, own: Option<LocalChange>) {
         own.into_iter().for_each(|own| self.adopt(own));
         self.set_goal(MembershipGoal::Conclude);
@@ -131,7 +131,7 @@ impl Membership {
         let Some(RequestedChange::Reset { from, to }) = change else {
             return self.conclude(change.map(|raise| LocalChange::Raise(raise.level())));
         };
-        // The fence repeats its request after a failure. The precondition may know the revision by then, so it stays.
+        // The fence repeats its request after a failure. Keep the old precondition then: it may know the revision.
         if self.own != Some(LocalChange::Reset(to)) {
             self.reset_precondition = Some(ResetPrecondition::Token(from));
         }
@@ -146,8 +146,8 @@ impl Membership {
         self.reset_precondition == Some(ResetPrecondition::Changed)
     }
 
-    /// Checks the reset's precondition against the view. Once the reset is the pending change, the mark can't change
-    /// otherwise, so the checks end.
+    /// Checks the reset's precondition against the view. Once the reset is the pending change, nothing else can change
+    /// the mark, so the checks end.
     fn check_reset_precondition(&mut self) {
         if !self.is_pending {
             self.reset_precondition = self
@@ -212,7 +212,8 @@ impl Membership {
         self.is_view_outdated = true;
     }
 
-    /// Makes this the gate's own change, unless it has the same one, a higher raise, or a reset that outranks a raise.
+    /// Makes `own` this gate's change. It is ignored if the gate already has the same change. A raise is also ignored
+    /// if the gate has a reset, or a raise that is at least as high.
     fn adopt(&mut self, own: LocalChange) {
         let is_newer = match (self.own, own) {
             (Some(LocalChange::Raise(old)), LocalChange::Raise(new)) => old.token < new.token,
@@ -243,7 +244,7 @@ impl Membership {
     }
 
     /// The operation that finishes another gate's raise while this gate leaves. No gate watches usage records, so the
-    /// other gate would not notice if this one only deleted its record.
+    /// other gate would not notice if this gate only deleted its record.
     fn hand_over_op(&self, context: &PlanContext<'_>) -> Option<PlannedOp> {
         let is_awaited = self.own.is_none() && matches!(self.view.want, Some((PendingChange::Raise(_), _)));
         let finish = self.finish_ops(context).filter(|_| is_awaited)?;
@@ -350,8 +351,8 @@ impl Membership {
         matches!(self.own, Some(LocalChange::Reset(_))) && !self.has_dropped_reset()
     }
 
-    /// This gate's token, if it would raise the mark of the view. Without a mark the floor counts, because the mark may
-    /// have been forgotten.
+    /// This gate's token, if it would raise the mark of the view. A missing mark may have been forgotten, so the token
+    /// must then reach the floor, which is the lowest valid token of resources without a mark.
     fn own_raise(&self, context: &PlanContext<'_>) -> Option<MarkLevel> {
         let Some(LocalChange::Raise(own)) = self.own else {
             return None;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::base::Moment;
 
-/// How long a running gate may take to confirm a stop. The gate adds this time to the `settle_after` that it records
-/// (how long its writes may still take effect), so the other gates wait for it too.
+/// How long the threads of a running gate may take to confirm a stop. The gate records how long its writes may still
+/// take effect (`settle_after`), and adds this time to that record, so that the other gates wait for it too.
 pub(crate) const KILL_GRACE: Duration = Duration::from_secs(2);
 
 /// The state of the kill timer during one term, that is, one period of ownership.

@@ -84,7 +84,7 @@ impl LeaseValidity {
         self.until
     }
 
-    /// Whether the owner may send a fenced byte now.
+    /// Whether the owner may send bytes of a token-checked request now.
     #[must_use]
     pub fn holds(&self, now: Moment) -> bool {
         !self.expired && now < self.until

@@ -18,7 +18,7 @@ pub struct Revision(pub i64);
 pub struct MarkWriteAttempt {
     /// The token.
     pub token: Token,
-    /// Whether this is a reset, which may lower the mark.
+    /// Whether this is an operator's reset, which may lower the mark.
     pub reset: bool,
     /// The revision that the transaction expects the mark to have.
     pub known: Revision,
@@ -60,7 +60,7 @@ pub fn judge(
     }
     let revision = stored.map_or(Revision(0), |stored| stored.revision);
     if revision == attempt.known {
-        // The transaction has not taken effect. It still may, but then the next one is refused: both expect
+        // The transaction has not taken effect. It still may, but then the retry is refused, because both expect
         // this revision.
         return AttemptOutcome::Again(revision);
     }
@@ -71,8 +71,8 @@ pub fn judge(
         return AttemptOutcome::Foreign; // This is an older copy of the store.
     }
     if attempt.reset {
-        // Either this reset has taken effect, or an earlier raise without a response. Writing the reset again
-        // makes it certain.
+        // The write that has taken effect is either this reset, or an earlier higher token whose response was lost.
+        // Writing the reset again makes it certain.
         return AttemptOutcome::Again(revision);
     }
     match stored.token.cmp(&attempt.token) {

@@ -24,7 +24,7 @@ impl OwnerOverlap {
     /// How long the overlap lasts for an instance that finds the marker `found`, or none in a new ledger.
     ///
     /// `recorded` is the lease length that is stored with the marker. Older versions store none. Then the larger of two
-    /// lengths counts: `observed`, which the old owner's lease was seen to have, and this instance's `own`.
+    /// lengths counts: `observed`, the length seen on the old owner's lease, and `own`, this instance's lease length.
     #[must_use]
     pub fn length(
         found: Option<RunMarker>,

@@ -172,8 +172,8 @@ impl OrphanedSession {
         self.state.lock().record(finding, now + self.settle_after)
     }
 
-    /// Whether the wait is over without any finding. It returns true only once, so that the caller can tell the
-    /// operator, who has got no message about this orphan so far.
+    /// Whether the wait is over without any finding. It returns true only once, so that the caller can log a single
+    /// message. Without a finding, the operator has had no message about this orphan so far.
     pub(crate) fn is_first_timeout(&self, now: Instant) -> bool {
         let mut state = self.state.lock();
         state.finding.is_none() && state.until <= now && !std::mem::replace(&mut state.has_timed_out, true)
@@ -233,7 +233,7 @@ impl OrphanedSession {
         self.state.lock().search.add_home(upstream);
     }
 
-    /// Whether a server at this upstream has to count as the session's server if it can't identify itself.
+    /// Whether to assume that a server at this upstream is the session's server, if that server can't identify itself.
     pub(crate) fn is_expected_at(&self, upstream: &str) -> bool {
         let search = &self.state.lock().search;
         search.is_home(upstream) || search.is_stray(&self.upstreams.lock()) && !search.is_ruled_out(upstream)
@@ -389,8 +389,8 @@ impl OrphanRegistry {
         all.iter().filter_map(Weak::upgrade).filter(is_open).collect()
     }
 
-    /// Makes raises wait for one more probe at this upstream, because a new lock holder has come. This concerns the
-    /// orphans that have a home there and the stray ones, if their wait is over or could end before that probe. The
+    /// Makes raises wait for one more probe at this upstream, because a new lock holder has come. It applies to stray
+    /// orphans and to those with a home there, but only if their timed wait is over or could end before that probe. The
     /// caller has to notify [`OrphanRegistry::opened`].
     pub(crate) fn request_probe(&self, upstream: &str) {
         let soon = Instant::now() + PROBE_DELAY_USUAL;
@@ -400,7 +400,8 @@ impl OrphanRegistry {
             let is_due = is_open && state.until <= soon && state.finding != Some(ProbeFinding::Alive);
             if is_due && (state.search.is_home(upstream) || state.search.is_stray(&self.upstreams.lock())) {
                 state.probes_requested.insert(upstream.to_owned());
-                // Regular probes skip an upstream that is ruled out. But its name or its primary may have moved.
+                // Regular probes skip an upstream that has led to another server. But its DNS name or its primary may
+                // have changed since, so wake the probing tasks.
                 if state.search.is_ruled_out(upstream) {
                     self.opened.notify_waiters();
                 }

@@ -78,7 +78,7 @@ impl ProbeSync {
         }
     }
 
-    /// Whether the key has a result that the orphan lacks. The orphan's timeout must not count until it has that result.
+    /// Whether the key has a newer result than the orphan. The orphan must not time out before it has that result.
     pub(crate) fn has_to_take(&self, stored: StoredProbeResult) -> bool {
         stored.probe_result.is_some() && stored.revision > self.revision
     }

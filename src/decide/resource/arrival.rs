@@ -46,7 +46,7 @@ impl ArrivingRequest {
 /// One resource that a request needs.
 pub(crate) struct ArrivalPart<'a, O, C> {
     pub(crate) transition: ResourceTransition<'a, O, C>,
-    /// What the request presents for the resource. It has no proposed token yet.
+    /// What the request presents for the resource. Its field `proposed_token` is not set yet.
     pub(crate) purpose: JoinPurpose,
     /// A lock service has to confirm the token before it can count as a new holder's.
     pub(crate) is_unconfirmed: bool,
@@ -112,7 +112,7 @@ pub(crate) fn arrive<O: Clone, C: ResourceContext>(
 }
 
 /// Whether a resource must be joined first. A gate that doesn't share its ledger knows all marks, and its raises also
-/// record the use. So such a gate joins only for a request that it would admit.
+/// record the use of the resource. So such a gate joins only for a request that it would admit without a raise.
 fn needs_join<O: Clone, C: ResourceContext>(parts: &[ArrivalPart<'_, O, C>]) -> bool {
     let Some(unjoined) = parts.iter().find(|part| part.transition.is_unjoined()) else {
         return false;
@@ -136,7 +136,7 @@ fn join_first<O: Clone, C: ResourceContext>(
             return refusal;
         }
     }
-    // A request with several resources raises all of them or none, and one join can't promise that.
+    // A request with several resources must raise all of them or none, and separate joins can't promise that.
     let may_propose = request.may_wait && matches!(parts, [only] if !only.is_unconfirmed);
     let mut arrival = ArrivalDecision::Waits { raised: false };
     for (index, part) in parts.iter_mut().enumerate() {
@@ -271,7 +271,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
 
     /// Records that a request has the highest token. If it has raised the fence, `effects` are those of the raise.
     pub(super) fn accept_token(&mut self, effects: FenceEffects, origin: impl Fn() -> O, now: Moment) {
-        // An arrival wakes other requests only if it shuts the fast path.
+        // On an arrival, `wake` is set only if the fast path was shut, which means that a raise has begun.
         let has_raised = effects.wake;
         if has_raised {
             let origin = origin();

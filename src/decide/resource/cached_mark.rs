@@ -21,8 +21,8 @@ pub(crate) struct CachedMark {
 }
 
 impl CachedMark {
-    /// How long the mark is used. Only a reset can make its refusals wrong, so the operator gets the response to a reset
-    /// only after this time.
+    /// How long the cached mark is used. Only an operator's reset can lower a mark, and so make these refusals wrong.
+    /// Therefore the operator gets the response to a reset only after this time.
     pub(crate) const TTL: Duration = Duration::from_millis(250);
 
     /// Why the mark refuses a request that first arrived at `came_at`, if it does. `index` is the resource's position in

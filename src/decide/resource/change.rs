@@ -43,8 +43,8 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.push_effects(effects);
     }
 
-    /// Handles another gate's pending change. A gate that has not joined the resource has nothing to drain, and its next
-    /// join finds the change.
+    /// Handles another gate's pending change. If this gate has not *joined* the resource (recorded its use in the
+    /// ledger), it has nothing to drain, and its next join finds the change.
     pub(super) fn on_pending_change(&mut self, pending_change: PendingChange, now: Moment) {
         if !self.is_unjoined() {
             let (PendingChange::Raise(level) | PendingChange::Reset(level, _)) = pending_change;
@@ -180,7 +180,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         self.push_effects(effects);
     }
 
-    /// The reply that a single gate's ledger implies. That ledger stores the mark as requested, with the usage record.
+    /// The reply that a single gate's ledger implies: it has stored the mark as requested, and recorded the gate's use.
     fn reply_to(&self, persist: PersistRequest) -> ChangeReply {
         let mark = MarkLevel {
             is_vacant: false,

@@ -34,7 +34,7 @@ pub(crate) enum ResourceEffect<O> {
     ResetDone(Token),
     /// The operator's reset to this token will never happen, because another gate has changed the mark.
     ResetDropped(Token),
-    /// The gate has joined, so plan when it leaves. An eager release follows right after the new holder's requests.
+    /// The gate has joined, so plan when it leaves. With `is_eager_release`, it leaves once the holder's requests end.
     PlanRelease {
         is_eager_release: bool,
     },
@@ -62,7 +62,8 @@ pub(crate) enum ResourceNotification<O> {
     /// A holder has presented the highest token, which had no known holder so far. `mark` is `None` if a pending raise
     /// will name the holder.
     Occupied { mark: Option<Token>, origin: O },
-    /// A join has found its proposed token as the mark, so the holder has come back. Eager releases should wait longer.
+    /// A join has found that its token already is the mark, so the holder has come back. The gate should then wait
+    /// longer before it leaves resources.
     HolderReturned,
     /// The fast path has opened after a change that took this long.
     Drained(Duration),

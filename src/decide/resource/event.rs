@@ -30,10 +30,10 @@ pub(crate) enum ResourceEvent<O> {
     },
     /// Another gate has stored a pending change: a raise or a reset that waits for this gate to leave the resource.
     ChangePending(PendingChange),
-    /// An operator sets the mark. No other reset may be pending. If several gates are active, this one must have joined.
+    /// An operator sets the mark. No other reset may be pending. With several active gates, this gate must have joined.
     Reset { token: Token, format: TokenFormat },
-    /// The watch of the lock service raises the mark above a holder that is gone. The token must compare as a raise.
-    /// If several gates are active, this one must have joined.
+    /// The lock service has reported that a holder is gone, so raise the mark above its token. `token` must compare as
+    /// a raise. With several active gates, this gate must have joined.
     ShutOut {
         token: Token,
         format: TokenFormat,

@@ -151,8 +151,9 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         }
     }
 
-    /// Starts a raise for a proposed token that the join has not used, because of another gate or a new floor. If the
-    /// raise waited for the request's next arrival, a pipeline's commands would raise their marks one by one.
+    /// Starts a raise for a proposed token that the join has not used, because another gate or a changed floor has
+    /// prevented that. (A floor is the lowest valid token of a resource without a mark.) If the raise waited for the
+    /// request's next arrival, a pipeline's commands would raise their marks one by one.
     fn raise_unused_proposal(&mut self, purpose: &JoinPurpose, origin: &O, now: Moment) {
         let Some(level) = purpose.proposed_token else {
             return;

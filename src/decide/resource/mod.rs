@@ -44,7 +44,7 @@ pub(crate) struct ResourceMachine<O> {
     join: JoinState,
     /// The mark that the last join has read, if that join wrote no usage record.
     cached_mark: Option<CachedMark>,
-    /// The gate has joined a resource that has no mark. Only this state keeps such a fence in the table.
+    /// The gate has joined a resource that has no mark. Without this flag, the table would drop the markless fence.
     is_joined_without_mark: bool,
     /// The origin of the highest token. `None` if it came to another gate.
     raised_by: Option<O>,
@@ -109,7 +109,7 @@ impl<O> ResourceMachine<O> {
         self.join == JoinState::Failed
     }
 
-    /// Whether no change, doubt or join is pending. Only then the gate may leave the resource.
+    /// Whether no change, join or write with a lost response is pending. Only then may the gate leave the resource.
     pub(crate) fn is_idle(&self) -> bool {
         self.core.is_at_rest() && !self.is_joining()
     }

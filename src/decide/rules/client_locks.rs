@@ -208,8 +208,8 @@ impl<'a> ClientLocks<'a> {
 }
 
 /// Whether a reload changes which lock guards which resource, while some rule enforces. Every such change can stop a
-/// write. A new entry can assign a resource to another lock than the client's. After an entry is removed, a list of
-/// tokens has no token for its resources.
+/// write. A new entry can assign a resource to another lock than the client's. After an entry is removed, the gate
+/// can't choose a token for that entry's resources from a client's list.
 pub(crate) fn changes_locks<R: RuleList>(after: &R, before: &R) -> bool {
     after.former().guards != before.former().guards
         && after.terms().any(|rule| rule.mode == RuleMode::Enforce)

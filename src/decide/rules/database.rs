@@ -49,7 +49,7 @@ pub struct DatabaseRule {
     pub database: String,
     /// The pattern for the user's name, in which `*` stands for any characters.
     pub user: String,
-    /// A session without a token for its resources starts as read-only, and is not fenced.
+    /// A session without a token for its resources starts as read-only, and no token is checked for it.
     pub read_only_without_token: bool,
     /// The fences: at least one, unless the rule denies.
     pub fences: Box<[DatabaseFence]>,
@@ -62,7 +62,7 @@ pub struct DatabaseFence {
     pub resource: ResourceNaming,
     /// Where the token comes from.
     pub token: LoginSource,
-    /// The server gets the user's name without the token.
+    /// Whether the token is removed from the user's name before the server gets that name.
     pub strip: bool,
     /// How the tokens are written.
     pub format: TokenFormat,
@@ -130,7 +130,7 @@ impl DatabaseRules {
         self
     }
 
-    /// A subset of the rules that, for each mode, reads every part of a login that the whole list reads.
+    /// A few rules that stand for the whole list: for each mode, they read all parts of a login that the list reads.
     pub(crate) fn samples(&self) -> impl Iterator<Item = &DatabaseRule> {
         self.former.shortcuts.samples(&self.rules)
     }
@@ -154,7 +154,7 @@ impl DatabaseRules {
         })
     }
 
-    /// Extracts the claims of a session, and returns its rule. With a rule but no claims, it must be read-only.
+    /// Extracts the claims of a session, and returns its rule. A session with a rule but no claims must be read-only.
     pub(crate) fn extract(
         &self,
         login: &DatabaseLogin,
@@ -359,8 +359,8 @@ impl DatabaseRule {
         }
     }
 
-    /// For a rule from before a reload: the resources and tokens that it can read, even if it would refuse the
-    /// session. If the client sends a list of tokens, only the current rule can choose among them.
+    /// For a rule from before a reload: the resources and tokens that this rule finds, even if it would refuse the
+    /// session. If the client sends a list of tokens, the claims get none, because only the current rule can choose.
     fn readable_claims(&self, login: &DatabaseLogin, locks: &ClientLocks<'_>) -> Vec<FormerClaim> {
         let fences = self.fences.iter().zip(self.tokens(login)).enumerate();
         let claims = fences.filter_map(|(index, (fence, sent))| {

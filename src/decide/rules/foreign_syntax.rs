@@ -158,7 +158,7 @@ impl ForeignPattern {
                 if self.translated.ends_with('*') => {}
             (ConstructMeaning::Part | ConstructMeaning::Rest, Value | Name) => self.translated.push('*'),
             (ConstructMeaning::Rest, Key) if matches!(after, "" | "$") => self.translated.push('*'),
-            // Two captures in a row are refused, and the first one takes the text of both.
+            // A pattern may not have two captures in a row, so the previous capture also stands for this construct.
             (ConstructMeaning::Part | ConstructMeaning::Rest, Path | Key)
                 if self.translated.ends_with('}') => {}
             (ConstructMeaning::Part | ConstructMeaning::Rest, Path | Key) => {
@@ -196,8 +196,8 @@ pub(crate) fn warning_about_glob(text: &str, syntax: PatternKind) -> Option<Stri
     Some(ForeignPattern::read(text, syntax)?.warning(text, |_| true))
 }
 
-/// The warning for a pattern of keys with a hash tag that looks like a placeholder of Jinja or Go: `{{id}}`,
-/// `{{ order }}`. Other names, as in `{{orders}}`, are usual hash tags.
+/// The warning for a Redis key pattern whose hash tag looks like a placeholder of Jinja or Go: `{{id}}`,
+/// `{{ order }}`. Other names, as in `{{orders}}`, count as real hash tags.
 pub(crate) fn warning_about_placeholder(text: &str) -> Option<String> {
     let (before, rest) = text.split_once("{{")?;
     let (inside, after) = rest.split_once("}}")?;

@@ -99,7 +99,7 @@ impl ForgetPolicy {
 
     /// When the mark of this resource is deleted; `None` if it stays. `format` is the format of the mark's token.
     pub(crate) fn expiry_of(&self, resource: &str, format: TokenFormat) -> Option<MarkExpiry<'_>> {
-        // `verify` may use another lock service than the real holders, so its tokens must not raise a floor.
+        // `fencegate verify` may use another lock service than the real clients, so its tokens must not raise a floor.
         if resource.contains(VERIFY_INFIX) {
             return None;
         }

@@ -133,15 +133,15 @@ impl<R> FormerRules<R> {
     }
 }
 
-/// Copies the earlier rules of `before` to `rules` at a reload. `before` itself is added only if it has names that
-/// would otherwise be lost. So the list doesn't grow when reloads alternate between the same few files.
+/// Copies the earlier rules of `before` to `rules` at a reload. `before` itself is added only if some of its resource
+/// names would otherwise be lost. So the list doesn't grow when reloads alternate between the same few files.
 pub fn take_over<R: RuleList>(rules: &R, before: &Arc<R>) {
     take_over_all(rules, [before]);
 }
 
 /// [`take_over`] for rules that replace those of several listeners.
 pub(crate) fn take_over_all<'r, R: RuleList + 'r>(rules: &R, replaced: impl IntoIterator<Item = &'r Arc<R>>) {
-    // A reload that first consults the other gates has done this already.
+    // The list is already filled if the reload has consulted the other gates first.
     if rules.former().earlier.get().is_some() {
         return;
     }
@@ -160,8 +160,8 @@ pub(crate) fn take_over_all<'r, R: RuleList + 'r>(rules: &R, replaced: impl Into
 }
 
 impl<R: RuleList> FormerRules<R> {
-    /// Like [`RuleList::renaming`], but also compares the key `s3`. Rules that find the bucket elsewhere see other paths,
-    /// which counts as a rename.
+    /// Like [`RuleList::renaming`], but also compares the key `s3`. If that key changes where the bucket's name is
+    /// read, the rules see other paths, and that counts as a rename.
     pub(crate) fn renaming(rules: &R, before: &R) -> RenameEffect {
         let enforces = |rules: &R| rules.terms().any(RuleTerms::enforces);
         match !rules.former().reads_like(before.former()) && enforces(rules) && enforces(before) {
@@ -178,7 +178,8 @@ impl<R: RuleList> FormerRules<R> {
         }
     }
 
-    /// Adds `before` to the earlier rules of `rules`, if neither `rules` nor its earlier rules have all of its names.
+    /// Adds `before` to the earlier rules of `rules`, unless `rules` or one of its earlier rule lists already produces
+    /// all resource names of `before`.
     pub(crate) fn remember(rules: &R, before: &Arc<R>) {
         let lacks_names = |other: &R| FormerRules::renaming(other, before) != RenameEffect::Same;
         if lacks_names(rules) && rules.former().all().all(|earlier| lacks_names(&earlier.rules)) {

@@ -87,8 +87,8 @@ fn integer(text: &str) -> Option<Cow<'_, str>> {
 }
 
 /// The name of a number with a fraction or an exponent, such as `7.0`. Most stores read such a number as a float, so it
-/// names an id only if it is whole and a float holds it exactly. The digits are checked as text, because our own float
-/// would round `7.00000000000000001` too.
+/// names an id only if it is whole and a float holds it exactly. The digits are checked as text, because parsing
+/// them as a float would round `7.00000000000000001` to 7.
 fn whole_float(number: &str) -> Option<String> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));

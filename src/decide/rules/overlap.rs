@@ -37,8 +37,8 @@ struct IndexedRules<'r, R> {
 /// The rules from before or after a reload, with what is known about their relation to the other list.
 struct ComparisonSide<'r, R> {
     list: IndexedRules<'r, R>,
-    /// For each rule, the first rule of the other list that covers it. Later rules of that list get none of its
-    /// requests.
+    /// For each rule, the first rule of the other list that covers it. No rule after that position in the other list
+    /// gets any of the covered rule's requests.
     covers: Vec<Option<usize>>,
     /// The running maximum of `covers`.
     highest: Vec<Option<usize>>,
@@ -184,7 +184,7 @@ impl<'r, R: AnyRule> ComparisonSide<'r, R> {
         self.list.rules.iter().enumerate()
     }
 
-    /// Whether some rule of the other list for which `wanted` is true could match a request of the rule at `own`.
+    /// Whether the rule at position `own` could share a request with a rule of `other` that `wanted` accepts.
     fn shares_with(&self, own: usize, other: &Self, wanted: impl Fn(&R) -> bool) -> bool {
         let rule = &self.list.rules[own];
         let constraints = &self.list.constraints[own];

@@ -70,8 +70,8 @@ impl FenceRename {
         self.to.types.iter().any(is_new) && self.from.format.same_kind(self.to.format)
     }
 
-    /// The new name for an old one whose id isn't in its canonical spelling. Placeholders with the same name count
-    /// as the same id.
+    /// The new name for an old name whose id isn't in canonical form, such as `007` for `7`. Placeholders with the
+    /// same name count as the same id.
     pub(crate) fn name_with_types(&self, old: &str) -> Option<String> {
         self.from.pattern.fits(old).then_some(())?;
         let spelled = self.from.captures(old)?;

@@ -46,8 +46,8 @@ impl RuleShortcuts {
         });
     }
 
-    /// The result of `try_on` for the first rule for which it isn't `None`. `value_of` gives the request's value for a
-    /// field. The last call of `try_on` is always for that rule.
+    /// Finds the first rule for which `try_on` returns `Some`, and returns that result. The last call of `try_on` is
+    /// always for that rule. `value_of` gives the request's value for a field.
     #[inline]
     pub(super) fn first<'r, 'a, R, T>(
         &self,

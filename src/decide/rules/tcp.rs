@@ -242,8 +242,8 @@ impl TcpFence {
         let text = match self.token {
             TcpToken::Tlv(kind) => only(opening.tlvs, kind)?,
             TcpToken::Preface => match opening.preface {
-                // The rule names the resource itself, so the client probably meant its only word as the
-                // token.
+                // The preface has a resource but no token. The rule doesn't take the resource from the preface, so
+                // the client probably meant that word as the token.
                 Some((_, None)) if self.resource != TcpResource::Preface => {
                     return Err(
                         "the first line is incomplete: it must have FENCE, the resource and the token",

@@ -7,7 +7,7 @@ use super::{FenceIndex, FenceSummary, RuleMode};
 use crate::base::TokenFormat;
 
 /// The fences of all enforcing rules, by their kind of token. A fence is the part of a rule that names a resource and
-/// reads its token. Rules that only observe have marks of their own.
+/// reads its token. Rules that only observe are left out, because they keep separate marks.
 #[derive(Clone, Debug, Default)]
 pub struct TokenKinds {
     numbers: FenceIndex,

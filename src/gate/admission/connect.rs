@@ -17,8 +17,8 @@ use crate::marks::keeper::{Flight, FlightCut, Keeper};
 
 /// Opens a backend connection for an admitted request, unless its flight is cut meanwhile.
 ///
-/// If all connections are in use, the request waits for one. `raised` is the rule's `drain_timeout` if the request
-/// was the first with its token. Such a request waits for that long, as it would for older writes, and it may use
+/// If all connections are in use, the request waits until one is free. `raised` is the rule's `drain_timeout` if the
+/// request was the first with its token. Such a request waits for up to that time, and it may use
 /// the connections that are reserved for fenced writes. So other clients can't keep a new holder out by occupying
 /// every connection.
 ///
@@ -73,7 +73,7 @@ pub async fn connect_early(pool: &UpstreamPool, purpose: ConnPurpose) -> Result<
 pub(crate) fn no_connection(pool: &UpstreamPool, why: &PoolError, raised: bool) -> Refusal {
     match why {
         PoolError::Full => {
-            // `overloaded` would tell the client that nothing was raised.
+            // `overloaded` would tell the client that its token has not become the highest one.
             let reason = if raised {
                 Reason::Draining
             } else {

@@ -9,8 +9,9 @@ use crate::decide::rules::verdict::{RequestClaims, Verdict};
 use crate::marks::keeper::{FenceClaim, Flight, Keeper, ResourceAccess};
 use crate::observe::DecisionCounters;
 
-/// Admits a request if that needs no wait and no report, and returns the [`Flight`] that is needed to send it. `claims`
-/// are its resources and tokens. With `None`, no counter was updated, and the caller must use [`super::enter`].
+/// Admits a request that needs no wait and no report, and returns the [`Flight`] without which it can't be sent.
+/// `claims` are its resources and tokens. After `None`, no counter was updated, and the caller must use
+/// [`super::enter`].
 #[inline]
 pub(crate) fn enter_fast_path<'k>(
     keeper: &'k Arc<Keeper>,

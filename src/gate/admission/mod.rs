@@ -82,7 +82,7 @@ pub(crate) struct AdmissionContext<'a> {
     pub(crate) write: bool,
     /// The client, which is recorded as the source of a raise.
     pub(crate) by: RaiseSource,
-    /// The client's own statement of its name and its lock.
+    /// What the client says about itself: its name and its lock.
     pub(crate) stated: &'a RawStatement,
 }
 
@@ -335,8 +335,8 @@ impl<'a> WaitingRequest<'a> {
         )
     }
 
-    /// Starts the request's raises without waiting for them. It also starts the joins, by which the gate records that
-    /// it uses a resource. Both continue in the background, and don't count towards `max_waiting`.
+    /// Starts the request's raises without waiting for them. It also starts to record this gate as a user of each
+    /// resource. Both continue in the background, and don't count towards `max_waiting`.
     pub(crate) fn begin(
         self,
         keeper: &Arc<Keeper>,

@@ -188,7 +188,7 @@ impl Refusal {
         self.about(resource_claims, index)
     }
 
-    /// The refusal of an instance that is not the owner of the marks, and so may not let fenced requests through.
+    /// The refusal of an instance that may not admit fenced requests, because it doesn't own the marks.
     #[must_use]
     pub fn not_owner(keeper: &Keeper) -> Refusal {
         let (reason, detail) = keeper.why_no_owner();
@@ -333,7 +333,7 @@ pub(crate) fn report(
     mut event: events::RefusalDetails<'_>,
 ) {
     let client = stated.decoded();
-    // A rule that only observes has marks of its own, and their raises are not remembered.
+    // A rule that only observes keeps separate marks, and nothing records who has raised them.
     let is_stale = event.reason == Reason::StaleToken && !event.observed;
     let remarks = match event.resource.filter(|_| is_stale) {
         Some(resource) => {

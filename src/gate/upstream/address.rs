@@ -50,7 +50,7 @@ pub(crate) struct ProbeTarget {
 }
 
 impl UpstreamConn {
-    /// A copy of `upstream` that is pinned to this connection's address, because its name may lead to other servers too.
+    /// A copy of `upstream` that is pinned to this connection's address. The host name may lead to other servers too.
     #[must_use]
     pub fn same_server(&self, upstream: &UpstreamConfig) -> UpstreamConfig {
         let server = upstream.at(self.server().unwrap_or(&upstream.url));
@@ -62,12 +62,12 @@ impl UpstreamConn {
         }
     }
 
-    /// The server that this connection leads to, if its backend can be several.
+    /// The server that this connection leads to, if the backend can have several servers.
     pub(crate) fn server(&self) -> Option<&UpstreamUrl> {
         Some(&self.registration.as_ref()?.to.server)
     }
 
-    /// The server that this connection leads to, and its address, if its backend can be several.
+    /// The server that this connection leads to, and its address, if the backend can have several servers.
     pub(crate) fn destination(&self) -> Option<ConnDestination> {
         Some(self.registration.as_ref()?.to.clone())
     }
@@ -113,7 +113,7 @@ impl SessionProber<'_> {
             indexes: (0..recorded.len()).filter(is_open).collect(),
         };
         for (index, finding) in self.probe_target(by_name, self.deadline, &query).await {
-            // If both probes fail to see the session, keep the more specific reason from its own address.
+            // If both probes fail to see the session, keep the more specific reason from the recorded address.
             if findings[index].is_none() || !finding.is_inconclusive() {
                 findings[index] = Some(finding);
             }

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 
 use super::UpstreamConn;
 
-/// One core's idle connections. Other threads lock them only to count them, or to close one whose slot they need.
+/// One core's idle connections. Other threads lock them only to count them, or to close one at `max_connections`.
 pub(super) type SharedIdleConns = Mutex<IdleConns>;
 
 /// Two stacks of idle connections. In each, the connection that was used last is at the end.

@@ -61,7 +61,7 @@ pub struct UpstreamConn {
     stream: NetStream,
     /// How long the backend may leave sent bytes unacknowledged.
     ack_timeout: Duration,
-    /// The present request or session has committed a write, and another instance could take over.
+    /// The present request or session has committed a write, and another instance could take over this gate's lease.
     has_leased_write: bool,
     /// Bytes that were received and not consumed yet.
     pub inbox: ByteBuf,
@@ -410,8 +410,8 @@ impl UpstreamConn {
     }
 
     /// Makes the kernel abort the connection if the backend pauses reading. This is for a connection that stays open
-    /// after its flight ends. Otherwise bytes that wait in the kernel could arrive after the gate has stopped waiting
-    /// for their write.
+    /// after its flight ends. Otherwise bytes in the kernel's send buffer could reach the backend after the gate has
+    /// stopped waiting for that write.
     pub(crate) fn allow_no_pause(&self) {
         self.stream.give_up_after(self.ack_timeout);
         // The kernel checks that limit only with its next window probe. After a long pause, that would be too late.
@@ -428,8 +428,8 @@ impl UpstreamConn {
         self.stream.tcp_info().is_some_and(|info| info.unsent > 0)
     }
 
-    /// After the backend has closed its side: whether it has acknowledged all bytes, and has sent no reset. This is
-    /// always true for a Unix socket, because a close with unread bytes gives an error there, and no clean end.
+    /// Whether a backend that has closed its side has acknowledged all bytes, and has sent no reset. This is always
+    /// true for a Unix socket, because a close with unread bytes gives an error there, and no clean end.
     pub(crate) fn has_delivered_all(&self) -> bool {
         let is_delivered = |info: TcpInfo| info.is_alive && !info.has_queue();
         self.stream.tcp_socket().is_none() || self.stream.tcp_info().is_some_and(is_delivered)

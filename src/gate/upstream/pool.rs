@@ -67,7 +67,7 @@ impl UpstreamPool {
         UpstreamPool { route, ..self }
     }
 
-    /// Pins new connections to the server and address of an existing one, wherever the host name leads now.
+    /// Pins new connections to the server and address of an existing connection, wherever the host name leads now.
     pub(crate) fn only_to(self, only_to: Option<ConnDestination>) -> UpstreamPool {
         UpstreamPool { only_to, ..self }
     }
@@ -242,7 +242,7 @@ impl UpstreamPool {
         self.slots.announce_idle();
     }
 
-    /// Like [`UpstreamPool::put`]. If a lock holder has used the connection, it becomes reserved for holders if there is room.
+    /// Like [`UpstreamPool::put`]. If there is room, a connection that a lock holder has used is reserved for holders.
     #[inline]
     pub(crate) fn keep_for(&self, priority: ReservePriority, mut conn: UpstreamConn, now: Instant) {
         conn.slot.reserve_for(priority);

@@ -35,7 +35,7 @@ pub struct UpstreamStatus {
     pub(crate) state: UpstreamState,
     /// The server that gets the connections.
     pub(crate) server: Option<UpstreamUrl>,
-    /// The problem and a hint. The text has no part that changes by itself, because each change is logged.
+    /// The problem and a hint. It must not contain times or counters, because each change of the text is logged.
     pub(crate) error: Option<String>,
 }
 
@@ -212,9 +212,9 @@ impl UpstreamStatus {
 }
 
 impl SearchHandle {
-    /// Calls `decide` with this search's own history, which outlasts a reload, and with the knowledge of all gates. The
-    /// third argument is a moment: only polls that began after it are surely newer than the shared knowledge. Returns
-    /// `None` until that knowledge has been read from the storage that the gates share.
+    /// Calls `decide` with this search's own history, which outlasts a reload, and with what all gates know about the
+    /// primaries. Only polls that began after its third argument are surely newer than that shared knowledge.
+    /// Returns `None` until the shared knowledge has been read from storage.
     pub(crate) fn with_history<M: Any + Default + Send, T>(
         &self,
         decide: impl FnOnce(&mut M, &mut KnownPrimaries, Instant) -> T,

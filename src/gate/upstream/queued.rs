@@ -144,6 +144,6 @@ impl CommitPoint for Flight<'_> {
     }
 }
 
-/// The most bytes of one system call. Each request in it commits, so if the connection broke, the gate would not know
-/// whether any of them has taken effect.
+/// The largest size of one system call. Every request in a call commits. So this limits the number of requests whose
+/// outcome is unknown if the connection breaks.
 const BYTES_MAX: usize = 64 * 1024;

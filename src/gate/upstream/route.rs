@@ -217,7 +217,7 @@ impl Drop for RouteRegistration {
 
 /// How long after a failover a client may still not have noticed the end of its session.
 const FAILOVER_WINDOW: Duration = Duration::from_secs(60);
-/// How long a reached address is trusted. Later, an address that the name has lost may belong to a stranger.
+/// How long an address in `reached` is trusted. If the name has lost the address, a stranger may own it later.
 const REACHED_AGE_MAX: Duration = Duration::from_secs(600);
 /// How many reached addresses are remembered. The oldest is dropped first.
 const REACHED_MAX: usize = 32;

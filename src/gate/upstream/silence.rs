@@ -149,7 +149,7 @@ impl WatchedSocket {
 #[derive(Debug)]
 struct SilenceTimer {
     timeout: Duration,
-    /// The first check that found an acknowledgement missing, if none has come since.
+    /// When a check first found an acknowledgement missing, if no acknowledgement has come since.
     since: Option<Instant>,
 }
 

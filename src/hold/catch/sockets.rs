@@ -118,8 +118,8 @@ impl JobSockets {
         })
     }
 
-    /// Removes `hold`'s own descriptor of this call's socket. It would keep the connection open after the job has
-    /// closed it.
+    /// Removes `hold`'s own descriptor of this call's socket. That descriptor would keep the connection open after the
+    /// job has closed its socket.
     pub(super) fn release(&mut self, call: &SuspendedCall) -> Option<Socket> {
         if self.created.is_empty() {
             return None;

@@ -107,7 +107,7 @@ impl CatchTable {
     }
 
     /// The port at which to check whether this host's server is alive. A port of a range may be open for one connection
-    /// only, as in FTP. So a single caught port of the same host is used instead, if there is one.
+    /// only, as in FTP. So if the same host also has a caught port that is not in a range, that port is used.
     fn lasting_port(&self, entry: &CatchEntry, address: SocketAddr) -> u16 {
         let is_single = |one: &CatchEntry| one.servers.given.ports.len() == 1;
         let others = self

@@ -28,8 +28,8 @@ pub(super) struct JobProcesses {
     /// The sessions of workers, each with the time when a worker was last seen in it.
     workers: HashMap<i32, Instant>,
     includes_daemons: bool,
-    /// Pairs of a process id and a signal that the process gets when the leader of its group has exited. Until then
-    /// only the leader has got the signal, because a leader such as `timeout` passes signals on to its group itself.
+    /// Pairs of a process id and a signal. The process gets the signal when the leader of its group has exited. Until
+    /// then only the leader has got the signal, because a leader such as `timeout` passes it on to its group itself.
     deferred_signals: Vec<(i32, i32)>,
 }
 

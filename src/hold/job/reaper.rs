@@ -60,8 +60,8 @@ impl Reaper {
         })
     }
 
-    /// Returns a function that the child of `hold` calls between fork and exec. With a separate reaper, the
-    /// function forks again. It returns only in the process that is going to run the command, and gives that
+    /// Returns a function that the child of `hold` calls between fork and exec. With a separate reaper, the function
+    /// forks again, and returns only in the process that is going to run the command. Its result is the id of that
     /// process's parent.
     pub(super) fn pre_exec_hook(&self) -> impl Fn() -> io::Result<Pid> + use<> {
         let hold = getpid();

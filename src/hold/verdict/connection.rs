@@ -60,7 +60,7 @@ impl ConnectionTracker {
         }
     }
 
-    /// Applies an event. A failure may affect the unparsed requests too, so most events make them be parsed first.
+    /// Applies an event. A failure may affect the unparsed requests too, so for most events they are parsed first.
     pub(super) fn record(
         &mut self,
         event: ConnectionEvent,
@@ -289,8 +289,8 @@ impl ConnectionTracker {
         context.gate.record_outcome(sent.as_ref(), outcome, now)
     }
 
-    /// Handles a request that `hold` took for a write, but the gate for a read. Its failure doesn't count. Its
-    /// success only cancels an earlier try that got no response from the gate.
+    /// Handles a request that `hold` counted as a write, but the gate as a read. A failure of this request doesn't
+    /// count. A success only cancels an earlier try that got no response from the gate.
     fn reclassify_as_read(
         &mut self,
         sent: &mut SentRequest,

@@ -113,7 +113,7 @@ pub(in crate::hold) enum RequestOutcome {
     /// The response is neither the store's nor a gate's refusal with a reason. It comes from a proxy, or from a
     /// login check.
     Intercepted(RequestFailure),
-    /// The gate has refused the login, with this detail. Many clients send the right one only after such a response.
+    /// The gate has refused the login, with this detail. Many clients send the right login only after such a response.
     WrongLogin(String),
     Refused(RefusalWithHint),
     /// The request got no response.

@@ -25,7 +25,7 @@ pub(in crate::hold) struct GateTracker {
     has_refusal: bool,
     /// The latest refusal or failed connection, unless the store has answered since.
     pub(super) last_error: Option<String>,
-    /// The first write that was refused for its token or its host, or dropped by `hold`. It also counts the later ones.
+    /// The first write that was refused for its token or its host, or dropped by `hold`. Its `count` includes later ones.
     refused: Option<RejectedWrites>,
     /// The writes that got a connection reset and no response, and were not repeated with success.
     reset: HashMap<String, Moment>,
@@ -227,6 +227,7 @@ impl GateTracker {
         failure_source == FailureSource::Gate || !self.has_opened
     }
 
+    /// Adds a refused or dropped write to `refused`.
     fn count(&mut self, what: &str, kind: RejectionKind, now: Moment) {
         match &mut self.refused {
             Some(first) => first.count += 1,

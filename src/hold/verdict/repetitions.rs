@@ -134,8 +134,8 @@ impl RepetitionTracker {
         self.count();
     }
 
-    /// Records a setup request that has arrived. It is recorded a second time without its database, because it
-    /// also repeats a login that failed before it had named one.
+    /// Records a setup request that has arrived. It is recorded a second time without its database. That way it also
+    /// counts as the repetition of a login that failed before the client had named a database.
     pub(super) fn record_setup_request(
         &mut self,
         command: CommandLineHash,
@@ -174,7 +174,7 @@ impl RepetitionTracker {
     }
 
     /// The oldest failed write without a repetition. A real write is preferred to a setup request. Setup requests don't
-    /// count at all if the command never led, because it had no reason to write.
+    /// count at all if the job never became the leader under `--follow`, because it then had no reason to write.
     pub(super) fn first_missing(&mut self, has_led: bool) -> Option<LostWrite> {
         self.compare();
         let all = self
@@ -186,7 +186,7 @@ impl RepetitionTracker {
         Some(first.clone())
     }
 
-    /// Asks that later writes with this head are also hashed at this length. Returns false if that is not done.
+    /// Makes later writes with this head be hashed at this length too. Returns false for empty data, or at a limit.
     fn keep_cut(&mut self, content: &WriteContent) -> bool {
         if content.len == 0 || self.cuts.len() >= RECENT_MAX {
             return false;

@@ -18,14 +18,14 @@ use crate::report::RefusalKind;
 /// The open transaction of a connection. Outside of one, each request commits by itself.
 #[derive(Default)]
 pub(super) struct TransactionTracker {
-    /// The connection's local port.
+    /// The connection's local port, which stands for one gate or one node of the store.
     node: u16,
     /// In SQL, the login decides the target of all statements.
     pub(super) database: Option<JobRequestTarget>,
     /// The client has sent its closing message, or has ended its side of the connection.
     pub(super) has_left: bool,
     pub(super) command: CommandLineHash,
-    /// The client's command line may be among the `waiting_commands` of the evidence, which found the store down.
+    /// The client's command line may be in `waiting_commands`, which lists the clients that found the store down.
     pub(super) may_wait: bool,
     /// How long `hold` took to reach the gate. Until the first response, the client has waited that much longer than
     /// the times of its requests show.

@@ -30,7 +30,7 @@ pub(super) struct WriteTracker {
     last_write_at: Option<Moment>,
     /// The store has answered a request on this connection.
     has_session: bool,
-    /// The responses have ended before the client has left.
+    /// The stream of responses ended while the client was still connected.
     is_cut: bool,
 }
 
@@ -44,7 +44,7 @@ struct StreamingWrite {
 #[derive(Clone)]
 enum WriteResult {
     Arrived,
-    /// The job or the store has given the write up. It is not missing, and repeats nothing.
+    /// The job or the store has given the write up. It needs no repetition, and doesn't count as one.
     GivenUp,
     /// The write has failed. Only a write that is sent after this time can be its repetition.
     Lost(RequestFailure, Moment),
@@ -55,6 +55,7 @@ pub(super) struct WriteContext<'c> {
     pub(super) repetitions: &'c mut RepetitionTracker,
     pub(super) command: CommandLineHash,
     pub(super) database: Option<&'c JobRequestTarget>,
+    /// Whether the client has closed the connection.
     pub(super) has_left: bool,
     /// Why a request has failed, if one has since the last commit.
     pub(super) last_failure: Option<&'c RequestFailure>,
@@ -154,12 +155,12 @@ impl WriteTracker {
         self.settle(0..self.ended + 1, &WriteResult::GivenUp, context);
     }
 
-    /// Records that no more responses come, and that these requests have none.
+    /// Records that no more responses come, and that the requests in `unanswered` get none.
     pub(super) fn lose(&mut self, unanswered: &[SentRequest], context: &mut WriteContext<'_>) {
         for sent in unanswered {
             self.ended += 1;
-            // An idle worker always has an unanswered blocking pop, so it counts as arrived. No other request could be
-            // the repetition of a pop that has failed.
+            // An idle worker always has an unanswered blocking pop, so that pop counts as arrived. Otherwise no request
+            // could ever count as the repetition of a failed pop.
             if let RequestEffect::Pop(_) = sent.request.effect {
                 self.settle(self.ended..self.ended + 1, &WriteResult::Arrived, context);
             }

@@ -81,8 +81,8 @@ impl CaughtPorts {
         connected
     }
 
-    /// The duplicate that `hold` has of the job's socket with this inode, if that socket leads to one of the ports. The
-    /// reference is weak, because `hold` keeps the duplicate only until the socket is connected.
+    /// Finds the duplicate that `hold` has of the job's socket with this inode, if that socket leads to a port here.
+    /// The reference is weak, because `hold` keeps the duplicate only until the socket is connected.
     pub(in crate::hold) fn find(&self, inode: u64) -> Option<Weak<Socket>> {
         self.open.values().find_map(|port| {
             let own = port.own_clients.lock();
@@ -128,7 +128,7 @@ impl CaughtPorts {
     fn port(&mut self, caught: CaughtAddress) -> io::Result<Arc<LocalPort>> {
         let template = &self.templates[caught.catch];
         let key = (caught.catch, caught.destination.address);
-        // After the ports are closed, another process may have got the number of one. So refuse the connection.
+        // Once the ports are closed, another process may listen on the same port number. So refuse the connection.
         if template.nodes.have_ended() {
             return Err(io::Error::from_raw_os_error(libc::ECONNREFUSED));
         }

@@ -23,8 +23,8 @@ use crate::report::RefusalKind;
 pub(super) struct TlsFallbacks {
     /// The open attempts. Each sender fires when its process connects without TLS.
     awaited: Mutex<Vec<(ClientProcess, oneshot::Sender<()>)>>,
-    /// The latest clients that have reconnected. Their later attempts are excused, because a connection pool may
-    /// close between its two tries.
+    /// The latest clients that have reconnected without TLS. Their later TLS attempts don't count as failures,
+    /// because a connection pool may be closed between the try with TLS and the try without it.
     known: Mutex<VecDeque<ClientProcess>>,
 }
 
@@ -89,7 +89,7 @@ impl<'p> TlsAttempt<'p> {
     }
 }
 
-/// Records that a client has connected without asking for TLS. This excuses the open TLS attempts of its process.
+/// Records that a client has connected without TLS. The open TLS attempts of its process then aren't failures.
 pub(super) async fn record_plaintext_client(socket: &RelaySocket, port: &LocalPort) {
     let TlsFallbacks { awaited, known } = &port.fallbacks;
     if awaited.lock().iter().all(|(_, sender)| sender.is_closed()) {

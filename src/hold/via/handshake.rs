@@ -28,7 +28,7 @@ pub(super) const IGNORED_TTL: u32 = 1;
 
 /// Makes the listener ignore packets with [`IGNORED_TTL`], and lets a second socket bind to its port.
 pub(super) fn prepare(listener: &TcpListener) -> io::Result<()> {
-    // Set this only after `bind`. Before it, the option could give the listener the port of another one.
+    // Set this only after `bind`. Otherwise `bind` could pick a port that another listener uses.
     SockRef::from(listener).set_reuse_port(true)?;
     let descriptor = listener.as_raw_fd();
     let least = IGNORED_TTL + 1;

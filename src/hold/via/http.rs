@@ -221,8 +221,8 @@ impl HttpRelay {
     }
 }
 
-/// Answers with 503 in place of the gate. Under `--follow`, the election has not said whether the request needs a
-/// token.
+/// Answers with 503 in place of the gate. Under `--follow`, `hold` has not learned in time whether the job leads its
+/// election, so it can't tell whether the request needs a token.
 fn meta_for_election_timeout(error: &ElectionTimeoutError) -> HttpRequestMeta {
     let text = format!("fencegate hold: {error}");
     HttpRequestMeta {

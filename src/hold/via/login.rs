@@ -39,8 +39,8 @@ pub(super) fn changes(
             added: (!has_holder).then_some(holder).into_iter().collect(),
         };
     };
-    // If our token replaces one of the client, the client's lock names are removed with it. Otherwise they belong to a
-    // token under another name, and stay.
+    // If our token replaces a token that the client has sent, the client's lock names are removed too. Otherwise those
+    // names belong to a token in another setting, and stay.
     let replaces = own
         .iter()
         .any(|(name, _)| name.eq_ignore_ascii_case(token.as_bytes()));

@@ -51,7 +51,7 @@ struct MysqlRelay {
     has_client_tls: bool,
     /// The client has logged in, but may still refuse the local port's certificate.
     may_refuse_certificate: bool,
-    /// False if the login had no token, under `--follow`. The session is then reset when the job gets one.
+    /// False if the login had no token, under `--follow`. The session is then reset when the job gets a token.
     has_token: bool,
     prepared: Mutex<PreparedStatementMap>,
 }
@@ -204,7 +204,7 @@ impl MysqlRelay {
         };
         let (mut gate, place) = port.connect_with_retries(|| client.has_left(), attempt).await?;
         if gate.peek(HEADER + 1).await?[HEADER] == ERR {
-            // No session begins. Without this flag, `--follow` would reset the connection when the job gets its
+            // No session begins. Without `has_token`, `--follow` would reset the connection when the job gets its
             // token, and the reset would hide the gate's error.
             self.has_token = true;
             return Ok(gate);
@@ -338,8 +338,8 @@ impl MysqlRelay {
         Ok(LoginPacket::parse(&payload, greeting)?)
     }
 
-    /// Relays the authentication until the client has got the gate's OK or error. If `switch` is set, the client
-    /// gets it in place of the request for its plain password.
+    /// Relays the authentication until the client has got the gate's OK or error. `switch` is a packet that changes
+    /// the authentication plugin. If it is set, the client gets it in place of the request for its plain password.
     async fn relay_password_check(
         &mut self,
         (client, gate): (&mut RelaySocket, &mut RelaySocket),
@@ -354,7 +354,7 @@ impl MysqlRelay {
             tokio::select! {
                 payload = read(gate) => {
                     let mut payload = payload?;
-                    // A client follows only one switch, so this must be the gate's first packet.
+                    // A client accepts only one plugin switch, so only the gate's first packet may be replaced.
                     if let Some(switch) = switch.take().filter(|_| payload == ASKS_FOR_PASSWORD) {
                         payload = switch;
                         has_switched = true;

@@ -72,8 +72,8 @@ impl NodePorts {
         self.accepting.lock().is_none()
     }
 
-    /// Calls `start` unless the ports have ended. The mutex is held, so a task that another thread starts is ended
-    /// with them.
+    /// Calls `start` unless the ports have been closed. The mutex is held meanwhile, so that the shutdown can't miss a
+    /// task that `start` spawns on another thread.
     pub(super) fn unless_ended(&self, start: impl FnOnce()) {
         let accepting = self.accepting.lock();
         if accepting.is_some() {

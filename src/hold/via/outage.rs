@@ -47,8 +47,8 @@ impl GateOutage {
 }
 
 impl LocalPort {
-    /// Repeats `attempt` while the gate is unreachable. The retries end early with the job, or if the client
-    /// `gives_up`.
+    /// Repeats `attempt` while the gate is unreachable. The retries stop early when the job ends, or when `gives_up`
+    /// says that the client has left.
     pub(super) async fn connect_with_retries<T, F: Future<Output = io::Result<T>>>(
         &self,
         gives_up: impl Fn() -> bool,

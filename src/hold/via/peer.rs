@@ -49,7 +49,7 @@ pub(super) enum ClientDeniedError {
 /// Decides which clients may use the local ports. A check takes microseconds.
 #[derive(Debug)]
 pub(super) struct ClientFilter {
-    /// The value that this job has in its environment: its token, its list of tokens, or the random text of `--follow`.
+    /// The value in this job's environment: its token, its list of tokens, or its random id under `--follow`.
     token: String,
     other_jobs: Mutex<OtherJobs>,
 }
@@ -168,8 +168,8 @@ fn find(peer: SocketAddr, port: u16) -> io::Result<Option<ClientSocket>> {
     Ok(socket.filter(|socket| socket.inode != 0))
 }
 
-/// Finds the socket in the kernel's TCP tables. This is slower than [`query_sock_diag`], because they have a line for each
-/// connection of the machine. They are read below `/proc/self`, because systemd's `ProcSubset=pid` hides `/proc/net`.
+/// Finds the socket in the kernel's TCP tables. They list every connection of the machine, so this is slower than
+/// [`query_sock_diag`]. They are read below `/proc/self`, because systemd's `ProcSubset=pid` hides `/proc/net`.
 fn search_tables(peer: SocketAddrV4, port: u16) -> io::Result<Option<ClientSocket>> {
     let own = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
     // A table can skip a line if other sockets are closed while it is read.
@@ -233,7 +233,7 @@ fn may_have(pid: i32, socket: ClientSocket) -> bool {
     }
 }
 
-/// The token, the list of tokens or the `--follow` text in a process's environment.
+/// The token, the list of tokens or the random id of `--follow` in a process's environment.
 fn token_of(pid: i32) -> Option<Vec<u8>> {
     let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
     let value_of = |name: &str| {

@@ -59,8 +59,8 @@ struct OpenedPostgresRelay {
     uses_sasl: bool,
 }
 
-/// The metadata of a request. It is set only for a query that `hold` sends itself. The sender passes back whether that
-/// query has succeeded.
+/// The metadata of a request. It is `Some` only for a query that `hold` sends itself. The channel then reports whether
+/// that query has succeeded.
 type OwnQueryResult = Option<oneshot::Sender<bool>>;
 
 pub(super) async fn serve(client: RelaySocket, port: &LocalPort) {
@@ -211,8 +211,8 @@ impl PostgresRelay {
         session.finish(RequestOutcome::Refused(session.port.refused(refusal, true)));
     }
 
-    /// Gives the token to a session that began before the job had one. A session in a transaction is reset instead,
-    /// because it may have read while writes of the previous leader could still take effect.
+    /// Gives the token to a session that began before the job had a token. A session in a transaction is reset instead,
+    /// because the transaction may have read data while writes of the previous leader could still take effect.
     async fn set_token(
         &self,
         own: &PresentedTokens,
@@ -341,8 +341,8 @@ async fn open(
     }
 }
 
-/// Sends a cancel request to all gates, because only the one with the session knows its key. Each closes the
-/// connection.
+/// Sends a cancel request to all gates, because only the gate that has the session knows the cancel key. Each gate
+/// then closes the connection.
 async fn cancel(packet: &[u8], port: &LocalPort) -> Result<RelaySocket, RelayOpenError> {
     let (last, others) = port.gate.hosts.split_last().expect("a URL has a host");
     for place in others {

@@ -87,7 +87,7 @@ impl InternalPort {
     /// Opens a port that adds no token.
     pub(crate) fn without_token(gate: &Endpoint) -> io::Result<InternalPort> {
         let term = HolderTerm::awaited("fencegate".as_ref());
-        // Mark all queries as answered, so that no request waits for an election.
+        // Record "not the leader" as the answer to all future election checks, so that no request waits for one.
         term.record_not_leading(u64::MAX - 1);
         InternalPort::open(gate, &Arc::new(term), DEFAULT_HEADER)
     }
@@ -150,7 +150,7 @@ impl<'q> ReportQuery<'q> {
     }
 
     /// Like [`ReportQuery::send`], but with the job's login if the gate checks logins. Only then does the report show
-    /// how large the gate's marks are.
+    /// the gate's marks, which are the highest tokens that it has seen.
     pub(crate) async fn send_as_job(self, gate: &Endpoint) -> Result<GateReport, ReportQueryError> {
         let report = self.send(gate).await?;
         match report.logins.is_empty() {

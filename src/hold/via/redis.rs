@@ -69,9 +69,9 @@ pub(super) async fn serve(mut client: RelaySocket, port: &LocalPort) {
     }
 }
 
-/// Connects to the gate, sends the token, and waits for the gate's push message, which shows that it has accepted
-/// the connection. No command of the client is forwarded before that, so a connection that is closed at once can
-/// be retried.
+/// Connects to the gate, sends the token, and waits for the push message with which the gate accepts the connection.
+/// No command of the client is forwarded before that. So if the gate closes the connection at once, `hold` can safely
+/// connect again.
 async fn open(port: &LocalPort, presented: Option<&PresentedTokens>) -> io::Result<RelaySocket> {
     let mut gate = RelaySocket::new(port.gate.hosts[0].connect().await?);
     if port.purpose == PortPurpose::FromReply {

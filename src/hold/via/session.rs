@@ -74,7 +74,8 @@ impl<'p, N> RelaySession<'p, N> {
         }
     }
 
-    /// Reports bytes that `hold` can't parse as a request. They may be a write, and no other connection can repeat it.
+    /// Reports bytes that `hold` can't parse as a request. They may be a write, and nothing on another connection can
+    /// count as the repetition of that write.
     pub(super) fn begin_unreadable_request(&self, what: &str, meta: N) {
         let effect = RequestEffect::Unknown(self.fingerprint());
         self.begin_request(JobRequest::new(what.into(), false).with(effect, None), meta);
@@ -183,8 +184,8 @@ impl<'p, N> RelaySession<'p, N> {
         self.port.reporter.judge().connection(self.id).map(read)
     }
 
-    /// Runs `forwarding` for a protocol that takes a token only at a connection's start. Under `--follow`, the job has
-    /// no token until it leads its election. A connection without a token is reset at that moment.
+    /// Runs `forwarding` for a protocol that takes a token only at a connection's start. Under `--follow`, the job gets
+    /// its token only when it wins its election. A connection that began without a token is reset at that moment.
     pub(super) async fn until_outdated(
         &self,
         has_token: bool,

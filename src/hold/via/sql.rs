@@ -192,7 +192,7 @@ impl PreparedStatementMap {
     }
 }
 
-/// How much of a client's message is read before it is forwarded. A longer statement can't be read to its end.
+/// How much of a client's message is read before it is forwarded. Of a longer statement, only this start is parsed.
 pub(super) fn start_max(is_strict: bool) -> usize {
     if is_strict { WHOLE_MAX } else { START_BYTES }
 }

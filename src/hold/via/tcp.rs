@@ -68,8 +68,8 @@ async fn query_fencing(port: &LocalPort) {
     }
 }
 
-/// Sends the query, and once more if the connection ends without a response. Both a real store and a dying gate
-/// can cause that. The second try tells them apart, because a dead gate accepts no connection.
+/// Asks the gate whether it fences the resource, and asks again if the connection ends without a response. Both a real
+/// store and a dying gate can end it so. The second try tells them apart, because a dead gate accepts no connection.
 async fn query_with_retry(gate: &Endpoint) -> io::Result<String> {
     let response = query(gate).await?;
     if !response.is_empty() {

@@ -166,8 +166,8 @@ async fn forward(
     let session = tcp_stream::open(port);
     relay(&node, &session, client, gate).await;
     tcp_stream::probe(&session).await;
-    // A reset gives no reason. So present the token again, in a claim. The answer shows whether the gate is still
-    // there, and whether the token is still current.
+    // A reset gives no reason. So send a claim, which is a first line with the token and no session. The answer shows
+    // whether the gate is still there, and whether the token is still current.
     let Some(presented) = presented.filter(|_| node.was_reset.into_inner()) else {
         return;
     };

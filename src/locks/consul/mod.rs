@@ -147,8 +147,8 @@ impl ConsulLock {
     }
 
     /// Renews the session, and then reads the key through the quorum. The read is needed because a replaced leader may
-    /// still answer a renewal. If the read shows the session on the key, the session can only end after the read. So its
-    /// lock delay can't have begun earlier.
+    /// still answer a renewal. If the read shows that the session holds the key, the session can only end after the
+    /// read. So the lock delay can't have begun before the read.
     async fn renew_session(&self, session: &str) -> Result<SessionRenewal, LockError> {
         let renew = format!("/v1/session/renew/{session}");
         let read = self.read_path();

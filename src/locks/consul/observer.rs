@@ -31,7 +31,7 @@ impl LockObserver for ConsulObserver {
         })
     }
 
-    /// Each key counts its holders, so a lock's last token plus one is an upper bound for the gate's highest token.
+    /// An upper bound for each lock's tokens at the gate: its last token plus one, because each key counts its holders.
     fn ceilings<'a>(&'a mut self, locks: &'a [String]) -> Option<BoxFuture<'a, Vec<Option<Token>>>> {
         let next = |state| match state {
             LockState::Held(last) | LockState::Free(Some(last)) => {
@@ -57,8 +57,8 @@ impl LockObserver for ConsulObserver {
             let response = self.list_after(prefix, known).await?;
             let entries = ConsulKey::all(&response)?.into_iter();
             let mut states: Vec<_> = entries.map(|entry| (entry.key.clone(), entry.state())).collect();
-            // A key that has left the list is read again by itself. It may still exist, because the list also omits
-            // keys that the gate may not read. The request for such a key fails.
+            // A key that has left the list is read again separately. It may still exist, because the list also omits
+            // keys that the gate may not read. For such a key, the separate read fails.
             let listed: HashSet<String> = states.iter().map(|(lock, _)| lock.clone()).collect();
             for lock in self.held.difference(&listed) {
                 states.push((lock.clone(), self.state_of(lock).await?));

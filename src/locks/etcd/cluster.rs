@@ -36,7 +36,7 @@ pub(super) struct EtcdLockCluster {
     has_user: bool,
     /// Warnings that are shown at the first connection, because a gate parses its URLs before it has a log.
     warnings: Vec<String>,
-    /// How many connections were made. Each connection has its count as an id.
+    /// How many connections were made. The value of this counter is the id of the newest connection.
     connections: Cell<u64>,
     last_connection: Cell<u64>,
     /// The check for old versions and alarms has been started, at the first member that answered.

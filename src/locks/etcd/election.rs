@@ -32,7 +32,7 @@ pub(super) struct EtcdElection {
     /// The revision of the last read.
     read_at: i64,
     watch: ElectionWatch,
-    /// Whether the application may still turn out to use a single key in place of a queue, which needs a warning.
+    /// True until it is known whether the application locks a single key in place of a queue. That needs a warning.
     may_be_one_key: bool,
 }
 

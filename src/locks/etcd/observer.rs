@@ -61,8 +61,8 @@ impl LockObserver for EtcdObserver {
         self.only_lock = Some(lock.to_owned());
     }
 
-    /// The present revision, as an upper bound for all tokens so far. With `watch`, the gate raises a resource's token
-    /// when a holder's key is deleted. That deletion takes a revision too, so such a token is not above the bound either.
+    /// The present revision, as an upper bound for all tokens so far. With the setting `watch`, the gate raises a
+    /// resource's token when a holder's key is deleted. That deletion uses up a revision, so the bound still holds.
     fn ceiling<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, Option<Token>> {
         Box::pin(async move {
             let (revision, [_]) = self.etcd.read([TxnOp::get(format!("{prefix}\0"), None)]).await?;

@@ -2,7 +2,7 @@
 //! The token is the key's `create_revision`.
 //!
 //! The usual lock is a queue of keys below `NAME/`. The single key counts only while that queue is empty, because an
-//! application with a queue may keep other data in it. For the same reason, the gate needs no permission to read it.
+//! application with a queue may keep other data in the key `NAME`. So the permission to read `NAME` is optional.
 
 use etcd_client::{KeyValue, Txn, TxnOp, TxnOpResponse};
 

@@ -93,7 +93,7 @@ impl<M> HedgedMembers<M> {
     }
 
     /// How long a member may be silent before the next member is tried too. This is a small part of the ttl, so that a
-    /// renewal can try several members: it has more than a quarter of the ttl for all its attempts.
+    /// renewal can try several members. A renewal has more than a quarter of the ttl for all its attempts.
     fn head_start(&self) -> Duration {
         let least = (self.ttl / 30).min(REQUEST_TIMEOUT / 4);
         let most = (self.ttl / 10).min(REQUEST_TIMEOUT);

@@ -219,7 +219,7 @@ impl LeaseApi {
     /// Sends a hedged request, and returns the first response. Sending it several times is safe, because each request is
     /// a read or a conditional write.
     async fn call(&self, verb: ApiVerb, rest: &str, body: Option<&Value>) -> Result<ApiResponse, LockError> {
-        // The credentials are loaded before the timeout starts, because a credential plugin has a longer one of its own.
+        // Load the credentials before the timeout starts, because a credential plugin has a separate, longer timeout.
         let target = self.connection.lock().await.request_context().await;
         if let Err(error) = target {
             return Err(self.failed(verb, error).await);
@@ -284,8 +284,8 @@ impl LeaseApi {
         }
     }
 
-    /// Records a refusal. It is reported as a temporary outage until it has lasted too long for a server that is
-    /// starting.
+    /// Records a refusal, and returns the error for the caller. A server that is starting refuses all clients, so the
+    /// error is a temporary outage at first. It becomes [`LockError::Refused`] after a grace period.
     fn refused(&self, verb: ApiVerb, text: String) -> LockError {
         let mut permission = self.permissions[verb as usize].get();
         let lasts = permission

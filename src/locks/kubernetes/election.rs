@@ -169,7 +169,7 @@ impl LeaseElection {
     }
 }
 
-/// How long a response usually takes at most.
+/// How long a request may stay unanswered before it is sent again. A response usually takes less.
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
 /// How long `changed` waits for an event before it returns anyway.
 const QUIET_MAX: Duration = Duration::from_secs(5);

@@ -66,7 +66,7 @@ impl ExpiryTracker {
 }
 
 /// Whether the Lease's own timestamp shows a recent renewal. A client that doesn't wait may give up on `true`. But
-/// `false` never allows it to acquire the Lease, because the timestamp comes from another clock.
+/// `false` never allows the client to acquire the Lease, because the timestamp comes from another clock.
 pub(super) fn seems_renewed(record: &LeaseRecord, now: SystemTime, usual: Duration) -> bool {
     let duration = record
         .duration()

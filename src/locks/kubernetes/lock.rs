@@ -73,7 +73,7 @@ impl LeaseLock {
         loop {
             let asked_at = boot_now();
             let found = match self.api.get(&self.name).await {
-                // Once a `--try` has begun to wait for the Lease's expiry, a short outage doesn't end it.
+                // Once `hold --try` has begun to wait for the Lease's expiry, a short outage doesn't end the wait.
                 Err(LockError::Away(_)) if !wait && free_at.is_some_and(|at| asked_at < at) => {
                     sleep(POLL_INTERVAL).await;
                     continue;
@@ -314,7 +314,7 @@ fn now() -> String {
 }
 
 /// A unique `holderIdentity`. It doesn't begin with the host's name. Otherwise a `hold --follow --identity 'HOST_*'` on
-/// this host would take it for the identity of its own command.
+/// this host would mistake this identity for that of the command that it runs.
 fn new_identity() -> String {
     format!(
         "fencegate_{}_{}",

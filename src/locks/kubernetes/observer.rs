@@ -204,7 +204,7 @@ impl LeaseObserver {
             }
             watch_state.answered_at = Instant::now();
         }
-        // A silent watch is replaced, because only a new one tells a quiet namespace from a dead connection.
+        // Replace a silent watch. Only a new watch can tell a quiet namespace from a dead connection.
         let watch = match watch_state.watch.take() {
             Some(watch) if watch_state.heard_at.elapsed() < SILENT_MAX => watch,
             _ => {

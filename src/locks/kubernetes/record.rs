@@ -95,7 +95,7 @@ impl LeaseRecord {
         self.uid == other.uid && self.spec == other.spec
     }
 
-    /// Whether the Lease has an `acquireTime` but no `renewTime`. Apache Pekko renews such a Lease by writing it anew.
+    /// Whether the Lease has an `acquireTime` but no `renewTime`. Apache Pekko renews by writing a new `acquireTime`.
     pub(super) fn has_only_acquire_time(&self) -> bool {
         self.spec.renew_time.is_empty() && !self.spec.acquire_time.is_empty()
     }
@@ -106,8 +106,8 @@ impl LeaseRecord {
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
-    /// The token that `hold --lock` has published in its annotation. Other electors leave the annotation in place, so it
-    /// counts only if it names the present holder.
+    /// The token that `fencegate hold --lock` has published in an annotation. Other electors leave the annotation in
+    /// place, so the token counts only if the annotation names the present holder.
     pub(super) fn published_token(&self) -> Option<u64> {
         let (token, holder) = self.object["metadata"]["annotations"][TOKEN_ANNOTATION]
             .as_str()?

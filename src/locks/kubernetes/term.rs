@@ -213,7 +213,7 @@ pub(super) fn free_at(version: u64) -> LockState {
     LockState::Free(Some(LockToken::of(version - 1)))
 }
 
-/// How many writes are read backwards at most. That is ten minutes for a Lease with client-go's usual times. Another
-/// holder's term that lies further back, between two terms of one identity, is not found. A token of the earlier term
-/// can then be confirmed.
+/// How many writes are read backwards at most. That is ten minutes for a Lease with client-go's usual times.
+/// Suppose that one identity had two terms, with another holder between them. If that holder's term lies further back,
+/// the search misses it. A token of the identity's earlier term can then be confirmed.
 pub(super) const STEPS_MAX: usize = 300;

@@ -30,7 +30,8 @@ impl MysqlFacts {
         names.map(|name| self.text(name)).join(" ")
     }
 
-    /// The server's role. `has_choice` says that the URL names another host. Only then is a writable replica a replica.
+    /// The server's role. `has_choice` says that the URL names another host. Without that choice, a writable replica
+    /// counts as the primary.
     pub(super) fn role(&self, has_choice: bool) -> SqlServerRole {
         if self.is_on("read_only") || self.is_on("innodb_read_only") {
             SqlServerRole::Replica("read_only is on")
@@ -41,8 +42,8 @@ impl MysqlFacts {
         }
     }
 
-    /// How long the server lets the session be idle. A lock from `GET_LOCK` ends with its session, so this is its
-    /// lease.
+    /// How long the server lets the session be idle. A lock from `GET_LOCK` ends with its session, so this time is the
+    /// lock's lease.
     pub(super) fn lease(&self) -> Option<Duration> {
         self.number("wait_timeout").map(Duration::from_secs)
     }

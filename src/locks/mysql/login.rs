@@ -22,7 +22,7 @@ pub(super) struct MysqlConnector {
     /// The library's options, without TLS.
     plain: Opts,
     tls: DatabaseTls,
-    /// The URL must be read as every version of fencegate reads it. `settings/mod.rs` says why.
+    /// All versions of fencegate accept this URL, so its certificate checks must not change. See `settings/mod.rs`.
     is_legacy_url: bool,
     /// The timeout of a login.
     login_max: Duration,

@@ -41,7 +41,7 @@ pub(super) struct MysqlHost {
     ttl: Duration,
     /// The URL has no other host.
     is_alone: bool,
-    /// The URL must be read as every version of fencegate reads it. `settings/mod.rs` says why.
+    /// All versions of fencegate accept this URL, so all must choose the same server for it. See `settings/mod.rs`.
     is_legacy_url: bool,
 }
 

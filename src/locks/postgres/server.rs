@@ -29,7 +29,7 @@ pub struct PostgresConnector {
     tls: DatabaseTls,
     /// `sslnegotiation=direct`: TLS starts at once, without an `SSLRequest`.
     is_direct: bool,
-    /// The URL must be read as every version of fencegate reads it. `settings/mod.rs` says why.
+    /// All versions of fencegate accept this URL, so its certificate checks must not change. See `settings/mod.rs`.
     is_legacy_url: bool,
     login_max: Duration,
     keepalive: Duration,

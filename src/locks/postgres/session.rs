@@ -119,8 +119,8 @@ impl PostgresHost {
         Ok(PostgresLockSession {
             key: name.parse().unwrap_or_else(|_| facts.get("hash")),
             name: name.to_owned(),
-            // If the table of leases exists, its schema is used. Otherwise a role with a schema of its own would store
-            // its tokens there, and would not see the leases.
+            // If `fencegate_leases` exists, its schema is used. Otherwise a role with a private schema would store its
+            // tokens in that private schema, and would not see the leases.
             schema: risks.as_ref().and_then(|risks| risks.get("schema_of_leases")),
             settings: risks.map_or(SessionOptionsState::Unknown, |risks| self.settings(&risks)),
             host: self.clone(),
@@ -130,8 +130,8 @@ impl PostgresHost {
     }
 
     fn role(&self, facts: &Row, risks: Option<&Row>) -> SqlServerRole {
-        // A read-only default for a role or a database is the same on all servers. A default for one server tells
-        // clients with several hosts to use another host.
+        // If a role or a database is read-only by default, that is so on all servers. But if one server is read-only
+        // by default, that tells clients with several hosts to use another host.
         let is_for_all = risks.is_some_and(|risks| risks.get("is_read_only_everywhere"));
         match (facts.get("is_standby"), facts.get("is_read_only")) {
             (true, _) => SqlServerRole::Replica("it is in recovery"),

@@ -91,8 +91,8 @@ impl RedisLocker {
     }
 
     /// The keys that store the last token. With Redisson's layout, they include the counter of its `RFencedLock`.
-    /// Otherwise Redisson would go on issuing low tokens, which are stale after our first one. In a cluster, that
-    /// counter is left out if it lies in another slot, because Redisson can't use such a name either.
+    /// Otherwise Redisson would go on issuing low tokens, which are stale after our first token. In a cluster, that
+    /// counter is left out if it lies in another slot, because Redisson can't use a lock with such a name either.
     fn counters(&self, is_cluster: bool) -> Vec<String> {
         let mut counters = vec![token_key(&self.lock, is_cluster)];
         let of_redisson = redisson_name("redisson_lock_token", &self.lock);
@@ -194,9 +194,9 @@ local function wake() end";
 
 /// The start of each script if the lock's key is a hash, as Redisson has it.
 ///
-/// Without the field `mode`, an `RReadWriteLock` would treat the key as free. The first `PEXPIRE` stops a user without
-/// that permission, who would leave a lock that never expires. Redisson's waiters sleep for the rest of the ttl unless
-/// they get a message. In a cluster they may listen on a shard channel.
+/// Without the field `mode`, an `RReadWriteLock` would treat the key as free. The first `PEXPIRE` fails early if the
+/// user lacks that permission. Otherwise the script would leave a lock that never expires. Redisson's waiters sleep for
+/// the rest of the ttl unless they get a message. In a cluster they may listen on a shard channel.
 const REDISSON: &str = "
 local value = redis.pcall('HGET', KEYS[1], ARGV[4])
 if not value and redis.call('EXISTS', KEYS[1]) == 1 then return {'no'} end

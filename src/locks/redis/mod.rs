@@ -156,9 +156,9 @@ impl LockClient for RedisLock {
     async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
             let attempt = self.try_acquire().await;
-            // A job with `--try` usually runs from cron, which mails all output. With its default settings, Redis loses
-            // its data in a restart, so that warning would be mailed for each run. It therefore waits for the first
-            // renewal.
+            // `hold --try` usually runs from cron, which mails all output. With its default settings, Redis loses its
+            // data in a restart, so the warning about that would be mailed for each run. So with `--try`, that warning
+            // is delayed until the first renewal.
             self.warn_of(if wait { RiskScope::All } else { RiskScope::WhileUp });
             match attempt? {
                 RedisAttempt::Acquired(token, sent_at) => {

@@ -31,7 +31,7 @@ use crate::wire::resp::RespValue;
 
 pub(super) struct RedisObserver {
     servers: LockServers,
-    /// A hash of the URL. It tells this service's locks from those of other services in [`is_first_with`].
+    /// A hash of the URL. In [`is_first_with`], it keeps this service's locks apart from those of other services.
     service: u64,
 }
 
@@ -281,7 +281,7 @@ fn agreed(mut snapshot: Vec<LockKeysSnapshot>, majority: usize) -> Option<LockKe
 /// Remembers the first value that a lock had while `last` was its last token, and returns whether `value` is that one.
 /// If the token was seen with another value or with a free lock, the present holder has come without getting a token.
 fn is_first_with(lock: u64, last: u64, value: Option<&Vec<u8>>) -> bool {
-    /// For each lock, its last token and a hash of the first value. `watch` and `confirm` share this map.
+    /// For each lock, its last token and a hash of the first value. All observers of this process share this map.
     static FIRST: LazyLock<Mutex<HashMap<u64, (u64, u64)>>> = LazyLock::new(Mutex::default);
     let mut first = FIRST.lock();
     let present = (last, HASHER.hash_one(value));
@@ -295,8 +295,8 @@ fn is_first_with(lock: u64, last: u64, value: Option<&Vec<u8>>) -> bool {
     *first == present
 }
 
-/// Whether the value comes from redis-py's `Lock`. That has long written a UUID of version 1 without dashes, which can
-/// be recognized by its recent timestamp.
+/// Whether the value comes from redis-py's `Lock`. That class has long written a UUID of version 1 without dashes.
+/// Such a UUID can be recognized by its recent timestamp.
 fn is_of_redis_py(value: &[u8]) -> bool {
     let made_at = || {
         let uuid =

@@ -120,8 +120,8 @@ impl PrimaryRouter {
         check(&node.address, &replies[0])?;
         let strange = || LockError::Away(format!("{}: the script's answer makes no sense", node.address));
         let reply = ScriptReply::read(&replies[0]).ok_or_else(strange)?;
-        // With monitors, a refused acquisition is checked like a success. If this primary is cut off, the key may
-        // belong to another client whose acquisition didn't count either.
+        // With monitors, a refused acquisition needs the same confirmation as a success. If this primary is cut off,
+        // the key may belong to another client whose acquisition didn't count either.
         if matches!(reply, ScriptReply::No(_)) && !(script == LockScript::Acquire && self.monitors.exist()) {
             return Ok(Some((reply, sent_at)));
         }

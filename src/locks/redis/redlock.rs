@@ -198,7 +198,7 @@ impl RedlockVotes {
     }
 
     /// The largest number of servers at which the same other client has the key. That client holds the lock only if
-    /// they are a majority.
+    /// these servers are a majority.
     fn of_one_owner(&self) -> usize {
         let count = |owner: &OwnerHash| self.owners.iter().filter(|other| *other == owner).count();
         self.owners.iter().map(count).max().unwrap_or(0)

@@ -99,7 +99,7 @@ pub(super) fn named_by(asked: &str, target: &str) -> Option<String> {
     }
 }
 
-/// If a monitor's ping to the primary has been unanswered for longer, the monitor may be about to replace the primary.
+/// If a monitor's ping to the primary is unanswered for longer than this, the monitor may be about to start a failover.
 const UNANSWERED_MAX_MS: u64 = 500;
 
 #[cfg(test)]

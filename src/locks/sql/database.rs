@@ -16,7 +16,7 @@ pub(in crate::locks) struct LockDatabase<M: SqlHost> {
     /// The lock's name. An observer has none.
     pub(super) name: String,
     pub(super) session: Option<M::Session>,
-    /// The last login took longer than `hold` waits to learn the token of another holder.
+    /// The last login took longer than `fencegate hold` is willing to wait to learn another holder's token.
     pub(super) is_slow: bool,
 }
 

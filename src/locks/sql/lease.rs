@@ -184,8 +184,8 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
     }
 
     async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
-        // A session that has the database's own lock but no token doesn't block a lease. It may be waiting for the
-        // lease.
+        // A session that has the advisory or named lock, but no token, doesn't block a lease. That session may be
+        // waiting for the lease to end.
         let holder = self.database.with_session(database::describe_holder).await?;
         Ok(holder.filter(|holder| holder.token.is_some()))
     }

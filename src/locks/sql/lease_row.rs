@@ -129,7 +129,7 @@ async fn token_of_ended_lease(session: &mut impl SqlLockSession) -> Result<Optio
     if !are_held(session, &[(&lock, last)]).await?.is_empty() {
         return Ok(None);
     }
-    // A read misses a renewal that is not committed yet, but a write waits for it. So this claims the row with no ttl.
+    // A read misses an uncommitted renewal, but a write waits for its commit. So claim the row, with a ttl of zero.
     let expires_at_once = LeaseRow {
         holder: &random_id(),
         ttl: Duration::ZERO,

@@ -65,7 +65,7 @@ pub(in crate::locks) fn is_legacy_url(url: &LockUrl, schemes: &[&str], options: 
     is_fixed(url) && schemes.contains(&&*url.scheme) && url.options(options).is_ok()
 }
 
-/// Whether the URL alone says where the lock is. Otherwise variables and files complete it, as for the
+/// Whether the URL alone says where the lock is. Otherwise variables and files complete the URL, as they do for the
 /// database's own clients.
 pub(in crate::locks) fn is_fixed(url: &LockUrl) -> bool {
     let is_named = |name: &str| !name.is_empty() && socket_in(name).is_none();

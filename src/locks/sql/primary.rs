@@ -41,8 +41,8 @@ impl<M: SqlHost> SqlHosts<M> {
         }
     }
 
-    /// Returns when the server with this `identity` is no longer the only primary, so that a waiter should leave it. A
-    /// server that hangs or was replaced doesn't say so itself.
+    /// Returns when the server with this `identity` is no longer the only primary, so that a waiter should leave it.
+    /// This polls all hosts, because a server that hangs or was replaced doesn't report that itself.
     pub(super) async fn until_primary_changes(&self, identity: &str, name: &str) -> LockError {
         loop {
             sleep(self.ttl.clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX)).await;
@@ -56,8 +56,8 @@ impl<M: SqlHost> SqlHosts<M> {
         }
     }
 
-    /// Connects to all hosts, and returns their results in order. After the first success, the others get only a little
-    /// more time, because that session is idle meanwhile.
+    /// Connects to all hosts, and returns their results in order. After the first success, the other hosts get only a
+    /// little more time, because the first session is idle meanwhile and could time out.
     async fn connect_to_all(&self, name: &str, purpose: SessionPurpose) -> Vec<ConnectResult<M>> {
         let began = Instant::now();
         let numbered = async |(at, host): (usize, &M)| (at, connect_if_primary(host, name, purpose).await);

@@ -12,7 +12,8 @@
 //! | `{unless_there}` | ends an `INSERT` that does nothing if the row exists |
 //! | `{engine}` | ends a `CREATE TABLE` |
 //! | `{own_user}` | the session's account, as a `GRANT` names it |
-//! | `{create_locks}`, `{open_schema}` | the statement that creates `{locks}`, and any that lets `{user}` into its schema |
+//! | `{create_locks}` | the statement that creates `{locks}` |
+//! | `{open_schema}` | the `GRANT` that lets `{user}` use the tables' schema, if one is needed |
 
 use std::str::FromStr;
 

@@ -156,8 +156,8 @@ impl ZookeeperElection {
         Ok(true)
     }
 
-    /// Whether the events have led to the same queue as the listing. They may not, because newer servers send no events
-    /// about nodes that the client may not read.
+    /// Whether the events have led to the same queue as the listing. The two can differ, because newer servers send no
+    /// events about nodes that the client may not read.
     fn agrees_with(&self, listing: &ElectionListing, gone: &[String]) -> bool {
         let is_listed =
             |known: &ElectionEntry| listing.records.iter().any(|listed| listed.name == known.name);
@@ -221,7 +221,7 @@ impl ZookeeperElection {
         event
     }
 
-    /// If a node of kazoo was deleted before it could be read, gives it the identity of an earlier node of the same `Lock`.
+    /// Remembers the identity of each kazoo `Lock`, and fills it in for a node that was deleted before it could be read.
     fn recognize(&mut self, mut record: ElectionEntry) -> ElectionEntry {
         let start = split(&record.name).and_then(|(start, _)| start.strip_suffix("__lock__"));
         let is_random =

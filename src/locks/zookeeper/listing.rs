@@ -39,8 +39,8 @@ struct NodeCounters {
 }
 
 impl ElectionListing {
-    /// Lists the election in one round trip. The member first syncs with its leader. That leader may have been replaced,
-    /// but a check through the quorum would add an entry to ZooKeeper's log for each poll of a waiting process.
+    /// Lists the election in one round trip. The member first syncs with its leader, which may have been replaced. That
+    /// risk is accepted: a check through the quorum would add an entry to ZooKeeper's log for each poll.
     pub(super) async fn read(client: &Client, path: &str) -> Result<ElectionListing, Error> {
         // Each request is sent at the call, and not at the `await`. The responses keep that order.
         let synced = client.sync("/");

@@ -57,7 +57,7 @@ impl ZookeeperLock {
         let Some(node) = self.entry.enter(session).await? else {
             return Ok(AcquireStep::Behind(path, ttl));
         };
-        // A member that knows this node knows all older ones, so even a stale read is safe.
+        // A ZooKeeper server that knows this node knows all older nodes, so even a stale read is safe.
         let queue = self.queue(session).await?;
         if self.entry.remove_duplicates(session, &queue.line).await? {
             return Ok(AcquireStep::Again);

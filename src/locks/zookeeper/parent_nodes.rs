@@ -48,8 +48,8 @@ async fn plan<'a>(
 }
 
 /// The ACL for a new node. Users that may create nodes in the parent get all permissions, and everybody may read. If
-/// those users are unknown, everybody gets all permissions. They can be unknown because ZooKeeper hides the digests in
-/// an ACL from a client that may not change it.
+/// those users are unknown, everybody gets all permissions. The users can be unknown because ZooKeeper hides an ACL's
+/// digests from a client that may not change the ACL.
 fn inherited(above: &[Acl]) -> Vec<Acl> {
     let makers = above
         .iter()

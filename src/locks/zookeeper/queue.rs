@@ -149,7 +149,7 @@ impl LockQueue {
 
     /// The oldest foreign node, unless the first node of the line holds the lock.
     pub(super) fn foreign_in_front(&self) -> Option<&ForeignNode> {
-        // Only `hold` waits for a stray node. So another library's node is the holder in spite of it.
+        // Only `fencegate hold` waits for a stray node. Other libraries ignore it, so their node can hold the lock.
         let has_holder = self
             .foreign
             .iter()
@@ -161,7 +161,7 @@ impl LockQueue {
         oldest.filter(|oldest| self.line.is_empty() || oldest.czxid < self.head)
     }
 
-    /// Whether the line begins with the two nodes of one `hold`.
+    /// Whether the line begins with the two nodes of one `fencegate hold` process (see [`MARKERS`]).
     fn begins_with_hold(&self) -> bool {
         let id = |at: usize| split(self.line.get(at)?)?.0.strip_suffix(MARKERS[at]);
         id(0).is_some() && id(0) == id(1)

@@ -182,7 +182,7 @@ impl ZookeeperQueueEntry {
         Ok(made?.into_iter().filter_map(name).collect())
     }
 
-    /// Whether these nodes are one complete entry: a node for each marker, with consecutive sequence numbers.
+    /// Whether these nodes are one complete entry: a node for each of `markers`, with consecutive sequence numbers.
     fn is_complete_entry(&self, nodes: &[String]) -> bool {
         let first = sequence_of(&nodes[0]).unwrap_or_default();
         let mut expected = nodes.iter().zip(self.markers).zip(first..);
@@ -252,8 +252,8 @@ impl ZookeeperQueueEntry {
         )
         .await;
         self.renewed_at = boot_now();
-        // ZooKeeper extends a session timeout that is below its minimum, so the last proof may cover more than was
-        // reported. If this renewal is late, the rest is reported as a renewal, and the holder keeps its lock.
+        // ZooKeeper extends a session timeout that is below its minimum, so the last renewal may have proved a longer
+        // lease than it reported. If this renewal is late, that extra time is reported, and the holder keeps its lock.
         let RenewalProof {
             reported_start,
             covered_start,

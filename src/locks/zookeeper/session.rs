@@ -209,7 +209,7 @@ impl SessionSupervisor {
     }
 
     /// Opens a short extra session to get a tighter bound for the server's `tickTime`, and closes it again. The lock's
-    /// long session would allow a long tick, so that the lease would be renewed more often than necessary.
+    /// long session alone can't rule out a long tick, so the lease would be renewed more often than necessary.
     async fn learn_lag(&self, ensemble: &ZookeeperEnsemble) {
         // With this delay, most short runs end before they would open the extra session.
         sleep(REQUEST_TIMEOUT).await;

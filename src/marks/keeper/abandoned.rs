@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// All abandoned writes of one keeper, the oldest first.
+/// All abandoned writes, the oldest first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AbandonedWrites(Arc<Mutex<BTreeMap<u64, AbandonedEntry>>>);
 

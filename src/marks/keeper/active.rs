@@ -30,7 +30,7 @@ pub struct ActiveFence {
     waiters: Vec<FenceWaiter>,
 }
 
-/// An operator's reset of the token that is not durable yet.
+/// An operator's request to set the highest token, also to a lower value. The new value is not durable yet.
 #[derive(Debug)]
 pub struct PendingReset {
     pub audit: ResetAudit,
@@ -40,7 +40,7 @@ pub struct PendingReset {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ResetEnd {
     Done,
-    /// The reset was dropped, because another gate has changed the mark.
+    /// The reset was dropped, because another gate has changed the resource's highest token.
     Dropped,
 }
 
@@ -59,7 +59,7 @@ pub enum WaiterKind {
     Waiting,
     /// An admitted request before its commit point, the moment just before its last byte goes to the store.
     Uncommitted,
-    /// A flight that has committed early, but that the end of a graceful shutdown can still abort.
+    /// A flight that has passed its commit point early. The end of a graceful shutdown can still abort it.
     Exposed,
     /// A flight past its commit point.
     Committed,

@@ -49,12 +49,12 @@ pub struct AdmittedFlight<'k> {
 #[derive(Debug)]
 pub(crate) struct StartedRaise {
     is_raise: bool,
-    /// Set if the join has carried the request's token, and that token has raised the mark.
+    /// A join can carry the request's token. This flag is set if the token has raised the mark that way.
     proposal_flag: Option<ProposalFlag>,
 }
 
 impl StartedRaise {
-    /// Whether the request's token is known by now to have raised a fence.
+    /// Whether the request's token is known by now to have raised a mark.
     pub(crate) fn has_raised(&self) -> bool {
         self.is_raise || self.proposal_flag.as_ref().is_some_and(ProposalFlag::is_set)
     }
@@ -142,7 +142,7 @@ pub struct PendingAdmission<'k, 'a> {
     /// Wakes the request when this instance's ownership expires. `None` if it can't expire.
     expiry: Option<ExpiryWaiter>,
     claims: &'a [FenceClaim<'a>],
-    /// One entry for each claim, in the order in which the fences are locked.
+    /// One entry for each claim (a resource with its token), in the order in which the fences are locked.
     waits: SmallVec<[FenceWait<'k>; 1]>,
     wait_limit: &'a WaitLimit,
     /// This request's permit from `wait_limit`.

@@ -95,7 +95,8 @@ impl<'a> FenceClaim<'a> {
         matches!(self.claim, Claim::Without { .. })
     }
 
-    /// Whether a floor can refuse this claim. A floor is the lowest valid token for resources whose own was forgotten.
+    /// Whether a floor can refuse this claim. A floor is the lowest valid token for a resource whose highest token
+    /// was forgotten.
     pub(super) fn is_subject_to_floors(&self) -> bool {
         self.claim != Claim::Without { until_fenced: false }
     }
@@ -158,8 +159,8 @@ pub enum AdmissionError {
 }
 
 impl AdmissionError {
-    /// The refusal in a decision of the state machines, if any. `claim_index_of` maps a fence's position to its
-    /// claim's.
+    /// The refusal in a decision of the state machines, if any. `claim_index_of` maps the position of a fence to the
+    /// position of its claim in the request.
     pub(super) fn of(
         arrival: ArrivalDecision,
         claim_index_of: impl Fn(usize) -> usize,

@@ -58,7 +58,7 @@ impl CurrentKeeper {
         &self.etcd
     }
 
-    /// The metadata lists that are stored beside the marks. All keepers of the process share them.
+    /// The metadata lists that the ledger stores beside the tokens. All keepers of the process share them.
     pub(crate) fn metadata_lists(&self) -> &Arc<MetadataStore> {
         &self.metadata_lists
     }
@@ -81,7 +81,7 @@ impl CurrentKeeper {
         self.get().issuers.set(issuers);
     }
 
-    /// Sets the rules by which unused marks are forgotten, for this keeper and all later ones.
+    /// Sets the rules by which the tokens of unused resources are forgotten, for this keeper and all later ones.
     pub(crate) fn forget_by(&self, rules: ForgetPolicy) {
         let mut present = self.forgetting.lock();
         *present = Arc::new(rules);

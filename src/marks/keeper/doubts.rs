@@ -34,11 +34,11 @@ pub(crate) struct DoubtTracker {
     ledger: Arc<dyn Ledger>,
     in_use: Arc<JoinedResources>,
     lists: Mutex<DoubtLists>,
-    /// Whether a lost session may have doubts. It changes only under the mutex. Without such a session and without an
-    /// unclean run, a raise needs no lock here.
+    /// Whether a lost session may have writes in doubt. It changes only under the mutex. Without such a session and
+    /// without an unclean run, a raise needs no lock here.
     has_lost: AtomicBool,
     unclean_run: ArcSwapOption<UncleanRun>,
-    /// Set if the wait at the start is not due to a crash, but to `store create`, which has replaced lost marks.
+    /// Set if the wait at the start is not due to a crash, but to `fencegate store create`, which replaced lost marks.
     follows_lost_marks: AtomicBool,
     /// The names that a rename has introduced. The previous run may have written these resources under any name.
     pub(super) new_names: ArcSwap<Vec<NamePattern>>,
@@ -50,10 +50,10 @@ pub(crate) struct DoubtTracker {
 
 #[derive(Default)]
 struct DoubtLists {
-    /// The end of each doubt. Past ones are removed from time to time.
+    /// When each write in doubt stops being in doubt. Past times are removed now and then.
     ends: Vec<Instant>,
     lost: Vec<LostSession>,
-    /// The fences whose change is blocked, and must be checked again after a new finding about an orphan.
+    /// The resources whose mark change is blocked. They are checked again after each new probe result for an orphan.
     blocked: HashSet<ResourceKey>,
 }
 
@@ -62,13 +62,13 @@ struct DoubtLists {
 pub(super) struct LostSession {
     pub(super) number: u64,
     pub(super) orphan: Arc<OrphanedSession>,
-    /// The fences of its doubts, each with the doubt's end.
+    /// The resources of the session's doubts, each with the time at which the doubt ends.
     pub(super) doubts: Vec<(ResourceKey, Instant)>,
     /// The end of each doubt.
     pub(super) ends: Vec<Instant>,
     /// Whether the other gates were asked to probe the store for the session.
     pub(super) is_shared: bool,
-    /// Whether the session has settled, as last reported to the ledger.
+    /// The value of `OrphanedSession::has_settled` that was last reported to the ledger.
     pub(super) has_settled: bool,
 }
 
@@ -189,7 +189,7 @@ impl DoubtTracker {
         (!is_new).then_some(resource)
     }
 
-    /// Whether raises of this resource still wait for a lost session, even if the time of its doubts is over.
+    /// Whether raises of this resource still wait for a lost session, even after the fixed time for its writes.
     pub(super) fn is_blocked(&self, key: ResourceKey) -> bool {
         self.is_blocked_at(key, Instant::now())
     }
@@ -199,7 +199,7 @@ impl DoubtTracker {
         self.has_lost.load(Ordering::SeqCst) && self.lists.lock().lost_at(key).any(outlasts)
     }
 
-    /// Whether raises still wait for the session, even where the time of its doubts is over.
+    /// Whether raises still wait for the session, even after the fixed time for its writes.
     fn outlasts(&self, lost: &LostSession, now: Instant) -> bool {
         lost.orphan.wait(&self.orphans, now) > RaiseWait::Unchecked
     }
@@ -208,8 +208,8 @@ impl DoubtTracker {
 // ---- the results of probes for orphans
 
 impl DoubtTracker {
-    /// Drops the orphans that nothing waits for any more, and returns the fences that were blocked. `prove` is called
-    /// with the fence and the end of each doubt that has proof. It runs without a lock.
+    /// Drops the orphans that nothing waits for any more, and returns the resources that were blocked. For each doubt
+    /// whose session is confirmed gone, it calls `prove` with the resource and the doubt's end, without holding a lock.
     pub(super) fn close_orphans(&self, prove: impl Fn(ResourceKey, Instant)) -> HashSet<ResourceKey> {
         let sessions = self.ledger.footprint().sessions;
         let now = Instant::now();
@@ -428,5 +428,6 @@ impl LostSession {
     }
 }
 
-/// How long at least a session of an earlier run blocks raises after it was last seen alive, even after a clean stop.
+/// The minimum time for which a session of an earlier run blocks raises after it was last seen alive. This applies
+/// even after a clean stop.
 const OUT_OF_SIGHT_MIN: Duration = Duration::from_secs(1);

@@ -67,13 +67,14 @@ impl EagerReleases {
         }
     }
 
-    /// Records that a holder has come back: a join has found its request's token as the mark. Later stays get longer.
+    /// Records that a holder has come back: at a join, the request's token was already the highest. `stay_min` grows.
     pub(super) fn record_return(&self) {
         let stay_min = &mut self.0.lock().stay_min;
         *stay_min = (*stay_min + *stay_min / 8 + STAY_STEP).min(EAGER_RELEASE_MAX / 2);
     }
 
-    /// Returns the fences that may be released now, and removes and returns those that have been in use for too long.
+    /// Returns two lists: the fences that may be released now, and the fences that have been in use for too long. The
+    /// releases of the second list are cancelled.
     fn take_due(&self) -> (Vec<ResourceKey>, Vec<ResourceKey>) {
         let EagerReleaseState {
             releases, stay_min, ..
@@ -112,7 +113,7 @@ impl Keeper {
             let _locked = fence.active();
             fence.door.set_eager_release(false);
         }
-        // A fence is left only at the second check without a use in between, so check twice.
+        // The first call only marks the fence as idle. The second leaves it, if no request has used it in between.
         due.retain(|key| (0..2).any(|_| self.leave_if_unused(*key)));
         let mut state = self.fences.eager_releases.0.lock();
         for key in &due {
@@ -127,7 +128,7 @@ impl Keeper {
     }
 }
 
-/// A gate that uses more resources than this releases those of new holders eagerly, also without `forget_after`.
+/// A gate that uses more resources than this applies eager release to all new holders, even without `forget_after`.
 const MANY_RESOURCES: usize = 64;
 /// If a resource is still in use this long after the join, its eager release is cancelled. Its requests then need no
 /// pin.

@@ -33,7 +33,8 @@ pub(super) struct DeferredEffects {
     pub(super) has_raised: bool,
     /// A holder has presented the highest token, which had no known holder so far.
     pub(super) has_occupied: bool,
-    /// The gate joins the resource with a proposed token. The join sets `proposal_flag` if that token raises the mark.
+    /// The gate *joins* the resource (records in the ledger that it uses it), and sends a token along. The join sets
+    /// `proposal_flag` if that token becomes the highest.
     pub(super) has_proposal: bool,
     pub(super) proposal_flag: Option<ProposalFlag>,
 }

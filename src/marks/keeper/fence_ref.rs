@@ -38,7 +38,7 @@ impl<'k> FenceRef<'k> {
         }
     }
 
-    /// Looks up a fence that has a mark, without a lock or a pin. `None` doesn't prove that there is no such fence.
+    /// Looks up a fence that has a stored token, without a lock or a pin. `None` doesn't prove that there is none.
     #[inline(always)]
     pub fn get_unpinned(
         table: &'k FenceTable<ActiveFence>,
@@ -80,7 +80,7 @@ impl<'k> FenceRef<'k> {
         self.fence.door.admits_in(self.claim, Some(self.generation))
     }
 
-    /// Whether the request may take the fast path.
+    /// Whether the request may take the fast path: it could commit, and the highest token has a known holder.
     #[inline(always)] // a call would need the reference in memory
     pub fn is_open_at_once(&self) -> bool {
         self.is_open() && !self.fence.door.is_vacant()

@@ -61,7 +61,7 @@ impl FenceSet {
         self.table.get(self.key(resource))
     }
 
-    /// A reference to the claim's fence, if that admits the claim at once. `None` if the claim needs the slow path.
+    /// A reference to the fence of a claim (a resource with its token). `None` unless the fast path admits the claim.
     pub(super) fn open_ref(&self, fence_claim: &FenceClaim<'_>) -> Option<FenceRef<'_>> {
         let mut found = FenceRefs::None;
         self.find_into(&mut found, fence_claim);
@@ -83,8 +83,8 @@ impl FenceSet {
         }
     }
 
-    /// A pinned reference, for two cases: a write without a token to a resource without a mark, and a resource that is
-    /// due for an eager release.
+    /// A reference that keeps its fence in the table. It serves two cases: a write without a token to a resource
+    /// without a mark, and a resource that this gate plans to leave right after the present holder's requests.
     fn pinned_ref(&self, key: ResourceKey, fence_claim: &FenceClaim<'_>) -> Option<FenceRef<'_>> {
         let fence = match fence_claim.has_no_token() {
             true => self.table.get_or_insert(key),

@@ -185,7 +185,7 @@ impl<'k> Flight<'k> {
         if let (Some(keeper), Some(ticket)) = (self.keeper, &mut self.ticket)
             && ticket.work != work
         {
-            // The new count begins first, so that the write is never missing.
+            // Count the new kind before ending the old one, so that a shutdown never misses the write.
             let before = std::mem::replace(ticket, keeper.work.begin(work));
             keeper.work.end(before);
         }
@@ -280,7 +280,7 @@ impl<'k> Flight<'k> {
         }
     }
 
-    /// Whether this instance owns the fences, and has been sure of it since the flight was admitted. At the end of a
+    /// Whether this instance owns the fences, and its ownership has not expired since the admission. At the end of a
     /// graceful shutdown, a write may go on only if it is past its commit point.
     pub(crate) fn may_go_on(&self) -> bool {
         let sure = |keeper: &Keeper| keeper.ownership.expiries() == self.epoch && keeper.is_owner();
@@ -359,7 +359,7 @@ impl<'k> Flight<'k> {
     }
 
     /// Registers with the fences, so that the task is woken when one of them stops admitting this flight. The
-    /// registration counts as a committed or an uncommitted flight, as the flight is now.
+    /// registration records whether the flight has committed at the time of this call.
     #[must_use]
     pub fn watch(&self) -> FlightWatch<'k> {
         let registrations = self
@@ -432,7 +432,7 @@ impl<'k> Flight<'k> {
         until
     }
 
-    /// Emits the event for a doubt. `lost` has the resource's name. A fence only knows it while it has an active state.
+    /// Emits the event for a doubt. The resource's name comes from `lost`, or else from the fence's active state.
     fn report_doubt(
         &self,
         keeper: &Keeper,

@@ -18,7 +18,7 @@ use crate::marks::ledger::UsageTracking;
 pub(super) struct JoinedResources(Mutex<HashMap<ResourceKey, ResourceId>>);
 
 impl JoinedResources {
-    /// Adds a resource after the ledger has answered for its unjoined fence. The caller pins the fence, and holds no lock.
+    /// Adds a resource once the ledger has answered its join. The caller pins the resource's fence, and holds no lock.
     pub(super) fn add(&self, key: ResourceKey, name: &str) {
         let id = ResourceId::of(name);
         self.0.lock().insert(key, id);

@@ -49,7 +49,7 @@ pub trait TokenIssuers: Debug + Send + Sync {
         None
     }
 
-    /// Lets the watcher downcast this object to its own type.
+    /// Lets the code that watches the locks downcast this object to the concrete type.
     #[doc(hidden)]
     fn as_any(&self) -> &dyn Any {
         &()

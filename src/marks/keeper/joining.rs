@@ -160,7 +160,7 @@ fn log_failure(resource: &str, error: &LedgerError) {
     }
 }
 
-/// Waits until a fence has the shared ledger's mark. It joins the resource if needed, and raises nothing.
+/// Waits until a resource's state in memory has the shared ledger's mark. It joins if needed, and raises nothing.
 pub(super) struct MarkFetch<'a, 'k> {
     keeper: &'k Arc<Keeper>,
     fence: &'a Fence<'k>,

@@ -365,7 +365,7 @@ impl Keeper {
         self.in_flight() == 0 && self.in_doubt() == 0 && self.recovery_wait_left().is_zero()
     }
 
-    /// Stops the timer and closes the ledger. The ledger first commits the raises that it has already got.
+    /// Stops the timer and closes the ledger. The ledger first stores the raises that it has already received.
     ///
     /// # Errors
     /// The ledger failed. The next start then treats this stop as unclean.

@@ -37,7 +37,7 @@ pub struct FenceView {
     pub mark: Option<Token>,
     /// How the tokens are written.
     pub format: TokenFormat,
-    /// Writes past their commit point, and uploads before it that wait for more of their body.
+    /// Writes whose last byte may have gone to the store, and uploads that wait for more of their body.
     pub in_flight: u64,
     /// Writes whose response is lost.
     pub in_doubt: u64,
@@ -359,8 +359,8 @@ impl Keeper {
             .map(|(_, mark)| mark))
     }
 
-    /// The view of a fence whose `mark` was read from the ledger a moment ago. If a change was saved since, the table
-    /// may have only its token, so the ledger is read again.
+    /// The view of a fence whose `mark` was read from the ledger a moment ago. If a change was saved since, the ledger
+    /// is read again, because the table may have only the token of the new mark.
     fn present_view(&self, resource: String, mark: Option<Mark>) -> Result<FenceView, LedgerError> {
         let view = self.fences.view(resource, mark, self.clock);
         let read = mark.map(|mark| mark.token);

@@ -92,7 +92,7 @@ impl Ownership {
         // Count before reading the wakers, so that a request that registers afterwards sees the expiry.
         self.expiries.fetch_add(1, Ordering::AcqRel);
         for shard in self.shards.iter() {
-            // Clone the wakers and leave their slots taken. A dropped waiter clears its slot, which must still be its own.
+            // Clone the wakers instead of taking them. A waiter clears its slot when dropped, so no other may reuse it.
             let wakers: Vec<Waker> = shard.0.wakers.lock().iter().flatten().cloned().collect();
             wakers.into_iter().for_each(Waker::wake);
         }

@@ -31,8 +31,8 @@ impl Keeper {
         Some(Flight::new(self, fence_refs?, write))
     }
 
-    /// [`Keeper::quick`] for one claim. `before` is an earlier flight with the same claim for the same fence, if there
-    /// is one. It saves the lookup of the fence.
+    /// [`Keeper::quick`] for one claim. `before` is an earlier flight with the same resource and token, if there is
+    /// one. It saves the lookup of the resource.
     #[must_use]
     pub fn quick_one<'k>(
         self: &'k Arc<Self>,
@@ -83,8 +83,9 @@ impl Keeper {
             .find_map(|(index, fence_claim)| self.fences.check_claim(fence_claim, index))
     }
 
-    /// Whether a request with these claims would start a raise or a join at this moment. This changes and counts nothing.
-    /// It is false if a lock service has to confirm a token first, because only a waiting request gets that response.
+    /// Whether a request with these claims would now start a raise, or a join (the first use of a resource by this
+    /// gate). It is false if a lock service has to confirm a token first, because only a waiting request gets that
+    /// response. This changes and counts nothing.
     pub(crate) fn would_raise(&self, claims: &[FenceClaim<'_>]) -> bool {
         let is_higher = |fence_claim: &FenceClaim<'_>| matches!(fence_claim.claim, Claim::Token(token) if Some(token) > self.fences.highest_seen(fence_claim.name));
         let raises = claims

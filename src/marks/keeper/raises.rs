@@ -59,7 +59,7 @@ pub(super) struct TokenOrigin {
 }
 
 impl TokenOrigin {
-    /// The record that the ledger stores beside the mark, if this is the origin of `token`.
+    /// The record that the ledger stores beside the token, if this is the origin of `token`.
     pub(super) fn record_for(&self, token: Token) -> RaisedBy {
         (self.token == token).then(|| {
             Arc::new(RaiseRecord {
@@ -78,8 +78,8 @@ impl TokenOrigin {
     }
 }
 
-/// Tells a request that the token which it proposed with its join has started a raise. The flag is shared, because
-/// the join goes on even if the request gives up.
+/// A request can propose its token in a *join*, the gate's first use of a resource in the ledger. This flag tells the
+/// request that the token has started a raise. It is shared, because the join goes on even if the request gives up.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ProposalFlag(Arc<AtomicBool>);
 
@@ -98,7 +98,7 @@ pub(super) struct RaiseLog {
     latest: Mutex<RecentMap<TokenOrigin>>,
     /// What the clients of the latest raises have said about themselves.
     statements: StatementCache,
-    /// This gate's name, if it shares its marks.
+    /// This gate's name, if it shares its ledger with other gates.
     gate: Option<Arc<str>>,
     metrics: Arc<Metrics>,
 }
@@ -179,8 +179,8 @@ impl RaiseLog {
         self.latest.lock().get(key)?.record_for(token)
     }
 
-    /// Reports a new holder whose token equals the mark, because the gate has raised the mark to refuse the previous
-    /// holder. The new holder needs no raise, but the log and the admin page have to show it.
+    /// Reports a new holder whose token is already the highest, because the gate has raised the resource to refuse
+    /// the previous holder. The new holder needs no raise, but the log and the admin page have to show that holder.
     pub(super) fn report_occupied(
         &self,
         name: &str,
@@ -240,9 +240,9 @@ impl RaiseLog {
         });
     }
 
-    /// Explains a refusal as stale: returns the resource's latest raise, and remarks for the event. `client` is what
-    /// the refused client says about itself, and `write` says whether its request would have changed the resource. If
-    /// `highest` is given, only a raise to that token counts.
+    /// Explains why a token was refused as stale: returns the resource's latest raise, and remarks for the event.
+    /// `client` is what the refused client says about itself, and `write` says whether its request would have changed
+    /// the resource. If `highest` is given, only a raise to that token counts.
     pub(super) fn explain_stale(
         &self,
         key: ResourceKey,
@@ -263,8 +263,8 @@ impl RaiseLog {
             raiser_gate,
             by_read: false,
         };
-        // A raise by a read is suspicious, unless the reader is the next holder. That holder often reads first, but it
-        // names the same lock as the refused client, or it writes soon.
+        // A raise by a read is suspicious, unless the reader is the next holder, which often reads first. The next
+        // holder can be recognized: it names the same lock as the refused client, or it writes soon.
         let own_lock = remarks.client_says_lock();
         let is_successor = own_lock.is_some() && own_lock == remarks.raiser_says_lock();
         remarks.by_read = write && raiser.read && !is_successor && is_only_read();

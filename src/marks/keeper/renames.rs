@@ -48,7 +48,7 @@ struct ReloadBarriers {
     old_fences: HashSet<ResourceKey>,
     /// False while the old writes are searched for. That can take seconds, so only raises wait meanwhile.
     is_installed: bool,
-    /// The resources that were told to wait. Their fences are advanced after the next poll.
+    /// The resources that were told to wait. After the next poll of the barriers, they check whether they may go on.
     blocked: BTreeSet<Arc<str>>,
 }
 
@@ -76,7 +76,7 @@ impl RenameBarriers {
             })
     }
 
-    /// Whether any of these claims has to wait. On the fast path this costs one atomic load, unless a reload has barriers.
+    /// Whether any token of a request has to wait. This costs one atomic load, unless a reload has barriers.
     #[inline(always)]
     pub(super) fn blocks_any(&self, claims: &[FenceClaim<'_>]) -> bool {
         self.is_used() && self.blocks_some(claims)
@@ -94,7 +94,7 @@ impl RenameBarriers {
     }
 
     /// Whether a barrier blocks the resource. `waits` decides that from [`ReloadBarriers::is_installed`] and the
-    /// highest token that need not wait. A blocked resource is recorded, so that the next poll advances its fence.
+    /// highest token that need not wait. A blocked resource is recorded, to be checked again after the next poll.
     fn blocks(&self, resource: &str, waits: impl Fn(bool, Option<Token>) -> bool) -> bool {
         let mut is_blocked = false;
         for barriers in &*self.all.lock() {
@@ -168,9 +168,9 @@ impl RenameTracker {
     fn follow(&self, has_old_work: impl Fn() -> bool, installed: Sender<()>) {
         let mut barriers = self.create_barriers();
         let mut installed = Some(installed);
-        // Stop when the keeper's term of ownership has ended. Nothing else refers to the keeper then.
+        // Stop when this gate's term of ownership has ended. Only this thread refers to the keeper then.
         while Arc::strong_count(&self.keeper) > 1 {
-            // Check this before reading the fences, because a request records its doubt before it ends.
+            // Check this before reading the fences: a request whose response is lost records that there before it ends.
             let has_old_work = has_old_work();
             let blocked = self.barriers.lock().blocked.clone();
             barriers.retain_mut(|barrier| barrier.poll(has_old_work, &blocked));
@@ -278,7 +278,8 @@ fn wake_blocked_requests(fence: &Fence<'_>) {
     wakers.into_iter().for_each(Waker::wake);
 }
 
-/// How often the barriers are polled. A write doesn't report its end unless its own fence is shut.
+/// How often the barriers are polled. Polling is needed, because a write reports its end only if a change of the
+/// mark is waiting at the write's own fence.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 /// How long a reload waits at most for the search for old writes.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);

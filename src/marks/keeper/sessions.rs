@@ -22,7 +22,7 @@ use crate::decide::proof::{OrphanRegistry, OrphanedSession, ProbeFinding, StoreS
 use crate::decide::resource::ResourceEvent;
 use crate::marks::ledger::{LedgerError, UsageTracking};
 
-/// A session that is recorded in the ledger, and so may carry fenced writes of one keeper.
+/// A session that is recorded in the ledger, and so may carry the fenced writes that one [`Keeper`] admits.
 ///
 /// Drop it only after the connection is closed. Unless [`RecordedSession::ended`] was called, the session is an orphan from
 /// then on.
@@ -34,9 +34,9 @@ pub(crate) struct RecordedSession {
     session: Option<StoreSession>,
     /// How long a write of this session is in doubt, if no proof comes.
     settle_after: Duration,
-    /// The resources of the writes in doubt, each with the end of that doubt.
+    /// The resources of the writes in doubt, each with the time at which the write stops being in doubt.
     doubts: Vec<(ResourceKey, Instant)>,
-    /// The end of each doubt, once for each write.
+    /// The same times, but once for each write instead of once for each of its resources.
     ends: Vec<Instant>,
 }
 
@@ -80,9 +80,9 @@ impl Keeper {
         self.begin_record(session, settle_after).finish().await
     }
 
-    /// Polls an admission once. If it has to wait, `beside` starts other work for the ledger, such as a record, and
-    /// both share a round trip. The result is then `None`, and the caller has to poll the admission with a waker of its
-    /// own.
+    /// Polls an admission once. If the admission has to wait, `beside` starts other work for the ledger, such as a
+    /// session's record, and both share a round trip. The result is then `None`. This poll registers a no-op waker, so
+    /// the caller has to poll the admission again.
     pub(crate) fn admit_beside<T>(
         &self,
         mut admission: Pin<&mut impl Future<Output = T>>,
@@ -169,7 +169,7 @@ impl Keeper {
         }
     }
 
-    /// Ends the doubts that have proof, and advances the fences that orphans have blocked.
+    /// Ends the doubts whose sessions are confirmed gone, and continues the token changes that orphans have blocked.
     pub(crate) fn close_orphans(self: &Arc<Self>) {
         let blocked = self.doubts.close_orphans(|key, until| {
             if let Some(fence) = self.fences.at(key) {
@@ -197,7 +197,7 @@ impl PendingSessionRecord {
 }
 
 impl RecordedSession {
-    /// Whether the session may carry this keeper's flights. Another keeper needs a record of its own.
+    /// Whether the session may carry the writes that `keeper` admits. For another keeper it must be recorded again.
     #[inline]
     pub(crate) fn is_for(&self, keeper: &Arc<Keeper>) -> bool {
         Arc::ptr_eq(&self.keeper, keeper)

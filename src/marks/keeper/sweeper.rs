@@ -255,7 +255,7 @@ impl SweepGroup {
             if inbox.is_stopped || !Arc::ptr_eq(&inbox.rules, rules) {
                 break;
             }
-            // Raises wait for a deletion, so a batch is small. But marks must be deleted faster than new ones arrive.
+            // New tokens wait for a deletion, so a batch is small. But deletions must outpace the new marks.
             let arrived = inbox.new.len() - std::mem::replace(&mut arrived_before, inbox.new.len());
             drop(inbox);
             let (batch, rest) = idle.split_at((BATCH_MIN + 2 * arrived).min(BATCH_MAX).min(idle.len()));

@@ -25,7 +25,7 @@ pub struct FenceTimer {
 
 #[derive(Debug, Default)]
 struct TimerSchedule {
-    /// Fences by their moment. The number keeps entries of the same moment apart.
+    /// Resources by their moment. The number keeps entries of the same moment apart.
     due: BTreeMap<(Moment, u64), ResourceKey>,
     next_number: u64,
     stopped: bool,
@@ -50,7 +50,7 @@ impl FenceTimer {
             .expect("a thread can be started at the start of the process");
     }
 
-    /// Advances the fence of `key` at `at`.
+    /// Schedules the resource `key` to be advanced at the moment `at`.
     pub fn at(&self, at: Moment, key: ResourceKey) {
         let mut schedule = self.schedule.lock();
         let number = schedule.next_number;
@@ -66,7 +66,7 @@ impl FenceTimer {
         self.changed.notify_one();
     }
 
-    /// Returns a fence that is due, or waits. It waits at most a second, so that the thread notices when the keeper is gone.
+    /// Returns a resource that is due, or waits for at most a second, so that the thread notices a dropped keeper.
     fn next(&self) -> TimerEvent {
         let mut schedule = self.schedule.lock();
         if schedule.stopped {
@@ -90,7 +90,7 @@ enum TimerEvent {
     Stopped,
 }
 
-/// The interval of the clean-up. The gate leaves a resource at the second clean-up without a use.
+/// The interval of the clean-up. The gate gives a resource up at the second clean-up without a use.
 const TIDY_AFTER: Duration = Duration::from_secs(4);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -104,7 +104,7 @@ fn run(keeper: &Weak<Keeper>) {
         }
         match keeper.timer.next() {
             TimerEvent::Due(key) => {
-                // A fence that has left the table has nothing to continue.
+                // A resource that was removed from the table has no change to continue.
                 if let Some(fence) = keeper.fences.at(key) {
                     keeper.advance(&fence);
                 }

@@ -44,7 +44,7 @@ impl TokenOrder {
         self.floors.lock().clear();
     }
 
-    /// Records a client's raise. If its token is suspiciously low, returns an earlier token that it should have exceeded.
+    /// Records a new holder's token. If it is suspiciously low, returns an earlier token that it should have exceeded.
     pub(super) fn record_raise(&self, fence_claim: &FenceClaim<'_>) -> Option<Token> {
         let Claim::Token(token) = fence_claim.claim else {
             return None;
@@ -93,7 +93,7 @@ impl TokenHistory {
         if seen.token >= self.old && seen.token > FIRST_OF_A_COUNTER {
             return None;
         }
-        // Tokens that went back once, as after a restore, get one warning.
+        // Start a new history, so that a single drop of the tokens, as after a restore, causes only one warning.
         *self = TokenHistory::new(seen);
         Some(highest)
     }

@@ -83,8 +83,8 @@ impl FileLedger {
     ///
     /// A full disk is no error: the marks are read, and each change is refused until there is room.
     ///
-    /// The resources in use are recorded once a keeper has called [`Ledger::footprint`]. After a crash before
-    /// that, new holders of all resources wait.
+    /// The journal starts with the first call of [`Ledger::footprint`]. After a crash before that call, new holders of
+    /// all resources wait.
     ///
     /// # Errors
     /// [`FileOpenError`]: another gate uses the folder, or the marks can't be trusted.
@@ -98,7 +98,7 @@ impl FileLedger {
     }
 
     /// Like [`FileLedger::open`]. `is_for_keeper` promises that all writes are admitted by a `Keeper`, which reports
-    /// the resources that it uses. So a run that ends before its keeper exists has used no resource.
+    /// the resources that it uses. So a run that ends before its `Keeper` exists has used no resource.
     pub(crate) fn open_as(
         is_for_keeper: bool,
         path: &Path,

@@ -18,7 +18,8 @@ pub(crate) struct FloorLimit {
     pattern: NamePattern,
     format: TokenFormat,
     max_step: u64,
-    /// The current floor. It is `None` also after a reset to 0, which says nothing about the lock service's tokens.
+    /// The current floor. A floor that an operator has set to 0 counts as `None`, because it says nothing about the
+    /// lock service's tokens.
     floor: Option<Mark>,
     /// The highest idle mark that may have grown from the floor in valid steps.
     climbed: Option<Token>,
@@ -138,12 +139,12 @@ impl LatestMarks {
         tokens.sort_unstable();
         let usual = match tokens[..] {
             [] => return None,
-            // No other mark can confirm a single one. It is deleted only if it is as low as a new counter's.
+            // No other mark can confirm a single mark. It is deleted only if it is as low as a new counter's tokens.
             [only] if is_far(only, Token(0), max_step) => return None,
             _ => tokens[(tokens.len() - 1) / 2],
         };
-        // A higher mark may have grown in valid steps. New resources then start that high too, and with a floor more
-        // than `max_step` below, they would be refused.
+        // A mark above the median may have grown in valid steps. The first tokens of new resources are then that high
+        // too. If the floor were more than `max_step` below them, they would be refused.
         let highest_valid = *tokens.iter().rfind(|token| !is_far(**token, usual, max_step))?;
         next_floor(usual, idle, max_step).filter(|floor| is_in_reach(highest_valid, *floor, max_step))
     }
@@ -173,7 +174,7 @@ const MARK_KEPT_WARNING: &str = "a mark is kept past forget_after, because it is
     and as a floor it would shut out new resources. If its token is wrong, correct it with `fencegate fences reset`. If \
     all tokens have jumped, use `fencegate fences reset-floor`";
 const LATEST_MARKS_MAX: usize = 9;
-/// A token is too far from another one to have grown from it if it is this many times `max_step` above it.
+/// A token that is this many times `max_step` above another token can't have grown from it.
 const FAR_STEPS: u128 = 100;
 
 #[cfg(test)]

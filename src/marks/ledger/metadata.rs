@@ -24,8 +24,8 @@ pub(crate) enum MetadataList {
     Names,
     /// The newest known primary of each store that fails over.
     Primaries,
-    /// When a gate last started with no marks. This describes the location and not the marks, so it is not in
-    /// [`MetadataList::ALL`].
+    /// When a gate last started with no marks. This describes the folder or etcd prefix, and not the marks, so it is
+    /// not in [`MetadataList::ALL`].
     Start,
     /// The id of the marks. This variant is last, so that an import writes it after all others.
     Id,

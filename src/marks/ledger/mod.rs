@@ -64,7 +64,7 @@ pub type NamedMarks = Vec<(String, Mark)>;
 /// One change of one mark.
 #[derive(Clone, Debug)]
 pub enum MarkChange {
-    /// A higher token lifts the mark.
+    /// A higher token raises the mark.
     Raise {
         /// The resource's name.
         name: Arc<str>,

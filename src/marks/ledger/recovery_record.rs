@@ -48,11 +48,11 @@ pub(crate) enum UsageTracking<'l> {
 /// Records the stores that this run of the gate writes to, and its sessions there.
 pub(crate) trait SessionRecorder: Send + Sync {
     /// Records which resources this run can write at which stores, before a listener uses them. The call may block.
-    /// After `Ok` these *reaches* are durable, or else the record doesn't count as complete.
+    /// After `Ok`, either `reaches` is durable, or the recovery record doesn't count as complete.
     fn record_reaches(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError>;
 
-    /// Records a session under a number that is new in this run. After `Ok` the session may write: its record is
-    /// durable, or else the whole record doesn't count as complete. Never blocks on I/O.
+    /// Records a session under a number that is new in this run. After `Ok` the session may write: either its entry is
+    /// durable, or the recovery record doesn't count as complete. Never blocks on I/O.
     fn record(&self, number: u64, session: StoreSession, done: CommitCallback);
 
     /// Reports that no write of this session can take effect any more. Its record may be deleted at any later time.
@@ -146,10 +146,10 @@ pub(crate) trait GroupLedger: Send + Sync {
     /// Sets the rules by which idle marks are deleted from now on.
     fn set_forgetting_rules(&self, rules: Arc<ForgetPolicy>);
 
-    /// Asks the other gates to probe a recorded session in which a response was lost.
+    /// Asks the other gates to check at the store whether a recorded session, in which a response was lost, is gone.
     fn publish_lost_session(&self, number: u64, session: StoreSession, resources: Vec<ResourceId>);
 
-    /// Checks the waiting changes again, because a probe of an orphaned session has a new finding.
+    /// Checks the waiting changes again, because the store has given a new result about an old session.
     fn reconsider(&self);
 
     /// By when the connections to the store must be reset, once this gate's registration has ended. The moment is
@@ -169,7 +169,7 @@ pub(crate) trait KeeperHandle: Send + Sync {
     fn on_pending_change(self: Arc<Self>, name: &str, pending_change: PendingChange, raised_by: RaisedBy);
 
     /// Leaves the resources that are due for an eager release: a leave right after a new holder's requests. Returns the
-    /// age of the youngest one that still awaits its release.
+    /// age of the youngest release that is still planned.
     fn release_eagerly(&self) -> Option<Duration>;
 
     /// Whether a request waits for this resource.

@@ -92,7 +92,7 @@ async fn answer_queries(
 }
 
 /// Answers the queries about the first lock, if the service can verify tokens itself. Returns false if it can't.
-/// These holders are not added to `confirmed`, because the watch of such a service doesn't need that list.
+/// These holders are not added to `WatchedService::confirmed`, because the watch of such a service doesn't need it.
 async fn judge(observer: &mut dyn LockObserver, open: &mut Vec<ConfirmQuery>) -> Result<bool, LockError> {
     let Some(same) = open.chunk_by(|a, b| a.lock == b.lock).next() else {
         return Ok(false);

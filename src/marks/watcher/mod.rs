@@ -67,9 +67,10 @@ pub(crate) struct WatchedService {
 /// What the watch knows about a resource, even while this gate doesn't use it.
 #[derive(Clone, Copy, Debug, Default)]
 struct GuardedResource {
-    /// The mark has this token, or a raise to it was already requested. Only an event above it can raise the mark.
+    /// The mark has this token, or a raise to it was requested. Only a higher token from the watch can raise the mark.
     known_to: Option<Token>,
-    /// See [`TokenIssuers::is_unheld`].
+    /// Whether the lock was free when it was first checked, and has had no holder since; see
+    /// [`TokenIssuers::is_unheld`].
     is_unheld: bool,
 }
 
@@ -115,7 +116,7 @@ impl LockWatcher {
         })
     }
 
-    /// Starts the tasks. From now on the fences use these services, in place of those of the previous configuration.
+    /// Starts the tasks. From now on the gate uses these services, in place of those of the previous configuration.
     pub fn start(&self) {
         let issuers = self
             .thread
@@ -325,5 +326,5 @@ impl WatchedService {
 
 /// How many marks are read at a time.
 const PAGE: usize = 10_000;
-/// The capacity of the queue of queries. It is more than the fences of one request.
+/// The capacity of the queue of queries. It is larger than the number of resources in one request.
 const QUERIES_MAX: usize = 16 * 1024;

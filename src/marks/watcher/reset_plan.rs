@@ -81,7 +81,7 @@ impl WatchedService {
         })
     }
 
-    /// The floors that cover resources of this service, each with a flag that says whether it covers no others.
+    /// The floors that cover resources of this service. Each comes with a flag: true if it covers only such resources.
     pub(crate) fn floors(&self, keeper: &Keeper) -> Vec<(Floor, bool)> {
         let names = &self.config.names;
         let floors = keeper.fences.floors();
@@ -99,7 +99,7 @@ impl WatchedService {
         .collect()
     }
 
-    /// Reads the state of each mark's lock, and the ceiling that this lock had just before.
+    /// Reads the state of each mark's lock. Each state comes with the lock's own ceiling, which is read just before.
     pub(super) async fn states(
         &self,
         observer: &mut dyn LockObserver,

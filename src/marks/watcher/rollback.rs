@@ -39,9 +39,9 @@ struct SuspectMark {
 }
 
 impl SuspectMark {
-    /// How many checks in a row have found this mark too high. Once that is proven, it also holds for a higher mark.
-    /// That matters because an old holder can still raise the mark, and so can the watch if it sees that holder's end
-    /// late.
+    /// How many checks in a row have found this mark too high. Once `CHECKS_NEEDED` checks have done so, the result
+    /// also holds for a higher mark. That matters because the mark can still rise: through an old holder's request, or
+    /// because the watch sees that holder's end late.
     fn checks_too_high(self, mark: Token) -> u8 {
         match self.found {
             Some((found, CHECKS_NEEDED)) if found <= mark => CHECKS_NEEDED,
@@ -202,7 +202,7 @@ fn has_other_cause(keeper: &Keeper, resource: &str) -> bool {
 
 const PAUSE: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(4);
-/// How many checks in a row prove a rollback. One is too few, because a command, or a server during a failover, may
-/// name an earlier holder for a moment.
+/// How many checks in a row prove a rollback. One is too few: a lock service may name an earlier holder for a moment,
+/// if it is queried by a command, or during a failover.
 const CHECKS_NEEDED: u8 = 3;
 const SUSPECTS_MAX: usize = 32;

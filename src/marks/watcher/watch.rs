@@ -111,7 +111,7 @@ struct LockWatch<'a> {
     is_first: bool,
     /// Whether the service reports a lower bound, below which all holders are gone: [`LockObserver::tells_floors`].
     are_lower_tokens_gone: bool,
-    /// See [`LockObserver::ceilings`].
+    /// Whether the service reports for each lock a token that no valid mark is above; see [`LockObserver::ceilings`].
     has_ceilings: bool,
     next_read: Instant,
 }
@@ -145,8 +145,8 @@ impl LockWatch<'_> {
         self.check_confirmed(observer).await
     }
 
-    /// Finds confirmed holders that acquired and lost their lock between two polls of the watch. This needs a new
-    /// request, because the watch's own events can be older than the confirmation.
+    /// Finds holders that the feature `confirm` has seen, but that acquired and lost their lock between two polls of
+    /// the watch. This needs a new request, because the watch's own events can be older than the confirmation.
     async fn check_confirmed(&self, observer: &mut dyn LockObserver) -> Result<(), LockError> {
         let confirmed = &self.service.confirmed;
         confirmed
@@ -170,8 +170,8 @@ impl LockWatch<'_> {
                 };
                 self.notify_keeper(lock, event);
             }
-            // A holder with a lower token means a restore. Drop the confirmed token then too, or the lock's next
-            // release would raise the mark above it again.
+            // A holder with a lower token means that the service was restored. Drop the confirmed token then too.
+            // Otherwise the lock's next release would again raise the mark above the confirmed token.
             let is_settled = match state {
                 LockState::Held(holder) => holder.as_token(self.service.config.format) < Some(token),
                 LockState::Free(_) => true,

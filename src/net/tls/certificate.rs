@@ -21,7 +21,7 @@ pub(super) fn parsed(certificate: &[u8]) -> Result<X509Certificate<'_>, Error> {
     }
 }
 
-/// Whether a server may show this certificate as its own.
+/// Checks that `own`, the leaf certificate, may be used by a server.
 pub(super) fn check_server(own: &X509Certificate<'_>, rules: CertRules, now: UnixTime) -> Result<(), Error> {
     check_extensions(own)?;
     check_dates_and_purpose(own, now)?;

@@ -87,7 +87,7 @@ impl CertVerifier {
         let listed = own
             .subject_alternative_name()
             .map_err(|_| rustls::CertificateError::BadEncoding)?;
-        // libpq and MySQL look at the subject for a host name also if the certificate lists addresses.
+        // For a host name, libpq and MySQL still check the subject if the alternative names are only IP addresses.
         let ignores_addresses = self.rules == CertRules::Database && matches!(name, ServerName::DnsName(_));
         let replaces_subject = |listed: &GeneralName<'_>| match listed {
             GeneralName::DNSName(_) | GeneralName::Invalid(..) => true,
@@ -100,7 +100,7 @@ impl CertVerifier {
                 name,
             );
         }
-        // Under name constraints the subject doesn't count, because no check has applied the constraints to it.
+        // Under name constraints the subject doesn't count, because the constraints were never checked against it.
         let subject_counts = self.rules != CertRules::Go && self.is_private && !path.iter().any(limits_names);
         // Of several common names, libpq reads the first and curl the last.
         let mut common = own.subject().iter_common_name();

@@ -134,7 +134,7 @@ impl FileContents {
         let labelled = blocks
             .iter()
             .find_map(|block| PrivateKeyDer::from_pem_slice(block.as_bytes()).ok());
-        // As in Go, the bytes tell the format. Some tools write the label of another one.
+        // As in Go, the key's format is detected from its bytes, because some tools write the wrong PEM label.
         let detected = PrivateKeyDer::try_from(
             labelled
                 .as_ref()
@@ -160,8 +160,8 @@ impl FileContents {
         Ok((own.cert, self.key()?, not_after))
     }
 
-    /// Our certificate with its key, and when it expires. The keys are compared here, because rustls would refuse a
-    /// certificate of version 1, which only the peer should judge.
+    /// Our certificate with its key, and when it expires. This function checks that the key matches the certificate.
+    /// The same check in rustls would refuse an X.509 version 1 certificate, and only the peer should decide that.
     pub(super) fn certified(&self, provider: &CryptoProvider) -> Result<(CertifiedKey, i64), TlsFileError> {
         let chain = self.certificates("cert_file", false)?;
         let key = provider.key_provider.load_private_key(self.key()?).map_err(|_| {

@@ -31,7 +31,8 @@ type BuildFn<C> = dyn Fn(&FileContents) -> BuildResult<C> + Send + Sync;
 struct SeenFingerprints {
     /// The contents that were last accepted or refused.
     judged: u64,
-    /// The contents that were invalid at the last poll. Perhaps only some of the files had been replaced by then.
+    /// New contents that must repeat at the next poll before they are judged: invalid ones, or any with
+    /// `only_when_steady`. Perhaps only some of the files had been replaced at the last poll.
     suspect: Option<u64>,
 }
 

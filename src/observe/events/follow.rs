@@ -17,8 +17,8 @@ pub struct EventSubscriber {
     seen: u64,
     /// The events that the client missed before it subscribed.
     missed: Option<EventGap>,
-    /// Whether the client was told if this instance is active or on standby. It learns that after the events that it
-    /// had missed, so that the latest state comes last.
+    /// Whether the subscriber was told if this instance is active or on standby. That message follows the replayed
+    /// events, so that the latest state comes last.
     knows_ownership: bool,
 }
 
@@ -85,8 +85,8 @@ impl EventRing {
         self.next - self.kept.len() as u64
     }
 
-    /// Where a subscriber resumes that has seen everything up to `position`. Returns the last event that counts as seen,
-    /// and the gap between that and `position`.
+    /// Finds where to resume for a subscriber that has seen everything up to `position`. Returns the number of the last
+    /// event that counts as seen, and the gap if some events after `position` are lost.
     fn resume(&self, position: Option<EventPosition>) -> (u64, Option<EventGap>) {
         let oldest = self.oldest();
         match position.map(|position| position.sequence) {
@@ -120,7 +120,7 @@ impl EventSubscriber {
         self.poll_with_remarks(cx).map(|(message, _)| message)
     }
 
-    /// Like [`EventSubscriber::poll_next`], with the extra details that a raise or a refusal has about its clients.
+    /// Like [`EventSubscriber::poll_next`], with details about the clients behind a refusal or a new highest token.
     pub(crate) fn poll_with_remarks(
         &mut self,
         cx: &mut Context<'_>,
@@ -128,7 +128,7 @@ impl EventSubscriber {
         let mut wakers = Vec::new();
         let events = self.events.clone();
         let mut state = events.0.state.lock();
-        // Report surplus refusals here too, because no further refusal may come that would report their number.
+        // Report the number of left-out refusals here too, because there may be no further refusal to trigger that.
         events.append_left_out(&mut state, &mut wakers);
         let next = self.next(&state);
         if next.is_none() {

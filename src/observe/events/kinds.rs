@@ -197,16 +197,16 @@ pub struct InDoubtEvent {
     pub token: Option<BoundedText>,
     /// Why its response is lost.
     pub reason: &'static str,
-    /// When the doubt ends, in milliseconds since 1970. Only shown, never compared.
+    /// Until when the write may still take effect, in milliseconds since 1970. Only shown, never compared.
     pub until_ms: u64,
 }
 
-/// Whether an instance owns the fences, and so may admit writes.
+/// Whether an instance is the *owner* of the marks, and so may admit writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InstanceRole {
-    /// This instance owns the fences.
+    /// This instance is the owner.
     Active,
-    /// Another instance may own the fences.
+    /// Another instance may be the owner.
     Standby,
 }
 

@@ -148,9 +148,9 @@ fn put_text(line: &mut String, name: &str, value: &LogValue<'_>) {
     let text = value.text();
     let _to_a_string = match value {
         LogValue::Plain(_) => line.write_str(&text),
-        // Such a message is written in this program, and needs no quotes.
+        // A plain message is a literal of this program, and needs no quotes.
         LogValue::Text(_) if is_message => line.write_str(&text),
-        // A sentence, whose quotes and apostrophes stay as they are.
+        // A formatted message is a sentence, so only its control characters are escaped, and not its quotes.
         LogValue::Formatted(_) if is_message => text.chars().try_for_each(|c| match c.is_control() {
             true => write!(line, "{}", c.escape_debug()),
             false => line.write_char(c),

@@ -23,7 +23,7 @@ pub struct LogWriterState {
 }
 
 impl LogWriterState {
-    /// Counts the lines that the queue drops as well.
+    /// Makes [`LogWriterState::dropped`] include the lines that the queue drops.
     pub fn watch_queue(&self, counter: ErrorCounter) {
         let _only_once = self.queue.set(counter);
     }

@@ -31,8 +31,8 @@ pub(crate) enum PayloadEncoding {
     EmptyAwsChunks,
 }
 
-/// Suffixes of header names that can change where a body ends. Such a field gives the body another length, has it
-/// unpacked, or takes the data from another place.
+/// Suffixes of header names that can change where a body ends. Such a header may state another length, make the backend
+/// unpack the body, or name another source for the data.
 const UNUSUAL_FIELDS: &[&str] = &["-length", "-size", "-extract", "-source", "-from", "-rename"];
 /// Prefixes of the media types that a backend stores without parsing them.
 const PLAIN_TYPES: &[&str] = &[
@@ -76,7 +76,7 @@ impl BodyEnd {
                 _ => BodyEnd::Unknown,
             },
             (None, Some(hash)) if begins_with_any(hash, &["STREAMING-"]) => BodyEnd::Unknown,
-            // S3 only stores an object's type and encoding.
+            // Type and encoding matter only without S3's hash header, because S3 never parses an object.
             (None, None) if is_parsed => BodyEnd::Unknown,
             (None, _) => BodyEnd::Undecided,
         }

@@ -192,8 +192,8 @@ impl HttpRefusal {
         if status == 503 {
             fields.push(("Retry-After", "1".to_owned()));
         }
-        // `fencegate hold` reads no bodies of responses, so it gets the detail in a header. Its user needs details such
-        // as the names of both locks, or the configuration key of a limit.
+        // The command `fencegate hold` reads no response bodies, so it gets the detail in a header. The command's user
+        // needs details such as the names of both locks, or the configuration key of a limit.
         if head_only
             || refusal.reason == Reason::WrongLock
             || refusal.reason.may_be_a_limit()

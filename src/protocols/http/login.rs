@@ -87,8 +87,8 @@ fn has_bucket_in_path(gate: &HttpGate, head: &RequestHead<'_, '_>) -> bool {
     address.is_some_and(|address| address.bucket.is_none())
 }
 
-/// The response to a failed login, in the form that a store would send. Many clients log in only after such a response.
-/// So it has no `Fencegate-Reason`, because `fencegate hold` would then count it as a refused write.
+/// The response to a failed login, in the form that a store would send. Many clients log in only after such a response,
+/// so it has no `Fencegate-Reason`. With that field, the command `fencegate hold` would count a refused write.
 pub(super) fn refusal(gate: &HttpGate, failure: LoginFailure<'_>, head_only: bool) -> GateResponse {
     let kinds = gate.login_kinds();
     let mut reply = match kinds.contains(&LoginKind::S3) {

@@ -173,6 +173,6 @@ impl HttpCore {
     }
 }
 
-/// How many bytes for a slow client wait in the kernel. Without this limit they could be megabytes for each
-/// client. Bytes that are on their way to the client don't count, so it makes no client slower.
+/// The most unsent bytes for a slow client that wait in the kernel. Without this limit there could be megabytes for
+/// each client. Bytes in flight don't count, so the limit doesn't slow any client down.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;

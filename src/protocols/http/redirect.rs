@@ -49,7 +49,7 @@ impl RequestOrigin {
         }
     }
 
-    /// `SCHEME://HOST`, as the client knows the gate. `None` if the host has an odd spelling.
+    /// `SCHEME://HOST`, as the client knows the gate. `None` unless the host is a plain name or address.
     pub(super) fn url(&self) -> Option<String> {
         let host = match self.front_host.is_empty() {
             true => &self.host,
@@ -59,7 +59,7 @@ impl RequestOrigin {
         UrlOrigin::read(self.front_is_secure, host).map(|_| format!("{scheme}://{host}"))
     }
 
-    /// Whether a redirect to this URL would count as leading back.
+    /// Whether a redirect to this URL would count as leading back to the gate.
     pub(super) fn has(&self, url: &str, listener: &ListenerConfig) -> bool {
         self.leads_back(url.as_bytes(), listener.bind, backend(listener))
     }
@@ -92,12 +92,12 @@ impl RequestOrigin {
             Some(("", rest)) => (self.front_is_secure, rest),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http:") => (false, rest),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https:") => (true, rest),
-            // Without a colon in its first segment it is only a path.
+            // Without a colon in its first segment, the location is only a path.
             _ => return !before_query.split('/').next().unwrap_or_default().contains(':'),
         };
         let authority = rest.split('/').next().unwrap_or_default();
         UrlOrigin::read(is_secure, authority).is_some_and(|target| {
-            // A client can name the backend in its Host field, for example for a signature.
+            // The backend never counts as the gate, although a client can name it in `Host`, as for a signature.
             !backend.is_some_and(|backend| backend.is(target)) && self.is_gate(target, bind)
         })
     }
@@ -151,7 +151,7 @@ fn detail(status: u16, outcome: &str) -> String {
 }
 
 impl<'a> UrlOrigin<'a> {
-    /// Reads `NAME` or `[ADDRESS]`, with or without `:PORT`. `None` for anything else, also with a user.
+    /// Reads `NAME` or `[ADDRESS]`, with or without `:PORT`. `None` for anything else, including `USER@HOST`.
     fn read(is_secure: bool, authority: &'a str) -> Option<UrlOrigin<'a>> {
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => {

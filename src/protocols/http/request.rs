@@ -41,8 +41,8 @@ pub struct RequestFacts {
     pub conditional: bool,
     /// It is a write. Until its rule is known, this says whether it could be one.
     pub write: bool,
-    /// Whether the request is a read or a write, for the response to `fencegate hold`. It is set only if the method
-    /// suggests the opposite.
+    /// Whether the request is a read or a write. The response reports this to the command `fencegate hold`. It is set
+    /// only if the method suggests the opposite.
     pub(crate) access: Option<RequestAccess>,
     /// The client wants to speak another protocol, and the listener allows it.
     pub upgrade: bool,
@@ -80,7 +80,7 @@ impl RequestFacts {
             match field.name.len() {
                 2 => facts.conditional |= field.name.eq_ignore_ascii_case("if"),
                 8 => facts.conditional |= field.name.eq_ignore_ascii_case("if-match"),
-                // WebDAV's client takes a 412 for "the destination exists already" (RFC 4918, 10.6).
+                // With `Overwrite: F`, a WebDAV client reads a 412 as "the destination exists" (RFC 4918, 10.6).
                 9 if field.name.eq_ignore_ascii_case("overwrite") => {
                     facts.conditional |= field.value.trim_ascii().eq_ignore_ascii_case(b"F");
                 }

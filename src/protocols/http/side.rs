@@ -72,13 +72,13 @@ pub(crate) trait ClientSide: Send {
     /// Whether the whole request has gone to the outbox.
     fn is_whole(&self) -> bool;
 
-    /// Throws away what has come of a refused request. True if the request is over.
+    /// Discards the part of a refused request that has arrived. True if the whole request had arrived.
     fn skip(&mut self, facts: &RequestFacts, gate: &HttpGate) -> bool;
 
     /// Ready once the client has left, as far as that can be seen without a read or a write.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
-    /// Whether the client has ended its side of the connection, where [`ClientSide::poll_gone`] doesn't see that.
+    /// Whether the client has closed its side of the connection, in cases that [`ClientSide::poll_gone`] misses.
     #[doc(hidden)]
     fn has_ended(&self) -> bool {
         false
@@ -95,8 +95,8 @@ pub(crate) trait ClientSide: Send {
     /// Sends `100 Continue`, which tells the client to send its body.
     fn send_continue(&mut self);
 
-    /// Begins the final response. `keep` says whether the connection may take another request after it. Returns
-    /// whether it still may.
+    /// Begins the final response. `keep` says whether the connection may take another request afterwards. Returns
+    /// `keep`, or false if this response has to end by closing the connection.
     fn begin(&mut self, head: &ResponseHead<'_, '_>, keep: bool) -> bool;
 
     /// The buffer into which the response's body can be read directly. `None` if the body needs framing.

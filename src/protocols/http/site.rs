@@ -22,7 +22,7 @@ pub(super) struct VirtualHost<'s> {
 }
 
 impl VirtualHost<'_> {
-    /// Whether a client that has named the gate as `gate` has signed for another site.
+    /// Whether a client has signed its request for another site. `gate` is the host name that the client has used.
     pub(super) fn refuses(self, gate: &str) -> bool {
         self.is_signed && after_host(&format!("http://{gate}"), self.host) != Some("")
     }
@@ -64,8 +64,8 @@ impl VirtualHost<'_> {
         listener: &ListenerConfig,
     ) -> Option<Vec<u8>> {
         let status = head.split(|byte| *byte == b' ').nth(1)?;
-        // A client may know the gate under the store's own name. A URL with that name could lead to either of them, so
-        // a redirect then gets only a path.
+        // A client may know the gate under the store's own name. A URL with that name could lead to the gate or to the
+        // store, so a redirect then gets only a path.
         let is_sure = |url: &String| after_host(url, self.host).is_none() && origin.has(url, listener);
         self.with_gate(head, || {
             origin
@@ -74,8 +74,8 @@ impl VirtualHost<'_> {
         })
     }
 
-    /// Replaces the site in `Location` and `Content-Location` by the `SCHEME://HOST` that `gate` returns. Without one,
-    /// the URLs become paths, which some clients can't follow.
+    /// Replaces the site in `Location` and `Content-Location` by the `SCHEME://HOST` that `gate` returns. If `gate`
+    /// returns `None`, the URLs become paths, which some clients can't follow.
     fn with_gate(self, head: &[u8], gate: impl Fn() -> Option<String>) -> Option<Vec<u8>> {
         with_fields(head, |name, value| {
             if !matches!(name, "location" | "content-location") {

@@ -46,7 +46,7 @@ struct ControlShared {
     pool: UpstreamPool,
     user: OwnRedisUser,
     timeout: Duration,
-    /// It is taken out while a query is under way: see [`ControlConnection::with_timeout`].
+    /// A query takes the connection out of here while it runs: see [`ControlConnection::with_timeout`].
     connection: Mutex<Option<OpenControlConnection>>,
 }
 
@@ -222,7 +222,7 @@ impl ControlConnection {
                 && self.fits(&mut connection).await
                 && match anew {
                     true => connection.read_at.elapsed() < TABLE_AGE_MIN,
-                    // Only a restart removes commands, and this is still the server process that has the session.
+                    // Only a restart removes commands, and the `run_id` shows that the server has not restarted.
                     false if self.run.is_some() && matches!(connection.run, ServerRunId::Is(_)) => true,
                     // Clients that connect together share a `PING`.
                     false => connection.pinged_at > Some(called_at) || is_alive(&mut connection).await,
@@ -355,7 +355,7 @@ impl ControlConnection {
         Ok(connection)
     }
 
-    /// Whether an older connection leads to the server that has to answer.
+    /// Whether an already open connection leads to the server with the required `run_id`.
     async fn fits(&self, connection: &mut OpenControlConnection) -> bool {
         matches!(
             with_silence_timeout(self.check_run(connection)).await,

@@ -23,7 +23,7 @@ pub struct RedisUser {
 #[derive(Clone, Debug)]
 pub struct CheckedRedisLogin {
     pub(crate) client: Arc<AllowedClient>,
-    /// It is checked again after a reload.
+    /// The credentials that the client has sent. They are kept so that they can be checked again after a reload.
     pub user: RedisUser,
 }
 
@@ -72,7 +72,7 @@ impl RedisCredentialKeys {
     }
 }
 
-/// Why a command is refused for which [`touches_secrets`] is true.
+/// The reason for refusing a command that [`touches_secrets`].
 pub const TOUCHES_SECRETS: &str =
     "this command could show or change the server's passwords, and the gate has upstream.credentials";
 
@@ -91,7 +91,7 @@ pub fn touches_secrets(words: &[&[u8]], is_whole: bool) -> bool {
     }
 }
 
-/// Whether this is the name of one setting, and no pattern, and the setting holds no secret.
+/// Whether `name` names exactly one setting (it is not a pattern), and that setting holds no secret.
 fn is_public_setting(name: &[u8]) -> bool {
     let name = String::from_utf8_lossy(name).to_ascii_lowercase();
     name.bytes()
@@ -99,8 +99,8 @@ fn is_public_setting(name: &[u8]) -> bool {
         && !["pass", "auth", "secret"].iter().any(|part| name.contains(part))
 }
 
-/// The words of a `HELLO` without its `AUTH` option. `None` if it has an option that the gate doesn't know,
-/// because a password could stand behind that.
+/// The words of a `HELLO` without its `AUTH` option. `None` if the command has an unknown option, because a password
+/// could follow that option.
 pub fn hello_without_auth<'w>(words: &[&'w [u8]]) -> Option<Vec<&'w [u8]>> {
     let (start, mut rest) = words.split_at(words.len().min(2));
     let mut kept = start.to_vec();

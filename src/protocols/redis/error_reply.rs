@@ -60,7 +60,7 @@ impl RedisRefusal {
         self
     }
 
-    /// Adds the refused key. If the rules object to it, the text names it too, with the command.
+    /// Adds the refused key. If the refusal comes from the rules, its text also gets the command and the key.
     #[must_use]
     pub fn for_key(mut self, key: Option<&[u8]>) -> RedisRefusal {
         // One byte more than is shown, so that a longer key gets its `…`.

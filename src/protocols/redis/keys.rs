@@ -70,7 +70,7 @@ impl CommandKeys {
     }
 }
 
-/// The keys of a whole command that the table lacks, or whose keys it can't tell. The server does not execute the command.
+/// Asks the server for the keys of a complete command, when the table can't tell them. The command is not executed.
 ///
 /// # Errors
 /// [`ControlError`].
@@ -128,7 +128,7 @@ async fn query_movable_keys(
     Ok(CommandKeys::Withheld)
 }
 
-/// Each key, and whether the command may change it: always, unless it has flags which say that it is only read.
+/// Each key, and whether the command may change it. A key counts as changed unless it has the flag `RO`.
 fn read_keys(reply: &RespValue) -> Option<Vec<(Vec<u8>, bool)>> {
     let key = |entry: &RespValue| match entry.list() {
         [name, flags, ..] => {

@@ -169,8 +169,8 @@ impl Protocol for Redis {
 
     /// Whether an open connection moves to the new configuration after a reload. Normally it doesn't if the listener
     /// has another server now, because a connection stays with its server. There are two exceptions. A connection with
-    /// the gate's credentials must not outlive the configuration that allowed them, and no connection may escape a new
-    /// `clients`.
+    /// the gate's credentials must not outlive the configuration that allowed them. And if the new configuration has
+    /// the key `clients`, its login check must apply to every connection.
     fn follows(gate: &RedisGate, new: &RedisGate) -> bool {
         gate.settings.credentials().is_some()
             || new.listener.access.checks_logins()
@@ -254,7 +254,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct RedisCore {
     pool: UpstreamPool,
-    /// A few connections beyond `max_connections`, on which a new holder can log in. See `session/shell/spare.rs`.
+    /// A few connections beyond `max_connections`, on which a new lock holder can log in. See `session/shell/spare.rs`.
     spare: UpstreamPool,
     controls: ControlCache,
 }

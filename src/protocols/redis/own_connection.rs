@@ -44,7 +44,7 @@ impl From<NoReplyError> for PollError {
     }
 }
 
-/// The user of the gate's own connections to the servers.
+/// The Redis user as which the gate logs in on its own connections.
 #[derive(Clone, Debug)]
 pub(super) enum OwnRedisUser {
     /// `upstream.username` and `upstream.password_file`.

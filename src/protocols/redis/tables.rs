@@ -92,8 +92,8 @@ fn spec(value: &RespValue, movable: bool) -> KeySpec {
             // Also if there is no flag.
             (false, false) => KeyAccess::Write,
         },
-        // A module that finds its keys by a function of its own gets these two flags. The specification then
-        // has only the keys that it declared at its start.
+        // `movablekeys` with `variable_flags` marks a module's command that computes its keys in a callback. The
+        // specification then has only the keys that the module declared when it was loaded.
         incomplete: has(b"incomplete") || movable && has(b"variable_flags"),
     }
 }

@@ -100,7 +100,7 @@ pub(super) fn may_have_keys(name: &str) -> bool {
     !is_only(name, &[KEYLESS, KEYLESS_READS])
 }
 
-/// Whether all commands of this name are known, and stand in these lists.
+/// Whether the name is known, and every command that it covers is in one of these lists.
 fn is_only(name: &str, lists: &[&str]) -> bool {
     let is_listed = |known| lists.iter().any(|list| has(list, known));
     is_known(name) && taken_by(name).all(is_listed)

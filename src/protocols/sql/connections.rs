@@ -101,7 +101,8 @@ impl SqlClientConn {
         sent.map_err(|_| SqlSessionEnd::Over)
     }
 
-    /// Ends a login: links the client to the server, or closes it with what `refuse` makes of the refusal.
+    /// Ends a login. On success it links the client to the server. Otherwise it closes the client's connection, and
+    /// `refuse` encodes the last message for a refusal.
     pub(super) async fn end_login<D, C>(
         self,
         opened: Result<(D, UpstreamConn, C), SqlSessionEnd>,

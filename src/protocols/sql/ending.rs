@@ -87,7 +87,7 @@ pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSess
         }
         Some(flight) => {
             let was_at_work = drain.conversation.activity() != ServerActivity::Idle;
-            // The flight is in doubt unless `drain.settle` ends first. That ends at once if the server owes no response.
+            // The flight is in doubt unless `drain.settle` finishes first. It finishes at once if no response is owed.
             let settled = tokio::select! {
                 biased;
                 settled = drain.settle(&mut last, &signals) => settled,
@@ -131,7 +131,7 @@ pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSess
                         SessionDoubt::LongBatch if refusal.is_some() => effect = StatementOutcome::Unknown,
                         _ => refusal = Some(lost),
                     }
-                    // The reset comes before the doubt begins, because the kernel could send bytes until then.
+                    // Reset the connection before the doubt starts, because the kernel could send bytes until then.
                     drop(drain);
                     holder.lose(flight, record, reason);
                     let _in_time = timeout(
@@ -208,14 +208,14 @@ async fn give_up<D: DatabaseDialect>(
     let gate = Arc::clone(holder.gate());
     let cancelling = async {
         if !is_refused {
-            // No branch loses anything.
+            // Each of these futures is cancel-safe.
             tokio::select! {
                 _ = poll_fn(|cx| holder.poll_overtaken(cx, false)) => {}
                 () = signals.overflowed.notified() => {}
                 () = gate.phase.closed() => sleep(gate.session_grace_period()).await,
             }
         }
-        // Each statement of a pipeline gets the whole timeout. That is bounded, because the server gets no new ones.
+        // Each statement of a pipeline gets the whole timeout. The total is bounded: the server gets no new statements.
         let never = Notify::new();
         let mut batch_overdue = pin!(batch_overdue(dialect));
         loop {
@@ -239,7 +239,7 @@ struct ServerDrain<C> {
     conversation: C,
     /// The conversation counts messages that the server will never get.
     has_unsent: bool,
-    /// The connection broke before. Its end then says nothing about the server.
+    /// The connection broke before the drain began. So its end doesn't show that the server has finished.
     is_broken: bool,
 }
 
@@ -281,13 +281,13 @@ impl<C: SqlConversation> ServerDrain<C> {
         }
     }
 
-    /// Asks for the responses that the server holds back, because it drops them at the end of the connection.
+    /// Asks the server to flush its buffered responses, because it would drop them at the end of the connection.
     /// False if that is not possible.
     async fn request_responses(&mut self) -> bool {
         let Some(flush) = self.conversation.flush() else {
             return true;
         };
-        // In the middle of a message, these bytes could complete it.
+        // If the server has only a part of a message, it could take these bytes for the rest.
         if self.has_unsent || self.conversation.is_sending() {
             return false;
         }
@@ -326,7 +326,7 @@ impl<C: SqlConversation> ServerDrain<C> {
 
     /// Closes the connection. The server rolls an open transaction back.
     async fn close(mut self) {
-        // In the middle of a message, these bytes could complete it.
+        // If the server has only a part of a message, it could take the bytes of `QUIT` for the rest.
         if self.has_unsent
             || self.conversation.is_sending()
             || self.conversation.activity() != ServerActivity::Idle

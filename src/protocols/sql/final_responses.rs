@@ -58,7 +58,7 @@ impl<C: SqlConversation> FinalResponses<C> {
 
     /// Keeps a piece of a response for the client, if there is room.
     pub fn keep(&mut self, piece: &[u8], after: &C) {
-        // A message that has begun gets more room, because an error can only follow a whole one.
+        // A message that is partly kept gets more room, because the gate's error can only follow a whole message.
         let room = KEPT_MAX * if self.seen.is_receiving() { 2 } else { 1 };
         self.is_full |= self.bytes.len() > room;
         self.is_incomplete |= self.is_full && self.failure.is_none();

@@ -56,12 +56,12 @@ pub struct SqlHolder<'k, D: DatabaseDialect> {
     serving: Arc<GateOnCore<SqlProtocol<D>>>,
     /// Signals that a reload ends the session.
     open: OpenSession<SqlSettings<D::Options>>,
-    /// The session keeps this while the server runs a statement that only earlier rules have admitted.
+    /// The entry at the gate from before a reload, kept while a statement runs that only its rules have admitted.
     earlier: Option<Box<EarlierGateEntry<D>>>,
     /// A reload has brought settings under which this session's login would have gone differently.
     must_log_in_again: bool,
     has_followed_reload: bool,
-    /// The keeper that has this session's fences and their highest tokens. It is the first of `keepers`.
+    /// The object that holds this session's fences and their highest tokens. It is the first of `keepers`.
     keeper: &'k Arc<Keeper>,
     keepers: &'k KeeperChain,
     pub(super) tracked: TrackedSession,
@@ -200,8 +200,8 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         })
     }
 
-    /// Connects to the server, still without TLS. Only a session that could be a holder's may have one of
-    /// the reserved connections.
+    /// Connects to the server, still without TLS. Only a session that could belong to a lock holder may use one of
+    /// the connections that are reserved for fenced writes.
     ///
     /// # Errors
     /// There is no connection.
@@ -314,7 +314,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         let account = self.rule().map(|rule| rule.user_for_server(&self.login));
         stated.set_login(account.as_ref().unwrap_or(&self.login.user));
         self.stated = self.serving.core.stated.shared(stated);
-        // Under `scope: transaction`, only the first login is described here, because the scope is not set yet.
+        // Under `scope: transaction`, this runs only for the first login, when `self.scope` is not set yet.
         if !self.is_per_transaction() {
             self.tracked
                 .describe(self.origin.client(), Arc::clone(&self.stated), &self.claims);

@@ -31,8 +31,8 @@ pub(crate) struct SqlSessionId {
     /// When the session began, if the server reuses the numbers of sessions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub start: String,
-    /// Stands for the session's user, if a server may hide a session from its own user. Gates before 0.11.0 neither write
-    /// nor compare it.
+    /// Identifies the session's user. It is set if a server may hide a session even from the same user. Gates before
+    /// 0.11.0 neither write nor compare it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The session's database, if `remote_parts` can differ between databases. Gates before 0.7.0 didn't record it.
@@ -94,7 +94,8 @@ pub(crate) struct ProofState {
 pub(super) struct RemoteWork {
     /// See [`SqlSessionId::remote_parts`].
     pub parts: Vec<String>,
-    /// A statement has named a function that detaches work. It may be prepared, so all later ones count too.
+    /// A statement has named a function that starts work outside the session. That statement may be a prepared one, so
+    /// the flag holds for all later statements too.
     pub detaches: bool,
 }
 

@@ -33,7 +33,8 @@ impl KillRights {
         self.own_sessions.load(Relaxed)
     }
 
-    /// Whether the user has the rights for all sessions. It may only see some of them. New holders then wait for their end.
+    /// Whether the user may kill all sessions. For some of them it may only be able to see them, and new holders then
+    /// wait until those sessions end.
     pub(super) fn has_all_sessions(&self) -> bool {
         self.all_sessions.load(Relaxed)
     }

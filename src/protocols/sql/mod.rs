@@ -174,7 +174,7 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
     fn release_memory(&mut self) {}
 
     /// Looks at the client's next `len` bytes before they go to the server. `is_fenced` says that the session has
-    /// a flight under its present tokens. Only without one, the tokens may change.
+    /// a flight under its present tokens. The tokens may change only while `is_fenced` is false.
     ///
     /// # Errors
     /// The bytes set a token or a resource in a way that the gate would ignore.
@@ -188,8 +188,8 @@ pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
         Ok(ScreenResult::Fenced)
     }
 
-    /// For bytes that are [`ClientInput::Early`]: a whole message, if it may go behind those that the server works on. It
-    /// must leave the session's tokens and its transaction as they are.
+    /// Decides whether bytes that are [`ClientInput::Early`] may be pipelined behind the messages that the server works
+    /// on. Only a whole message may, and only if it changes neither the session's tokens nor its transaction.
     #[doc(hidden)]
     fn send_ahead(
         &mut self,
@@ -254,7 +254,7 @@ pub struct SqlCore {
     why_no_identity: LastValueCache<Arc<str>>,
     /// The log has said why a session has no identity.
     has_logged_no_proof: AtomicBool,
-    /// The log has said that a session's work can go on after the session's end.
+    /// The log has said that a session's work can go on after the session is killed.
     has_logged_gap: AtomicBool,
     /// The log has said that requests are not pipelined, so each waits for the response before it.
     has_logged_slow_batches: AtomicBool,
@@ -369,8 +369,8 @@ impl<D: DatabaseDialect> Protocol for SqlProtocol<D> {
     }
 }
 
-/// Makes and runs a large future outside its caller's stack frame. Each poll of the caller would otherwise probe
-/// the pages that this future needs there.
+/// Creates a large future on the heap, outside its caller's stack frame. Otherwise each poll of the caller would run
+/// stack probes over the pages that this future needs.
 #[inline(never)]
 fn boxed<'a, F: Future + Send + 'a>(make: impl FnOnce() -> F) -> BoxFuture<'a, F::Output> {
     Box::pin(make())

@@ -82,8 +82,8 @@ impl SessionNames {
     }
 }
 
-/// Refuses a login with one of the gate's names that its rule doesn't read. The login may repeat its token under
-/// such a name, as a client does that can fall under several rules.
+/// Refuses a login that uses one of the gate's names although its rule doesn't read that name. The login may repeat
+/// its token under such a name, because a client that can match several rules does that.
 pub(crate) fn check_login<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
     reserved: &'static str,

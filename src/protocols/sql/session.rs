@@ -138,7 +138,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
     pub(super) async fn run_as(&mut self, relay: &mut impl SqlRelay<D>) -> SqlSessionEnd {
         let phase = Arc::clone(&self.holder.gate().phase);
         let mut closing = pin!(phase.closing());
-        // One poll is enough to be woken. `poll_wait` looks at the phase itself, which needs no lock.
+        // One poll registers the waker. Later, `poll_wait` reads the shutdown phase directly, which needs no lock.
         let _has_closed = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
         loop {
             // This poll lets the next reload wake the session.
@@ -238,7 +238,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
                         }
                         _ if is_fenced => {}
                         ScreenResult::AsBefore if self.flight.is_some() => {}
-                        // An open transaction has to be watched under its present rules.
+                        // A transaction needs admission even here, to be watched under its present rules.
                         ScreenResult::Harmless if !self.link.conversation.in_transaction() => {
                             self.begin_flight(Flight::unfenced(), true);
                         }
@@ -454,8 +454,8 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
         self.flight.is_none() && self.is_flushed() && !self.link.conversation.is_receiving()
     }
 
-    /// Whether an open transaction or pipeline has to be admitted under new rules now. That must not wait for its client,
-    /// which may be paused. Otherwise a new holder could not end it, and would wait for its row locks.
+    /// Whether an open transaction or pipeline has to be admitted under new rules now, without waiting for its client.
+    /// The client may be paused, and a new holder could then not end the transaction, and would wait for its row locks.
     pub(super) fn needs_new_fences(&self) -> bool {
         let conversation = &self.link.conversation;
         let must_be_admitted = || match conversation.activity() {
@@ -485,5 +485,5 @@ fn grow_after(read: usize, buffer: &mut ByteBuf) {
 
 /// How often a session frees its empty buffers. Freeing them only when it is quiet would need the clock for each message.
 const RELEASE_EVERY: Duration = Duration::from_secs(1);
-/// A session that is mostly idle keeps no buffers at all, so many logins or health checks need only a few buffers.
+/// The initial `early_releases`. A mostly idle session then keeps no buffers, so many logins need only a few buffers.
 const EARLY_RELEASES: u8 = 16;

@@ -51,8 +51,8 @@ async fn connect<D: DatabaseDialect>(
     Ok(server)
 }
 
-/// Call it before the token is compared. A login on a spare connection that can't displace an older session needs a
-/// free slot now.
+/// Call it before the token is compared. If the login is on a spare connection, and its token can't displace an older
+/// session, the login needs a free slot now.
 pub(crate) async fn take_free_slot<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
     server: &mut UpstreamConn,

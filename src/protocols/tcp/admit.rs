@@ -178,7 +178,7 @@ impl TcpSessionContext<'_> {
             by: RaiseSource::Client(self.origin.client()),
             stated: &self.stated,
         };
-        // A client that has only ended its side still wants its session.
+        // Only a broken connection counts as leaving. A client that has half-closed still wants its session.
         let left = opening.client.broken();
         let entered = admission::enter(
             keeper,

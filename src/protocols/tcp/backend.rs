@@ -132,7 +132,7 @@ impl TcpBackendKeys {
             reader.problem_at_key(places, key, message);
             return None;
         }
-        // The order means nothing, and a reload compares URLs.
+        // Sort the entries, because a reload compares URLs, and another order must not count as a change.
         let mut all: Vec<String> = destinations.iter().map(AddressSet::to_string).collect();
         all.sort_unstable();
         let scheme = "tcp";
@@ -168,7 +168,7 @@ impl ConfigSection for TcpUpstreamKeys {
 }
 
 impl TcpUpstreamKeys {
-    /// Checks that one higher token ends the older sessions to all nodes. `places` are those of the rule.
+    /// Checks that under this rule, one higher token ends the older sessions to all nodes. `places` locate its keys.
     pub(super) fn check_rule(&self, reader: &mut ConfigReader, rule: &TcpRule, places: &KeyPlaces) {
         if self.destinations.is_empty() {
             return;

@@ -99,8 +99,8 @@ impl OpenedConnection {
             match timeout_at(deadline, reading).await {
                 Ok(Ok(len)) => opening.preface = len,
                 Ok(Err(what)) => return Err(OpeningError::new(opening.client, what)),
-                // A client that waits for the server to speak first sends no preface. That is right where the
-                // token may be missing.
+                // A client that waits for the server to speak first sends no preface. That is allowed if the rule lets
+                // a session pass without a token.
                 Err(_elapsed) if rule.may_pass_without_token() && opening.inbox.is_empty() => {}
                 Err(_elapsed) => return Err(OpeningError::new(opening.client, Some(LATE))),
             }

@@ -52,14 +52,14 @@ pub struct TcpSession<'a, 'k> {
     alarm: DeadlineTimer,
     /// When bytes were moved last.
     moved_at: Instant,
-    /// These two extend `idle_timeout` while a side reads what the kernel has for it.
+    /// This and `backend_reader` extend `idle_timeout` while a side still reads bytes from the kernel's buffers.
     client_reader: SlowReader,
     backend_reader: SlowReader,
-    /// A newer holder has cut the session, and it waits for the backend's end.
+    /// A newer holder has cut the session, and the gate waits for the backend to close its side.
     was_cut: bool,
     /// The session has been quiet for a while, and has freed its buffers.
     resting: bool,
-    /// The present wait knows that the listener closes.
+    /// The deadline of the present wait already takes the listener's shutdown into account.
     stopping: bool,
     /// The session was ended because the listener closes.
     stopped: bool,
@@ -189,7 +189,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
     // ---- client → backend
 
     fn wants_client(&self) -> bool {
-        // It reads no more before all is sent, because a cut throws away bytes that were read and not sent.
+        // Read more only when all is sent, because a cut throws away bytes that were read and not sent.
         self.to_backend == ToBackendState::Open && self.outbox.is_empty()
     }
 
@@ -234,7 +234,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
                 SendOutcome::Blocked => {}
                 SendOutcome::Cut(cut) => return Err(TcpRelayError::Cut(cut)),
                 SendOutcome::Broken(error) => {
-                    // It may have sent the reason before it closed.
+                    // Keep reading: the backend may have sent the reason before it closed.
                     tracing::debug!(%error, "the rest of a session's data can't be sent to the store");
                     self.outbox.clear();
                     self.to_backend = ToBackendState::Refused;
@@ -333,7 +333,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
         }
         self.watch = None;
         self.was_cut = true;
-        // It is logged now, and the backend's end is waited for.
+        // Log the cut now. The session goes on until the backend closes its side.
         self.context.refuse_cut(None, cut);
         if !self.outbox.is_empty() {
             let why = "the store had not yet accepted all of the client's data".into();
@@ -416,8 +416,8 @@ impl<'a, 'k> TcpSession<'a, 'k> {
         let client = self.client.take();
         let in_doubt = self.is_committed();
         self.watch = None;
-        // This resets the backend's connection. It comes before the doubt begins, because the kernel could
-        // send bytes until then.
+        // This resets the backend's connection. Do it before the doubt starts, because the kernel could send bytes
+        // until the reset.
         drop(self.conn);
         let reason = match &stop {
             TcpRelayError::Cut(_) => Reason::StaleToken,

@@ -240,7 +240,7 @@ pub fn check(reader: &mut ConfigReader, keys: TcpKeys) -> Option<CheckedListener
     };
     let (rules, mut fences) = build_rules(reader, &keys.listener, backend.settle_after, &keys.rules, build);
     if let Some(second) = keys.rules.get(1) {
-        // Nothing in front of a session tells which of several rules it could be for.
+        // A raw TCP session has nothing, such as a path, by which the gate could choose among several rules.
         let places = &second.terms.places;
         let message = format!(
             "{} is a second rule, but a listener with protocol: tcp can have only one; to use several fences at once, list them under fences; for other clients, add another listener",

@@ -152,7 +152,7 @@ pub(super) struct FencePageJson {
 }
 
 impl FencePageJson {
-    /// A page of the fences whose names start with `prefix`. Only those with a change under way say what they wait for.
+    /// A page of the fences whose names start with `prefix`. Only a fence with a change under way gets `waits_for`.
     fn listed(
         admin: &AdminState,
         prefix: &str,

@@ -11,7 +11,7 @@ use crate::base::time::rfc3339;
 use crate::marks::ledger::etcd::{GateStatus, GateStatusKind};
 use crate::observe::instance;
 
-/// One gate. With `store.active: one`, only the name of another gate is known.
+/// One gate. With `store.active: one`, nothing but the name is known about a gate other than this one.
 #[derive(Serialize, Default, Debug)]
 struct GateJson {
     name: String,

@@ -27,6 +27,7 @@ use crate::observe::paced;
 pub(super) struct AccessPolicy {
     /// The admin token, if one is configured.
     pub(super) token: Option<Secret>,
+    /// Whether requests that change nothing need no admin token.
     pub(super) has_open_reads: bool,
     /// Whether requests come over TLS.
     pub(super) has_tls: bool,

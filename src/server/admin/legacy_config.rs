@@ -74,7 +74,7 @@ fn only_fence(rule: &Value) -> Option<Value> {
     Some(json!({ "resource": respelled(resource), "token": respelled(token) }))
 }
 
-/// Converts to the spelling of the first release: a single header without a list, and a TLV's type as a number.
+/// Converts to the format of the first release: a single header without a list, and a TLV's type as a number.
 fn respelled(source: &Value) -> Value {
     let mut older = source.clone();
     if let Some([header]) = source["header"].as_array().map(Vec::as_slice) {

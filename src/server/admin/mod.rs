@@ -149,9 +149,9 @@ fn router(admin: AdminState) -> Router {
 ///
 /// - `?store`: the instance is not ready if it can't save marks. By default it stays ready, because writes with the
 ///   highest token go on.
-/// - `?upstreams`: the instance is not ready if a listener's backend has no primary, or if its role (its source of
-///   temporary keys) has no valid keys. By default it stays ready, because the other listeners go on. A role that
-///   has never had keys always counts.
+/// - `?upstreams`: the instance is not ready if a listener's backend has no primary, or if a listener's temporary
+///   keys for the store are not valid. By default it stays ready, because the other listeners go on. If a listener
+///   has never received its temporary keys, the instance is not ready, even without this option.
 /// - `?unfenced`: the instance is ready even without its lease in etcd, if SQL work can go on without that lease.
 ///
 /// The wait after a crash never counts. Only new, higher tokens have to wait, and another instance could not help.
@@ -231,7 +231,7 @@ async fn status(State(admin): State<AdminState>) -> Json<Value> {
     Json(body)
 }
 
-/// A warning if a gate began with empty marks. It lasts for an hour, like the alert that ships with fencegate.
+/// A warning if a gate started without any stored marks. It lasts for an hour, like the alert shipped with fencegate.
 fn warning_of_empty_start(metrics: &Metrics) -> Option<String> {
     let at_ms = metrics.empty_start.get().unsigned_abs() * 1000;
     (wall_ms().abs_diff(at_ms) < 3_600_000).then(|| {

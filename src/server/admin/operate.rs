@@ -158,8 +158,8 @@ async fn fence_after_change(
     FenceJson::from(view.unwrap_or_else(|| idle_view(resource, Some(token), format)))
 }
 
-/// The response to a change that was refused. `is_floor` says that the resource has no mark, but a floor: the lowest
-/// token that resources accept whose marks were deleted.
+/// The response to a change that was refused. `is_floor` says that the token was compared with a *floor*, because the
+/// resource has no mark. A floor is the lowest token that is still accepted after marks were deleted.
 pub(super) fn refusal_problem(
     error: &OperatorError,
     resource: &str,

@@ -95,8 +95,8 @@ pub(super) async fn reload(
     }
 }
 
-/// Waits until the writes under old resource names have settled. That includes those from an earlier reload, so
-/// that a repeated request doesn't report success too early.
+/// Waits until the writes under old resource names have settled. It also waits for names that an earlier reload has
+/// changed, so that a repeated reload request doesn't report success too early.
 async fn old_writes_settle(admin: &AdminState) {
     while admin.keeper().has_old_writes() {
         sleep(OLD_WRITES_PERIOD).await;

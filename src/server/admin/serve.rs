@@ -93,8 +93,8 @@ pub async fn serve(
     while connections.join_next().await.is_some() {}
 }
 
-/// Makes room for one more connection. At the limit, it closes the one that has been idle for the longest
-/// time. If none is idle, it closes the one whose request has taken the longest time.
+/// Makes room for a new connection. At the limit, it closes the connection that has been idle for the longest
+/// time. If none is idle, it closes the connection whose request has taken the longest time.
 fn make_room(open: &mut Vec<(AbortHandle, ConnectionActivity)>, connections_max: usize) {
     open.retain(|(task, _)| !task.is_finished());
     if open.len() >= connections_max

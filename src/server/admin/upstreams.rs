@@ -46,7 +46,7 @@ pub(super) fn have_primaries(admin: &AdminState) -> Option<bool> {
         .reduce(|all, one| all && one)
 }
 
-/// Whether the source of each role has given keys at least once.
+/// Whether each listener with a role has received its temporary keys at least once.
 pub(super) fn have_had_keys(admin: &AdminState) -> bool {
     let gates = admin.gates.load();
     let mut roles = gates.iter().filter_map(|(listener, _)| listener.role.as_ref());

@@ -135,7 +135,7 @@ impl ProofCoordinator {
         let state = self.state.lock();
         match keeper.record_upstreams(&state.reaches()) {
             Ok(()) => self.current_keeper.replace(keeper),
-            // The keeper's term is over already, and the next term brings another keeper.
+            // This gate has already lost the lease that the keeper was made for. The next lease brings a new keeper.
             Err(LedgerError::NotOwner | LedgerError::Closed) => {}
             Err(error) => return Err(record_stores_error(error)),
         }
@@ -175,8 +175,8 @@ impl ProofCoordinator {
 }
 
 impl CoordinatorState {
-    /// The name patterns for each of the new listeners. They include the patterns of the old listeners that it takes over
-    /// from, because it may keep their names.
+    /// The name patterns for each of the new listeners. A new listener also gets the patterns of its predecessors among
+    /// the old listeners, because it may go on fencing under their resource names.
     fn patterns_of(&self, all: &[ConfiguredListener], forget_old_names: bool) -> Vec<NamePatternSet> {
         let before = self.listeners.iter();
         let before: Vec<_> = before.map(|(listener, rules, _)| (&**listener, *rules)).collect();

@@ -62,7 +62,7 @@ impl OwnLoginChecks {
 struct LoginCheckTask {
     listener: Arc<ListenerConfig>,
     gate: Arc<dyn AnyGate>,
-    /// The listeners of one backend take turns, so that they need only one of its connections.
+    /// The listeners of one backend take turns, so that their tests need only one connection to that backend.
     backend_lock: Arc<Mutex<()>>,
 }
 

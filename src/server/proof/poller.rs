@@ -24,8 +24,8 @@ pub(super) type ProversByUpstream = HashMap<String, Vec<Arc<dyn AnyGate>>>;
 pub(super) struct OrphanPoller {
     schedules: HashMap<ProbeScope, ProbeSchedule>,
     probes: JoinSet<Vec<ProbeFinding>>,
-    /// The URLs of orphans that belong to no configured backend, once the log has warned of them. A URL stays here
-    /// while it has orphans.
+    /// The URLs that the log has warned of, because they have orphans but belong to no configured backend. A URL stays
+    /// here while it has orphans.
     logged_strays: HashSet<Arc<str>>,
 }
 
@@ -43,7 +43,7 @@ struct ProbeSchedule {
     /// When the last probe for all orphans has ended.
     probed_at: Instant,
     pause: Duration,
-    /// The pause with jitter, because all gates probe for the same sessions.
+    /// `pause` with jitter added, because all gates probe for the same sessions.
     wait: Duration,
     /// Something has changed since the last probe began, for example a client has brought a login.
     is_hurried: bool,
@@ -103,8 +103,8 @@ impl OrphanPoller {
         next
     }
 
-    /// Reports live orphans as unprovable if a reload has removed their backend's last prover. Otherwise a raise would
-    /// wait forever for a session that was seen alive before the reload.
+    /// Reports live orphans as unprovable if a reload has removed their backend's last prover. Otherwise a new lock
+    /// holder would wait forever for a session that was seen alive before the reload.
     fn abandon(&self, keeper: &Arc<Keeper>, provers: &ProversByUpstream, open: &[Arc<OrphanedSession>]) {
         let upstreams = self.schedules.keys().map(|scope| &scope.upstream);
         for upstream in upstreams.filter(|upstream| !provers.contains_key(*upstream)) {
@@ -120,8 +120,8 @@ impl OrphanPoller {
         }
     }
 
-    /// Reports orphans as unprovable if their server is none of the configured backends. Raises then wait for
-    /// `settle_after`.
+    /// Reports orphans as unprovable if their server is none of the configured backends. New lock holders then wait
+    /// for `settle_after`.
     fn report_strays(&mut self, keeper: &Arc<Keeper>, open: &[Arc<OrphanedSession>]) {
         let mut findings = Vec::new();
         let mut strays = HashSet::new();

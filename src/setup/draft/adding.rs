@@ -112,7 +112,7 @@ impl ConfigDraft {
         *owner == self.owner() && *owner != RuleOwner::Service
     }
 
-    /// Whether the listener has rules that compare tokens, and all of them belong to the draft's job.
+    /// Whether the listener has rules that compare tokens, and all these rules belong to the draft's job.
     pub fn owns_all_rules_of(&self, listener: &ExistingListener) -> bool {
         listener.fenced_rules().next().is_some() && listener.fenced_rules().all(|rule| self.owns(&rule.owner))
     }

@@ -1,8 +1,8 @@
 //! Edits the text of an existing YAML configuration, for `init --add` and `lock-down --migrate`. People have edited
 //! that file too, so all other lines stay as they are, with their comments.
 //!
-//! A text edit can go wrong: YAML has many spellings, and an alias can make an edit apply in a second place. So each
-//! edit can also be applied to the parsed values, and the caller checks that both results agree.
+//! A text edit can go wrong: YAML can write one value in many ways, and an alias can make an edit apply in a second
+//! place. So each edit can also be applied to the parsed values, and the caller checks that both results agree.
 
 use saphyr_parser::{Event, Marker, Parser};
 use serde_json::Value;
@@ -187,8 +187,8 @@ fn lines_of_item(text: &str, item: &SpannedNode) -> Option<(usize, usize, usize)
     Some((start, end, indent))
 }
 
-/// The offset of the comment lines right above the line at `start`. They belong to that line, so new text goes
-/// above them.
+/// The offset of the comment lines right above the line at `start`. Those comments describe that line, so new text
+/// goes above the comments.
 fn before_comments(text: &str, start: usize) -> usize {
     let above = text[..start].split_inclusive('\n').rev();
     start

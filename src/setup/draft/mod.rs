@@ -48,7 +48,7 @@ pub(crate) struct ConfigDraft {
     /// The configuration's path without its extension. The paths of the secret files begin with it.
     stem: String,
     pub options: InitOptions,
-    /// The `store.id` of a new file.
+    /// The `store.id` of a new file, which identifies the gate's stored tokens.
     pub marks_id: Option<String>,
     /// The key `env_file` of the job's file, which `hold -f` reads (`unit.rs`).
     pub env_file: Option<String>,
@@ -268,8 +268,8 @@ impl ConfigDraft {
         SocketAddr::new(ip, (port..u16::MAX).find(is_free).unwrap_or(port))
     }
 
-    /// Adds a `--via` to the printed commands, which leads the job to the listener in place of the store's `url`. Returns
-    /// the URL of that `--via`.
+    /// Adds an option `--via` to the printed commands. It makes the job connect to the listener instead of the store's
+    /// `url`. Returns the URL in that option.
     pub fn add_via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) -> String {
         let variable = self.unique_name(variable);
         let url = self.url_at(listener, url, user);
@@ -338,8 +338,8 @@ impl ConfigDraft {
     }
 }
 
-/// The IP address at which the hosts in `jobs` reach this host. That address is added to `jobs` if the list is empty
-/// or has a loopback address.
+/// The IP address at which the hosts in `jobs` reach this host. If `jobs` is empty or has a loopback address, the
+/// result is also added to `jobs`.
 fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
     let first = jobs
         .iter()

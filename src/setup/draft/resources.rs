@@ -27,8 +27,8 @@ pub(crate) struct RuleTarget<'t> {
     /// The server's own id. Servers with different ids have different data. The configuration doesn't store it.
     pub server_id: Option<&'t str>,
     pub is_s3: bool,
-    /// Whether this is the only path to the data: no other path at this address leads there, and no other URL of
-    /// this run.
+    /// Whether the data can be reached only at this path. No other path at this address leads to the data, and neither
+    /// does another URL that was given to `init`.
     pub is_separate: bool,
     /// The existing listeners that may lead to the same server.
     pub existing_listeners: &'t [ExistingListener],
@@ -56,7 +56,7 @@ impl ConfigDraft {
         resource
     }
 
-    /// A resource in the existing file that fits the target. Of several, the one most likely to have its data wins.
+    /// A resource in the existing file that fits the target. If several fit, the likeliest to cover its data wins.
     fn resource_in_file(&self, target: &RuleTarget<'_>) -> Option<String> {
         let folder = target.url.login().path;
         let usable = self.related_rules(target).filter(|(listener, rule)| {

@@ -8,8 +8,8 @@ use super::steps::options;
 use super::{ConfigDraft, Yaml, shell_quote, yaml};
 
 impl ConfigDraft {
-    /// The keys that give a database's rule its resource and its token. `source` is the kind of field that the client
-    /// sends them in, and the names of these fields begin with `prefix`.
+    /// The configuration keys that give a database's rule its resource and its token. The client sends both values in
+    /// fields of the kind `source`, and the names of these fields begin with `prefix`.
     pub fn database_fence(&self, resource: &str, source: &'static str, prefix: &str) -> Yaml {
         let from_client = |word| yaml! {}.with(source, format!("{prefix}{word}"));
         if self.options.guards.is_empty() {

@@ -8,7 +8,7 @@ pub(crate) enum Yaml {
     Map(Vec<(&'static str, Yaml)>),
     /// A value that is written on one line, with a comment after it.
     Commented(Box<Yaml>, &'static str),
-    /// No value. [`Yaml::with`] leaves out a key that has it.
+    /// No value. [`Yaml::with`] leaves out a key whose value is `Absent`.
     Absent,
 }
 

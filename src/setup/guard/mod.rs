@@ -189,7 +189,7 @@ pub(super) fn fingerprint(text: &str) -> String {
 }
 
 /// Compares trigger code without regard to white space, because editors change indentation and line ends. That hides
-/// no change of a pattern, because [`is_plain`] accepts no white space.
+/// no change of a pattern's text: white space in that text is always escaped, because [`is_plain`] rejects it.
 fn is_same_code(one: &str, other: &str) -> bool {
     one.split_ascii_whitespace().eq(other.split_ascii_whitespace())
 }

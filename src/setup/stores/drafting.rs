@@ -13,7 +13,7 @@ use crate::endpoint::Endpoint;
 use crate::hold::{ReportQuery, ReportQueryError};
 use crate::setup::draft::{ConfigDraft, Yaml, absolute_path, source_address_for, yaml};
 
-/// Checks that the URL leads to a store and not to a gate, and that a rule can spell its path or database.
+/// Checks that the URL leads to a store and not to a gate, and that its path or database can be written in a rule.
 pub(super) async fn check_store(url: &Endpoint, name: &str) -> io::Result<()> {
     if url
         .login()
@@ -48,8 +48,8 @@ fn hint_for_tls(url: &Endpoint, error: &ClientError) -> String {
     }
 }
 
-/// The key `upstream.tls`. It also names a CA file from `init`'s environment, because the gate may lack that
-/// variable.
+/// The key `upstream.tls`. If `init` got a CA file from an environment variable, the key names that file too, because
+/// the gate may run without the variable.
 pub(super) fn upstream_tls(draft: &mut ConfigDraft, url: &Endpoint) -> io::Result<Option<Yaml>> {
     draft.steps.has_tls |= url.checks_certificate();
     let file = url.authority().map(|file| absolute_path(&file)).transpose()?;

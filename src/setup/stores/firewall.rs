@@ -42,7 +42,7 @@ impl Firewall {
     }
 
     /// The instructions that close the store to all but these gates. They are safe to repeat: one call of `nft` is
-    /// atomic, and each port has a chain that a second run replaces.
+    /// atomic, and a second run replaces the chain of each port.
     async fn close(&self, gates: &[IpNet]) -> io::Result<String> {
         let allowed = self.with_peers(gates).await?;
         let rules = |chain: &str, port: &str| {

@@ -113,7 +113,8 @@ pub(super) trait StoreDriver {
         Ok(None)
     }
 
-    /// Checks whether the job has more rights through the gate than at this server. The gate has accepted its write.
+    /// Checks whether the job has more rights through the gate than at this server. Call it after the gate has accepted
+    /// the job's first write.
     async fn compare_rights(
         &self,
         _target: &VerifyTarget,
@@ -145,14 +146,14 @@ pub(super) trait ScratchObject {
     /// Makes a write that [`ScratchObject::is_unchanged`] would notice.
     async fn change(&mut self, gate: &TargetGate, token: &HolderTokens) -> Result<(), ClientError>;
 
-    /// Whether the object still has its first content. If the protocol allows it, the read has no token. Otherwise
-    /// another rule could match the read, and store the token as the highest of another resource.
+    /// Whether the object still has its first content. If the protocol allows it, the read has no token. A read with a
+    /// token could match another rule, and so raise the highest token of another resource.
     async fn is_unchanged(&mut self, token: &HolderTokens) -> Result<bool, ClientError>;
 
     async fn remove(&mut self, token: &HolderTokens) -> Result<(), ClientError>;
 
-    /// Checks that each other spelling of the object's name is fenced or refused. It changes the highest token of no
-    /// further resource.
+    /// Checks that each other way to write the object's name (such as another letter case) is fenced or refused. The
+    /// check doesn't change the highest token of any other resource.
     async fn check_spellings(&mut self, _token: &HolderTokens) -> Result<CheckOutcome, ClientError> {
         Ok(CheckOutcome::Unknown(spelling::ONLY_ONE.into()))
     }
@@ -208,8 +209,8 @@ pub(super) enum FirstWrite {
     Object,
     /// The gate has accepted the token, but there is no object. The text says why.
     Nothing(&'static str),
-    /// In place of a PUT, the gate has accepted requests that only it judges (`http/claims.rs`). The status is the
-    /// store's response to a PUT. It is `None` for an exact path, which gets no PUT.
+    /// No file was written. Instead, the gate has accepted HEAD requests that it checks like writes (`http/claims.rs`).
+    /// The status is the store's response to a PUT. It is `None` for an exact path, where no PUT is tried.
     Claim(Option<hyper::StatusCode>),
 }
 

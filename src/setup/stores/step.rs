@@ -8,7 +8,7 @@ use crate::setup::draft::shell_quote;
 
 #[derive(PartialEq)]
 pub(crate) struct LockDownStep {
-    /// The instructions for the user. If there is a script, their indented line runs it.
+    /// The instructions for the user. If there is a script, they include the indented command line that runs it.
     pub text: String,
     pub script: Option<String>,
 }

@@ -26,8 +26,8 @@ pub(super) async fn narrow(
     else {
         return target;
     };
-    // A rule that matches the path also counts if it refuses the write for its own reason. That reason tells the
-    // user more than the lack of a rule below the path does.
+    // A rule at the path also counts if it refuses the write, and its reason differs from that below the path. Such a
+    // reason tells the user more than "no rule matches below the path".
     let has_rule =
         |report: &GateReport| is_fenced(report) || below.refusal.is_some() && report.refusal != below.refusal;
     if !write_at(&target.gates[0], request_target)

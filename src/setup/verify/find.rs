@@ -238,8 +238,8 @@ async fn reports(gate: &TargetGate, subject: &str) -> Result<[GateReport; 2], Re
     })
 }
 
-/// The `--store` arguments that the target's gate leads to. If the gate confirms none of them, the first fitting
-/// argument is chosen, preferably one that no earlier target has.
+/// The `--store` arguments that name the upstream of the target's gate. If the gate confirms none of them, the first
+/// argument with a fitting protocol is chosen. An argument that no earlier target uses is preferred.
 async fn stores_of<'s>(
     target: &VerifyTarget,
     stores: &'s [StoreServers],

@@ -117,7 +117,7 @@ impl<'p> TargetFindings<'p> {
         matches!(self.outcomes.get(&check), Some(CheckOutcome::Shown(_)))
     }
 
-    /// A check that the arguments ask for, and that has shown nothing about the gate's store.
+    /// A requested check without a usable result: `direct-write` at the gate's upstream, or `other-gates`.
     fn lacks_evidence(&self) -> Option<VerifyCheck> {
         if self.target.store.is_some() && !(self.is_shown(VerifyCheck::DirectWrite) && self.has_upstream) {
             return Some(VerifyCheck::DirectWrite);

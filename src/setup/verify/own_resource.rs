@@ -22,8 +22,8 @@ pub(super) fn is_own(resource: &ReportedResource) -> bool {
     resource.name.contains(VERIFY_INFIX)
 }
 
-/// Adapts a database gate's report. The report is about a login with a token, and afterwards it describes a
-/// transaction of `verify`, with the resource `own`.
+/// Adapts the report of a database's gate. The gate has reported on a login with a token. After this call, the report
+/// describes a transaction of `verify` that names the resource `own`.
 pub(super) fn add_to(report: &mut GateReport, own: &str) {
     let Some(wanted) = &report.per_transaction else {
         return;

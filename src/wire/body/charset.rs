@@ -48,8 +48,8 @@ impl Charset {
         })
     }
 
-    /// Like [`Charset::of`], but refuses UTF-16. Stores disagree on whether it applies to a whole form, to its
-    /// escapes, or to nothing.
+    /// Like [`Charset::of`], but refuses UTF-16. Stores disagree on whether that label applies to the whole form, only
+    /// to the percent-encoded bytes, or to nothing.
     pub(super) fn of_form(
         source: &[u8],
         labels: &[Option<CharsetLabel>],
@@ -151,7 +151,7 @@ pub(super) fn transcode_utf16(
     content: &[u8],
     label: Option<CharsetLabel>,
 ) -> Result<Option<Vec<u8>>, UnreadableBodyError> {
-    // Both formats begin with a character of ASCII, so its zero byte shows the byte order.
+    // JSON and XML begin with an ASCII character, so the position of its zero byte shows the byte order.
     let unit_of = match content {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] => u16::from_be_bytes,

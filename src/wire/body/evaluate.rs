@@ -226,8 +226,8 @@ impl SelectorEvaluator<'_, '_> {
         }
     }
 
-    /// Whether a selector `$[*].name` is applied to an object that no store would read as a list of objects. Many APIs
-    /// accept one call or a list of calls at the same URL, and a rule has another selector for the single call.
+    /// Whether a selector `$[*].name`, meant for a batch, meets a single object that no store would read as a list.
+    /// Many APIs accept one call or a list of calls at the same URL. The rule has another selector for a single call.
     fn is_single_call(&self, steps: &[SelectorStep]) -> bool {
         let is_object = |id: BodyNodeId| matches!(self.tree.node(id).content, NodeContent::Object { .. });
         let is_call = |id: BodyNodeId| is_object(id) && !self.tree.children(id).all(is_object);

@@ -25,7 +25,7 @@ pub(super) fn read(
             );
             continue;
         }
-        // Some stores also split at a semicolon, so the pair has the names of both readings.
+        // Some stores also split at a semicolon. So record the field names that result with and without that split.
         for name in split(pair, b';').map(|piece| split_pair(piece).0).chain([name]) {
             tree.push(
                 BodySpan::locate(name, source),

@@ -63,7 +63,7 @@ fn section_after(
     match &source[end..] {
         [b'\r', b'\n', ..] if begins_line => Ok(Some(MultipartSection::Part { start: end + 2 })),
         [b'-', b'-'] | [b'-', b'-', b'\r' | b'\n', ..] if begins_line => Ok(Some(MultipartSection::Epilogue)),
-        // Rack also takes a delimiter in the middle of a line, and PHP one that is followed by other text.
+        // Rack also accepts a delimiter in the middle of a line. PHP accepts a delimiter that other text follows.
         [b'\r' | b'\n', ..] | [b'-', b'-', ..] => Err(invalid(LOOSE_BOUNDARY, start)),
         _ if before.is_empty() || before.ends_with(b"\n") => Err(invalid(LOOSE_BOUNDARY, start)),
         _ => Ok(None),

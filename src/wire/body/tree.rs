@@ -58,7 +58,7 @@ pub(super) enum NodeContent {
         value: BodySpan,
         plus_is_space: bool,
     },
-    /// A field with a `;` between the same two `&`. Only some stores split a form at a `;`.
+    /// A field whose text between two `&` contains a `;`. Only some stores split a form at a `;`.
     FieldBesideSemicolon {
         plus_is_space: bool,
     },

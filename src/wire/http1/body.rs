@@ -46,7 +46,7 @@ pub enum BodyPiece {
 /// An error in a body's framing. The start of the next message is then unknown, so the connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BodyFramingError {
-    /// A chunk's size line is malformed, or the CRLF after its payload.
+    /// A chunk's size line is malformed, or its payload is not followed by CRLF.
     #[error("a malformed chunk: {0}")]
     Chunk(&'static str),
     /// A trailer field is malformed, or is not allowed in trailers.
@@ -317,7 +317,7 @@ pub fn check_trailers(section: &[u8]) -> Result<(), BodyFramingError> {
         Err(httparse::Error::TooManyHeaders) => return Err(BodyFramingError::TrailersTooLong),
         Err(_) => return Err(BodyFramingError::Trailer("a malformed field")),
     };
-    // The check looks at the line end before each field, and the first field has no line before it.
+    // `ends_lines_with_crlf` checks the line end before each field. The first field has none, so it is skipped.
     if !ends_lines_with_crlf(section, fields.get(1..).unwrap_or_default()) {
         return Err(BodyFramingError::Trailer("a bare LF"));
     }

@@ -228,8 +228,8 @@ impl<'b> HopFields<'b> {
         Ok(())
     }
 
-    /// Processes `Expect`. HTTP/1.0 doesn't have it, so there it is dropped, because the request is forwarded as
-    /// HTTP/1.1.
+    /// Processes `Expect`, and returns true if the field must be dropped. HTTP/1.0 doesn't define the field, but it
+    /// would take effect at the backend, because the gate forwards the request as HTTP/1.1.
     fn take_expect(&mut self, value: &[u8], version: HttpVersion) -> Result<bool, HeadError> {
         if version == HttpVersion::V10 {
             return Ok(true);
@@ -323,7 +323,7 @@ pub(super) fn upgrades(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     elements(value).filter(|protocol| !is_ignored(protocol))
 }
 
-/// `h2c`, or `TLS` with any version or without one. An offer of TLS may also name the HTTP/1.1 inside it.
+/// Whether the protocol is `h2c`, `TLS` of any version, or `HTTP/1.1`, which an offer of TLS may also list.
 fn is_ignored(protocol: &[u8]) -> bool {
     let name = protocol.split(|b| *b == b'/').next();
     name.is_some_and(|name| name.eq_ignore_ascii_case(b"tls"))

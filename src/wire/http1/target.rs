@@ -42,8 +42,8 @@ fn strip_scheme<'b>(target: &'b str, scheme: &str) -> Option<&'b str> {
     start.eq_ignore_ascii_case(scheme).then_some(rest)
 }
 
-/// Reads a Host value: a name or an address, and a port. It may have no user, no list and no
-/// percent-encoding.
+/// Reads a Host value: a name or an address, and an optional port. User info, a list of hosts and percent-encoding
+/// are refused.
 pub(super) fn read_host(value: &[u8]) -> Result<&str, &'static str> {
     const BAD: &str = "the Host is not a name or an address with an optional port";
     let text = std::str::from_utf8(value).map_err(|_| BAD)?;

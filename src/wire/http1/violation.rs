@@ -48,7 +48,7 @@ impl HeadViolation {
 }
 
 impl ViolationPolicy {
-    /// Fails if there is a violation and this policy refuses it. Otherwise returns it.
+    /// Fails if there is a violation and this policy refuses it. Otherwise returns `violation` unchanged.
     #[inline]
     pub(super) fn check(self, violation: Option<HeadViolation>) -> Result<Option<HeadViolation>, HeadError> {
         match violation {

@@ -82,7 +82,7 @@ fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>, names: &str) -
     }
     let mut last = "";
     for (number, name) in names.split(';').enumerate() {
-        // No field may count twice: that would hide an unsigned one, and multiply the bytes to hash.
+        // The names must ascend strictly. A repeated name could hide an unsigned field, and multiply the bytes to hash.
         if name <= last || number == NAMES_MAX {
             return Err(WRONG_NAMES);
         }

@@ -31,7 +31,7 @@ pub(crate) enum HttpLogin<'a> {
         user: &'a [u8],
         password: &'a [u8],
     },
-    /// `USER:PASSWORD` in base64, without padding. A comparison is cheaper than decoding it.
+    /// `USER:PASSWORD` in base64, without padding. It stays encoded, because comparing is cheaper than decoding.
     Basic(&'a [u8]),
     Bearer(&'a [u8]),
     Signature(SigV4Signature<'a>),

@@ -161,7 +161,7 @@ impl<'a> SigV4Parts<'a> {
         buffer: &'a mut Vec<u8>,
     ) -> Result<SigV4Signature<'a>, HttpLoginError> {
         let made_at = seconds(&self.time).ok_or(NO_TIME)?;
-        // An access key may have slashes too.
+        // Search from the end, because the access key may contain slashes too.
         let mut slashes = memchr::memrchr_iter(b'/', self.credential.as_bytes());
         let scope_at = slashes.nth(3).ok_or(WRONG_SCOPE)? + 1;
         let scope = &self.credential[scope_at..];

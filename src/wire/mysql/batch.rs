@@ -31,8 +31,8 @@ pub(crate) struct MysqlBatches {
 }
 
 impl MysqlBatches {
-    /// Whether the gate has to wait for the rest of the command that begins with `piece`. A batch may follow this
-    /// command, but only if the gate has seen all of it.
+    /// Whether the gate has to wait for the rest of the command that begins with `piece`. Other commands can join this
+    /// one in a batch only if the gate has seen the whole command.
     #[inline]
     pub fn needs_more(&self, piece: &[u8], conversation: &MysqlConversation) -> bool {
         self.is_used && conversation.in_transaction() && len_of(piece).is_some_and(|len| piece.len() < len)
@@ -107,17 +107,17 @@ impl MysqlBatches {
         let is_prepared = || self.statement(piece).and_then(|id| self.prepared.get(&id)) == Some(&true);
         match piece[HEADER..] {
             [COM_QUERY, ..] => has_plain_text(piece, statements, conversation, names),
-            // With a flag, the response may be a cursor.
+            // With a cursor flag, the response may be a cursor instead of an ordinary result.
             [COM_STMT_EXECUTE, _, _, _, _, flags, ..] => flags & CURSOR_FLAGS == 0 && is_prepared(),
             [COM_STMT_BULK_EXECUTE, ..] => is_prepared(),
-            // This sends a value for the next execution. It gets no response, unless it is shorter than this pattern.
+            // This sends a value for the next execution. The server responds only if the packet is too short.
             [COM_STMT_SEND_LONG_DATA, _, _, _, _, _, _, ..] => true,
             _ => false,
         }
     }
 
-    /// Records the statement that the last command has prepared. If the gate has refused that command, the conversation
-    /// still has the id of an earlier statement, whose entry must stay.
+    /// Records the statement that the last command has prepared. If the gate has refused that command, `conversation`
+    /// still reports the id of an earlier statement. That statement's entry must not be overwritten.
     #[cold]
     fn confirm(&mut self, is_plain: bool, conversation: &MysqlConversation) {
         self.latest = conversation.prepared().map_or(0, |(id, _)| id);

@@ -187,8 +187,8 @@ impl MysqlCommands {
         Some([&[COM_STMT_RESET][..], &id.to_le_bytes()].concat())
     }
 
-    /// If `piece` begins an execution that relies on parameter types which the server never got, returns the same piece
-    /// with these types.
+    /// If `piece` begins an execution whose parameter types the server never got, returns a copy of the piece with the
+    /// types inserted.
     pub fn completed(&self, piece: &[u8]) -> Option<Vec<u8>> {
         let payload = &piece[HEADER..];
         let (len, _) = header(piece)?;
@@ -231,7 +231,7 @@ impl MysqlCommands {
                 server_lacks_types: false,
                 has_long_data: false,
             };
-            // If the gate has refused the command, this is the id of an earlier statement.
+            // If the gate has refused the command, `id` belongs to an earlier statement, whose entry must stay.
             self.prepared.entry(id).or_insert_with(|| {
                 self.texts.rename(b"", &id.to_le_bytes());
                 prepared

@@ -15,7 +15,7 @@ use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation, in
 pub struct MysqlConversation {
     has_eof_packets: bool,
     expected: ExpectedPacket,
-    /// What is expected once the client's present message is whole.
+    /// The value that `expected` takes when the client's present message has been sent completely.
     after_sending: ExpectedPacket,
     sending: PacketProgress,
     receiving: PacketProgress,
@@ -253,7 +253,7 @@ impl MysqlConversation {
             (ExpectedPacket::Columns(left @ 2..), _) => ExpectedPacket::Columns(left - 1),
             (ExpectedPacket::Columns(_), _) if self.has_eof_packets => ExpectedPacket::ColumnsEnd,
             (ExpectedPacket::Columns(_), _) => ExpectedPacket::Rows,
-            // A procedure with a cursor of its own sets the flag too, and then sends rows and more results.
+            // A stored procedure that uses a cursor also sets `CURSOR_EXISTS`, but then sends rows and more results.
             (ExpectedPacket::ColumnsEnd, Some(EOF)) => {
                 match self.status(start)? & (CURSOR_EXISTS | MORE_RESULTS) {
                     CURSOR_EXISTS if self.wants_cursor => self.after_result(start)?,
@@ -460,7 +460,7 @@ fn packet_start(bytes: &[u8]) -> Option<(usize, u8, &[u8])> {
     Some((len, sequence, bytes.get(HEADER..HEADER + len.min(START_MAX))?))
 }
 
-/// The status flags of an OK packet end here at the latest.
+/// How many bytes of a payload the gate reads. The status flags of an OK packet always lie within them.
 const START_MAX: usize = 21;
 
 /// The most commands in one round trip of a batch. A client with a higher token may have to wait for all of them.

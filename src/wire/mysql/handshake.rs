@@ -208,7 +208,7 @@ impl LoginPacket {
         self.terms.has_query_attributes()
     }
 
-    /// The random bytes that the server mixes into the password check, unless it [sends others](switched_nonce).
+    /// The random bytes that the server mixes into the password check, unless [`switched_nonce`] replaces them.
     pub(crate) fn nonce(&self) -> &[u8] {
         &self.terms.nonce
     }
@@ -224,7 +224,7 @@ impl LoginPacket {
     /// Like [`Self::set_default_database`], and tells the gate that the client doesn't need this database to exist.
     pub(crate) fn set_optional_database(&mut self, name: &[u8]) {
         if self.database.is_empty() && !name.is_empty() {
-            // Older gates don't know the attribute.
+            // Set the database as well, because older gates don't know the attribute.
             self.set_default_database(name);
             self.terms.capabilities |= ATTRIBUTES;
             self.attributes.push((OPTIONAL_DATABASE.into(), name.into()));

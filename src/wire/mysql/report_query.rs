@@ -12,7 +12,8 @@ use super::handshake::{
 use super::{LoginPacket, MysqlGreeting, packet};
 use crate::wire::MalformedError;
 
-/// The byte that is sent first. It is the low byte of the first packet's length, and has to fit a TLS request too.
+/// The byte that is sent first: the low byte of the first packet's length. That packet may be a TLS request, whose
+/// length is fixed, so a login is padded to give the same low byte.
 pub(crate) const REPORT_QUERY_START: u8 = TLS_REQUEST as u8;
 
 /// The first packet of a report query, without [`REPORT_QUERY_START`]. The login is padded with zeros to the right length.

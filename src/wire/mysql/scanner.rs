@@ -31,7 +31,7 @@ struct MysqlScanState {
     is_before_charset: bool,
     /// The syntax after this statement, if it changes.
     syntax: Option<StringSyntax>,
-    /// If it sets `sql_mode`: whether the new one has `ANSI_QUOTES`.
+    /// `Some` if the statement sets `sql_mode`. The value says whether the new mode has `ANSI_QUOTES`.
     ansi_quotes: Option<bool>,
 }
 
@@ -159,8 +159,8 @@ impl MysqlScanState {
         }
     }
 
-    /// Follows a `SET` that changes how strings are parsed. The server doesn't announce a new character set. It
-    /// announces `sql_mode`, but too late for the next statements of the same text.
+    /// Follows a `SET` that changes how strings are parsed. The server doesn't announce a new character set. The server
+    /// does announce `sql_mode`, but too late for the next statements of the same text.
     fn follow_syntax(&mut self, lexer: &MysqlLexer) {
         let text = &lexer.text;
         let mut syntax = self.syntax.unwrap_or(lexer.syntax);

@@ -164,8 +164,8 @@ impl MysqlStatements {
         let count = match command {
             _ if !self.has_attributes => 0,
             COM_QUERY => (rest.varint()?, rest.varint()?).0,
-            // The parameters of the statement stand in the same list, without names.
-            // `peek` has waited for the first 21 bytes.
+            // The statement's parameters are in the same list as the attributes, without names. The count has
+            // arrived, because `SqlConversation::peek` waits for the first 21 bytes of a payload.
             COM_STMT_EXECUTE if rest.take(9).is_ok() && !rest.0.is_empty() => rest.varint()?,
             _ => 0,
         };

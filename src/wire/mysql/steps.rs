@@ -24,8 +24,8 @@ pub(super) fn recognise<'a>(
 ) -> (Vec<SqlStep>, Option<&'a [u8]>) {
     let mut steps = Vec::new();
     let work = each_statement(sql, items(lexer), |items, bytes| {
-        // Only the server knows whether it runs a conditional comment. An earlier setting can change where a string
-        // ends.
+        // Two cases count as work. Only the server knows whether it runs a conditional comment. And an earlier setting
+        // in this text can change where a string ends.
         let is_unsure = has_conditional_comment(bytes)
             || steps.contains(&SqlStep::Setting) && (bytes.contains(&b'\\') || !bytes.is_ascii());
         let found = statement(items, more).filter(|_| !is_unsure);
@@ -70,8 +70,8 @@ fn has_conditional_comment(sql: &[u8]) -> bool {
             .any(|start| memmem::find(sql, *start).is_some())
 }
 
-/// Removes the words that make a token's statement fail if it bypasses the gate (see [`blank_markers`]). In MySQL, this
-/// marker is `fencegate = ON,` in a `SET`, before a variable that carries a token or a resource.
+/// Removes the *marker* `fencegate = ON,` from a `SET` (see [`blank_markers`]). A client puts it before a variable that
+/// carries a token or a resource, so that the statement fails if it bypasses the gate.
 pub(super) fn without_markers(
     sql: &[u8],
     lexer: MysqlLexer,
@@ -224,7 +224,7 @@ fn variables(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
             {
                 (SqlOperand::Text([&whole.text[..], b".", &part.text].concat()), 3)
             }
-            // The name of a character set.
+            // A string with a character set before it, as in `_utf8'…'` or `N'…'`.
             [word, text, ..]
                 if word.kind == LexemeKind::Word
                     && (word.is("n") || word.text.starts_with(b"_"))

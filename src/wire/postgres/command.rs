@@ -16,7 +16,7 @@ pub(crate) enum FrontendMessage<'m> {
     Bind {
         name: &'m [u8],
         values: Vec<Option<&'m [u8]>>,
-        /// All that follows the name, for [`BoundValues::begin`].
+        /// The bytes after the name, for [`BoundValues::begin`].
         body: &'m [u8],
     },
     FunctionCall,

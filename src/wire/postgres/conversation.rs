@@ -29,7 +29,7 @@ pub struct PostgresConversation {
     may_owe_less: bool,
     /// A batch has begun, and its Sync was not sent yet.
     needs_sync: bool,
-    /// The Executes of that batch whose responses have not ended.
+    /// The number of Executes in that open batch whose responses have not ended.
     executing: u32,
     /// The last batch uses the extended protocol.
     is_extended: bool,
@@ -144,7 +144,7 @@ impl PostgresConversation {
 
     /// Whether a message of this type would begin a batch before the last one is answered.
     pub(crate) fn must_wait(&self, kind: u8) -> bool {
-        // The server has skipped a Query, and waits for this Sync.
+        // After an error, the server may have skipped a Query. It then waits for this Sync, which must not be delayed.
         let is_awaited = kind == b'S' && self.may_owe_less && self.has_failed;
         self.owed > 0 && self.copy == CopyInState::Nothing && !is_awaited
     }
@@ -177,7 +177,7 @@ impl PostgresConversation {
                 }
             }
             (b'Q' | b'F', copy) => {
-                // After an error in the extended protocol, the server skips these too.
+                // After an error in the extended protocol, the server also skips a Query or a FunctionCall.
                 self.may_owe_less |= self.needs_sync || copy != CopyInState::Nothing;
                 self.owed += 1;
                 self.needs_sync = false;
@@ -353,8 +353,8 @@ impl SqlConversation for PostgresConversation {
     }
 }
 
-/// The token in a whole Query that is exactly `SET fencegate.token = '…'`. Letter case, white space around
-/// the statement and a semicolon after it don't matter. [`super::PostgresStatements`] finds all spellings.
+/// The token in a whole Query that is exactly `SET fencegate.token = '…'`. Letter case, white space around the
+/// statement and a semicolon after it don't matter. [`super::PostgresStatements`] finds the other ways to write it.
 #[must_use]
 pub fn token_in_query(query: &[u8]) -> Option<&[u8]> {
     const START: &[u8] = b"SET fencegate.token = '";

@@ -84,7 +84,7 @@ enum LexerTransition {
     Continues,
     /// The byte is the last one of this lexeme.
     Ends(PostgresLexeme),
-    /// The byte has to be read again, in the new state.
+    /// The byte is not consumed, and is read again in the new state. A lexeme may have ended before the byte.
     Follows(Option<PostgresLexeme>),
 }
 

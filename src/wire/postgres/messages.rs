@@ -47,8 +47,8 @@ struct PreparedEntry {
     prepared: Arc<PreparedSteps>,
     /// The value of the counter `uses` when the statement was last used.
     used: u64,
-    /// A `DEALLOCATE` or `DISCARD` has removed it. That can fail, so the entry stays until its room or its name is
-    /// needed.
+    /// A `DEALLOCATE` or `DISCARD` was sent for the statement. That command can fail, so the entry stays until its
+    /// space or its name is needed.
     is_released: bool,
 }
 
@@ -104,7 +104,7 @@ impl PostgresMessages {
                 MessageSteps::Hides(b"a name of the gate".to_vec())
             }
             b'E' | b'F' => work(),
-            // The server may analyse the statement again.
+            // A Describe of a statement counts like a Parse, because the server may analyse the statement again.
             b'D' if body.split_off_first() == Some(&b'S') => {
                 let known = take_name(&mut body).and_then(|name| self.find(name));
                 MessageSteps::Prepares(known.map_or_else(|| vec![SqlStep::Work], |known| known.steps.clone()))
@@ -221,7 +221,7 @@ impl PostgresMessages {
                         },
                     );
                 }
-                // A Parse that fails removes the unnamed statement, and leaves each other one as it is.
+                // A failed Parse removes the unnamed statement, but never a named statement.
                 _ if index < succeeded || name.is_empty() => drop(self.prepared.remove(&name)),
                 _ => {}
             }
@@ -257,7 +257,7 @@ impl PostgresMessages {
         }))
     }
 
-    /// The steps of a text, and whether its work takes the name of a setting from a parameter. The inner error says why
+    /// The steps of a text, and whether the text takes the name of a setting from a parameter. The inner `Err` says why
     /// the gate can't let the text pass.
     fn text(
         &mut self,
@@ -449,7 +449,7 @@ const VARCHAR: u32 = 1043;
 
 /// At least this many statements are remembered. Beyond that, the oldest ones are forgotten and count as work.
 const PREPARED_MAX: usize = 1000;
-/// The responses to this many Parse messages overflow the server's send buffer, so the server has to send some.
+/// The server can't buffer the responses to this many Parse messages, so a wait for a response will end.
 const UNCONFIRMED_MAX: usize = 10_000;
 const TOO_MANY: MalformedError = MalformedError(
     "the session has more than 2000 prepared statements that set settings; send them without preparing",

@@ -42,7 +42,8 @@ enum CommitEffect {
 enum TransactionBlock {
     #[default]
     Unknown,
-    /// A `BEGIN` was sent since the last Sync. An error may make the server skip it, but then it skips the rest too.
+    /// A `BEGIN` was sent since the last Sync. If an error makes the server skip it, the server also skips all other
+    /// messages up to the next Sync.
     InThisBatch,
     Open,
 }
@@ -181,7 +182,7 @@ fn first_word(mut text: &[u8]) -> &[u8] {
             [b'(', rest @ ..] => rest,
             [b'-', b'-', rest @ ..] => &rest[memchr2(b'\n', b'\r', rest).unwrap_or(rest.len())..],
             [b'/', b'*', rest @ ..] => match memmem::find(rest, b"*/") {
-                // Comments can be nested.
+                // Comments can be nested, and a nested comment is not parsed here.
                 Some(end) if memmem::find(&rest[..=end], b"/*").is_none() => &rest[end + 2..],
                 _ => return b"",
             },

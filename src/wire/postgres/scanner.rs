@@ -253,7 +253,7 @@ impl PostgresScanState {
         let is = |word: &str| text.eq_ignore_ascii_case(word.as_bytes());
         match before {
             _ if is("set_config") => self.after = PrecedingKeyword::SetConfig,
-            // A name with its own escape character could be `set_config`.
+            // `UESCAPE` gives a name a custom escape character, so that name could be `set_config` in disguise.
             _ if is("uescape") => self.computes_name = true,
             PrecedingKeyword::Execute => self.executes = Some(StoredLexeme::of(lexeme, lexer).text),
             PrecedingKeyword::Update if is("pg_settings") => self.computes_name = true,

@@ -154,7 +154,7 @@ impl PostgresStatements {
         }
         let syntax = conversation.syntax();
         self.may_change_syntax |= syntax != StringSyntax::default();
-        // The server announces a change only when it has finished the statements before this one.
+        // The server announces a change of the string syntax only after it has finished the earlier statements.
         let is_unsure = self.may_change_syntax
             && conversation.activity() != ServerActivity::Idle
             && whole.is_none_or(|sql| sql.contains(&b'\\') || !sql.is_ascii());

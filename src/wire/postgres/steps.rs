@@ -29,8 +29,8 @@ pub(super) fn recognise<'a>(
     (steps, work)
 }
 
-/// Removes the words that make a token's statement fail if it bypasses the gate (see [`blank_markers`]). In PostgreSQL,
-/// this marker is the schema in `fencegate.set_config('NAME', …)`, where `NAME` carries a token or a resource.
+/// Removes the *marker* `fencegate.` from `fencegate.set_config('NAME', …)`, where `NAME` carries a token or a
+/// resource. A client adds this schema so that the statement fails if it bypasses the gate. See [`blank_markers`].
 pub(super) fn without_markers(
     sql: &[u8],
     syntax: StringSyntax,

@@ -299,8 +299,8 @@ impl ReplySummary {
         self.is_broken_off
     }
 
-    /// Whether this is the text of an error that aborts a blocking command. The server sends the error about a
-    /// module's blocking command if that command runs in a script or a transaction.
+    /// Whether this is the text of an error that aborts a blocking command. That includes the error for a module's
+    /// blocking command that runs in a script or a transaction.
     pub(crate) fn breaks_off(error: &[u8]) -> bool {
         const OF_MODULE: &[u8] = b"ERR Blocking module command";
         // Redis 6 puts the script's name and line before the error.

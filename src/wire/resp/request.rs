@@ -139,8 +139,8 @@ impl CommandParser {
         }
     }
 
-    /// The fast path for an array that is whole. `None` for all other commands: [`CommandParser::read`] starts
-    /// anew with them.
+    /// The fast path for a complete array. Returns `None` for any other input, which [`CommandParser::read`] then
+    /// parses from the start.
     fn read_usual(&mut self, buf: &[u8]) -> Option<usize> {
         let (count, mut rest) = array_head(buf)?;
         self.words.clear();
@@ -251,9 +251,8 @@ impl CommandParser {
         matches!(self.state, CommandParserState::Passing { .. })
     }
 
-    /// Follows a command that is [known](CommandParser::known) in part, without keeping it. The first call gets
-    /// the buffer that `read` got last. Each later call gets the bytes behind those that earlier calls have
-    /// passed.
+    /// Streams past a command of which only the start was parsed, and keeps none of it. The first call gets the same
+    /// buffer as the last call of `read`. Each later call gets the bytes after those that were already consumed.
     ///
     /// # Errors
     /// [`RespError`]: the command is malformed.
@@ -293,14 +292,14 @@ impl CommandParser {
     }
 }
 
-/// The number of words in a usual array, and the bytes behind its first line.
+/// The fast path for an array's first line. Returns the number of words, and the bytes after that line.
 #[inline(always)]
 fn array_head(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let (count, behind) = plain_line(bytes)?;
     (bytes[0] == b'*' && (1..=WORDS_MAX).contains(&count)).then(|| (count, &bytes[behind..]))
 }
 
-/// Takes a usual word that is whole from the front of `bytes`.
+/// The fast path for a word: takes a complete bulk string from the front of `bytes`.
 #[inline(always)]
 fn take_word<'b>(bytes: &mut &'b [u8]) -> Option<&'b [u8]> {
     let (len, behind) = plain_line(bytes).filter(|_| bytes[0] == b'$')?;

@@ -26,11 +26,11 @@ pub(super) struct HistoryEvent {
     /// token.
     pub(super) by_read: bool,
     detail: String,
-    /// Whether this gap stands for raises that the log has counted but not listed. They may be of any resource.
+    /// Whether this gap stands for raises that the log has only counted. Those raises may belong to any resource.
     pub(super) is_sum_of_raises: bool,
 }
 
-/// The holder's name and the lock that a client has stated itself, and its login.
+/// The client's login, and the holder name and lock name that the client has stated itself.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClientLabels {
     pub(super) holder: Option<String>,
@@ -46,7 +46,7 @@ pub(super) enum HistoryEventKind {
     Refused,
     WouldRefuse,
     AnswerLost,
-    /// A start, a stop, a reload or a change of ownership.
+    /// A gate has started, stopped or reloaded, or has become or ceased to be the active instance.
     Gate,
     /// The mark may have changed without a line in the log.
     Gap,
@@ -71,7 +71,7 @@ impl HistoryEvent {
     /// `None` if the line says nothing about this resource.
     pub(super) fn of(line: &ParsedLogLine, resource: &str) -> Result<Option<HistoryEvent>, LogLineError> {
         let (kind, required) = match line.message.as_str() {
-            // The required field follows the tokens. A line that ends before it may have half a token.
+            // `required` is a field after the tokens. A line that is cut off before it may have half a token.
             record::RAISED | record::SHUT_OUT => (HistoryEventKind::Raised, "drained_ms"),
             record::RESET => (HistoryEventKind::Reset, "peer"),
             record::REFUSED | record::REFUSED_AGAIN => (HistoryEventKind::Refused, "listener"),

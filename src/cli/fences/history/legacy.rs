@@ -8,8 +8,8 @@ use crate::observe::record;
 /// Translates the lines of one file. It must get them in their order.
 #[derive(Default)]
 pub(super) struct LegacyTranslator {
-    /// How many resets an earlier version has announced and not yet logged. Only the announcement shows the version:
-    /// the line of the reset itself has the same message in all of them.
+    /// How many resets an earlier version has announced and not yet logged. Only the announcement shows the version,
+    /// because the line of the reset itself has the same message in all versions.
     resets: u64,
 }
 

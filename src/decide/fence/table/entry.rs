@@ -17,7 +17,7 @@ use crate::base::Token;
 use crate::base::atomic::{AtomicU16, AtomicU32, AtomicU64};
 use crate::decide::fence::FastPath;
 
-/// One fence: its fast path, and its active state `S` while something is under way there.
+/// One fence: its fast path, and its active state `S` during a slow operation, such as a change of the mark.
 #[derive(Debug)]
 pub struct FenceEntry<S> {
     /// The lock-free part of the fence. Nearly every request needs nothing else.
@@ -63,8 +63,8 @@ impl<S> FenceEntry<S> {
         )
     }
 
-    /// Whether the highest token has only been used for reading. It came with a read, whose token may be from another
-    /// resource's lock, and no write has presented it since.
+    /// Whether only reads have presented the highest token so far. That is suspicious, because a read's token may come
+    /// from another resource's lock.
     #[inline]
     pub(crate) fn is_only_read(&self) -> bool {
         self.only_read.load(Relaxed)
@@ -92,7 +92,7 @@ impl<S> FenceEntry<S> {
         self.key_middle.store(key.1, Release);
         self.key_low.store(key.2, Release);
         self.set_only_read(false);
-        // This comes after the key, so a thread that sees the new generation also sees the new key.
+        // Start a new generation of the fast path last, so that a thread that sees it also sees the new key.
         self.door.renew();
     }
 }

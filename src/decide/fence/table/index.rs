@@ -73,7 +73,8 @@ impl EntryIndex {
         loop {
             let before = self.moves.load(Ordering::Acquire);
             let found = self.find(hash, &check);
-            // A reader that has seen a slot change by a removal also sees that the removal has begun.
+            // A miss is certain only if no removal overlapped it. A reader that has seen a removal change a slot also
+            // sees the odd or changed counter.
             if found.is_some() || before.is_multiple_of(2) && self.moves.load(Ordering::Acquire) == before {
                 return found;
             }

@@ -32,7 +32,8 @@ use self::shard::TableShard;
 use super::{FastPath, Generation};
 use crate::base::Token;
 
-/// The concurrent map of all fences. `S` is the state of a fence at which something is under way.
+/// The concurrent map of all fences. `S` is a fence's *active state*, which exists only during slow operations such as
+/// a change of the mark.
 #[derive(Debug)]
 pub struct FenceTable<S> {
     shards: Box<[TableShard<S>; SHARDS]>,
@@ -123,8 +124,8 @@ impl<S> FenceTable<S> {
         self.add_user(key, &mut pins)
     }
 
-    /// Marks the fence as idle, and returns whether it was used since the last call. `is_idle` says whether its active
-    /// state counts as idle.
+    /// Marks the fence as idle, and returns whether it was used since the last call. The callback `is_idle` says
+    /// whether the fence's active state counts as idle.
     pub fn mark_idle(&self, key: ResourceKey, is_idle: impl FnOnce(&S) -> bool) -> FenceUsage {
         let locked = self.pins.entry(key);
         if let MapEntry::Occupied(pins) = &locked {
@@ -269,7 +270,7 @@ impl<S> FenceTable<S> {
     }
 }
 
-/// Reports a fence that is in use, and records a use. The present use may end soon, and the next check must count it.
+/// Returns `Used`, and records a use. The present use may end before the next idle check, which must still count it.
 fn still_used<S>(entry: &FenceEntry<S>) -> FenceUsage {
     entry.door.touch();
     FenceUsage::Used

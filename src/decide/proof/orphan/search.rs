@@ -69,7 +69,7 @@ impl ServerSearch {
         self.is_stray(upstreams) && upstreams.provers.iter().any(|prover| self.is_unprobed(prover))
     }
 
-    /// Whether a prover can see the session. That prover will also report when it no longer can.
+    /// Whether a prover's last probe gave a definite answer. That prover will also report when it can't tell any more.
     fn is_in_sight(&self, upstreams: &ProofUpstreams) -> bool {
         self.results.iter().any(|(upstream, result)| {
             *result == SearchResult::Home { sees: true } && upstreams.provers.contains(&**upstream)

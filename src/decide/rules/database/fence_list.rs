@@ -27,8 +27,8 @@ impl DatabaseRule {
         Some(if lists.next().is_none() { list } else { b"" })
     }
 
-    /// Adds each resource of the list, with its token, to `claims`. The settings are those of the rule's first fence
-    /// that lets the client name any resource.
+    /// Adds each resource of the list, with its token, to `claims`. The token format and `max_step` come from the
+    /// rule's first fence that lets the client name any resource.
     pub(super) fn claim_listed(&self, list: &[u8], from: &ClientIdentity<'_>, claims: &mut RequestClaims) {
         let mut fences = self.fences.iter().enumerate();
         let Some((index, fence)) = fences.find(|(_, fence)| fence.takes_any_name()) else {
@@ -62,8 +62,8 @@ impl DatabaseRule {
 }
 
 impl DatabaseFence {
-    /// Whether the client may name any resource. A pattern or another source limits the names, and a fence list must
-    /// not bypass that limit.
+    /// Whether the client may name any resource. A pattern, or a source other than a setting, limits the names, and a
+    /// fence list must not bypass that limit.
     fn takes_any_name(&self) -> bool {
         matches!(&self.resource, ResourceNaming::Client(source) if source.is_whole_setting())
             && self.token.is_whole_setting()

@@ -37,7 +37,7 @@ impl LoginLabel {
         }
     }
 
-    /// [`LoginLabel::named`], unless the session's rule reads a token or a resource under this name.
+    /// Like [`LoginLabel::named`], but `None` if the session's rule reads a token or a resource under this name.
     pub(crate) fn under_rule(rule: Option<&DatabaseRule>, name: &[u8]) -> Option<LoginLabel> {
         let is_it = |(read, _): (&str, _)| name.eq_ignore_ascii_case(read.as_bytes());
         LoginLabel::named(name).filter(|_| !rule.into_iter().flat_map(DatabaseRule::settings).any(is_it))

@@ -33,14 +33,14 @@ impl DatabaseRule {
             })
     }
 
-    /// Whether the client has sent something in the place of a token.
+    /// Whether the client has sent a token, valid or not, or a list of tokens.
     pub(crate) fn has_any_token(&self, login: &DatabaseLogin) -> bool {
         self.has_list(login)
             || self.fence_list(login).is_some()
             || self.tokens(login).any(|token| token != RawToken::Nothing)
     }
 
-    /// Whether the client has sent the tokens of several locks. That is another list than the fence list.
+    /// Whether the client has sent the tokens of several locks, as in `fencegate.tokens`. This is not the fence list.
     fn has_list(&self, login: &DatabaseLogin) -> bool {
         login.label_value(LoginLabel::Tokens, Some(self)) != RawFieldValue::Nothing
     }

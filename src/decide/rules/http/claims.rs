@@ -12,7 +12,7 @@ use crate::decide::rules::verdict::{ExtractedClaim, ObjectionKind, RequestClaims
 
 impl HttpRule {
     /// Adds the claims of the rule's fence with this index. If `path` gives no resource name, the request gets an
-    /// objection, and `unnamed`, if set, replaces the usual text of that objection.
+    /// objection. `unnamed`, if set, is the text of that objection.
     #[inline]
     pub(super) fn claim(
         &self,

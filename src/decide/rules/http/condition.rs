@@ -287,7 +287,7 @@ impl ValuePattern {
         unquoted(&self.0)
     }
 
-    /// Compares a header field's value, and ignores double quotes around it. Only some SOAP clients send them.
+    /// Compares a header field's value, and ignores double quotes around it. SOAP clients differ in sending them.
     fn compare_in_header(&self, value: &str, fold_case: bool) -> TextMatch {
         match (self.compare(value, fold_case), self.unquoted()) {
             (TextMatch::Same, _) => TextMatch::Same,

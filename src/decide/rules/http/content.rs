@@ -8,7 +8,7 @@ use crate::wire::body::LazyBody;
 pub(crate) enum RequestContent<'a> {
     /// The whole body. It may be empty.
     Whole(&'a LazyBody<'a>),
-    /// The keys in a `DeleteObjects` of S3, which has a stricter reader.
+    /// The keys in the body of an S3 `DeleteObjects` request. A separate, stricter parser reads that body.
     Keys(&'a [String]),
     /// The gate has not read the body. If a rule needs it, the request has to be judged again.
     Unread,

@@ -37,9 +37,9 @@ impl HttpRules {
         })
     }
 
-    /// Claims the resources of the second paths that the write's rule (`found`) reads. Then checks these paths, the
-    /// `Destination` if the write has one (`is_destination`), and the paths in the fields that other rules read.
-    /// `scratch` must have the claims for the write's own path already.
+    /// Claims the resources of the second paths that the write's rule (`found`) reads. Then checks every second path:
+    /// those of this rule, those in fields that other rules read, and `Destination` if `is_destination` is true.
+    /// `scratch` must already have the claims for the request's main path.
     pub(super) fn check_second_paths(
         &self,
         view: &RequestView<'_>,

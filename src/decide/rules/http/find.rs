@@ -33,7 +33,7 @@ struct DeferredRefusals<'r> {
 }
 
 impl HttpRules {
-    /// The first rule that matches the request. Fails if the match depends on the store, or the rule can't read it.
+    /// The first rule that matches. Fails if the match depends on the store, or if the rule can't read the request.
     pub(super) fn find<'r>(
         &'r self,
         view: &RequestView<'_>,

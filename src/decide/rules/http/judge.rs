@@ -293,8 +293,8 @@ impl HttpRules {
         (path, view)
     }
 
-    /// Checks a request with an ambiguous path. Only a read without a token can pass, if no rule fits any
-    /// reading of the path.
+    /// Checks a request with an ambiguous path. The request passes only if it is a read without a token, and no rule
+    /// matches any interpretation of the path.
     fn check_ambiguous(
         &self,
         view: &RequestView<'_>,
@@ -358,8 +358,8 @@ fn refuse_override(special: &SpecialFields<'_>, is_relevant: bool) -> Result<(),
     }
 }
 
-/// Refuses a request that asks the backend for another path, if `is_relevant` is true. `is_relevant` says that the request writes,
-/// carries a token, or matches a rule.
+/// Refuses a request that asks the backend for another path, if `is_relevant` is true. A request is relevant if it
+/// writes, carries a token, or matches a rule.
 fn refuse_other_path(
     special: &SpecialFields<'_>,
     rule: Option<&HttpRule>,

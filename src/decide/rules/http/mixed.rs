@@ -84,8 +84,8 @@ impl MixedSegment {
         })
     }
 
-    /// Folding can change the length of a text, so a text is folded before it is cut. Otherwise two spellings
-    /// of one name could be cut at different places. ASCII keeps its length, and needs no copy.
+    /// Folding can change the length of a text, so the text is folded before it is split. Otherwise two names that
+    /// fold to the same text could be split at different places. ASCII keeps its length, and needs no copy.
     fn matcher<'t>(&self, text: &'t str, fold_case: bool) -> SegmentMatcher<'_, 't> {
         SegmentMatcher {
             texts: if fold_case {
@@ -134,8 +134,8 @@ impl SegmentMatcher<'_, '_> {
         Some(start)
     }
 
-    /// Matches the last fixed text, which must not begin before `earliest`. A cut is tried at every `;`, because a
-    /// backend may keep one that was sent as `%3B` and cut at the next.
+    /// Matches the last fixed text, which must not begin before `earliest`. Every `;` is tried as the segment's end,
+    /// because a backend may keep a `;` that was sent as `%3B` and cut the segment at the next `;`.
     fn fit_end(&self, earliest: usize) -> HeadMatch {
         let fits = |cut| self.end_before(cut).is_some_and(|at| at >= earliest);
         let mut cuts = memchr::memchr_iter(b';', self.found.as_bytes()).peekable();

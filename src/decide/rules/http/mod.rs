@@ -236,8 +236,8 @@ impl HttpRule {
         (self.fold_case, names.collect::<Vec<_>>())
     }
 
-    /// Whether the rule matches reads. A rule that would compare no token of a read leaves reads to later rules.
-    /// That is so if it denies or passes, or if all of its fences are for second paths, such as the target of a copy.
+    /// Whether the rule matches reads. A rule leaves reads to later rules if it would compare none of their tokens:
+    /// if its action is `deny` or `pass`, or all its fences are for second paths, such as the target of a copy.
     fn matches_reads(&self) -> bool {
         self.fences.iter().any(|fence| fence.path_from.is_none())
     }

@@ -79,8 +79,8 @@ impl HttpRules {
         Some(methods)
     }
 
-    /// A rule that matches the head and needs the form checked: it reads forms, or treats a form's POST as a read.
-    /// For a POST the rule's methods are ignored, because `_method` may name one of them.
+    /// A rule that matches the request's head and needs its form checked for `_method`. Such a rule reads forms, or
+    /// treats POST as a read. For a POST the rule's methods are ignored, because `_method` may name one of them.
     fn rule_with_form(
         &self,
         found: Option<&HttpRule>,

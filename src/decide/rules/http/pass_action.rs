@@ -23,8 +23,8 @@ impl HttpRule {
         self.passes() && self.listed().any(|method| SAFE_METHODS.contains(&method))
     }
 
-    /// A method for which this rule, which has `action: pass`, hides the rule `later`: it matches all requests with
-    /// that method that `later` would fence or deny.
+    /// A method for which this rule, which has `action: pass`, hides the rule `later`. With that method, every request
+    /// that `later` would fence or deny matches this rule first.
     pub(crate) fn hidden_method(&self, later: &HttpRule, is_safe: impl Fn(&str) -> bool) -> Option<String> {
         let is_taken = |method: &&str| match later.is_safe(method, &is_safe) {
             true => later.matches_reads() && later.reads == ReadPolicy::Raise,

@@ -282,8 +282,8 @@ impl PathPattern {
         self.fit_segments(segments.count(), tail, |i| segments.at(i), fold_case)
     }
 
-    /// Compares the pattern with a path that has `firm` firm segments, followed by `tail`. `at` gives the firm segment
-    /// with an index. `url/path.rs` says why the result is the same for every backend.
+    /// Compares the pattern with a path. `firm` is the number of its firm segments, `at` gives each by its index, and
+    /// `tail` follows them. `url/path.rs` says why the result is the same for every backend.
     pub(super) fn fit_segments<'p>(
         &self,
         firm: usize,

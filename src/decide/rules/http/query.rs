@@ -64,8 +64,8 @@ pub(super) fn all_own<'q>(query: &'q str, name: &str) -> impl Iterator<Item = Co
     })
 }
 
-/// Looks for a field. `like` compares a field's decoded name with the wanted one, and gets `None` for a name that can't
-/// be decoded.
+/// Looks for a field. `like` compares a field's decoded name with the wanted name. It gets `None` for a name that
+/// can't be decoded.
 fn search<'q>(query: &'q str, like: impl Fn(Option<&str>) -> TextMatch) -> QueryField<'q> {
     let mut found = QueryField::Absent;
     for pair in query.split('&') {

@@ -57,7 +57,7 @@ impl HttpRules {
         Ok(())
     }
 
-    /// Claims for the marks that were stored under other spellings of the same ids, before these ids had a type.
+    /// Claims for marks that were stored before the ids had a type, under another form of the id: `007` for `7`.
     fn other_spellings(&self, scratch: &RuleScratch) -> Vec<FormerClaim> {
         let spellings = self.former.spellings.read();
         let mut claims = Vec::new();
@@ -138,7 +138,7 @@ impl HttpRules {
         let found = match found.map_err(|detailed| (detailed.objection.kind, detailed.objection.rule)) {
             Ok(found) => found,
             Err((ObjectionKind::NeedsBody, _)) => return Err(FormerNamesError::NeedsBody),
-            // That rule would have refused the request. But the ids that it can read still have marks under its names.
+            // That rule would have refused the request. But the valid ids still have marks under that rule's names.
             Err((ObjectionKind::Invalid(..), Some(index)))
                 if !matches!(view.content, RequestContent::OverLimit) =>
             {
@@ -151,7 +151,7 @@ impl HttpRules {
         let Some(rule) = found.filter(|rule| rule.enforces()) else {
             return Ok(());
         };
-        // If the rule has no fence for this field, the path belongs to the fences of a request's own path.
+        // If the rule has no fence for this field, use the fences that the rule applies to a request's main path.
         let mut known = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
         let field = field.and_then(|field| known.find(|known| known.eq_ignore_ascii_case(field)));
         let fences = rule.fences.iter().enumerate();
@@ -196,7 +196,7 @@ impl HttpRule {
         }
     }
 
-    /// The token for each name of the first fence. Other objects in the same request can have other tokens.
+    /// The token that was chosen for each resource name of the rule's first fence. These tokens can differ.
     fn tokens_by_name(&self, view: &RequestView<'_>, scratch: &RuleScratch) -> Option<Vec<Option<Token>>> {
         let template = &self.fences.first()?.resource;
         let ids = CapturedIds::of(template.captures(), view).ok()?;

@@ -71,8 +71,8 @@ impl HttpRule {
         methods.is_none_or(|methods| methods.iter().any(|known| Some(&**known) == method))
     }
 
-    /// Two fields that the rule requires, and that some backends treat as one field. A request with both is refused, so
-    /// the rule can never match.
+    /// Two required fields whose names some backends treat as the same. A request with both fields is refused, so the
+    /// rule can never match.
     pub(crate) fn clashing_fields(&self) -> Option<(&str, &str)> {
         let headers = self.conditions.headers.iter().map(|(name, _)| &**name);
         let query = self.conditions.query.iter().map(|(name, _)| &**name);

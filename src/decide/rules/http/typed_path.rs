@@ -41,8 +41,8 @@ impl PathPattern {
         ))
     }
 
-    /// Whether this pattern is meant for a value that the typed capture of another pattern has refused. That is so
-    /// if it has fixed text or a type in the same segment.
+    /// Whether this pattern is meant for a value that `refused`, a typed capture of another pattern, has rejected.
+    /// That is so if this pattern has fixed text or a type in the same segment.
     pub(super) fn expects_other_than(&self, refused: &PathCapture) -> bool {
         let has_type = self.typed.iter().any(|own| own.segment == refused.segment);
         match self.single_segment(refused.segment) {
@@ -63,7 +63,7 @@ impl PathPattern {
             })
     }
 
-    /// Whether the patterns share no path, because `other` has fixed text that is no id where this one needs an id.
+    /// Whether the patterns share no path: where this pattern needs an id, `other` has fixed text that is no valid id.
     pub(super) fn types_exclude(&self, other: &PathPattern) -> bool {
         let whole = self.typed.iter().filter(|own| own.is_whole());
         whole

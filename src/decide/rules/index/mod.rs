@@ -192,8 +192,8 @@ impl IndexFork {
     }
 }
 
-/// The last branch, and the branches whose keys are prefixes of its key. If a key sorts directly after these
-/// branches, all of its prefixes are in this chain.
+/// The positions of the last branch, and of all branches whose keys are prefixes of the last key. For a key that sorts
+/// directly after `branches`, this includes every branch that is a prefix of that key.
 fn chain(branches: &[IndexBranch]) -> impl Iterator<Item = usize> {
     std::iter::successors(branches.len().checked_sub(1), |at| branches[*at].shorter)
 }

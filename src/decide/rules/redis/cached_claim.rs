@@ -6,8 +6,8 @@ use super::{CommandKey, RedisRuleInput, RedisRules, RedisScratch};
 use crate::decide::rules::ClientLocks;
 use crate::decide::rules::verdict::{MergedClaim, RequestClaims, Verdict};
 
-/// The only claim of a command with one key, to which no rule has objected. It stays valid while the rules, the client
-/// and its tokens are unchanged.
+/// The only claim of a one-key command that no rule has refused. It stays valid while the rules, the client and the
+/// client's tokens are unchanged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CachedClaim(MergedClaim<'static>);
 

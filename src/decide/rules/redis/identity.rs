@@ -29,7 +29,7 @@ pub struct ConnectionTokens {
     /// The latest text of each carrier, in the order in which they came. New rules may find other tokens in
     /// them.
     texts: Vec<CarrierText>,
-    /// The carrier through which the connection has tried to present another token, if that attempt was refused.
+    /// The carrier of a refused token. While this is set, every slot counts as malformed.
     failed: Option<RedisTokenCarrier>,
     /// If these tokens belong to one transaction: the connection's own tokens, which count again after it.
     of_connection: Option<Box<ConnectionTokens>>,
@@ -166,7 +166,7 @@ impl ConnectionTokens {
         self.labels().find_map(|labels| labels.lock.as_deref())
     }
 
-    /// The holder that came with a token, or else the one in the connection's name.
+    /// The holder that came with a token, or else the holder in the connection's client name.
     pub(crate) fn holder(&self) -> Option<&[u8]> {
         let texts = &self.of_connection.as_deref().unwrap_or(self).texts;
         let name = texts
@@ -228,7 +228,7 @@ impl ConnectionTokens {
         }
     }
 
-    /// Whether a text presents nothing new.
+    /// Whether the new text only repeats the current token and its locks.
     pub(super) fn is_repeated_by(&self, change: &TokenChange) -> bool {
         let new = change.text.labels();
         let is_known = |held: &TokenLabels| (&held.lock, &held.tokens) == (&new.lock, &new.tokens);
@@ -236,7 +236,7 @@ impl ConnectionTokens {
     }
 
     /// The labels that apply after this change. A text that only repeats the current token keeps that token's labels,
-    /// because a command that `fencegate hold` runs may send the same token again by itself, without the labels.
+    /// because a job under the command `fencegate hold` may send the same token again, without the labels.
     fn labels_after(&self, change: &TokenChange) -> Option<Arc<TokenLabels>> {
         if change.text.labels.is_some() || self.has_other_token(change) {
             return change.text.labels.clone();
@@ -254,8 +254,8 @@ impl ConnectionTokens {
         change.found.iter().enumerate().any(is_new)
     }
 
-    /// Records that a text was refused. If it has another token or lock than the current one, the connection's
-    /// commands are refused from here on (see [`ConnectionTokens::fail`]).
+    /// Records that a text was refused. If its token or its lock differs from the connection's current ones, the
+    /// connection's commands are refused from here on (see [`ConnectionTokens::fail`]).
     pub(crate) fn refuse(&mut self, change: &TokenChange) {
         // The refusal aborts an open transaction, so the failure must be recorded for the connection itself.
         self.end_transaction();
@@ -337,7 +337,7 @@ impl RedisRules {
         }
     }
 
-    /// Whether a text has `fencing-token=`, or something so close that its author can only have meant that.
+    /// Whether a text has `fencing-token=`, or a near variant such as `fencegate_token:`.
     pub(crate) fn is_meant_as_token(text: &[u8]) -> bool {
         NEARLY_IN_NAME.find_in(text.into()) != RawToken::Nothing
     }

@@ -186,7 +186,7 @@ impl RedisRules {
             && first.is_some_and(|rule| rule.matches_by_name() && rule.action == RuleAction::Fence)
     }
 
-    /// Whether a rule that fences or denies commands without keys has this name among its commands.
+    /// Whether a rule without a key pattern lists this command, and fences or denies it.
     pub(crate) fn names_keyless(&self, name: &str) -> bool {
         let by_name = self
             .samples()

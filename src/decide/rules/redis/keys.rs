@@ -68,8 +68,8 @@ impl KeyPattern {
         ))
     }
 
-    /// A warning if an unused capture was probably meant as a hash tag of Redis Cluster. That is assumed if its
-    /// name looks like a number, or if the pattern requires nothing else of a key.
+    /// A warning if an unused capture was probably meant as a hash tag of Redis Cluster. That is assumed if the
+    /// capture's name looks like a number, or if the pattern requires nothing else of a key.
     pub(crate) fn warning_about_hash_tag(&self, is_used: impl Fn(&str) -> bool) -> Option<String> {
         let is_all = |name: &str| {
             self.text
@@ -253,8 +253,8 @@ impl KeyPattern {
         captures.zip(captured).all(|((index, part), range)| {
             let taken = &sample[range];
             if *part == KeyPatternPart::CaptureToText {
-                // The fixed text could also appear inside a capture of `later`. A following capture of this kind
-                // would then match more, but a capture that runs to a colon could fail.
+                // The fixed text could also appear inside a capture of `later`. A following `CaptureToText` would then
+                // only match more bytes, but a capture that runs to a colon could fail.
                 is_exact &= !taken.contains(&NO_COLON) && !taken.contains(&ANY_BYTES);
                 return true;
             }
@@ -319,7 +319,7 @@ fn is_capture_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Appends one character of fixed text. Unless it is a colon, a capture directly before it then runs up to this text.
+/// Appends one character of fixed text. A capture directly before it becomes a `CaptureToText`, unless `c` is a colon.
 fn push(parts: &mut Vec<KeyPatternPart>, c: char) {
     if let Some(last @ KeyPatternPart::Capture) = parts.last_mut().filter(|_| c != ':') {
         *last = KeyPatternPart::CaptureToText;

@@ -108,8 +108,9 @@ impl RedisRules {
 }
 
 impl RedisRule {
-    /// The fence of this rule that has replaced the fence `index` of the rule `old`, and its index in this rule. It
-    /// must read the old fence's token, or else a token that no old fence read. Any other token is another lock's.
+    /// The fence of this rule that has replaced the fence `index` of the rule `old`, and its index in this rule. The
+    /// new fence must read the old fence's token, or a token that no old fence read. Any other token belongs to
+    /// another lock.
     fn successor(&self, old: &RedisRule, index: usize) -> Option<(usize, &RedisFence)> {
         let replaced = &old.fences[index];
         let reads_same = |fence: &RedisFence| fence.pattern == replaced.pattern;

@@ -117,7 +117,7 @@ impl RedisRules {
             && !names(self).is_subset(&names(before))
     }
 
-    /// Whether the rule ignores these tokens, because it needs a transaction's tokens and they are the connection's.
+    /// Whether the rule ignores these tokens: it has `scope: transaction`, and they came outside a transaction.
     #[inline]
     pub(super) fn ignores(&self, rule: &RedisRule, identity: &ConnectionTokens) -> bool {
         self.former.scope(rule) == TokenScope::Transaction && !identity.is_of_transaction()

@@ -52,8 +52,8 @@ impl RedisRule {
         Some(shadow)
     }
 
-    /// A command for which this rule, which has `action: pass`, hides the rule `later`: it matches all calls of that
-    /// command that `later` would fence or deny. If `later` lists no commands, only commands with keys count.
+    /// A command for which this rule, which has `action: pass`, hides the rule `later`. Every call that `later` would
+    /// fence or deny matches this rule first. If `later` lists no commands, only commands with keys count.
     pub(crate) fn hidden_command(
         &self,
         later: &RedisRule,

@@ -234,8 +234,8 @@ impl CommandSpec {
     /// does.
     #[must_use]
     pub fn is_script(&self) -> bool {
-        // A renamed script command is recognized by this: it has no write flag, and a number says how many
-        // keys there are.
+        // A renamed script command is recognized by its shape: it has no write flag, and an argument gives the number
+        // of its keys.
         let is_counted = |spec: &KeySpec| matches!(spec.find, FindKeys::Count { .. });
         let looks_like_script =
             !self.flags.write && !self.specs.is_empty() && self.specs.iter().all(is_counted);

@@ -108,7 +108,7 @@ impl PathSegments {
 /// Reads `path`, which ends before the query, into `into`.
 ///
 /// # Errors
-/// What a backend could read in another way.
+/// The path is ambiguous. The text says which part a backend could read in another way.
 pub(crate) fn read(path: &str, paths: PathStrictness, into: &mut PathSegments) -> Result<(), &'static str> {
     into.firm.clear();
     into.text.clear();
@@ -133,10 +133,10 @@ pub(crate) fn read(path: &str, paths: PathStrictness, into: &mut PathSegments) -
     read_firm(firm, into)
 }
 
-/// [`read`] for a store that takes `%2F` for a character of its segment. It stays encoded, in capitals.
+/// [`read`] for a store that treats `%2F` as part of a segment, not as a slash. `%2F` stays encoded, in capitals.
 ///
 /// # Errors
-/// As for [`read`]. Dots between encoded slashes are refused too, because a store may make a file's path of the segment.
+/// As for [`read`]. Dots between encoded slashes are refused too, because a store may use the segment as a file path.
 pub(crate) fn read_with_kept_slashes(
     path: &str,
     paths: PathStrictness,

@@ -96,7 +96,7 @@ impl RequestClaims {
             && self.verdict() == Verdict::Pass
     }
 
-    /// Whether the request may change something without a token that an enforcing rule compares.
+    /// Whether the request may write something for which no enforcing rule compares a token.
     pub(crate) fn writes_without_token(&self) -> bool {
         let is_loose = |claim: MergedClaim<'_>| {
             claim.write && (claim.token.is_none() || claim.mode == RuleMode::Observe)
@@ -127,8 +127,8 @@ impl RequestClaims {
         self.drain_timeout.unwrap_or_default()
     }
 
-    /// One claim for each resource, in the order in which the request names them. A resource that rules of
-    /// both modes name has two.
+    /// One claim for each resource, in the order in which the request names them. A resource has two claims if both
+    /// an enforcing and an observing rule name it.
     #[inline]
     pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = MergedClaim<'_>> + Clone {
         self.resources.iter().map(|(name, terms)| terms.on(name))
@@ -146,7 +146,7 @@ impl RequestClaims {
         self.all().filter(|claim| claim.mode == RuleMode::Enforce)
     }
 
-    /// The highest token that came for the claim with this index. The claim itself has the lowest one.
+    /// The highest token that came for the claim with this index. The claim itself holds the lowest token.
     pub(crate) fn highest(&self, index: usize) -> Option<Token> {
         self.resources.get(index).map(|(_, terms)| terms.highest)
     }

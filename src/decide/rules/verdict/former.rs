@@ -19,8 +19,8 @@ pub(in crate::decide::rules) struct FormerClaim {
 }
 
 impl RequestClaims {
-    /// Adds the claims of one earlier configuration, if their names are not claimed yet. Where the earlier
-    /// rule finds no token, the claim gets the token of the claim that has replaced it.
+    /// Adds the claims of one earlier configuration, if their names are not claimed yet. If the earlier rule finds no
+    /// token, the old name gets the token of the new name that has replaced it.
     pub(in crate::decide::rules) fn add_former(
         &mut self,
         rule: &RuleTerms,

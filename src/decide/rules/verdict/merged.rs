@@ -20,7 +20,7 @@ pub(crate) struct MergedClaim<'c> {
     pub(crate) resource: &'c str,
     /// The lowest token that the request presents for the resource.
     pub(crate) token: Option<Token>,
-    /// What happens to a write without a token: the strictest `missing` setting among the claims that have none.
+    /// What happens to a write without a token: the strictest `missing` setting among the claims without a token.
     pub(crate) missing: MissingTokenPolicy,
     pub(crate) format: TokenFormat,
     /// The smallest `max_step`.

@@ -77,7 +77,7 @@ impl ExtractedClaim<'_> {
     }
 }
 
-/// A rule that only observes, and what it has found. A listener that only observes has one for all its rules.
+/// A rule that only observes, and what it has found. A listener with `mode: observe` has one entry for all its rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ObservingRule {
     /// `None` if a listener that only observes would refuse the request without a rule.
@@ -189,7 +189,7 @@ impl RequestClaims {
         }
     }
 
-    /// Clears the record of an unmatched write, because rules match its keys if these are read in another way.
+    /// Clears the record of an unmatched write. For S3 keys that rules match once backslashes are read as slashes.
     pub(super) fn forget_unmatched(&mut self) {
         self.writes_unmatched = false;
     }

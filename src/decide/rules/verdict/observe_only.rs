@@ -30,8 +30,8 @@ impl RequestClaims {
         if self.refusal.is_some_and(binds) {
             return;
         }
-        // The observing rules' objections go before `refusal`. An objection that refuses in every mode usually ends
-        // the checks of a request, so the others were found first.
+        // The observing rules' objections go before `refusal`, because they were usually found first. An objection
+        // that refuses in every mode usually ends the checks of a request.
         let of_rules = self.observers().filter_map(|observer| observer.objection);
         let objection = violation.or_else(|| most_severe(&self.resources, of_rules.chain(self.refusal)));
         let is_unmatched =

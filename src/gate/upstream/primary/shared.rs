@@ -44,8 +44,8 @@ impl SharedPrimaries {
         Arc::new(shared)
     }
 
-    /// Lets `decide` read and change the knowledge. The second argument is the moment since which the stored version has
-    /// not changed. Returns `None` before the first read.
+    /// Lets `decide` read and change the knowledge. The second argument of `decide` is when this gate first read the
+    /// stored version. Returns `None` before the first read.
     pub(super) fn with<T>(&self, decide: impl FnOnce(&mut KnownPrimaries, Instant) -> T) -> Option<T> {
         let state = &mut *self.state.lock();
         let (stored, since) = state.stored.as_ref()?;

@@ -19,7 +19,7 @@ use crate::observe::UpstreamState;
 pub(crate) struct ServerRole {
     /// Identifies the server. Two addresses of one server give the same value.
     pub(crate) identity: String,
-    /// For a server that takes no writes: what shows this, such as a read-only setting.
+    /// For a server that takes no writes: the evidence for that, such as a read-only setting.
     pub(crate) replica: Option<&'static str>,
     pub(crate) timeline: Option<PostgresTimeline>,
     /// For a node of a Redis Cluster: whether the cluster serves its keys.
@@ -103,8 +103,8 @@ impl PolledHost {
 }
 
 impl HostHistory {
-    /// Like [`HostHistory::choose`], but also reads and updates `known`, the shared knowledge of all gates. A poll from
-    /// before `since` may be older than what another gate has seen, so only its timeline is added to `known`.
+    /// Like [`HostHistory::choose`], but also reads and updates `known`, the shared knowledge of all gates. A poll that
+    /// began before `since` may be older than `known`, so from such a poll only the timeline is added to `known`.
     pub(super) fn choose_with(
         &mut self,
         hosts: &[PolledHost],
@@ -113,8 +113,8 @@ impl HostHistory {
         since: Instant,
     ) -> Option<UpstreamStatus> {
         self.merge_known(hosts, known, since);
-        // Another gate may have chosen its primary only because it can't reach this gate's. If both hosts take writes as
-        // seen from here, neither is used.
+        // Another gate may have chosen its primary only because it can't reach the primary that this gate uses. If
+        // this gate sees both hosts take writes, it uses neither.
         let responses = |last: &PrimaryRecord| {
             hosts
                 .iter()
@@ -136,7 +136,7 @@ impl HostHistory {
                 .primary
                 .as_ref()
                 .is_some_and(|last| last.is_same_server(&server) && last.timeline == server.timeline);
-            // The last primary must not count as replaced because of a response from before its promotion.
+            // A poll from before the recorded primary's promotion must not make that primary count as replaced.
             let is_outdated = |host: &PolledHost| {
                 matches!(host.response(), Some(Ok(_) | Err(PollError::Down))) && !host.was_polled_after(since)
             };

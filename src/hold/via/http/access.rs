@@ -31,7 +31,7 @@ pub(super) struct AccessAssumption {
 impl KnownWritingReads {
     pub(in crate::hold) fn add(&self, route: usize, read: WritingRead) {
         let mut known = self.0.lock();
-        // At the limit, the method counts as a write on all paths. So it needs no further entries.
+        // At the limit, this entry makes its method a write on all paths. That method then needs no more entries.
         let path_start = if known.len() < KNOWN_MAX {
             read.path_start
         } else {

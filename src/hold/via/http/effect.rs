@@ -28,7 +28,7 @@ pub(super) fn target(head: &RawHttpHead) -> JobRequestTarget {
 
 pub(super) fn effect(head: &RawHttpHead, target: &JobRequestTarget, is_write: bool) -> RequestEffect {
     let method = head.method();
-    // The gate answers these itself.
+    // The gate answers such a HEAD itself. It only presents the token, or asks what the gate would do with a write.
     if method == "HEAD"
         && head
             .field("fencegate-claim")
@@ -40,7 +40,7 @@ pub(super) fn effect(head: &RawHttpHead, target: &JobRequestTarget, is_write: bo
     if !is_write || matches!(method, "QUERY" | "TRACE" | "UNLOCK") {
         return RequestEffect::Read;
     }
-    // The path of a PUT identifies what it changes. Other methods may say that in their body, so its digest counts.
+    // A PUT's path identifies what it changes. Other methods may say that in the body, so its digest is included.
     let digests = DIGESTS.map(|name| head.field(name).filter(|_| method != "PUT"));
     let fingerprint = WriteFingerprint::of((method, target, head.field("destination"), digests));
     match method == "MKCOL" || method == "PUT" && is_folder(head, target) {
@@ -77,7 +77,7 @@ fn may_differ(name: &str) -> bool {
     !name.contains("-meta-") && name.split('-').any(is_per_attempt)
 }
 
-/// Whether a PUT creates a bucket of S3, or the marker of a folder.
+/// Whether a PUT creates a bucket of S3, or an empty object that stands for a folder.
 fn is_folder(head: &RawHttpHead, target: &JobRequestTarget) -> bool {
     let path = &target.name;
     let is_empty = head.field("content-length").is_none_or(|len| len == "0")

@@ -60,8 +60,8 @@ fn merge_locks(
     let added = entry.as_deref().or(own.list());
     let is_unnamed = added.is_none() || name.is_none() && list.is_none();
     if is_unnamed && list.is_none() && own.list().is_none() {
-        // Send no name at all. If only one token had a name, the other would count for no resource that the gate's
-        // `locks` covers.
+        // Send no lock name at all. If only one of the two tokens had a name, the gate would ignore the other token for
+        // every resource that its setting `locks` covers.
         return (None, None);
     }
     let mut entries: Vec<&str> = list

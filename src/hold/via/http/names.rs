@@ -47,8 +47,8 @@ impl UrlTranslator {
 
     /// The text with the local port in place of the gate, if it begins with a URL of the gate.
     ///
-    /// A URL with the gate's host can match under either scheme, because a store behind a gate with TLS may write
-    /// both. A store that has seen the local port in a signed request may also write that port with `https`.
+    /// A URL with the gate's host matches with `http` or `https`, because a store behind a gate with TLS may write
+    /// either. A store that has seen the local port in a signed request may also write that port with `https`.
     pub(super) fn to_local(&self, text: &str) -> Option<String> {
         let (scheme, host, rest) = split(text)?;
         let scheme = scheme.unwrap_or(&self.scheme);

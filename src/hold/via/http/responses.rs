@@ -134,7 +134,7 @@ fn report_access(head: &RawHttpHead, session: &RelaySession<'_, HttpRequestMeta>
 fn outcome(head: &RawHttpHead, status: u16, port: &LocalPort) -> RequestOutcome {
     if let Some(reason) = head.field("fencegate-reason") {
         let own = port.term.presented();
-        // If both sides name the lock, the gate has compared tokens of this very lock. So a newer holder has it.
+        // If request and refusal both name the lock, the gate compared this lock's tokens. So a newer holder has it.
         let is_lost = own.and_then(lock_names).is_some() && head.field("fencegate-lock").is_some();
         return RequestOutcome::Refused(port.refused(refusal(reason, head, own), is_lost));
     }
@@ -210,8 +210,8 @@ fn translate_to_local_port(
     });
 }
 
-/// Turns redirects to `https` into `http`, for a client that uses the store's name. Otherwise it would bypass the
-/// local port.
+/// Turns redirects to `https` into `http`, for a client that uses the store's name. Otherwise the client would bypass
+/// the local port.
 fn hide_tls(head: &mut RawHttpHead, names: &UrlTranslator, host: &str) {
     head.change(|name, value| match name {
         "location" | "content-location" => names.without_tls(value, host),

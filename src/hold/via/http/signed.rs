@@ -149,8 +149,8 @@ async fn routes_by_name(path: &str, port: &LocalPort) -> bool {
     by_name == Some(FROM_GATE) && status_for(&local, path, port).await != by_name
 }
 
-/// Sends a query with this `Host`, and returns the status. It needs no login and changes nothing; the gate answers
-/// it itself.
+/// Sends a query (a HEAD that the gate answers itself) with this `Host`, and returns the status. The query needs no
+/// login and changes nothing.
 async fn status_for(host: &str, path: &str, port: &LocalPort) -> Option<u16> {
     let request = Request::head(path)
         .header("Host", host)

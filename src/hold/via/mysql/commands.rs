@@ -24,7 +24,7 @@ pub(super) struct MysqlCommandTracker {
     rest: MysqlPayloadRest,
 }
 
-/// A long command is reported from its first bytes. This says what the bytes after those are.
+/// A long command is reported as soon as its first bytes are there. This says what its remaining bytes contain.
 #[derive(Default)]
 enum MysqlPayloadRest {
     Statement,

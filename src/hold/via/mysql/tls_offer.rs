@@ -17,8 +17,8 @@ pub(super) enum TlsOffer {
     Made,
     /// Under `--catch`, the client would believe that its TLS reaches the store.
     NotWhenCaught,
-    /// The connection to the gate leaves this host without a checked certificate. The client itself would have
-    /// checked one.
+    /// The connection to the gate leaves this host, and `hold` checks no certificate on it. A client that connected
+    /// directly would have checked the certificate.
     NotOnUnsafePath,
     NotForThisDriver,
     /// The client would refuse our certificate. If its check is turned off, it works without TLS.

@@ -25,7 +25,7 @@ pub(super) struct PostgresRequestTracker {
     rest: PostgresMessageRest,
 }
 
-/// A long message is reported from its first bytes. This says what the bytes after those are.
+/// A long message is reported as soon as its first bytes are there. This says what its remaining bytes contain.
 #[derive(Default)]
 enum PostgresMessageRest {
     #[default]

@@ -10,8 +10,8 @@ use crate::locks::is_direct_postgres_service;
 /// override the variable instead, but libpq before version 17 would refuse that option.
 pub(in crate::hold::via) const VARIABLE: &str = "PGSSLNEGOTIATION";
 
-/// Whether the variable was `direct` for `hold`. The job's clients then insist on TLS, although they negotiate it
-/// normally.
+/// Whether [`VARIABLE`] is `direct` in the environment of `hold`. The job's clients then insist on TLS, although they
+/// ask for it with the usual SSLRequest.
 pub(super) fn is_in_environment() -> bool {
     variable(VARIABLE).is_some_and(|value| value == "direct")
 }

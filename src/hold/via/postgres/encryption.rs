@@ -116,7 +116,7 @@ async fn take_request(client: &mut RelaySocket) -> Option<FirstPacket> {
 }
 
 /// Forwards the gate's messages up to its first authentication request, and removes the channel binding mechanisms from
-/// that. A client without TLS would give up if they were offered. Returns whether the request is for SASL.
+/// that request. A client without TLS would give up if they were offered. Returns whether the request is for SASL.
 pub(super) async fn hide_channel_binding(
     client: &mut RelaySocket,
     gate: &mut RelaySocket,

@@ -168,7 +168,8 @@ impl RedisCommandTracker {
             return None;
         }
         let (request, meta) = self.request(&name, command);
-        // The gate treats a wrong token more strictly if it knows that the client doesn't see the error.
+        // Tell the gate if the client won't see the reply to its own token. The gate then treats a wrong token more
+        // strictly.
         let has_token = name == "FENCE" || (&*name, &*second) == ("CLIENT", "SETNAME");
         let is_silent = has_token && meta.is_muted && !self.is_in_transaction;
         if is_silent {
@@ -222,7 +223,7 @@ impl RedisCommandTracker {
 /// later writes.
 pub(super) fn token_commands(presented: &PresentedTokens) -> String {
     let token = presented.token();
-    // Gates before version 0.7 take `FENCE REPORT` for a wrong token, so the right one must follow.
+    // Gates before version 0.7 read `FENCE REPORT` as a malformed token, so the real token must be sent after it.
     let mut commands = format!(
         "{SKIP}FENCE REPORT ON\r\n{ASK_FOR_OUTAGES}{SKIP}FENCE {token} {}\r\n",
         presented.labels()
@@ -257,7 +258,8 @@ fn kind(name: &str, words: usize) -> RedisCommandKind {
 /// Describes a command by its name and first key, and says whether it may be a write. The description has no value.
 pub(super) fn describe(words: &[&[u8]]) -> (String, bool) {
     let mut name = upper(words, 0);
-    // A write that was reset is matched with its repetition by this description, and a client may switch to `EVAL`.
+    // `EVALSHA` is described as `EVAL`. After a connection reset, a write is matched with its repetition by this
+    // description, and a client may repeat `EVALSHA` as `EVAL`.
     if name == "EVALSHA" {
         name = "EVAL".into();
     }
@@ -280,7 +282,7 @@ pub(super) const SUBSCRIPTIONS: [&str; 6] = [
     "ssubscribe",
     "sunsubscribe",
 ];
-/// With some arguments, these get no reply, list servers, or wait for data.
+/// With some arguments, these commands get no reply, list servers, or wait for data. So they are never in a series.
 const DEPEND_ON_ARGUMENTS: [&str; 3] = ["REPLCONF", "CLUSTER", "XREADGROUP"];
 /// Asks the gate to send a push message with the reason before it closes the connection in an outage.
 pub(super) const ASK_FOR_OUTAGES: &str = "CLIENT REPLY SKIP\r\nFENCE REPORT OUTAGES\r\n";

@@ -193,7 +193,7 @@ impl RedisReplyTracker {
                     None,
                 )
             }
-            // Each worker of a stream creates its group at its start, and expects this error.
+            // Each consumer of a stream tries to create the consumer group when it starts, and expects this error.
             _ if begins("-BUSYGROUP ") => (RequestOutcome::Declined, None),
             RedisCommandKind::Exec if !is_fine => {
                 (RequestOutcome::Unavailable, Some(ConnectionEvent::Aborted))
@@ -248,7 +248,7 @@ impl RedisReplyTracker {
         }
         let why = String::from_utf8_lossy(self.start.strip_prefix(b"-FENCED ")?.trim_ascii_end());
         let why = GateRefusal::read(&why);
-        // A script may check tokens itself and imitate a refusal. But only the gate names a rule in it.
+        // A script may check tokens itself and imitate a refusal. But only the gate's refusals name a rule.
         let is_own = kind == Some(RedisCommandKind::Script) && why.is_for_token() && !why.names_a_rule();
         (!is_own).then_some(why)
     }

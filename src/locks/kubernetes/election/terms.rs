@@ -76,7 +76,7 @@ impl TermTracker {
         let holder = state.as_ref().and_then(LeaseRecord::holder);
         let both = self.last.as_ref().zip(state.as_ref());
         if self.token.is_none() {
-            // An edit, such as a new label, begins no term, even if the Lease still has a predecessor's matching identity.
+            // An edit, such as a new label, begins no term. A matching identity may be left from a predecessor.
             let is_edit = both.is_some_and(|(last, new)| last.is_unrenewed(new));
             if !is_edit && holder.is_some_and(|holder| self.identity.matches(holder)) {
                 match holder == self.predecessor.as_deref() {

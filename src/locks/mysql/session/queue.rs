@@ -28,8 +28,8 @@ struct MysqlWaiter {
     slot: Option<u32>,
     /// How many probes in a row have found the lock free while the queue didn't move.
     free_probes: u32,
-    /// The owners at the last two probes that found the owner not writing its token. An owner is checked twice, because
-    /// at the first probe it may not have begun to write yet.
+    /// The lock's owners at the last two probes, if they were not writing a token then. Each owner is checked twice,
+    /// because at the first probe it may not have begun to write yet.
     holders: [Option<u64>; 2],
 }
 
@@ -68,7 +68,7 @@ impl MysqlLockSession {
         Ok(true)
     }
 
-    /// Whether to leave a free lock to an earlier waiter. This holds for only a few probes, as that waiter may be paused.
+    /// Whether to leave a free lock to an earlier waiter. That waiter may be paused, so it gets only a few probes' time.
     async fn is_behind_others(&mut self, waiter: &MysqlWaiter) -> Result<bool, LockError> {
         Ok(match waiter.slot {
             _ if waiter.free_probes >= FREE_PROBES_MAX => false,
@@ -121,8 +121,8 @@ impl MysqlLockSession {
         Ok(())
     }
 
-    /// Whether that connection is still writing its token, or the record of its run. A commit that waits for a replica
-    /// keeps the lock even after its client has gone.
+    /// Whether that connection is still writing its token, or its job's row in `fencegate_runs`. A commit that waits
+    /// for a replica keeps the lock even after its client has gone.
     ///
     /// Without the privilege PROCESS, an account sees only its own connections.
     async fn is_counting(&mut self, connection: u64) -> Result<bool, LockError> {
@@ -168,7 +168,7 @@ const PROBE: &str =
 const NOTHING: &str = "0";
 /// Tests whether the token can be written. It needs access to the table and the row, and changes nothing.
 pub(super) const TEST_WRITE: &str = "UPDATE fencegate_locks SET epoch = epoch WHERE name = {key}";
-/// Finds the connections that are writing a token or the record of a run.
+/// Finds the connections that are writing a token or a row of `fencegate_runs`.
 const COUNTING: &str = "SELECT 1 FROM information_schema.processlist WHERE (info LIKE 'INSERT INTO fencegate_locks %' \
     OR info LIKE 'UPDATE fencegate_runs %')";
 const SHARED: &str = "this new connection holds the lock already: a proxy shares it with others";

@@ -129,7 +129,7 @@ impl PostgresWaiter<'_> {
 
     /// Waits briefly in the server's own queue, but only if other programs share the lock or wait there. Such a lock
     /// may never be free at a poll. The holder may be waiting for this statement's snapshot, so the wait ends well
-    /// before `deadlock_timeout`. If the waiter gets the lock here, the next poll acquires it a second time.
+    /// before `deadlock_timeout`. If the waiter gets the lock here, the next poll succeeds too: the lock is reentrant.
     async fn join_server_queue(&self) {
         let PostgresWaiter { key, pid, .. } = self;
         // The block catches the timeout, whose errors would fill the server's log.
@@ -172,9 +172,9 @@ const ARRIVE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE l
     SELECT queue, ahead, pg_backend_pid() AS pid, CASE WHEN held THEN 'shared'
         WHEN CASE WHEN ahead = '{}' OR $2 IS NULL THEN pg_try_advisory_lock($1) END THEN 'taken'
         WHEN pg_try_advisory_lock(queue, $2) THEN 'queued' ELSE 'busy' END AS outcome FROM before";
-/// Lists the earlier tickets that remain, and tries the lock if there is none. It avoids `pg_locks`, which stops all
-/// locking in the server for a moment. If a pooler runs it in another session, it returns no row: that session could be
-/// the holder's, and would get the lock again.
+/// Lists the earlier tickets that remain, and tries the lock if there is none. It doesn't read `pg_locks`, because that
+/// stops all locking in the server for a moment. If a pooler runs the statement in another session, no row comes back.
+/// That session could be the holder's, and would get the lock again.
 const TRY_LOCK: &str = "WITH before AS MATERIALIZED (SELECT ARRAY (SELECT ticket FROM unnest($3) AS ticket
         WHERE NOT pg_try_advisory_xact_lock_shared($2, ticket)) AS ahead WHERE pg_backend_pid() = $4)
     SELECT ahead, CASE WHEN ahead = '{}' THEN pg_try_advisory_lock($1) ELSE false END AS is_taken FROM before";

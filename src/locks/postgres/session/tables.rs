@@ -67,8 +67,8 @@ impl PostgresLockSession {
         Ok(response)
     }
 
-    /// Finds or creates the table. It belongs in the role's own search path, where holders with any URL find it. The
-    /// application's schema is used only if the role may not create the table there.
+    /// Finds or creates the table. It belongs in the role's own search path, where holders with any URL find it. If the
+    /// role may not create the table there, the application's schema is used.
     pub(super) async fn provide_table(&mut self) -> Result<(), LockError> {
         if self.host.schema.is_some() && self.find_table().await? {
             return Ok(());

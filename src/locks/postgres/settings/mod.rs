@@ -363,8 +363,8 @@ fn in_service_file(service: &str, variables: VariableLookup<'_>) -> Result<UrlOp
     })
 }
 
-/// Splits the search path off the startup options. It would change which `fencegate_locks` is used, so holders with
-/// other options would get their tokens from another table.
+/// Splits the search path off the startup options. The path would decide which `fencegate_locks` is used, so holders
+/// with different options would get their tokens from different tables.
 fn without_search_path(options: &str) -> (String, Option<String>) {
     let options = options
         .replace("-c+", "-c ")

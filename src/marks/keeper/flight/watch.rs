@@ -50,8 +50,9 @@ impl<'k> FlightWatch<'k> {
             .position(|(fence_ref, _)| !fence_ref.is_open())
     }
 
-    /// Ready when one of the fences has shut, or was raised since the admission. A flight that has not committed is
-    /// then cut, and a raise waits for a flight that has. The end of a stop also cuts a flight that has not committed.
+    /// Ready when one of the fences has shut, or was raised since the admission. An uncommitted flight is then cut.
+    /// For a committed flight, it means that a raise is waiting. An uncommitted flight is also cut at the end of a
+    /// graceful shutdown.
     pub fn poll_shut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         for (fence_ref, waiter) in &mut self.registrations {
             let fence = &fence_ref.fence;

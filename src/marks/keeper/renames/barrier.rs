@@ -29,13 +29,13 @@ pub(super) struct RenameBarrier<'k> {
     keeper: &'k Arc<Keeper>,
     old: Fence<'k>,
     new_name: NewName,
-    /// The new name's fence. While it is pinned here, the gate counts as a user of it, so other gates wait too.
+    /// The new name's fence. While it is held here, the gate counts as using the new name, so other gates wait too.
     new: Option<Fence<'k>>,
     format: TokenFormat,
     /// The lowest token with which a write can still land under the old name.
     token: Option<Token>,
-    /// Whether the last poll has seen requests. A request that a raise has just woken is registered nowhere, so it takes
-    /// two polls to be sure that none is left.
+    /// Whether the last poll has seen requests. A request that was just woken is registered nowhere for a moment, so it
+    /// takes two polls to be sure that no request is left.
     had_requests: bool,
     interrupt_at: Option<Instant>,
 }
@@ -130,7 +130,7 @@ impl<'k> RenameBarrier<'k> {
         }
     }
 
-    /// Cuts the old requests as a raise would, once the delay is over. A client that retries is compared under the new name.
+    /// Aborts the old requests as a higher token would, once the delay is over. A retry is compared under the new name.
     fn interrupt_if_due(&mut self) {
         let now = Instant::now();
         if now < *self.interrupt_at.get_or_insert(now + INTERRUPT_AFTER) {
@@ -145,7 +145,7 @@ impl<'k> RenameBarrier<'k> {
     }
 }
 
-/// Whether a write is in flight at this fence, or waits for the fence itself.
+/// Whether a write is in flight at this fence, or a request waits there for another reason than a barrier.
 pub(super) fn has_requests(fast_path: &FastPath, active: Option<&ActiveFence>) -> bool {
     let has = |kind| active.is_some_and(|active| active.count(kind) > 0);
     fast_path.committed() > 0

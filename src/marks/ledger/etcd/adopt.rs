@@ -116,7 +116,7 @@ impl PrefixReader {
         Ok(held.floors)
     }
 
-    /// The latest `limit` resets, the newest first.
+    /// The latest `limit` resets (an operator has set a token by hand) in the audit trail, the newest first.
     ///
     /// # Errors
     /// The same as for [`PrefixReader::scan`].
@@ -163,7 +163,7 @@ pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<Ado
         let now = wall_ms();
         let before = prefix_state.identity.as_ref().map(|identity| identity.value.clone());
         let from = before.as_ref().map(|identity| identity.cluster.clone());
-        // Running gates recognize an adoption by its `earlier` list, so a prefix without an identity gets one first.
+        // Running gates recognize an adoption by the identity's `earlier` list, so create a missing identity first.
         let before = before.unwrap_or_else(|| IdentityValue::new(prefix_state.origin.cluster, now));
         let adopted = before.adopted(prefix_state.origin.cluster, now);
         let unclean = settled_in(found.unwrap_or_default().settle_after.max(settle_after));
@@ -193,8 +193,8 @@ pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<Ado
             .and_then(writes)
             .or_else([TxnOp::get(keys.identity(), None)]);
         let response = cluster.transact(&transaction).await?;
-        // A transaction without a response is sent again, and then refused if the first attempt took effect.
-        // In that case etcd already has the identity of this adoption.
+        // If no response comes, the transaction is sent again. etcd refuses that retry if the first attempt took
+        // effect. In that case etcd already has the identity of this adoption.
         let identity = keys_read(&response).next().flatten();
         let identity = identity.and_then(|kv| values::read_identity(kv.value()).ok());
         if !response.succeeded() && identity.as_ref() != Some(&adopted) {

@@ -248,8 +248,8 @@ impl EtcdCluster {
 
     /// Like [`EtcdCluster::request`], but waits up to `deadline` for each member.
     ///
-    /// During a leader election all members refuse at once, so they are tried again. But once a request has failed for
-    /// good, later requests don't wait for a leader.
+    /// During a leader election all members refuse at once, so they are tried again. But after a request has failed at
+    /// all members, later requests don't wait for a leader until etcd answers again.
     pub(super) async fn request_within<T, F>(&self, deadline: Duration, request: F) -> Result<T, EtcdError>
     where
         T: EtcdResponse,

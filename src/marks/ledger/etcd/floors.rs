@@ -97,8 +97,8 @@ impl StoredFloors {
             .is_some_and(|floor| floor.mark.token >= token)
     }
 
-    /// The comparisons that each transaction of the owner (the one active gate) starts with: its key `owner` and the
-    /// floors are unchanged. Also returns the reads of both keys, for the case that the transaction is refused.
+    /// The comparisons that each transaction of the one active gate starts with: that gate's key `owner` and the floors
+    /// are unchanged. Also returns the reads of both keys, for the case that the transaction is refused.
     pub(super) fn guards(&self, keys: &PrefixKeys, term: Revision) -> (Vec<Compare>, Vec<TxnOp>) {
         let when = vec![
             Compare::create_revision(keys.owner(), CompareOp::Equal, term.0),

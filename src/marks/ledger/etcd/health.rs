@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::all::{GateStatus, GateStatusKind, GroupState};
 use super::probe::WriteProbe;
 
-/// A handle to the health of etcd and of the other gates. The default is for a gate whose marks are not in etcd.
+/// A handle to the health of etcd and of the other gates. The default is for a gate that keeps no tokens in etcd.
 #[derive(Clone, Default)]
 pub(crate) struct EtcdHealth {
     pub(super) probe: Arc<WriteProbe>,

@@ -30,7 +30,7 @@ impl ResponseOrigin {
 pub(super) struct KnownHistory {
     latest: Option<ResponseOrigin>,
     identity: Option<IdentityValue>,
-    /// The newest known stamp. It is never newer than `latest`, so etcd must have it in any response that is allowed.
+    /// The newest known stamp. It is never newer than `latest`, so etcd must have it at any accepted revision.
     stamp: Option<Stamp>,
     /// Whether the known cluster has answered with a lower revision than before. This stays set if the revision
     /// grows past the known one again, because marks are still missing.

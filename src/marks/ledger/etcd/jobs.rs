@@ -13,7 +13,7 @@ use crate::marks::ledger::{
     AuditEntry, CommitCallback, FloorChange, LedgerError, MarkChange, NamedMarks, RaisedBy, notify_callers,
 };
 
-/// A request to the agent's thread. The queue is bounded, because only a limited number of requests may wait for it.
+/// A request to the agent's thread. The queue needs no limit, because the number of waiting callers has one.
 pub(super) enum AgentJob {
     Change(QueuedChange),
     Floors(FloorChange, WaitingCaller),

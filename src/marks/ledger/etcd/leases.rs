@@ -13,7 +13,7 @@ use super::values::MarkerValue;
 /// What this gate knows about the leases on the owner's key: its own, and those of other owners.
 #[derive(Debug, Default)]
 pub(super) struct OwnerLeases {
-    /// The lease of this gate's latest term, or of its latest attempt to take over.
+    /// The lease with which this gate was last the owner, or has last tried to take over.
     own: Cell<Option<i64>>,
     /// The latest lease whose length was read from etcd.
     measured: Cell<Option<i64>>,
@@ -30,8 +30,8 @@ impl OwnerLeases {
         self.longest_observed.get()
     }
 
-    /// Revokes the current owner's lease if it is this gate's own old one. Otherwise measures it, unless the marker has
-    /// its length. Call this only while the gate is a standby.
+    /// Revokes the current owner's lease if it is an old lease of this gate. Otherwise reads the lease's length from
+    /// etcd, unless the marker has it. Call this only while the gate is a standby.
     pub(super) async fn inspect_owner_lease(
         &self,
         cluster: &EtcdCluster,

@@ -45,14 +45,14 @@ pub(super) struct AgentLifecycle {
     pub(super) status: Arc<Mutex<OwnershipStatus>>,
     /// Set only with `store.active: all`.
     pub(super) group_state: Option<Arc<GroupState>>,
-    /// Why other gates keep this one from serving.
+    /// The reason why other gates keep this gate from serving.
     pub(super) standby_reason: Arc<Mutex<Option<String>>>,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     pub(super) stop: watch::Receiver<bool>,
     pub(super) leases: OwnerLeases,
     /// Whether etcd's members were asked for their versions. That happens after etcd's first response.
     pub(super) has_checked_versions: Cell<bool>,
-    /// Whether this gate has done the trial read of all marks, which shows early that it can read them.
+    /// Whether this gate has read all marks once as a standby, to find out early that it can read them.
     pub(super) has_done_trial_read: Cell<bool>,
     /// Whether the latest term has ended because its renewals came too late.
     pub(super) too_slow: Cell<bool>,
@@ -297,7 +297,7 @@ impl AgentLifecycle {
         }
     }
 
-    /// Records whether etcd's history is untrusted. Only a change is logged.
+    /// Records why etcd is not trusted, for example after a restore from an older copy. Only a change is logged.
     fn set_distrust(&self, why: Option<String>) {
         let mut status = self.status.lock();
         match (&status.history, &why) {
@@ -355,7 +355,7 @@ impl AgentLifecycle {
         let loaded = tokio::select! {
             reason = &mut renewing => Err(reason),
             () = stopped(&mut stop) => {
-                // This term has admitted no write, so the marker stays as clean as it was.
+                // This term has admitted no write, so the marker keeps the previous run's value of `clean`.
                 let _known = marker.resign(found.clean).await;
                 return false;
             }
@@ -396,7 +396,7 @@ impl AgentLifecycle {
         };
         let goes_on = self.finish_term(exit, &term, announced.get(), queue);
         if goes_on {
-            // Unless another gate has taken over, the next owner then need not wait for this lease.
+            // Resign, so that the next owner need not wait for this lease. Another gate may have taken over already.
             let _known = marker.resign(false).await;
         }
         goes_on
@@ -430,7 +430,7 @@ impl Drop for EndTermOnDrop<'_> {
     }
 }
 
-/// Checks that the prefix has both a marker and an identity, or neither.
+/// Checks that the prefix has both the keys `marker` and `identity`, or neither.
 fn check_complete(keys: &PrefixKeys, prefix_state: &PrefixState) -> Result<(), EtcdOpenError> {
     let (key, beside) = match (&prefix_state.marker, &prefix_state.identity) {
         (Some(_), None) => (keys.identity(), keys.marker()),
@@ -455,10 +455,10 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 
 /// How often a standby polls for the owner.
 const POLL: Duration = Duration::from_millis(200);
-/// The longest pause between two polls while etcd is unreachable or has another history.
+/// The longest pause between two polls while etcd is unreachable or not trusted.
 const POLL_MAX: Duration = Duration::from_millis(500);
-/// How long a gate lets other gates take over first, after it has lost the prefix because its renewals came too
-/// late. Each of them polls at least once in this time.
+/// How long a gate lets other gates take over first, after its term has ended because its renewals came too late.
+/// Each other gate polls at least once in this time.
 const ELECTION_BACKOFF: Duration = Duration::from_secs(1);
-/// The timeout of a standby's trial read of the marks. If etcd's history changes meanwhile, only the next poll sees it.
+/// The timeout of a standby's trial read of the marks. If etcd is restored meanwhile, only the next poll notices.
 const TRIAL_READ_MAX: Duration = Duration::from_secs(300);

@@ -33,7 +33,7 @@ struct EtcdMetadata {
     requests: UnboundedSender<(Txn, SyncSender<Result<TxnResponse, EtcdError>>)>,
 }
 
-/// Returns the metadata lists, and a function that spawns their task. The task ends with the thread that calls it.
+/// Returns the metadata lists, and a function that spawns their task. The task ends with the thread that spawned it.
 pub(super) fn open(cluster: Arc<EtcdCluster>) -> (MetadataStore, impl FnOnce() -> JoinHandle<()> + Send) {
     let (requests, mut queue) = unbounded_channel();
     let keys = cluster.keys.clone();

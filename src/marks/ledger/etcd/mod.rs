@@ -123,7 +123,8 @@ pub struct OwnershipStatus {
     pub owner: Option<String>,
     /// Why etcd doesn't answer. `None` while it does.
     pub unreachable: Option<String>,
-    /// Why this gate distrusts etcd's responses until an operator adopts the prefix. `None` while it trusts them.
+    /// Why this gate distrusts etcd, for example after a restore, until an operator runs `fencegate store adopt`.
+    /// `None` while the gate trusts etcd.
     pub history: Option<String>,
 }
 
@@ -332,8 +333,8 @@ pub struct EtcdLedger {
     loaded_raises: Mutex<Vec<(String, Arc<RaiseRecord>)>>,
 }
 
-/// Records this gate's sessions, so that others wait less after its crash ([`RecoveryRecord`]). It depends on
-/// `store.active`.
+/// Records this gate's sessions at the store, so that other gates wait less after its crash ([`RecoveryRecord`]). The
+/// variants are the values of `store.active`.
 enum RecoveryRecorder {
     One(OwnerSessions),
     All(GroupLedgerHandle),
@@ -353,7 +354,8 @@ impl EtcdLedger {
         self.term.overlap_length
     }
 
-    /// Installs the watchdog. Call this once, before the first request of this term.
+    /// Installs the watchdog, which kills the process if it could still send after its lease has expired. Call this
+    /// once, before the first request of this term.
     pub(crate) fn set_watchdog(&self, watchdog: Box<dyn ValidityWatchdog>) {
         self.term.set_watchdog(watchdog);
     }

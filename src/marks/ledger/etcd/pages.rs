@@ -324,13 +324,13 @@ async fn small_page(pages: KeyPages<'_>, prefix_len: usize) -> Result<Vec<KeyVal
     Ok(found)
 }
 
-/// The latest `limit` resets, the newest first.
+/// The latest `limit` resets (an operator has set a token by hand) in the audit trail, the newest first.
 pub(super) async fn audit_trail(
     cluster: &EtcdCluster,
     limit: usize,
     revision: i64,
 ) -> Result<Vec<AuditEntry>, EtcdReadError> {
-    // The whole trail is read from its beginning. To return only the newest entries, etcd would read and sort all too.
+    // Read the whole trail from its beginning. Even for only the newest entries, etcd would read and sort all of them.
     let mut pages = KeyPages::new(cluster, cluster.keys.audits(), usize::MAX, revision);
     let mut found = Vec::new();
     while let Some(page) = pages.next().await? {
@@ -363,7 +363,7 @@ const PAGES: i64 = 8;
 const PAGE_MIN: i64 = 2000;
 /// The byte limit of a page. [`PAGES`] such pages hold etcd's default quota of 2 GiB.
 const PAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// How long a member may work on one page. The connection's pings detect a member that hangs sooner.
+/// How long a member may work on one page. If a member hangs, the connection's pings detect that sooner.
 const LONG_DEADLINE: Duration = Duration::from_secs(300);
 /// A range is widened this many times by one byte of its keys, then as often by two bytes, then by four, and so on.
 const STEPS_OF_A_SIZE: usize = 16;

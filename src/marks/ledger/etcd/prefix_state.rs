@@ -173,7 +173,7 @@ async fn transact_at(cluster: &EtcdCluster, at: usize, transaction: Txn) -> Resu
         .await
 }
 
-/// Decides whether to trust a response, by what was known `before` its request. A trusted one updates the history.
+/// Decides whether to trust a response, by what was known `before` its request. A trusted response updates the history.
 fn judge(
     cluster: &EtcdCluster,
     before: &KnownHistory,
@@ -218,8 +218,8 @@ async fn has_gone_back(cluster: &EtcdCluster, at: usize) -> bool {
     )
 }
 
-/// If this is the known prefix but lacks the known stamp, records the restore in the key `identity`. Otherwise gates
-/// that never saw the stamp would serve, and so would this one after a restart. If the write fails, the next poll
+/// If this is the known prefix but it lacks the known stamp, records the restore in the key `identity`. Otherwise gates
+/// that never saw the stamp would serve, and so would this gate after a restart. If the write fails, the next poll
 /// repeats it.
 async fn disown_older_copy(cluster: &EtcdCluster, at: usize, before: &KnownHistory, raw: &RawPrefixState) {
     if let Ok(Some(identity)) = raw.identity()

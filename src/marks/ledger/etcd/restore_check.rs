@@ -30,7 +30,7 @@ pub(super) async fn until_untrusted(cluster: &EtcdCluster) -> String {
     }
 }
 
-/// Deletes each of these stamps, unless its process has written it again.
+/// Deletes each of these stamps, unless the gate that it belongs to has written it again.
 async fn delete(cluster: &EtcdCluster, stamps: &[Stamp]) -> Result<(), EtcdError> {
     for Stamp { key, revision } in stamps {
         let unchanged = Txn::new().when([Compare::mod_revision(key.clone(), CompareOp::Equal, *revision)]);

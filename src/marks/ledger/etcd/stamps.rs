@@ -59,7 +59,7 @@ impl StampList {
         StampList(stamps)
     }
 
-    /// Checks that these stamps don't predate the `known` one. A stale read fails too, so the caller must rule that out.
+    /// Checks that these stamps don't predate `known`. The caller must rule out a stale read, which fails this too.
     pub(super) fn check_against(&self, known: Option<&Stamp>) -> Result<(), RollbackError> {
         let Some(Stamp { key, revision }) = known else {
             return Ok(());

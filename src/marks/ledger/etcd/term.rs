@@ -53,7 +53,7 @@ pub(super) struct OwnerTerm {
     /// Whether the validity expired so long ago that this gate counts as a standby. Only the agent's thread
     /// uses it.
     pub(super) is_long_expired: AtomicBool,
-    /// Whether the keys of sessions outlast a clean stop.
+    /// Whether the keys that record this gate's sessions at the store stay in etcd after a clean stop.
     pub(super) keeps_sessions: Arc<AtomicBool>,
     pub(super) submit_barrier: SubmitBarrier,
 }
@@ -111,8 +111,8 @@ impl OwnerTerm {
         boot_now().0 < self.valid_until.load(Ordering::Acquire)
     }
 
-    /// How long the next owner would have to wait for writes, for the key `marker`. After the term's end it covers only
-    /// earlier owners, and not this gate.
+    /// The value for the key `marker` that says how long this gate or an earlier owner may still send writes. After the
+    /// term's end it covers only earlier owners.
     pub(super) fn lease_to_record(&self) -> Duration {
         match self.end_reason() {
             None => self.overlap.to_record(self.lease.ttl, self.clock.now()),
@@ -154,8 +154,8 @@ impl OwnerTerm {
     }
 
     /// Awaits `renewing`, and returns the reason why it has ended. If a graceful stop has ended the term first, this
-    /// never returns. Such a stop deletes the key that renewals check, and its task must not be cancelled before etcd
-    /// has answered.
+    /// never returns. That stop deletes the key that renewals check, so `renewing` fails. Returning then would cancel
+    /// the stop before etcd has answered.
     pub(super) async fn lost_by(&self, renewing: impl Future<Output = String>) -> String {
         let reason = renewing.await;
         if self.end_reason().is_some() {
@@ -278,7 +278,7 @@ impl LeaseRenewer<'_> {
             let at = cursor.at();
             let renewal = async {
                 // A renewal without a response may still arrive and keep the lease alive. Then no gate could admit
-                // writes. Therefore, long after the expiry, a member gets a renewal only once it has answered a read.
+                // writes. So, long after the expiry, send a renewal only to a member that has answered a read.
                 if is_long_expired {
                     let answered = self.still_owner(at, DEADLINE).await;
                     let is_silent =
@@ -331,7 +331,8 @@ impl LeaseRenewer<'_> {
             Err(failure) if failure != EtcdError::LeaseGone => return Err(RenewalError::Failure(failure)),
             renewed => renewed,
         };
-        // A member's response about the lease counts only if this read shows that it has the known history.
+        // The member's response about the lease counts only if this read shows that it is not a restored copy or
+        // another cluster.
         self.still_owner(at, self.deadline()).await?;
         caught_up.map_err(RenewalError::Failure)?;
         renewed.map_err(|_gone| RenewalError::Over("the lease has run out or was revoked".to_owned()))
@@ -347,7 +348,7 @@ impl LeaseRenewer<'_> {
             })
             .await
             .map_err(|failure| match failure {
-                // With a single endpoint, no other member can have the known history.
+                // The only endpoint is a restored copy or another cluster, and there is no other member to try.
                 EtcdError::ForeignHistory(why) if self.cluster.members_in_order().count() == 1 => {
                     RenewalError::Over(EtcdError::ForeignHistory(why).to_string())
                 }

@@ -71,7 +71,7 @@ impl PrefixKeys {
         format!("{}floors", self.prefix)
     }
 
-    /// The beginning of the keys of all sessions. The colon keeps them apart from ledgers with a longer prefix.
+    /// The beginning of the keys of all sessions. The colon keeps them apart from keys below a longer `store.prefix`.
     pub fn sessions(&self) -> String {
         format!("{}session:", self.prefix)
     }
@@ -81,7 +81,7 @@ impl PrefixKeys {
         format!("{}stamp:{id}", self.prefix)
     }
 
-    /// The key of the mark of the resource `name`. The beginning of a name gives the beginning of such keys.
+    /// The key of the mark of the resource `name`. For a prefix of names, it returns the prefix of their keys.
     pub fn mark(&self, name: &str) -> String {
         format!("{}mark/{name}", self.prefix)
     }
@@ -415,8 +415,8 @@ struct FormatField {
     format: u64,
 }
 
-/// Reads a value of this format, or of an older one. The number is read first, because everything else may
-/// look different in a newer format.
+/// Reads a value of the format [`FORMAT`], or of an older one. The format number is read first, because everything else
+/// may look different in a newer format.
 pub fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, ValueDecodeError> {
     read_up_to(FORMAT, value)
 }

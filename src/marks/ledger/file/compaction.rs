@@ -8,7 +8,7 @@ pub(super) struct CompactionPolicy {
 }
 
 impl CompactionPolicy {
-    /// Whether most of a file with `len` bytes and this many marks is unused, and a copy would be short.
+    /// Whether most of a file with `len` bytes and this many marks is unused, and a copy would not take long.
     pub(super) fn should_compact(&self, len: u64, marks: u64) -> bool {
         let needed = marks
             .saturating_add(SPARE_MARKS)

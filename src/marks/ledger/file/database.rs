@@ -146,9 +146,9 @@ impl MarksDatabase {
     ) -> Result<HeadRecord, FailedCommit> {
         let mut attempted = None;
         let result = call_redb(&self.disk, || {
-            // Without an open reader, redb frees the replaced pages right after the commit, in a second transaction.
-            // That would write one more page for each commit: its list of freed pages. With a reader, the next commit
-            // frees them.
+            // Keep a reader open. Without one, redb frees the replaced pages right after the commit, in a second
+            // transaction. That would write one more page for each commit: the list of freed pages. With a reader, the
+            // next commit frees the pages.
             let _reader = self.database.begin_read()?;
             let txn = self.database.begin_write()?;
             let mut next = *head;

@@ -179,7 +179,7 @@ impl MarksFile {
         let slot = SLOTS[(sequence % 2) as usize];
         self.write_page(slot, &sealed_numbers(KIND_WITNESS, [sequence]))?;
         if self.marker().is_some_and(|marker| !marker.is_declaration()) {
-            // The commit has the run's marker, so the one in our page is obsolete.
+            // The commit's head record has the run's marker, so the marker in our page is obsolete.
             self.clear_marker()?;
         }
         Ok(())
@@ -196,10 +196,10 @@ impl MarksFile {
     /// Declares that the journal has everything that this run has used. `settle_ms` is that of the head record. Like
     /// the witness, this reaches the disk with a later fsync.
     ///
-    /// An older version of fencegate keeps no journal, so a run of that version must void the declaration. But with a
-    /// full disk it can run without any commit, and it writes nothing at all if the head record's wait is long enough.
-    /// So the declaration looks like a marker with a longer wait, which every version has to overwrite or clear before
-    /// it admits a write.
+    /// An older version of fencegate keeps no journal, so a run of that version must void the declaration. A commit
+    /// can't be relied on for that: with a full disk, that version runs without any commit. It even writes nothing at
+    /// all if the head record's wait is long enough. So the declaration looks like a marker with a longer wait than the
+    /// head record's. Every version has to overwrite or clear such a marker before it admits a write.
     pub(super) fn declare(&self, settle_ms: u64) -> Result<(), MarksFileError> {
         let marker = PageMarker {
             sequence: DECLARATION,
@@ -370,8 +370,8 @@ fn read_page(page: &[u8]) -> Result<FirstPage, MarksFileError> {
         }
         other => return Err(MarksFileError::Version(other)),
     };
-    // One copy may be half written. Commits write them in turn, so the other copy is that of the commit
-    // before.
+    // One copy of the witness may be half written. Commits write the two copies in turn, so the other copy is from
+    // the commit before.
     let witness = SLOTS
         .iter()
         .filter_map(|slot| read_numbers(KIND_WITNESS, &page[*slot..]))

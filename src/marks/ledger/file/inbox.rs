@@ -24,8 +24,8 @@ pub(super) struct InboxQueue {
     pub(super) events: Vec<JournalEvent>,
     /// The callers that wait until these events are stored.
     pub(super) waiting: Vec<CommitCallback>,
-    /// The writing thread reduces the cover and takes the events while holding the same mutex. So its commit includes
-    /// every event that was acknowledged at once under the old cover.
+    /// Which events may be acknowledged at once. The writing thread lowers this value and takes `events` under the same
+    /// lock. So its commit includes every event that was acknowledged at once under the old value.
     pub(super) cover: CrashCover,
     pub(super) is_closed: bool,
 }

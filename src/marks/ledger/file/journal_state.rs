@@ -46,11 +46,11 @@ pub(super) struct JournalState {
     due: Option<Instant>,
     /// The delay before such a rewrite. It grows while commits fail.
     delay: Duration,
-    /// Whether one of `new_uses` came from a join. A higher token needs a commit anyway, so only joins are
-    /// rate-limited.
+    /// Whether an entry of `new_uses` came from a join, and not from a higher token. Only joins are rate-limited,
+    /// because a higher token needs a commit anyway.
     has_joins: bool,
-    /// The rate limiter for the commits that joins cause. At this moment, the commits so far are within the allowed
-    /// rate.
+    /// The rate limiter for the commits that joins cause: the time at which the commits so far would be done, if they
+    /// had come at the allowed rate.
     within_rate_at: Instant,
     overflow: Option<JournalOverflow>,
 }
@@ -253,7 +253,7 @@ fn bounded(mut leftovers: UncleanRunRecord) -> UncleanRunRecord {
     leftovers
 }
 
-/// Adds the reaches that `known` lacks. Returns false if there were none.
+/// Adds the stores that `known` lacks. Returns false if there were none.
 fn add_new(known: &mut Vec<UpstreamReach>, reaches: impl IntoIterator<Item = UpstreamReach>) -> bool {
     let before = known.len();
     for reach in reaches {

@@ -26,7 +26,7 @@ pub(super) struct JournalBatch {
 }
 
 impl FileWriter {
-    /// Whether a caller waits for its event to be durable. It also schedules the taking of all other events.
+    /// Whether a caller waits for its event to be durable. This also sets the time at which the other events are taken.
     pub(super) fn has_waiting_events(&mut self) -> bool {
         self.events_due.get_or_insert_with(|| Instant::now() + DELAY_MIN);
         !self.shared.inbox.pending.lock().waiting.is_empty()

@@ -97,8 +97,8 @@ impl OfflineLedger {
         let OfflineLedger { folder, store, head } = self;
         let progress = ProgressLine::start("saving the marks", Some(changes.len()));
         let changes = changes.iter().inspect(|_| progress.advance());
-        // The marks may come from a run that the journal (the list of resources in use) knows nothing of. So drop
-        // the journal's checksum. The next start then uses only its sessions, and counts all resources as used.
+        // The marks may come from a run that the journal (the list of resources in use) knows nothing of. So drop the
+        // journal's checksum. The next start then takes only the sessions from it, and counts all resources as used.
         let head = HeadRecord {
             journal: None,
             ..head.marked(marker)

@@ -142,7 +142,7 @@ pub(super) fn seal_head(head: &HeadRecord) -> Vec<u8> {
     body.push(u8::from(head.clean));
     body.extend_from_slice(&head.settle_ms.to_le_bytes());
     body.extend(head.floors.into_iter().flat_map(u128::to_le_bytes));
-    // This is shorter than the hash of the floors, so that no version mistakes it for that hash.
+    // The journal's checksum is shorter than the hash of the floors, so that no version mistakes it for that hash.
     body.extend(head.journal.into_iter().flat_map(u64::to_le_bytes));
     seal(KIND_HEAD, b"", body).bytes
 }

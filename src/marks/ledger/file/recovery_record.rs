@@ -25,7 +25,8 @@ impl FileLedger {
         }
     }
 
-    /// Queues an event. `caller` is answered after the next commit, or at once if its [`CrashCover`] is already in force.
+    /// Queues an event. `caller` is answered after the next commit, or at once if the [`CrashCover`] that comes with it
+    /// is already in force.
     fn post(&self, event: JournalEvent, caller: Option<(CommitCallback, CrashCover)>) {
         let mut pending = self.shared.inbox.pending.lock();
         if pending.is_closed {
@@ -56,7 +57,7 @@ impl SessionRecorder for FileLedger {
     fn record_reaches(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError> {
         let event = JournalEvent::RecordReaches(reaches.to_vec());
         if !self.shared.marked.load(Ordering::Acquire) {
-            // No write was sent so far, and the commit that records the first join includes the reaches (the stores).
+            // No write was sent so far. The commit that records the first use of a resource will include this event.
             self.post(event, None);
             return Ok(());
         }

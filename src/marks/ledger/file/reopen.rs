@@ -9,8 +9,8 @@ use super::record::HeadRecord;
 use crate::marks::ledger::RunMarker;
 
 /// Reads the whole database again, and checks that its *head*, the record that sums up the latest commit, is among the
-/// `known` ones. If `needs_new_file` is set, the database is copied to a new file, which replaces `disk`. The value is
-/// this run's marker (the record that it has not stopped cleanly), and the new file gets it.
+/// `known` ones. If `needs_new_file` is `Some`, the database is copied to a new file, which replaces `disk`. The new
+/// file gets the marker in `needs_new_file`: the record that this run has not stopped cleanly.
 pub(super) fn reopen(
     folder: &LockedFolder,
     disk: &mut MarksFile,
@@ -32,7 +32,7 @@ pub(super) fn reopen(
     let Some(marker) = needs_new_file else {
         return Ok((store, found));
     };
-    // The new head gets this run's marker, because the one in the old file's first page is not copied.
+    // The new head gets this run's marker, because a marker in the old file's first page is not copied.
     let head = found.marked(marker);
     let made = copy_to_new_file(folder, disk, &store, &head);
     store.abandon(&MarksFileError::Broken("replaced by a new file".into()));

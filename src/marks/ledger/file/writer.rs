@@ -61,7 +61,7 @@ impl FileLedgerShared {
     }
 }
 
-/// A request to the ledger's thread. The queue is bounded, because only a limited number of requests may wait for it.
+/// A request to the ledger's thread. The queue needs no limit, because the number of waiting callers has one.
 pub(super) enum FileJob {
     Change(MarkChange, CommitCallback),
     /// The journal's inbox has got its first event, or the first one that a caller waits for.
@@ -169,8 +169,8 @@ impl FileWriter {
         next
     }
 
-    /// Whether the thread has to try a commit without waiting for a raise: to store this run's marker, or to reopen
-    /// the database, which operators and reloads need to read.
+    /// Whether the thread has to try a commit although no change is queued: to store this run's marker, or to reopen
+    /// the database so that operators and reloads can read it.
     fn needs_commit(&self) -> bool {
         !self.shared.marked.load(Ordering::Relaxed) || self.outage.is_some()
     }
@@ -467,7 +467,7 @@ pub(super) fn declare(
 
 /// The most changes in one transaction.
 const BATCH_MAX: usize = 4096;
-/// The longest time that a commit waits for the other changes of a pipeline, if their thread isn't scheduled.
+/// How long a commit waits at most for a thread that is still submitting the changes of one pipeline.
 const SUBMIT_WAIT_MAX: Duration = Duration::from_millis(100);
 /// If no job comes for this long after a commit, the commit's witness (its number in the file's first page) is synced.
 /// The delay keeps that fsync from holding up a commit that follows at once.

@@ -150,8 +150,8 @@ fn warnings(listener: &ListenerTraffic) -> Vec<String> {
     warnings
 }
 
-/// Warns of resources whose names look unlike the others of the same rule and fence. Each of `forms` has the names
-/// with one form of ids. The form with many names counts as the usual one, or else the form with the plainest ids.
+/// Warns of resources whose names look unlike the other names from the same resource pattern of a rule. `forms` groups
+/// the names by the form of their ids. The usual group has many names, or else has the most integers and UUIDs as ids.
 fn warning_about_odd_names(forms: &[SimilarNames]) -> Option<String> {
     let plain_ids = |form: &SimilarNames| {
         form.ids

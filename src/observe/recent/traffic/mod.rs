@@ -116,7 +116,7 @@ impl TrafficRecorder {
         }
     }
 
-    /// Whether a request is counted if it goes through. `claims` are its resources and tokens, as the rules found them.
+    /// Whether to count this request if it is forwarded. `claims` are the resources and tokens that the rules found.
     #[inline]
     pub(crate) fn counts(&self, claims: &RequestClaims) -> bool {
         !claims.is_only_enforced() && (self.only_observes || !claims.is_exempt())
@@ -184,7 +184,7 @@ impl TrafficRecorder {
         counted.last_at = now;
     }
 
-    /// Keeps some names of the resources that rules observe in a request.
+    /// Keeps a sample of the request's resource names, as far as they come from rules with `mode: observe`.
     pub(crate) fn record_resources(&self, claims: &RequestClaims) {
         for claim in claims.all().filter(|claim| claim.mode == RuleMode::Observe) {
             let ids = shape::forms_in(claim.resource);

@@ -72,7 +72,8 @@ pub(crate) enum EnforcedOutcome {
     Admit,
 }
 
-/// Resource names from one fence of a rule whose ids have the same forms, such as `order/7` and `order/8`.
+/// Resource names whose ids have the same forms, such as `order/7` and `order/8`. All come from one *fence* of a rule,
+/// which is one of its pairs of a resource pattern and a token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SimilarNames {
     pub(super) rule: String,
@@ -153,7 +154,7 @@ impl ListenerTraffic {
 }
 
 impl KindOfRequest {
-    /// Whether enforcing refuses it for anything but a stale token.
+    /// Whether `mode: enforce` would refuse these requests for another reason than a stale token.
     pub(crate) fn blocks_enforcing(&self) -> bool {
         self.enforcing == EnforcedOutcome::Refuse && !self.is_refused_for(Reason::StaleToken)
     }

@@ -247,7 +247,7 @@ fn find_in_words(segment: &[u8]) -> Option<(Range<usize>, IdForm)> {
 }
 
 /// The length of the word at the start of the text, and its form if it is an id. Words such as `v2`, `sha256` and
-/// `oauth2callback` are none.
+/// `oauth2callback` are not ids.
 fn read_word(text: &[u8]) -> (usize, Option<IdForm>) {
     let len = text
         .iter()

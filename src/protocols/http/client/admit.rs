@@ -92,7 +92,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         if !would_be_refused {
             self.count_forwarded(plan);
         }
-        // The objects of one request to S3 can fall under rules of both modes.
+        // One S3 request can name several objects, some under observing rules and some under enforcing rules.
         if claims.is_observed() && claims.verdict() == Verdict::Compare {
             self.space.scratch.claims.forget_observers();
         }

@@ -46,8 +46,8 @@ enum ReceiveBodyError {
 }
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
-    /// Reads the body into the outbox, and ends the request unless the rules let it through. Returns the body's share
-    /// of the memory budget (`body_budget.rs`).
+    /// Reads the body into the outbox, and applies the rules again. If they refuse the request, it ends here. Otherwise
+    /// this returns the body's share of the memory budget (`body_budget.rs`).
     pub(super) async fn await_body(
         &mut self,
         plan: &mut RequestPlan<'a>,

@@ -116,9 +116,9 @@ impl<S: ClientSide> RequestHandler<'_, S> {
         self.answer_with(fields, facts).await
     }
 
-    /// Answers that the claim has succeeded, and names the resources. Writes with older tokens on them have ended, and
-    /// further ones are refused. If the write would go through unchecked, no resource is named. The response also says
-    /// if the rule only observes.
+    /// Answers that the claim has succeeded, and names the resources. Writes with older tokens on these resources have
+    /// ended, and further such writes are refused. If the gate would not check the write, no resource is named. If the
+    /// rule only observes, the response says so.
     pub(super) async fn grant(&mut self, facts: RequestFacts, rule: Option<&HttpRule>) -> AfterRequest {
         let claims = self.space.scratch.claims();
         let names: Vec<String> = claims.map(|claim| encoded(claim.resource)).collect();

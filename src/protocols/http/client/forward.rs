@@ -46,7 +46,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
                     drop((flight, conn));
                     return Box::pin(self.refuse_plan(plan, rejection)).await;
                 }
-                // `run` only borrows the exchange, or the task would need room for two.
+                // `run` only borrows the exchange. If it took ownership, the future would need space for two copies.
                 let mut exchange = self.begin_exchange(plan, flight, conn);
                 let outcome = exchange.run().await;
                 let cut_write = exchange.cut_write();
@@ -170,7 +170,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
             ExchangeError::Reset => Break(AfterRequest::Reset),
             ExchangeError::Refused(rejection) => Break(Box::pin(self.refuse_plan(plan, rejection)).await),
             ExchangeError::Unsent(flight) => Continue(flight),
-            // The first try has emptied the outbox.
+            // The first attempt has emptied the outbox, so the head is parsed and written again.
             ExchangeError::Unanswered(flight) => {
                 *plan = match self.read_head() {
                     Ok(plan) => plan,

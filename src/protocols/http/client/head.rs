@@ -58,7 +58,7 @@ pub(super) struct IncomingRequest<'a, 'r, 'h> {
     pub(super) gate: &'a HttpGate,
     pub(super) peer: &'h ConnectedPeer,
     pub(super) head: &'r RequestHead<'h, 'h>,
-    /// The request as the rules see it. For a `Fencegate-Claim`, it has the method that this field names.
+    /// The request as the rules see it. A HEAD with `Fencegate-Claim: METHOD` is judged as if it had that method.
     pub(super) request: HttpRuleInput<'h>,
     /// The target without its query, which can hold a token or a signature.
     path: &'h str,
@@ -183,7 +183,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         }
     }
 
-    /// Refuses a request that no client may send in this form, such as a malformed claim.
+    /// Refuses a request that no client may send in this form, such as one with a malformed `Fencegate-Claim`.
     #[inline]
     fn check_syntax(&self) -> Result<(), HttpRefusal> {
         if let Some((reason, detail)) = self.gate.settings.head_violation(self.head)

@@ -81,8 +81,8 @@ impl<'a> IncomingRequest<'a, '_, '_> {
         Ok(plan)
     }
 
-    /// Checks that this client may send such a request now. After a reload, the new rules may count a request as a
-    /// write although this request's older rules count it as a read.
+    /// Checks that this client may send such a request now. A request keeps the rules that were current when it began.
+    /// After a reload, the new rules may count it as a write although those older rules count it as a read.
     #[inline]
     fn check_access(
         &self,

@@ -148,11 +148,11 @@ pub struct RequestWorkspace {
     pub alarm: DeadlineTimer,
     /// Bytes for the backend.
     pub outbox: ByteBuf,
-    /// Holds the resources and tokens that the rules have found in the current request.
+    /// The resources and tokens that the rules have found in the current request.
     scratch: RuleScratch,
     /// A backend connection that was authenticated for this client. No other client may use it.
     dedicated_conn: Option<UpstreamConn>,
-    /// The path of the current request; empty if refusals don't name it.
+    /// The path of the current request, for S3's error format. It is empty with any other error format.
     path: String,
     /// The first line of the current request, for the log.
     log_info: RequestLogInfo,
@@ -182,9 +182,9 @@ struct RequestPlan<'a> {
     rule: Option<&'a HttpRule>,
     /// The request has raised a mark: it was the first one to present its token.
     raised: bool,
-    /// Set if the request is a write that carries a token which no rule compares. The operator gets a warning.
+    /// Set if this write carries a token but no rule compares that token. The operator gets a warning.
     uncompared: Option<UncomparedWrite>,
-    /// The rules have to see the request's body.
+    /// Set if the rules have to see the request's body, so that the gate must buffer the body first.
     awaited: Option<Box<AwaitedBody<'a>>>,
     /// Rewrites a body that the client has signed. A `DeleteObjects` with such a body is refused.
     chunks: Option<Box<SignedChunks>>,

@@ -44,7 +44,7 @@ impl ConnectedPeer {
         let host = address.ip().to_canonical();
         let is_proxied = proxies.includes(host);
         let (stream, source) = if is_proxied && proxies.send_header {
-            // The future is large, and each connection would need room for it.
+            // The future is boxed because it is large, and would otherwise enlarge every connection's task.
             let accepting = gate.accept_from_proxy(socket, address, limits.max_header_bytes, timeout, idle);
             let (stream, origin) = Box::pin(accepting).await?;
             // HAProxy sends no address for its health checks, and none for a client at a Unix socket either. Such a
@@ -77,10 +77,10 @@ impl ConnectedPeer {
         self
     }
 
-    /// Sets the client's address from the request with this head. On a connection from a proxy, call it first for
-    /// each request.
+    /// Sets the client's address from the request with this head. On a connection from a proxy, call this before
+    /// handling each request.
     ///
-    /// It parses the head a second time, so that requests without a proxy have no extra cost.
+    /// The head is parsed here and again later. That way, requests without a proxy have no extra cost.
     #[inline(never)]
     pub(crate) fn find_client(&mut self, gate: &HttpGate, head: &[u8]) {
         self.peer.address = self.source;

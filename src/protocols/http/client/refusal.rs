@@ -164,8 +164,8 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         self.send_gate_response(reply, whole).await
     }
 
-    /// Reports a refusal to the log and to the admin address. Without a `status` it is only observed, and
-    /// the request goes through.
+    /// Reports a refusal to the log and to the admin address. A `status` of `None` means that the refusal is only
+    /// observed, and the request goes through.
     pub(super) fn report(
         &self,
         refusal: &Refusal,
@@ -184,8 +184,8 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
             request_id,
             ..refusal.event(&self.gate.listener.name, self.peer.address, &keeper)
         };
-        // A refusal without a resource is counted under its own path. The rule's pattern would hide which path is
-        // wrong.
+        // A refusal without a resource is counted under the request's path, not under the rule's pattern. The pattern
+        // would hide which path is wrong.
         let subject = self.subject(rule.filter(|_| refusal.resource.is_some()));
         self.gate
             .count_kind_of_refusal(subject, rule.map(|rule| rule.index), write, &event);

@@ -8,8 +8,8 @@ use crate::decide::rules::{HttpRuleInput, RequestContent, RuleScratch};
 use crate::observe::UncomparedWrite;
 use crate::protocols::http::HttpGate;
 
-/// A sample for the warning, if this is a write that carries a token which no rule compares. `scratch` holds the result
-/// of the rules.
+/// Returns a sample for the warning, if this write carries a token but no rule compares that token. `scratch` holds the
+/// result of the rules.
 #[inline]
 pub(super) fn uncompared(
     gate: &HttpGate,

@@ -29,8 +29,8 @@ pub(crate) struct SignedChunks {
 }
 
 impl SignedChunks {
-    /// `None` unless the request's headers announce signed chunks. If they do, they are changed to announce the new
-    /// body.
+    /// `None` unless the request's headers announce signed chunks. If they do, the headers are changed to describe
+    /// the rewritten body.
     pub(super) fn of(head: &mut EditableHead<'_>) -> Result<Option<Box<SignedChunks>>, HttpRefusal> {
         refuse_other_trailers(head)?;
         let has_trailer = match head
@@ -52,7 +52,7 @@ impl SignedChunks {
         let is_chunked = !head.take("transfer-encoding").is_empty();
         let chunks = SignedChunks {
             inbox: ByteBuf::default(),
-            // The client's side has limited the trailers already.
+            // No limit is needed here, because the code that reads from the client has already limited the trailers.
             outer: is_chunked.then(|| BodyReader::new(BodyFraming::Chunked, usize::MAX)),
             rewriter: AwsChunkedRewriter::new(length, checksum),
             checksum,

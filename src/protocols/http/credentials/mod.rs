@@ -39,9 +39,9 @@ impl UpstreamAuth {
     /// Checks that the request in the outbox may get the credentials. This comes before its tokens are
     /// compared, because a refused request must not change a resource's highest token.
     ///
-    /// It is called once for a head, and makes the changes that must not be repeated. `host_bucket` is the
-    /// bucket that the client's Host field names. If the result has [`SignedChunks`], the whole body must pass
-    /// through them.
+    /// Call this only once for a head, because it also makes changes that must not be repeated. `host_bucket` is the
+    /// bucket that the client's Host field names. If this returns a [`SignedChunks`], the whole body must pass
+    /// through that rewriter.
     ///
     /// # Errors
     /// The request can't be signed, or must not be.

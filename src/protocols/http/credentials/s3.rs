@@ -117,7 +117,7 @@ fn settings() -> SigningSettings {
     settings
 }
 
-/// The path as the SDKs encode it. Stores disagree about the signature of every other spelling.
+/// The path as the SDKs encode it. For any other encoding, stores disagree about the signature.
 fn canonical(path: &str) -> Option<String> {
     let segment = |text: &str| {
         let name = String::from_utf8(percent::decoded(text)?).ok()?;
@@ -126,7 +126,8 @@ fn canonical(path: &str) -> Option<String> {
     path.strip_prefix('/')?.split('/').map(segment).collect()
 }
 
-/// Whether the gate signs this field. S3 requires that for these fields. A load balancer may change the others.
+/// Whether the gate signs this field. It signs only the fields that S3 requires, because a load balancer may change
+/// the others.
 fn is_signed(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     name.starts_with("x-amz-") || matches!(&*name, "host" | "content-md5" | "content-type")

@@ -33,7 +33,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             return Err(self.fail_early_success());
         }
         self.backend_has_data = true;
-        // The rest of the response may wait for the end of the framing.
+        // The backend may wait for the end of the framing before it sends the rest of its response.
         self.push_request()?;
         self.read_response().map(drop)
     }
@@ -51,7 +51,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         let facts = self.request.facts;
         let is_chunked = facts.framing == BodyFraming::Chunked;
         let framing_max = match facts.payload {
-            // Unless the write is exposed (see `tail.rs`), the gate has held back the last byte of the data.
+            // Unless `is_exposed` is set, the gate has held back the last byte of the data (see `tail.rs`).
             _ if !self.is_exposed || self.chunks.is_some() || self.kernel_has_unsent() => return Ok(false),
             PayloadEncoding::EmptyAwsChunks => return Ok(true),
             PayloadEncoding::AwsChunks => AWS_END_MAX,

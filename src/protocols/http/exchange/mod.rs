@@ -62,7 +62,7 @@ pub enum ExchangeError<'k> {
     /// An idle connection turned out to be closed before it took a byte. The request can be sent on another
     /// one. The flight is not committed.
     Unsent(Flight<'k>),
-    /// An idle connection turned out to be closed, and this read got no response. It can be sent again.
+    /// An idle connection turned out to be closed, and the request got no response. It is a read, so it can be retried.
     Unanswered(Flight<'k>),
 }
 
@@ -84,7 +84,7 @@ pub struct RequestInfo<'a> {
     pub facts: RequestFacts,
     /// Decides whether its backend connection is reserved for lock holders afterwards.
     pub(crate) priority: ReservePriority,
-    /// The names of its resources, for events.
+    /// The resources and tokens that the rules have found in the request.
     pub names: &'a RuleScratch,
     /// The rule that matches the request.
     pub rule: Option<&'a HttpRule>,
@@ -124,7 +124,7 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     commits_at_first_byte: bool,
     /// Where the request ends for the backend.
     end: BodyEnd,
-    /// The backend may have got enough to carry out the write before the request's end: see `tail.rs`.
+    /// The write is *exposed*: the backend may have enough to apply it before the request's end. See `tail.rs`.
     is_exposed: bool,
     /// The backend has taken the whole request.
     is_sent: bool,
@@ -133,11 +133,11 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     /// The request's headers wait a moment, to be sent together with a small body: see
     /// [`request::waits_for_small_body`].
     is_gathering: bool,
-    /// The backend gets nothing more of the request, because it has answered already or takes nothing more.
+    /// No more of the request is sent, because the backend has already responded or accepts no more bytes.
     stop_sending: bool,
     /// The backend's socket has been full at least once.
     was_blocked: bool,
-    /// The client waits for a 100, and has not got one.
+    /// The client waits for a `100 Continue`, and has not got one.
     owes_continue: bool,
     /// The client gets nothing more of the backend's response, because it has left or gets a `replacement`.
     client_gone: bool,
@@ -324,7 +324,8 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         }
     }
 
-    /// Whether the flight has committed early and can still be cut. A cut then leaves a [`CutWrite`].
+    /// Whether the write has passed its commit point early, but the gate can still stop sending it. Stopping it then
+    /// leaves a [`CutWrite`].
     #[inline]
     fn needs_orderly_cut(&self) -> bool {
         self.is_exposed
@@ -337,7 +338,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         self.request.facts.write && !self.request.names.claims.is_exempt()
     }
 
-    /// Whether the backend has only a part of a write, and gets no more.
+    /// Whether the backend has only a part of a write, and the gate will not send the rest.
     fn is_broken_off(&self) -> bool {
         self.stop_sending && self.request.facts.write && !self.backend_has_data
     }

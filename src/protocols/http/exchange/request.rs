@@ -49,7 +49,8 @@ pub(super) fn waits_for_small_body(facts: &RequestFacts) -> bool {
         && matches!(facts.framing, BodyFraming::Length(len) if len <= GATHERED_MAX)
 }
 
-/// Less than `SPLICED_MIN`, because a body is spliced only behind its head.
+/// The largest body that is sent together with its head. It is less than `SPLICED_MIN`, because a body can be spliced
+/// only after its head was sent.
 const GATHERED_MAX: u64 = 8 * 1024;
 
 /// Rewrites into the outbox what `read` gets from the client. If that was the end of the client's body, the end of the
@@ -152,7 +153,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             return Ok(false);
         }
         if self.is_exposed {
-            // The flight has committed early (see `tail.rs`), so sending no longer checks its token.
+            // The write has passed its commit point early (see `tail.rs`), so sending no longer checks its token.
             self.cut_if_stale()?;
         }
         let sendable = self.sendable();
@@ -196,8 +197,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         Ok(true)
     }
 
-    /// The backend takes no more of the request. It may have answered before that, and then its response
-    /// counts.
+    /// Stops sending, because the backend accepts no more of the request. If the backend has already responded, that
+    /// response is still used.
     fn stop_request(&mut self, error: &io::Error) -> TransferResult<'k> {
         let is_unsent = |conn: &mut UpstreamConn| conn.sent() == 0 && conn.is_reused();
         if self.conn.take_if(is_unsent).is_some()

@@ -161,7 +161,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         let method = if facts.head_only { "HEAD" } else { "GET" };
         let mut head = parse_response(head, method, &mut storage)?;
         if let Some(credentials) = self.gate.settings.credentials() {
-            // With the cookie of the gate's session, a client could use the backend directly.
+            // A client could use the cookie of the gate's session to reach the backend directly.
             head.drop_fields("set-cookie");
             self.mask = credentials.current().mask(head.status);
         } else if self
@@ -208,7 +208,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         let in_doubt_statuses = &self.gate.settings.keys.upstream.in_doubt_statuses;
         let doubtful = in_doubt_statuses.contains(&head.status);
         if self.withhold_redirect(head, doubtful) && self.flight.is_none() {
-            // The write was stopped before it could commit, so nobody waits for the rest of the response.
+            // The write was stopped before it could commit, so no lock holder waits for the rest of the response.
             self.conn = None;
             return ResponseState::Done;
         }
@@ -246,7 +246,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     }
 
     /// The response came before the whole request was sent. Nothing more is sent, and a flight that has not
-    /// committed is cut.
+    /// committed is dropped.
     fn end_request(&mut self) {
         self.stop_sending = true;
         self.keep_client = false;

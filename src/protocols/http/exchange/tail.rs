@@ -42,7 +42,7 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
         match self.end {
             BodyEnd::Unknown => SendableBytes::Exposing,
             BodyEnd::LastByte | BodyEnd::Undecided if !self.writes_chunks() => SendableBytes::All,
-            // The body may turn out to be empty.
+            // The body may turn out to be empty, and then the bytes so far could be enough for the backend.
             BodyEnd::Undecided => SendableBytes::Exposing,
             // `splice_max` has kept the bytes that could complete the write out of the pipe.
             BodyEnd::LastByte | BodyEnd::NotBefore(_) if !self.spliced.is_empty() => SendableBytes::All,
@@ -56,7 +56,7 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
         }
     }
 
-    /// How many bytes of the payload may be spliced. A pipe can't hold a part of them back.
+    /// How many bytes of the payload may be spliced. Bytes that are in the pipe can't be held back any more.
     pub(super) fn splice_max(&self, payload_ahead: usize) -> usize {
         match self.end {
             BodyEnd::Undecided => 0,

@@ -18,8 +18,8 @@ use crate::marks::keeper::FlightCut;
 use crate::observe::CutReason;
 use crate::wire::http1::HttpVersion;
 
-/// The gate gives its own 100 if the backend has given none after this time. Some clients never send their
-/// body without it.
+/// The gate sends its own `100 Continue` if the backend has sent none after this time. Some clients never send their
+/// body without that response.
 const CONTINUE_AFTER: Duration = Duration::from_secs(1);
 /// How long a request's headers wait for the next piece of a small body, so that both are sent together.
 const GATHER_MAX: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ const RAISE_WINDOW: Duration = Duration::from_millis(200);
 /// Even a fast client can't delay a newer holder for longer than this.
 const RAISE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How often the gate checks whether the client of a read has left, while the backend is silent. A half-closed client
-/// looks like one that has left. So it gets its response only if the backend never pauses for this long.
+/// looks as if it has left. So such a client gets its response only if the backend never pauses for this long.
 const READER_CHECK: Duration = Duration::from_secs(3);
 
 /// What ended a wait.
@@ -51,7 +51,7 @@ enum ExchangeWakeup {
 enum ExchangeTimer {
     /// The client must go on with its body.
     Upload,
-    /// The head no longer waits for its body.
+    /// The request's head stops waiting for a small body, and is sent alone.
     Gathering,
     /// The backend must take the request, and begin its response.
     Head,
@@ -59,7 +59,7 @@ enum ExchangeTimer {
     Body,
     /// The client must read its response.
     Reading,
-    /// The backend should give its 100.
+    /// The backend should send its `100 Continue`.
     Continue,
     /// The client must have read enough for the newer holder that waits.
     Window,
@@ -74,7 +74,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     pub(super) async fn wait(&mut self) -> Result<(), ExchangeError<'k>> {
         self.watch_flight();
         let (deadline, limit) = self.deadline();
-        // HTTP/2 can send the rest of a response meanwhile, and that must end the wait too.
+        // With HTTP/2, the rest of a response can be sent during the wait. That must end the wait too.
         let has_to_push = !self.side.is_empty();
         if has_to_push && !self.wants_response() {
             self.held_up_at.get_or_insert(self.response_moved_at);

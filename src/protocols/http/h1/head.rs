@@ -37,13 +37,13 @@ impl Http1Connection<'_> {
             max_header_bytes,
             ..
         } = self.serving.gate.settings.keys.limits;
-        // The clock is read only for a wait.
+        // The clock is read only if the connection has to wait.
         let mut since = None;
         let mut begun = None;
         let mut searched = 0;
         loop {
             if self.side.inbox.filled() == b"\r\n" {
-                // Some old clients send an empty line after a body. No head has begun with it.
+                // Some old clients send an empty line after a body. That line is not the start of a head.
                 self.side.inbox.clear();
                 begun = None;
                 searched = 0;
@@ -85,7 +85,7 @@ impl Http1Connection<'_> {
         }
         self.side.stream.rest(true);
         self.idle.set_idle();
-        // The phase is checked after `IdleFlag::set_idle`, because an earlier shutdown has not seen this connection as idle.
+        // Check for a shutdown after `set_idle`. A shutdown that began earlier has not seen this connection as idle.
         if self.serving.gate.phase.is_closed() {
             return false;
         }

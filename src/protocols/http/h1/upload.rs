@@ -98,8 +98,8 @@ impl Http1Upload {
         Ok(())
     }
 
-    /// Takes the body of a refused request off the inbox. False if more of it is to come, or if it is
-    /// malformed.
+    /// Discards the body of a refused request from the inbox. False if more of the body is still to come, or if the
+    /// body is malformed.
     pub fn skip(&mut self, inbox: &mut ByteBuf) -> bool {
         while !self.body.is_done() && !self.is_malformed {
             match self.body.next(inbox.filled()) {

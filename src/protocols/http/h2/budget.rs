@@ -66,8 +66,8 @@ impl ConnectionBudget {
         self.running.load(Ordering::Relaxed) > FEW as usize
     }
 
-    /// Whether a piece of an upload is larger than a stream's window should be. Its client has not heard of the
-    /// small windows yet, or ignores them. Only the connection's window limits such a client.
+    /// Whether a piece of an upload is larger than a stream's window should be. The client then has not received the
+    /// smaller window size yet, or ignores it. Only the connection's window limits such a client.
     pub fn is_exceeded_by(&self, len: usize) -> bool {
         len > WINDOW_OF_MANY as usize && self.has_many_streams()
     }
@@ -89,15 +89,15 @@ impl ConnectionBudget {
         }
     }
 
-    /// The stream has ended. The h2 crate would keep it open for as long as it is remembered here.
+    /// Call this when the stream has ended. The h2 crate keeps a stream open while `uploads` has a handle to it.
     pub fn forget_upload(&self, stream: StreamId) {
         self.uploads.lock().retain(|flow| flow.stream_id() != stream);
     }
 
     /// Makes the h2 crate send the pending updates of windows that have shrunk. True if there were any.
     ///
-    /// The crate saves up the updates for a large window, and doesn't send them when the window shrinks. The
-    /// client would then wait for them for ever.
+    /// The crate batches the updates for a large window, and doesn't send them when the window shrinks. The
+    /// client would then wait for these updates for ever.
     pub fn reopen_windows(&self) -> bool {
         let mut uploads = self.uploads.lock();
         let before = uploads.len();

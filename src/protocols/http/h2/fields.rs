@@ -19,13 +19,13 @@ pub(super) fn trailer_lines(trailers: &HeaderMap) -> Vec<u8> {
 /// The head of a response in the form of HTTP/2.
 pub(super) fn response<'a>(status: u16, fields: impl Iterator<Item = (&'a str, &'a [u8])>) -> Response<()> {
     let mut response = Response::new(());
-    // Statuses of other lengths are refused when the backend's response is read.
+    // The conversion can't fail, because the response parser accepts only statuses of three digits.
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
     *response.headers_mut() = fields_of(fields);
     response
 }
 
-/// These fields without those of the connection, and without those that HTTP/2 can't carry.
+/// These fields, except connection-specific fields and those that HTTP/2 can't carry.
 pub(super) fn fields_of<'a>(fields: impl Iterator<Item = (&'a str, &'a [u8])>) -> HeaderMap {
     let mut map = HeaderMap::new();
     for (name, value) in fields {

@@ -29,7 +29,7 @@ pub fn write_head(out: &mut Vec<u8>, parts: &Parts, is_bodiless: bool) -> Result
     out.extend_from_slice(parts.method.as_str().as_bytes());
     out.push(b' ');
     if parts.method == Method::CONNECT {
-        // `parse_request` refuses it.
+        // The target is only written so that `parse_request` can read the line and refuse the CONNECT.
         out.extend_from_slice(uri.authority().map_or("", |a| a.as_str()).as_bytes());
     } else {
         // The h2 crate requires a :scheme, but keeps it only if there is an :authority.
@@ -57,7 +57,8 @@ pub fn write_head(out: &mut Vec<u8>, parts: &Parts, is_bodiless: bool) -> Result
     Ok(framing)
 }
 
-/// The h2 crate checks that the body has this length. `parse_request` checks that there is only one length.
+/// The body's framing. The h2 crate checks the body against `content-length`, and `parse_request` checks that there is
+/// only one such field.
 fn framing(headers: &HeaderMap, is_bodiless: bool) -> Result<BodyFraming, HttpRefusal> {
     match headers.get(CONTENT_LENGTH) {
         Some(value) => std::str::from_utf8(value.as_bytes())
@@ -125,7 +126,8 @@ fn write_cookies<'a>(out: &mut Vec<u8>, cookies: &mut impl Iterator<Item = &'a H
     out.extend_from_slice(b"\r\n");
 }
 
-/// HTTP/1.1 ignores such space. In HTTP/2 it makes the request malformed (RFC 9113, 8.2.1).
+/// Whether a value begins or ends with white space. HTTP/1.1 ignores that space, but in HTTP/2 it makes the request
+/// malformed (RFC 9113, 8.2.1).
 fn has_outer_space(value: &[u8]) -> bool {
     let is_space = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
     is_space(value.first()) || is_space(value.last())

@@ -45,7 +45,7 @@ use crate::net::{AsyncIoAdapter, DeadlineTimer, NetStream, SlowReader};
 use crate::observe::CutReason;
 use crate::wire::http1::BodyFraming;
 
-/// How many bytes of a response the h2 crate may keep for a stream. `budget.rs` gives it less.
+/// How many bytes of a response the h2 crate may keep for a stream. The limit in `budget.rs` is lower.
 const SEND_BUFFER_MAX: usize = 1024 * 1024;
 /// How much memory small frames may take, beyond their bytes, until their streams have read them.
 const SMALL_FRAMES_MAX: usize = 512 * 1024;
@@ -143,7 +143,7 @@ struct Http2Connection {
     has_sent_goaway: bool,
     /// The client has reset too many streams.
     is_cut: bool,
-    /// After a reload, the listener would no longer accept this client as it has connected.
+    /// A reload has changed the listener so that it would no longer accept this connection.
     is_outdated: bool,
 }
 
@@ -284,8 +284,8 @@ impl Http2Connection {
         if let Some(stream) = change.stream
             && connection.set_initial_window_size(stream).is_err()
         {
-            // The client has not confirmed the last change yet. When it does, this task wakes and tries
-            // again.
+            // The client has not acknowledged the last change yet. The acknowledgement wakes this task, which then
+            // tries again.
             return false;
         }
         self.windows.set(change);
@@ -365,7 +365,7 @@ async fn serve_stream(
     };
     drop(parts);
     if peer.is_proxied {
-        // Each stream gets a copy, because each can have another client.
+        // Each stream gets its own copy of `peer`, because a proxy can send each stream for another client.
         Arc::make_mut(&mut peer).find_client(gate, head.filled());
     }
     let is_too_large = head.len() > limits.max_header_bytes;

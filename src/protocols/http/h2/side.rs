@@ -45,7 +45,7 @@ pub struct Http2Side<'s> {
     pub is_gone: bool,
     /// Bytes of the body on their way to the outbox. The client's window opens again when they get there.
     inbox: ByteBuf,
-    /// Bytes in the outbox for which the window has not opened again.
+    /// Bytes that have gone to the outbox, but have not been released to the client's flow-control window yet.
     withheld: usize,
     /// How many bytes of a body with a length are still to come.
     left: u64,
@@ -154,8 +154,8 @@ impl<'s> Http2Side<'s> {
         }
     }
 
-    /// Takes what has come of the body out of the h2 crate, which needs much memory for small pieces. Ready
-    /// once no more will come.
+    /// Moves the body's data out of the h2 crate into the inbox, because the crate needs much memory for small pieces.
+    /// Ready once no more data will come.
     fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while matches!(self.upload, RequestBodyState::Coming) && !self.is_gone {
             match ready!(self.body.poll_data(cx)) {
@@ -288,8 +288,8 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn pull(&mut self, outbox: &mut ByteBuf, gate: &HttpGate) -> Result<PullOutcome, HttpRefusal> {
-        // `pull` is called when the outbox has room again. So the oversized piece has been sent, and the window can
-        // open.
+        // `pull` is called when the outbox has room again. So the piece for which `feed` kept the window closed has
+        // been sent, and the window can open.
         if self.withheld > 0 {
             outbox.release();
             self.open_window();

@@ -18,8 +18,8 @@ impl Future for StreamFuture {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<bool> {
         // Once the task has used up tokio's cooperative budget, every socket and timer reports `Pending`, and wakes its
-        // stream only after the next I/O events. This stream would then be queued behind the busy streams each time. So
-        // it wakes itself at once instead.
+        // stream only after the next I/O events. This stream would then be queued behind the busy streams each time. To
+        // avoid that, the stream wakes itself at once.
         if !has_budget_remaining() {
             cx.waker().wake_by_ref();
             return Poll::Pending;

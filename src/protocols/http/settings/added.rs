@@ -113,8 +113,8 @@ fn refuse_beside_s3(
     }
 }
 
-/// Warns about rules with their own `safe_methods`, if a request that such a rule counts as a write can still pass as a
-/// read.
+/// Warns about a rule with its own `safe_methods`, if the rule counts a request as a write but that request can still
+/// pass as a read.
 fn warn_of_rule_safe_methods(
     reader: &mut ConfigReader,
     keys: &HttpKeys,

@@ -53,8 +53,8 @@ impl HttpSettings {
         referer.filter(|_| is_write && rule.is_some())
     }
 
-    /// Whether the gate logs in to S3 as a user that an old `fencegate lock-down` has created, with a copy of the
-    /// client's rights.
+    /// Whether the gate's S3 user was created by an old version of the command `fencegate lock-down`, which gave that
+    /// user a copy of the client's rights.
     pub(super) fn has_copied_user(&self) -> bool {
         self.credentials()
             .is_some_and(|credentials| credentials.current().is_copied_user())

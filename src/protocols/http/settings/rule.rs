@@ -212,7 +212,7 @@ impl PathFromKeys {
     }
 }
 
-/// The start of a rule's path that is missing from a path in the query. `None` if it doesn't fit that path.
+/// The prefix of the rule's path that the store omits in a query field. `None` if the prefix doesn't fit `path`.
 fn prefix_of<'p>(path: &'p str, written: Option<&'p str>) -> Option<&'p str> {
     const WEBHDFS: &str = "/webhdfs/v1/";
     let usual = path.find(WEBHDFS).map(|at| &path[..at + WEBHDFS.len()]);

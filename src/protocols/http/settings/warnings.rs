@@ -59,8 +59,7 @@ impl Lint for HttpMethodName {
 }
 
 /// A warning about a method in a rule with `action: deny`, if the method doesn't even resemble a known one. Other rules
-/// get no such warning, because a backend can have methods of its own, and a write that they miss is refused by
-/// default.
+/// get no such warning: a backend can have custom methods, and a write that matches no rule is refused by default.
 pub(super) fn warning_about_denied(method: &str) -> Option<String> {
     (!is_known(method) && HttpMethodName::warning(method).is_none()).then(|| {
         format!(

@@ -54,7 +54,7 @@ pub(super) enum UnconfirmedReason {
 pub(super) struct PrimaryChooser {
     /// The last choice, and its epoch.
     chosen: Option<(UpstreamUrl, u64)>,
-    /// Since when a majority has had a lower epoch.
+    /// Since when a majority has backed a primary with a lower epoch than the highest known one.
     outvoted_since: Option<Instant>,
 }
 
@@ -73,7 +73,7 @@ impl PrimaryChooser {
         views.dedup_by_key(|view| &view.id);
         let listed = listed - (replies - views.len());
         let voters = views.iter().map(|view| view.voters).fold(listed, usize::max);
-        // The URL may name only some Sentinels. A Sentinel that reaches a majority has heard of the others' failovers.
+        // The URL may list only some Sentinels. But a Sentinel that reaches a majority knows of every failover.
         let is_majority = |some: &[&SentinelView]| {
             2 * some.len() > voters
                 || 2 * some.len() >= listed && some.iter().any(|view| view.reaches_majority)

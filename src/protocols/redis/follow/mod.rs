@@ -142,7 +142,7 @@ fn finding(
     let present = guide.route.server();
     let (url, warning) = match choice {
         PrimaryChoice::NoPrimary(UnconfirmedReason::TooFew) if !is_complete => return None,
-        // The gate had a reason to leave this server, so the Sentinels may have replaced it.
+        // The gate has stopped using this server for a reason, so the Sentinels may have replaced the server.
         PrimaryChoice::Kept(url, why) if present.is_none() && guide.last_used().as_ref() == Some(&url) => {
             return none(why.to_string()).filter(|_| is_complete);
         }
@@ -162,7 +162,7 @@ fn finding(
                 "the Sentinels name {url}, but {sign}; if that lasts, run SENTINEL FAILOVER"
             ));
         }
-        // A primary that is only slow must not lose its clients. The Sentinels decide about it.
+        // A primary that is only slow must not lose its clients. The Sentinels decide whether it has failed.
         Some(Err(error)) if is_present && *error != PollError::Down => Some(error.of(&url)),
         Some(Err(error)) => return none(format!("the Sentinels name {}", error.of(&url))),
     };

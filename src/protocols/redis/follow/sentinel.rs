@@ -106,7 +106,7 @@ impl SentinelPoller {
 fn view(id: String, about: &RespValue, address: &RespValue, quorum: &RespValue) -> Option<SentinelView> {
     let about = SentinelInstance::read(about);
     let step = about.failover_state;
-    // Until its failover has ended, a Sentinel names the new primary, and describes the old one.
+    // Late in a failover, `GET-MASTER-ADDR-BY-NAME` has the new primary while `SENTINEL MASTER` still has the old one.
     let primary = match step {
         "reconf_slaves" | "update_config" => primary_address(address)?,
         _ => about.address?,

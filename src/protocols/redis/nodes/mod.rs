@@ -96,7 +96,7 @@ pub(super) fn translate(
     let since = Instant::now();
     TranslatedValue::Later(Box::pin(async move {
         let survey = Arc::clone(&translation.directory).survey_after(since, listing);
-        // In a task of its own, so that it is finished even if each client gives up before that.
+        // The survey runs in a separate task, so that it finishes even if all waiting clients give up.
         let _it_can_only_end = tokio::spawn(survey).await;
         translation.finish(translation.attempt())
     }))

@@ -64,7 +64,7 @@ const VALID_FOR: Duration = Duration::from_secs(10);
 const KILL_RIGHT_VALID_FOR: Duration = Duration::from_secs(300);
 
 impl ServerCapabilities {
-    /// False if it describes another run of the server than the one that `control` is for.
+    /// False if these capabilities were probed at another run of the server than the run that `control` accepts.
     pub(in crate::protocols::redis) fn fits(&self, control: &ControlConnection) -> bool {
         match self {
             ServerCapabilities::Replies {
@@ -122,7 +122,7 @@ impl CapabilityCache {
     async fn probe(&self, control: &ControlConnection) -> Result<ServerCapabilities, ControlError> {
         let (replies, modules) = match control.query_all([CLIENT_ID, INFO, HELLO]).await {
             Ok([id, info, hello]) => (Ok([id, info]), modules_after(&hello, control).await.ok()),
-            // It may have closed the connection only for `HELLO`.
+            // Perhaps only `HELLO` has made the backend close the connection, so try again without it.
             Err(ControlError::Broken(_)) => (control.query_all([CLIENT_ID, INFO]).await, None),
             Err(error) => return Err(error),
         };

@@ -22,7 +22,7 @@ pub(in crate::protocols::redis) struct SharedClientLogin {
     login: OptionalUser,
 }
 
-/// The logins on loan. The list is global, because a client may wait under an earlier configuration.
+/// The logins that waiting clients share. The list is global, because a client may wait under an earlier configuration.
 static LOGINS: Mutex<Vec<Weak<SharedClientLogin>>> = Mutex::new(Vec::new());
 
 impl SharedClientLogin {

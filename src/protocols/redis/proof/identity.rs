@@ -28,8 +28,8 @@ pub(in crate::protocols::redis) struct RedisSessionId {
 }
 
 const VERSION: u32 = 1;
-/// The version for a session whose work may outlive it. Gates before 0.7.0 would take the end of such a session for
-/// proof, so it gets a version that they can't read.
+/// The version for a session whose commands may go on after it is killed. Gates before 0.7.0 would take the kill as
+/// proof that its writes are over, so such a record gets a version that they can't read.
 const VERSION_UNCOVERED: u32 = 2;
 
 impl RedisSessionId {

@@ -132,7 +132,7 @@ async fn findings_at(
     }
 }
 
-/// Tries the rights for proof at the server of this session, on an id that no client has.
+/// Tests whether the gate may kill sessions at the server of this session. It kills an id that no client has.
 pub(super) async fn try_rights(
     listener: &ListenerConfig,
     route: Option<&Arc<UpstreamRoute>>,
@@ -245,7 +245,7 @@ impl KillSessionsError {
         }
         KillSessionsError::Other(match reply {
             RespValue::Error(text) => {
-                // The rest may repeat the session's id.
+                // Keep only the first clause of the error, because the rest may repeat the session's id.
                 let text = text
                     .split(|byte| matches!(byte, b',' | b'.'))
                     .next()
@@ -328,7 +328,7 @@ async fn check(
             });
         }
     }
-    // After the kills, because until then a session could call a module that was loaded a moment ago.
+    // List the modules after the kills. Until it is killed, a session could call a module that was just loaded.
     parts.extend(match modules(&conn.request(HELLO).await?) {
         Some(names) => names,
         None => modules_or_unlisted(&conn.request(MODULE_LIST).await?),

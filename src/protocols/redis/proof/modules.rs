@@ -58,7 +58,7 @@ pub(super) async fn modules_after(
     }
 }
 
-/// The product that has answered `INFO server`, unless it is known to run one command at a time.
+/// The name of the product in a reply to `INFO server`. `None` if the product is known to run one command at a time.
 pub(in crate::protocols::redis) fn other_product(info: &RespValue) -> Option<String> {
     info_fields(info.as_str()?).find_map(|(name, value)| match name.strip_suffix("_version") {
         Some("redis" | "valkey" | "redict" | "gcc") => None,

@@ -43,7 +43,7 @@ async fn try_at(
     if rights.is_empty() {
         return Ok(OwnLoginStatus::Works);
     }
-    // The server checks a right when it queues a command. So nothing runs, if the user may begin a transaction.
+    // The server checks permissions when it queues a command. So inside `MULTI`, they are tested and nothing runs.
     let is_queued = !matches!(conn.request(&[b"MULTI"]).await?, RespValue::Error(_));
     let mut missing = Vec::new();
     for (right, command) in rights {

@@ -4,8 +4,8 @@
 use crate::decide::rules::redis::CommandSpec;
 use crate::wire::resp::RespValue;
 
-/// Whether Redis 6 has sent this table. Only that version has `STRALGO`. Other products that list no subcommands have
-/// different ones.
+/// Whether Redis 6 has sent this table. Only that version has `STRALGO`. It is not enough that a table lists no
+/// subcommands, because other products with such tables have other subcommands.
 pub(super) fn has_sent(table: &RespValue) -> bool {
     let mut names = table
         .list()

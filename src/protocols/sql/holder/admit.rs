@@ -87,7 +87,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
             });
             match at_once {
                 Some(entered) => entered?,
-                // If etcd is silent for too long, the transaction is refused, and the raise goes on without it.
+                // If etcd is silent for too long, the transaction is refused. The raise itself goes on.
                 None => tokio::select! {
                     biased;
                     entered = entering => entered?,
@@ -98,7 +98,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         Ok(entered.flight)
     }
 
-    /// Reports a login that enforcing would refuse. Without this, only its first statement would be reported.
+    /// Reports a login that an enforcing rule would refuse. Without this, only its first statement would be reported.
     pub(crate) fn observe_login_without_token(&self) {
         let objection = self.claims.objection().filter(|_| !self.has_token());
         if objection.is_some_and(|objection| objection.reason() != Reason::MissingToken) {

@@ -61,7 +61,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// Changes to the keeper of the present term. The session must not be under any fence.
     ///
     /// # Errors
-    /// The other gates keep this one from serving.
+    /// The session's rule enforces, and the rules or the mode of another active gate keep this gate from serving.
     pub(in crate::protocols::sql) fn follow_term(&mut self) -> Result<(), SqlSessionEnd> {
         if self.has_lease() {
             return Ok(());
@@ -74,7 +74,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         if latest.is_owner() && self.keepers.earlier < TERMS_MAX {
             self.keepers = self.keepers.followed_by(latest);
             self.keeper = &self.keepers.first;
-            // Each keeper counts its own orphaned sessions.
+            // Each keeper has its own count of orphaned sessions (those with lost responses), so start again at 0.
             self.proof_state.seen = 0;
         }
         Ok(())
@@ -130,7 +130,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     }
 }
 
-/// After this many changes of the keeper, the session's next fenced transaction ends it. That bounds the memory of old
-/// keepers.
+/// A session changes its keeper at most this often. After that, its next fenced transaction ends the session. This
+/// bounds the memory of old keepers.
 const TERMS_MAX: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -27,14 +27,14 @@ pub(in crate::protocols::sql) struct SqlSessionRecord {
     kept_until: Option<Instant>,
 }
 
-/// How far a session's first record is. Storing it begins while the session's higher token is stored, which can be at
-/// the login.
+/// The progress of a session's first record. The gate starts to store the record while it stores the session's higher
+/// token, which can be at the login.
 #[derive(Debug, Default)]
 pub(super) enum FirstRecord {
     #[default]
     NotBegun,
     Begun(Box<PendingSessionRecord>),
-    /// A [`SqlSessionRecord`] has it, or has tried to.
+    /// The record was handed to a [`SqlSessionRecord`], or storing it has failed.
     Taken,
 }
 
@@ -83,7 +83,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     }
 
     async fn record_anew(&mut self, record: &mut SqlSessionRecord) -> Result<(), SqlSessionEnd> {
-        // Only a login queries the session's identity. This login had no rule then, or `upstream.proof` was off.
+        // The identity is queried only at the login. At that time no rule matched, or `upstream.proof` was off.
         if self.has_followed_reload && self.proof_state.own.is_none() {
             return Err(SqlSessionEnd::new(Reason::Draining, OUTDATED));
         }
@@ -104,7 +104,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
             FirstRecord::NotBegun | FirstRecord::Taken => None,
         };
         let recording = self.keeper.record(session, listener.upstream.settle_after, begun);
-        // A record that is given up is erased. With one active gate, it doesn't need etcd's response.
+        // If this wait is abandoned, the record is erased. A single active gate doesn't need etcd's response for it.
         let recorded = tokio::select! {
             biased;
             recorded = timeout(RECORD_MAX, recording) => recorded,

@@ -46,7 +46,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
                 .has_settings_of(self.gate(), self.origin.peer())
     }
 
-    /// Whether the new rules take the session, and keep its present tokens. It may get more fences.
+    /// Whether the new rules match the session, and keep all its resources and tokens. They may add more resources.
     pub(in crate::protocols::sql) fn fits_new_rules(&self) -> bool {
         let latest = self.latest_gate();
         let mut claims = RequestClaims::default();
@@ -85,8 +85,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.judge();
     }
 
-    /// Records the session's new flight (its permit to send statements), or that it has none. A session whose flight has
-    /// no fence is *loose*.
+    /// Records the session's new flight (its permit to send statements), or that it has none. A reload has to know
+    /// whether a session has a flight without a fence (`set_loose`).
     #[inline]
     pub(in crate::protocols::sql) fn record_flight(&mut self, flight: Option<&Flight<'_>>) {
         self.open
@@ -95,7 +95,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.earlier = None;
     }
 
-    /// Whether the server works on something that no fence binds, although the rules have become stricter.
+    /// Whether the server runs an unfenced statement of this session, although the rules have become stricter.
     pub(in crate::protocols::sql) fn is_overruled(&self) -> bool {
         self.earlier
             .as_ref()

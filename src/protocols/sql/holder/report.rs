@@ -27,7 +27,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     pub(crate) fn report_for(&self, user: &str) -> GateReport {
         let login = DatabaseLogin {
             user: user.to_owned(),
-            // Without a token, a session may count as a reader.
+            // A placeholder token, because a session without a token might be judged as read-only.
             renewed: Some(b"-".into()),
             ..self.login().clone()
         };

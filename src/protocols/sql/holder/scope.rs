@@ -51,7 +51,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         }
     }
 
-    /// Counts work that the rule's `missing` lets pass although it names no resource. No fence would count that work.
+    /// Counts a transaction that names no resource, and that the rule's `missing` lets pass. No fence would count it.
     pub(super) fn count_unnamed_work(&self) {
         let claims = &self.claims;
         if self.is_per_transaction() && claims.get(0).is_none() && claims.objection().is_none() {
@@ -76,8 +76,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         Arc::make_mut(&mut self.login).database = database;
     }
 
-    /// Saves memory by sharing the login and the claims with other sessions. Between their transactions, the
-    /// connections of a pool have equal ones.
+    /// Saves memory by sharing the login and the claims (the resources with their tokens) with other sessions. Between
+    /// transactions, these are equal for all connections of a pool.
     pub(in crate::protocols::sql) fn share_login(&mut self) -> &Arc<DatabaseLogin> {
         self.serving.core.login.share(&mut self.login);
         self.serving.core.claims.share(&mut self.claims);

@@ -24,7 +24,7 @@ use crate::protocols::sql::proof::SessionQueries;
 use crate::protocols::sql::{SqlHolder, SqlServerKeys, SqlSessionEnd};
 use crate::wire::mysql::{OK, SessionCapabilities};
 
-/// The sessions whose statements are to be stopped by the next holder that waits at the same server.
+/// The sessions of older holders. The next holder that waits at the same server stops their statements.
 static OVERTAKEN: Mutex<Vec<Arc<KillTarget>>> = Mutex::new(Vec::new());
 
 /// The error for a session that has ended already.
@@ -160,7 +160,7 @@ pub async fn kill_overtaken(
         .collect();
     for target in targets {
         let mut state = target.state.lock().await;
-        // Its session may have withdrawn it meanwhile.
+        // The target's session may have taken itself off the list meanwhile.
         if OVERTAKEN
             .lock()
             .extract_if(.., |other| Arc::ptr_eq(other, &target))
@@ -201,8 +201,8 @@ impl OwnMysqlUser {
         &self.user
     }
 
-    /// The same user at the server with this URL. A connection may go to its address, and the certificate is for
-    /// its name.
+    /// The same user, for the server with this URL. TLS checks the certificate against the URL's host name, even if the
+    /// connection goes to an IP address.
     pub(super) fn for_host(&self, server: &UpstreamUrl) -> OwnMysqlUser {
         let tls = self.tls.clone().map(|tls| {
             let name = tls.tls_hostname_override().or(server.host()).map(str::to_owned);

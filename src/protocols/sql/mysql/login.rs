@@ -57,8 +57,8 @@ pub async fn log_in(
         .await
 }
 
-/// Greets the client. If the listener has TLS, it also reads the client's request for that. A client that has spoken first
-/// only asks for a report, and gets no connection to the server.
+/// Greets the client. If the listener has TLS, this also reads the client's request for TLS. A client that sends bytes
+/// before the greeting only asks for a report, and gets no connection to the server.
 async fn greet(
     holder: &SqlHolder<'_, Mysql>,
     packets: &mut PacketSequence,
@@ -232,8 +232,8 @@ pub async fn authenticate(
     Ok(conversation)
 }
 
-/// Chooses the database that `fencegate hold` has named for a client that names none. The database may not exist,
-/// because the client may be about to create it.
+/// Selects the database that the command `fencegate hold` has supplied, for a client whose own login names no
+/// database. The database may not exist, because the client may be about to create it.
 ///
 /// This comes before the token is compared, so that a user without rights in the database can't raise its highest
 /// token. The server checks the rights first, and only then says that a database is unknown.
@@ -297,7 +297,7 @@ async fn relay_password_check(
             }
             header = client.read(HEADER), if may_respond => {
                 may_respond = false;
-                // Number 0 is a command that was sent early. It stays in the inbox until the session is admitted.
+                // Sequence number 0 marks a command that was sent early. It stays in the inbox until the admission.
                 if header?[HEADER - 1] != 0 {
                     let mut payload = packets.read_client(client).await?;
                     if wants_password {
@@ -310,7 +310,7 @@ async fn relay_password_check(
     }
 }
 
-/// Admits the session. While it waits for older holders, its connection stops their statements.
+/// Admits the session. While it waits for older holders, the gate uses its connection to stop their statements.
 async fn admit(
     holder: &mut SqlHolder<'_, Mysql>,
     (client, server): (&SqlClientConn, &mut UpstreamConn),
@@ -335,7 +335,7 @@ async fn admit(
     if greeting.is_some() {
         proof::identify(holder, &mut conn, None).await?;
     }
-    // The server's run is known only after `identify`.
+    // Build `at` again, because the server's run (its identity since its last start) is known only after `identify`.
     let at = &ServerRun::of(holder, conn.server);
     let conn = &mut BorrowedMysqlConn { at, ..conn };
     match holder.is_per_transaction() {

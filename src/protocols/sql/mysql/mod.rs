@@ -276,9 +276,9 @@ impl DatabaseDialect for Mysql {
     }
 
     async fn cancel(&self, gate: &Gate<SqlProtocol<Self>>, is_lost: bool) {
-        // After a restart or a failover, another session may have this one's number.
+        // After a restart or a failover, another session may have the same session id.
         if !is_lost {
-            // The session has the same server as the route. Otherwise its connection would be lost.
+            // The route still leads to the session's server. Otherwise the session's connection would be lost.
             let host = gate.route().and_then(|route| route.server());
             let own_user = gate.settings.options.own_user.as_ref().zip(host.as_ref());
             self.at_server

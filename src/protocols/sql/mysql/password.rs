@@ -35,7 +35,7 @@ pub async fn convert(
 ) -> Result<Vec<u8>, SqlSessionEnd> {
     let stream = server.stream();
     let takes_clear_text = stream.secured().is_some() || stream.peer_address().is_none();
-    // A client's TLS may end at `fencegate hold`, if that runs on this host.
+    // The command `fencegate hold` on this host may terminate the client's TLS, so a local client may have TLS too.
     let may_have_tls = client.stream.secured().is_some() || client.stream.is_local();
     match (
         takes_clear_text,
@@ -102,13 +102,13 @@ async fn encrypt_for_server(
     if let Some(encrypted) = key.and_then(|key| encrypt(key, secret)) {
         return Ok(encrypted);
     }
-    // This ends the login in order.
+    // An empty password ends the server's login cleanly.
     packets.send_server(server, &NO_PASSWORD).await?;
     packets.read_server(server).await?;
     Err(SqlSessionEnd::new(Reason::NotAllowed, NEEDS_TLS))
 }
 
-/// A client that has a key already sends random bytes, as many as the key has.
+/// Whether the response looks like RSA ciphertext: random bytes of a key's size. A client with a cached key sends that.
 fn is_encrypted(response: &[u8]) -> bool {
     response.len().is_multiple_of(128) && str::from_utf8(response).is_err()
 }

@@ -34,14 +34,14 @@ impl SessionQueries for Mysql {
     const RIGHTS: &'static str = "set upstream.username to a user with CONNECTION ADMIN and PROCESS";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<SqlSessionId, SqlQueryError> {
-        // A run of the server is named by its start, in whole seconds. So in its first second, a run could be mistaken
-        // for the next one.
+        // A run of the server is identified by its start time, in whole seconds. During its first second, a run could
+        // be mistaken for the next one, so wait until that second is over.
         for _ in 0..15 {
             let rows = conn.query(IDENTITY).await?;
             let Some(said) = rows.first().and_then(|row| IdentityRow::parse(row)) else {
                 break;
             };
-            // A pooler would take the number in a `KILL` for one of its own.
+            // Behind a pooler, the greeting has another session id, and a `KILL` would hit one of the pooler's own ids.
             let (id, version) = conn.greeting();
             if id.is_some_and(|id| id != said.id)
                 || version.is_some_and(|it| !it.ends_with(said.version.as_bytes()))
@@ -91,7 +91,7 @@ impl SessionQueries for Mysql {
                 Err(SqlQueryError::Error {
                     code: NO_SUCH_THREAD, ..
                 }) => ProbeFinding::Gone,
-                // It is in a trigger or routine of another definer. A later `KILL` finds it outside.
+                // The session is in a trigger or routine of another definer. A later `KILL` succeeds once it is out.
                 Err(SqlQueryError::Error {
                     code: KILL_DENIED, ..
                 }) if user.is_some() && *user == own.user => ProbeFinding::Alive,
@@ -272,10 +272,10 @@ const IDENTITY: &str = "SELECT CAST(CONVERT(CONCAT_WS('|', CONNECTION_ID(), UNIX
     @@version, @@hostname, @@port, @@global.server_id, @@datadir /*!50700 , @@server_uuid */) USING utf8mb4) AS BINARY) \
     FROM /*M! information_schema.GLOBAL_STATUS */ /*!50700 performance_schema.global_status */ \
     WHERE VARIABLE_NAME = 'Uptime' LIMIT 1";
-/// Each of them lets a user end the sessions of others. Since MariaDB 11.0.1, `SUPER` doesn't.
+/// Lists the privileges of which each lets a user kill the sessions of others. Since MariaDB 11.0.1, `SUPER` doesn't.
 const RIGHTS_TO_KILL: &str = "SELECT CONCAT_WS(',', /*M!100502 'CONNECTION ADMIN', */ /*!80000 'CONNECTION_ADMIN', */ \
     IF(1 /*M!110001 - 1 */, 'SUPER', NULL), 'ALL PRIVILEGES')";
-/// Since MySQL 8.0.16, a user needs one of them to end or see the session of a user with `SYSTEM_USER`.
+/// Since MySQL 8.0.16, a user needs one of these privileges to kill or see the session of a user with `SYSTEM_USER`.
 const RIGHTS_FOR_SYSTEM_USERS: &str = "SELECT CONCAT('' /*!80016 , 'PROCESS,SYSTEM_USER,ALL PRIVILEGES' */)";
 const NO_RIGHT: &str =
     "the old session belongs to another user; set upstream.username to a user with CONNECTION ADMIN";

@@ -41,7 +41,7 @@ impl ServerVariables {
                     }
                 }
             }
-            // Only a rule that observes lets this pass.
+            // A statement that sets the variable in a way the gate can't read passes only under a rule that observes.
             MessageSteps::Hides(name) => self.set(name, None),
             MessageSteps::Nothing | MessageSteps::Prepares(_) | MessageSteps::Detaches => {}
         }
@@ -83,7 +83,7 @@ impl ServerVariables {
                 known.value = value;
             }
             None => {
-                // A session has one or two, and keeps them while it is idle.
+                // Reserve exactly: a session has only one or two variables, and keeps them while it is idle.
                 self.0.reserve_exact(1);
                 self.0.push(UserVariable {
                     name: InlineBytes::from_slice(name),
@@ -96,7 +96,7 @@ impl ServerVariables {
 }
 
 impl UserVariable {
-    /// Whether the command sets it before it does anything else. If that fails, the server skips the rest.
+    /// Whether the command sets this variable before any other work. If the `SET` fails, the server skips that work.
     fn is_replaced_by(&self, command: &MessageSteps) -> bool {
         let MessageSteps::Runs(steps) = command else {
             return false;

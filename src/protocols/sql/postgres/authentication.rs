@@ -48,7 +48,7 @@ impl<'a> AuthenticationRelay<'a> {
             let (kind, body) = tokio::select! {
                 next = from_server(self.server) => next?,
                 response = from_client(self.client), if is_asked => {
-                    // A client without a password leaves here. The server logs that only after a reset.
+                    // A client without a password leaves here. Close gracefully, because the server would log a reset.
                     let response = response.inspect_err(|_| self.server.stream().forgive())?;
                     send_server(self.server, &message(b'p', &response)).await?;
                     is_asked = false;
@@ -111,8 +111,8 @@ impl<'a> AuthenticationRelay<'a> {
             .send(&message(b'R', &[&[0, 0, 0, SASL], SCRAM, &[0]].concat()))
             .await?;
         let response = from_client(self.client).await?;
-        // `y` says that the client would have used channel binding. The server refuses that, since it has
-        // offered it. The client signs the flag, so the gate can't change it.
+        // The SCRAM flag `y` says that the client would have used channel binding. The server refuses that flag,
+        // because the server did offer channel binding. The client signs the flag, so the gate can't change it.
         if response.get(SCRAM.len() + 4) != Some(&b'y') {
             return send_server(self.server, &message(b'p', &response)).await;
         }

@@ -42,7 +42,7 @@ type CancelPacket = Arc<[u8]>;
 #[derive(Clone)]
 struct CancelRoute {
     server: Arc<UpstreamConfig>,
-    /// Each open request has a permit. A session has only one, so its requests never overlap.
+    /// Each open request holds a permit. A session's semaphore has one permit, so its requests never overlap.
     open: Arc<Semaphore>,
 }
 
@@ -66,7 +66,7 @@ impl CancelKey {
         self.route.send(&self.packet).await;
     }
 
-    /// Waits until no request for this session is open, also none of its client. The caller has to limit the time.
+    /// Waits until no cancel request for this session is open, including the client's. The caller must limit the time.
     pub(crate) async fn requests_ended(&self) {
         let _none_is_open = self.route.open.acquire().await;
     }

@@ -245,7 +245,7 @@ impl DatabaseDialect for Postgres {
         ))
     }
 
-    /// The key is secret, so another server would ignore it.
+    /// `_is_lost` doesn't matter here: the cancel key is random, so another server would ignore the request.
     async fn cancel(&self, _: &Gate<SqlProtocol<Self>>, _is_lost: bool) {
         if let Some(key) = &self.cancel_key {
             key.cancel().await;

@@ -29,7 +29,7 @@ pub(super) async fn refuse(mut host: RefusedHost) -> io::Result<()> {
     send_error(host).await
 }
 
-/// The reason is chosen for its error code: with it, a client tries its next host, and `pg_isready` fails.
+/// Sends the error as `UpstreamUnreachable`. With that code, a client tries its next host, and `pg_isready` fails.
 async fn send_error(host: RefusedHost) -> io::Result<()> {
     let error = fatal(
         Reason::UpstreamUnreachable,

@@ -68,7 +68,7 @@ impl SessionQueries for Postgres {
     ) -> Result<Vec<ProbeFinding>, SqlQueryError> {
         let start = exact_time("backend_start");
         let run = exact_time(RUN);
-        // A pooler may send each statement to another server.
+        // A pooler may send each statement to another server, so the query itself checks the server's start time.
         let recorded = sessions.first().map(|it| hex_digits(&it.run)).unwrap_or_default();
         let pids = sessions.iter().fold(String::from(OWN_PID), |mut pids, session| {
             let _infallible = write!(pids, ", {}", session.id);
@@ -264,7 +264,7 @@ impl SessionPosition<'_> {
                     let value = String::from_utf8_lossy(value);
                     format!("SET LOCAL \"{name}\" = $${value}$$")
                 };
-                // A transaction that has failed would not pass its isolation level on.
+                // Roll back to the savepoint first, because a failed transaction would not chain its isolation level.
                 let again = [back, "RELEASE fencegate_proof", "ROLLBACK AND CHAIN"].map(String::from);
                 let all: Vec<String> = again.into_iter().chain(values.iter().map(set)).collect();
                 vec![inside(), batch(&all)]
@@ -273,10 +273,10 @@ impl SessionPosition<'_> {
     }
 }
 
-/// Statements that leave the client's unnamed statement alone. A Query would remove it.
+/// Encodes statements in the extended protocol, under a name. A simple Query would drop the client's unnamed statement.
 fn batch(statements: &[impl AsRef<str>]) -> Vec<u8> {
     let close = ["S", "P"].map(|kind| message(b'C', format!("{kind}{NAME}\0").as_bytes()));
-    // A batch that has failed has left its statement behind.
+    // Close first, because an earlier batch that failed has left its statement and portal open.
     let mut batch = close.concat();
     for sql in statements {
         batch.extend(message(
@@ -291,7 +291,7 @@ fn batch(statements: &[impl AsRef<str>]) -> Vec<u8> {
     batch
 }
 
-/// Reads the responses to the gate's statements. When it is dropped, the relay gets what is for the client.
+/// Reads the responses to the gate's statements. On drop, it puts the bytes for the client back into the inbox.
 struct OwnResponseReader<'a> {
     server: &'a mut UpstreamConn,
     kept: Vec<u8>,

@@ -181,7 +181,7 @@ impl SessionSettings {
         let readers: Vec<_> = readers.filter(|source| reads(source)).collect();
         let fences = rule.map_or(&[][..], |rule| &rule.fences);
         let is_first = fences.first().is_some_and(|fence| reads(&fence.token));
-        // The usual name stands for the first token, wherever the rule reads it in a login.
+        // `fencegate.token` sets the token of the rule's first fence, even if the rule reads that token elsewhere.
         let is_usual = is_same(RESERVED.as_bytes()) && (is_first || readers.is_empty());
         if readers.is_empty() && !is_usual {
             return Err(not_read(rule, &set.name));
@@ -201,7 +201,7 @@ impl SessionSettings {
             {
                 (vec![(set.name.clone(), text.clone())], Some(text.clone()))
             }
-            // A label without a token, such as a new `application_name`, presents nothing.
+            // A value in which the rule's pattern finds no token, such as a new `application_name`, presents nothing.
             AssignedValue::Text(text)
                 if readers
                     .iter()

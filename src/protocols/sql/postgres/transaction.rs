@@ -48,7 +48,7 @@ impl Postgres {
 /// See [`TransactionDialect::Task`].
 #[derive(Debug)]
 pub(crate) enum PostgresTask {
-    /// Answers a Sync that ends nothing. The server's response would belong to no batch.
+    /// Answers a Sync locally when the server has no open batch. The server's response would belong to no batch.
     Ready,
     /// Answers the message of this type and length with an error. With `ends`, the transaction is over after that.
     Fail {
@@ -160,7 +160,7 @@ impl TransactionDialect for Postgres {
         messages.confirm(server.conversation);
         *is_skipping = rest.has_failed;
         let (answered, is_ready) = match task {
-            // The client has got an error of the server, which skips this message.
+            // The client has already got an error from the server, and the server skips messages after an error.
             PostgresTask::Fail { .. } | PostgresTask::Refresh if rest.has_failed => (0, false),
             PostgresTask::Ready => (HEADER, true),
             PostgresTask::Fail {
@@ -247,8 +247,8 @@ impl TransactionDialect for Postgres {
     }
 }
 
-/// Reads the responses to all that the server has got, and ends a batch that the client has left open. With
-/// `cancelled`, such a batch fails, because its Sync could commit.
+/// Reads the responses to all messages that the server has got, and ends a batch that the client has left open. With
+/// `cancelled`, the gate makes such a batch fail first, because the Sync that ends it could commit.
 async fn finish_batch(
     server: &mut PostgresSideChannel<'_>,
     cancelled: Option<&CancelErrors>,

@@ -21,7 +21,7 @@ struct SiblingListeners<D> {
 }
 
 impl<D: DatabaseDialect> SqlHolder<'_, D> {
-    /// Whether the session may pipeline. The first session of a core for which this is false says so in the log.
+    /// Whether the session may pipeline. If not, this is logged once for each CPU core.
     pub(in crate::protocols::sql) fn may_send_ahead(&self) -> bool {
         let may = !self.may_lack_proof() && (self.is_in_reach_of_own_user() || self.has_only_account());
         if !may && !self.parts().0.has_logged_slow_batches.swap(true, Relaxed) {

@@ -28,7 +28,7 @@ use crate::protocols::sql::holder::SqlHolder;
 use crate::protocols::sql::identity::OwnSessionId;
 
 impl ProofState {
-    /// The session's identity for its record. The first connection without one says why in the log.
+    /// The session's identity for its record. If a session has none, the reason is logged, once for each CPU core.
     pub(super) fn identity<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> Option<SqlSessionId> {
         let why = match holder.proof_state.own.as_ref()? {
             Ok(own) => return Some(own.whole()),
@@ -61,7 +61,7 @@ pub(super) async fn identify<D: SessionQueries>(
     if !D::records_sessions(&gate.settings.options) || holder.rule().is_none() {
         return Ok(());
     }
-    // The session has the same server as the route. Otherwise its connection would be lost.
+    // The route still leads to the session's server. Otherwise the session's connection would be lost.
     let server = gate.route().and_then(|route| route.server());
     let server = server.as_ref().unwrap_or(&gate.listener.upstream.url).to_string();
     let address = conn.address();
@@ -210,9 +210,9 @@ impl OrphanProber {
         }
     }
 
-    /// Probes all unresolved orphans, and waits briefly for those that it has just killed, because this connection may
-    /// not be free again. It waits longer if an orphan's `settle_after` is over. A raise that had no login to probe with
-    /// may have passed that orphan, and then nothing else makes this client wait.
+    /// Probes all unresolved orphans. It waits briefly for those that it has just killed, because this connection may
+    /// not be free again. It waits longer for an orphan whose `settle_after` is over. An earlier raise may have ignored
+    /// that orphan for lack of a login to probe with, and then only this wait protects the client.
     async fn first_probe<D: SessionQueries>(
         &mut self,
         conn: &mut impl SqlConnection,
@@ -258,8 +258,8 @@ impl OrphanProber {
         Ok(())
     }
 
-    /// Probes these orphans, and reports the findings. Another user may see a session that this one can't. So an unseen
-    /// orphan is left to `settle_after` only with `is_last_resort`.
+    /// Probes these orphans, and reports the findings. Another user may see a session that this user can't. So an
+    /// inconclusive finding, which leaves the orphan to `settle_after`, is reported only with `is_last_resort`.
     async fn probe<D: SessionQueries>(
         &self,
         conn: &mut impl SqlConnection,
@@ -294,7 +294,7 @@ impl OrphanProber {
         Ok(())
     }
 
-    /// Lets the raises go on that have waited for this session's probe. No raise waits before the registry knows this prober.
+    /// Wakes the raises that wait for this session's probe. None waits unless the orphan registry refers to `checker`.
     fn release(&self) {
         if Arc::weak_count(&self.checker) > 0 {
             self.keeper.close_orphans();
@@ -335,7 +335,7 @@ impl OrphanProber {
         }
     }
 
-    /// The orphans to probe. If the gate has `upstream.username`, that user probes each orphan first.
+    /// The orphans to probe. If the gate has `upstream.username`, only those that this user has probed already.
     fn unresolved(&mut self) -> Vec<Arc<OrphanedSession>> {
         self.seen = self.keeper.orphans().count();
         let mut orphans = self.recognize_orphans();

@@ -92,7 +92,7 @@ pub(crate) trait SessionQueries: DatabaseDialect {
         conn: &mut impl SqlConnection,
     ) -> impl Future<Output = Result<Vec<String>, SqlQueryError>> + Send;
 
-    /// For a user who has these rights: whether it sees the sessions that it still may not end.
+    /// For a user who has these rights: whether the user can at least see the sessions that it still may not kill.
     fn sees_all(_conn: &mut impl SqlConnection) -> impl Future<Output = Result<bool, SqlQueryError>> + Send {
         async { Ok(true) }
     }
@@ -193,8 +193,8 @@ async fn probe_as_own_user<D: SessionQueries, L: SqlConnection>(
     probing.await.map_err(|_| BROKE.into())
 }
 
-/// Revokes the proof for a session if its database has gained a remote part since the session's login. If the gate's user
-/// may not log in to that database, the parts in the session's record count.
+/// Revokes the proof for a session if its database has gained a remote part ([`SessionQueries::REMOTE_PARTS`]) since
+/// the session's login. If the gate's user may not log in to that database, the parts in the session's record count.
 async fn recheck_in_databases<
     D: SessionQueries,
     L: SqlConnection,
@@ -272,7 +272,7 @@ async fn probe<D: SessionQueries>(
     Ok(identities.into_iter().map(finding).collect())
 }
 
-/// Takes proof back for the sessions whose work may outlive them. `database` is that of the connection.
+/// Revokes the proof for the sessions whose work may go on after they are killed. `database` is the connection's.
 async fn revoke_if_uncovered<D: SessionQueries>(
     conn: &mut impl SqlConnection,
     database: Option<&String>,
@@ -309,6 +309,6 @@ const ELSEWHERE: NoProofReason =
     NoProofReason::Elsewhere("the old session was on another server, or the server has been restarted");
 const BROKE: &str = "the connection broke";
 const FORMAT: u32 = 1;
-/// The format for a session whose work may outlive it. Gates before 0.7.0 would take the end of such a session for proof,
-/// so it gets a format that they can't read.
+/// The format for a session whose work may go on after it is killed. Gates before 0.7.0 would take the kill as proof,
+/// so such a record gets a format that they can't read.
 const FORMAT_UNCOVERED: u32 = 2;

@@ -97,8 +97,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         self.cover().gap(&self.remote.parts)
     }
 
-    /// False if the end of the session surely proves that its writes are over. It is a quick check, and may be true
-    /// without need.
+    /// Whether killing the session might not prove that its writes are over. This check is quick and conservative:
+    /// it can be true although there would be proof.
     #[inline]
     pub(in crate::protocols::sql) fn may_lack_proof(&self) -> bool {
         !self.can_be_found() || !self.remote.parts.is_empty()
@@ -147,8 +147,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         }
     }
 
-    /// Asks again after the gate has cancelled a statement, because a part may be newer than the session. The
-    /// session's transaction may be rolled back. False if the connection can't be used any more.
+    /// Queries the remote parts again after the gate has cancelled a statement, because one may have been added since
+    /// the login. The session's transaction may be rolled back. False if the connection can't be used any more.
     pub(in crate::protocols::sql) async fn refresh_remote_parts(
         &mut self,
         dialect: &D,
@@ -180,7 +180,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
             self.link.conversation.set_interrupted(false);
             return self.settle();
         };
-        // The rest of a message needs the flight of its beginning.
+        // In the middle of a message, keep the flight (the permit to send), because the rest of the message needs it.
         if let Some(flight) = self.flight.take_if(|_| !self.link.conversation.is_sending()) {
             self.link.conversation.set_interrupted(false);
             self.holder.leave_running(flight, &mut self.record, &why);
@@ -194,5 +194,5 @@ const DETACHING: [(&str, &str); 2] = [
     ("dblink", "dblink_send_query"),
     ("pg_background", "pg_background_"),
 ];
-/// The timeout for the query. A new holder waits meanwhile, and a pooler may have no connection for it.
+/// The timeout for querying the remote parts. A new holder waits meanwhile, and a pooler may have no free connection.
 const QUERY_MAX: Duration = Duration::from_secs(5);

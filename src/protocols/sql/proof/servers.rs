@@ -15,8 +15,8 @@ use crate::decide::proof::{OrphanedSession, ProbeFinding};
 use crate::gate::PROOF_MAX;
 use crate::gate::upstream::{PollError, ProbeTarget, RecordedAddress, SessionProber, UpstreamRoute};
 
-/// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`, to the given
-/// database or else to the usual one. It gets the server's URL in the configuration, and where to connect.
+/// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`. Its arguments are the
+/// server's URL in the configuration, the address to connect to, and a database (`None` for the default one).
 pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output = Result<L, PollError>>>(
     (upstream, route): (&UpstreamConfig, Option<&Arc<UpstreamRoute>>),
     orphans: &[Arc<OrphanedSession>],

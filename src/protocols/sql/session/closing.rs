@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub(super) struct GracefulClose {
-    /// When the session first came to rest during the shutdown.
+    /// When the session was first at rest (no statement or transaction open) during the shutdown.
     first_rest: Option<Instant>,
     /// Set while the session is at rest.
     pause_ends: Option<Instant>,

@@ -38,7 +38,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
             return Poll::Ready(Ok(()));
         }
         if self.answer_len > 0 {
-            // The server waits for the client from now on, so the rest of the time is not its work.
+            // From now on the server waits for the client to read, so stop measuring the server's time here.
             self.holder.check_duration(self.sent_at.take());
         }
         let idle_timeout = gate.settings.limits.idle_timeout;

@@ -52,8 +52,8 @@ pub(crate) trait TransactionDialect: DatabaseDialect {
         len: usize,
     ) -> Result<RelayAction<Self::Task>, SqlSessionEnd>;
 
-    /// A statement of the gate that goes in front of the message that [`TransactionDialect::next_action`] has just let go,
-    /// without a wait for its response. Only a message that finds the outbox empty can have one.
+    /// A statement of the gate to send right before the message that [`TransactionDialect::next_action`] has just let
+    /// go. The gate doesn't wait for its response. This is called only if the outbox is empty.
     fn preface(&mut self, _conversation: &mut Self::Conversation) -> Option<Vec<u8>> {
         None
     }
@@ -89,15 +89,16 @@ pub(crate) trait TransactionDialect: DatabaseDialect {
         transaction: &SqlTransaction,
     ) -> impl Future<Output = Result<Flight<'k>, SqlSessionEnd>> + Send;
 
-    /// Probes new orphaned sessions before a transaction begins, if that may not be possible when its token comes.
+    /// Probes new orphaned sessions (those with lost responses) before a transaction begins. A dialect needs this if it
+    /// may be unable to probe later, when the token comes.
     fn check_new_orphans(
         _session: &mut SqlSession<'_, Self>,
     ) -> impl Future<Output = Result<(), SqlSessionEnd>> + Send {
         async { Ok(()) }
     }
 
-    /// Reads the responses to all that the server has got, and breaks off what the client has not finished. The error
-    /// of a cancelled statement is replaced.
+    /// Reads the responses to all messages that the server has got, and aborts any batch that the client has left open.
+    /// The server's error for a cancelled statement is replaced by one from `cancelled`.
     fn quiesce(
         channel: &mut SideChannel<'_, Self::Conversation>,
         cancelled: &CancelErrors,
@@ -225,8 +226,8 @@ impl<C: SqlConversation> TransactionRelay<C> {
         }
         session.record_move();
         poll_fn(|cx| {
-            // A pool has to learn of a lost lease before its next transaction. A transaction that is under fences
-            // already learns it from them.
+            // A pool has to learn of a lost lease before its next transaction. A transaction that is already admitted
+            // learns of it from its fences.
             let expiry = self.expiry.as_mut().filter(|_| !self.transaction.is_bound());
             if expiry.is_some_and(|expiry| expiry.poll_expired(cx).is_ready()) && session.holder.is_enforced()
             {
@@ -300,7 +301,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
             ..
         } = &mut *session;
         let before = link.client.inbox.len();
-        // Inside the `match`, the result of `?` would take room in the future of each idle session.
+        // With the `?` inside the `match`, its temporary would enlarge the future of each idle session.
         let next = dialect.next_action(&mut self.transaction, holder, link, len)?;
         match next {
             // The dialect has rewritten the message.

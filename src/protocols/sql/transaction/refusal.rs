@@ -95,7 +95,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
             );
         drop(channel);
         if !is_usable {
-            // Nothing of the client's can take effect any more, whatever has become of the gate's own statements.
+            // None of the client's statements can take effect any more, even if the gate's own statements have failed.
             session.link.conversation = at_rest;
             return Err(end);
         }
@@ -108,9 +108,9 @@ impl<C: SqlConversation> TransactionRelay<C> {
         Ok(())
     }
 
-    /// Whether the session stays open after a `not-owner` refusal. That refusal usually ends it, so that its pool looks
-    /// for a gate with a lease. But a session that has just come to a gate without a lease has found no better one. A
-    /// login for each refused transaction would only load the server.
+    /// Whether the session stays open after a `not-owner` refusal. That refusal usually ends the session, so that its
+    /// pool looks for a gate with a lease. But if the session has only just connected to a gate without a lease, the
+    /// pool has found no better gate. A new login for each refused transaction would only load the server.
     fn stays_without_lease<D: TransactionDialect<Conversation = C>>(
         &self,
         session: &SqlSession<'_, D>,

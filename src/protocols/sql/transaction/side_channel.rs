@@ -110,7 +110,7 @@ impl<'a, C: SqlConversation> SideChannel<'a, C> {
 
 impl<C: SqlConversation> Drop for SideChannel<'_, C> {
     fn drop(&mut self) {
-        // The socket would not wake the relay for what has been read already.
+        // Take the bytes that were read already, because the socket would not wake the relay for them.
         while self.is_at_rest() && matches!(self.take_piece(), Ok(true)) {}
         *self.response_len = self.responses.len();
         put_before(&mut self.server.inbox, &self.responses);

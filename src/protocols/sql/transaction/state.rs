@@ -67,10 +67,10 @@ pub(crate) enum RestartLoss {
     #[default]
     None,
     /// Values of the gate's names.
-    /// Other settings.
     Presented,
-    /// The client has read something.
+    /// Other settings.
     Settings,
+    /// The client has read something.
     Read,
 }
 
@@ -289,7 +289,7 @@ impl SqlTransaction {
             Some(_) => return refuse(Reason::NotAllowed, CHANGED),
             None => {}
         }
-        // The usual name stands for the first token, whatever name the rule reads.
+        // `D::TOKEN` sets the token of the rule's first fence, even if the rule reads that token under another name.
         let edit = |login: &mut DatabaseLogin| match is_read {
             true => {
                 login.settings.retain(|(other, _)| !is_same(other));

@@ -12,7 +12,7 @@ use crate::net::{NetStream, SplicePipe};
 #[derive(Debug, Default)]
 pub struct RelayBuf {
     buf: ByteBuf,
-    /// While there is one, the buffer is empty.
+    /// While there is a pipe, `buf` is empty.
     pipe: Option<SplicePipe>,
     /// The system has refused a pipe.
     is_pipe_refused: bool,

@@ -29,7 +29,7 @@ impl TcpSession<'_, '_> {
     /// The backend has just closed its side.
     pub(super) fn take_store_end(&mut self) {
         let end = match self.to_backend {
-            // The backend can't have read an end that still waits in our kernel.
+            // The backend can't have read an EOF that still waits in the gate's kernel.
             ToBackendState::Ended(_) if !self.conn.has_unsent() => StoreEnd::AfterOurs,
             ToBackendState::Open if self.outbox.is_empty() && self.conn.has_delivered_all() => {
                 StoreEnd::First
@@ -58,7 +58,7 @@ impl TcpSession<'_, '_> {
                 return flight.settle();
             }
             StoreEnd::AfterOurs => "after-close",
-            // It may have closed its side before it had read everything.
+            // The backend may have closed its side before it had read everything.
             StoreEnd::First | StoreEnd::Early => {
                 self.conn.allow_no_pause();
                 Reason::UpstreamFailed.as_str()

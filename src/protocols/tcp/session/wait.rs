@@ -110,7 +110,7 @@ impl TcpSession<'_, '_> {
         let stream = self.conn.stream();
         ready |= !self.outbox.is_empty() && stream.poll_write_ready(cx).is_ready();
         ready |= self.wants_backend() && stream.poll_read_ready(cx).is_ready();
-        // The next wait then has another deadline.
+        // A shutdown ends this wait, so that the next wait gets the shutdown's deadline.
         ready |= !self.stopping && closing.poll(cx).is_ready();
         if ready {
             return Poll::Ready(TcpWakeup::Ready);

@@ -173,8 +173,8 @@ fn check_table(table: &TableName) -> String {
     )
 }
 
-/// A statement that fails if a guarded table was renamed. Triggers keep their names in a rename, so the guard of a
-/// new table with the old name would take them away from the renamed table.
+/// A statement that fails if a guarded table was renamed. Its triggers keep their names in a rename. So installing a
+/// guard on a new table with the old name would remove the triggers of the renamed table.
 fn check_not_renamed(table: &TableName) -> String {
     let triggers = format!(
         "FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = {}",
@@ -221,8 +221,8 @@ fn check_column(table: &TableName, (name, encoding): (&str, ColumnEncoding)) -> 
     )
 }
 
-/// A statement that fails with `message` unless the condition is true. Outside a routine, MySQL has no `IF`
-/// around a `SIGNAL`. But its error for a wrong `sql_mode` repeats the value, up to the first comma.
+/// A statement that fails with `message` unless the condition is true. Outside a routine, MySQL has no `IF` around a
+/// `SIGNAL`. So this sets `sql_mode` to the message: the server's error repeats a wrong value, up to the first comma.
 fn assertion(condition: &str, message: &str) -> String {
     format!("SET sql_mode = IF({condition},\n  @@sql_mode, 'fencegate guard: {message}')")
 }

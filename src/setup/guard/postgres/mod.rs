@@ -34,7 +34,8 @@ pub(super) fn install(TableGuard { table, policy }: &TableGuard) -> String {
     };
     let creation = format!(
         include_str!("create.sql"),
-        // A renamed table keeps its function. The guard of a new table with the old name must not change that body.
+        // The name includes a hash of the body. A renamed table keeps its function, and the guard of a new table
+        // with the old name must not overwrite that function with other code.
         function = object_name(table, &format!("{}\n{body}", table.name)),
         body = body,
         events = events,

@@ -68,8 +68,9 @@ pub(super) async fn try_late(
     last
 }
 
-/// The write methods that the gate neither always refuses nor exempts. The gate is asked for a report on each method.
-/// Each must have the same resources as in the first report, because the user has agreed to new tokens only for these.
+/// The write methods that the gate neither always refuses nor exempts. The gate is asked how it would fence each one.
+/// Each method must have the same resources as in the gate's first report, because the user has agreed to raise the
+/// tokens of only those resources.
 async fn fenced_methods(
     file: &mut ScratchFile<'_>,
     gate: &TargetGate,

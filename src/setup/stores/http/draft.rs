@@ -173,8 +173,8 @@ fn rules(draft: &mut ConfigDraft, listener: &str, folder: &HttpLocation<'_>) -> 
         }
     };
     vec![
-        // The name must not be `move`. `fencegate check` takes that name as a sign that `init` has not checked
-        // whether the folders have separate data.
+        // This rule must not be named `move`. For `fencegate check`, that name marks a rule from an `init` that has not
+        // checked whether the folders have separate data.
         rule("move_or_copy", &below, &["MOVE", "COPY"]).with("fences", vec![fence.clone(), destination]),
         rule("job", &below, &[]).and(fence.clone()),
         rule("folder", &format!("/{pattern}"), &[]).and(fence),

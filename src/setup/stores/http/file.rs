@@ -21,7 +21,7 @@ pub(super) struct ScratchFile<'p> {
     pub login: HttpStoreLogin,
     /// The version ids that the writes have created in a versioned bucket.
     pub versions: Vec<String>,
-    /// Whether no file can be written, so that HEAD requests which only the gate judges replace the writes (`claims.rs`).
+    /// Whether no file can be written. Each write is then replaced by a HEAD that only the gate judges (`claims.rs`).
     pub is_claimed: bool,
     /// The header fields that the bucket's policy requires on a write.
     pub required_headers: RequiredHeaders,
@@ -169,8 +169,8 @@ impl<'p> ScratchFile<'p> {
         self.send(gate, &port, head, body).await
     }
 
-    /// Sends a HEAD for the file with one further field. That field makes the gate judge a write (`claims.rs`), or report
-    /// how it would fence one.
+    /// Sends a HEAD for the file with one extra header field. The field asks the gate either to check the HEAD as if it
+    /// were a write (`claims.rs`), or to report how it would fence a write.
     pub async fn head(
         &mut self,
         gate: &TargetGate,

@@ -73,8 +73,8 @@ async fn why_login_is_unchecked(
     folder: &HttpLocation<'_>,
 ) -> io::Result<Option<String>> {
     let HttpStoreLogin::Password { user, password } = &folder.login else {
-        // With `--service` this is an error: the configuration would check no login, and a second run can't
-        // replace it.
+        // With `--service` this is an error. The configuration would check no login, and a second run of `init` can't
+        // replace that configuration.
         if draft.options.is_for_unit && folder.anonymous.status() == 401 && folder.url.login().user.is_some()
         {
             return Err(io::Error::other(format!(

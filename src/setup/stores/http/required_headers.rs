@@ -23,7 +23,7 @@ impl RequiredHeaders {
         // Stores accept a client's own encryption key only over TLS.
         let usual = usual.into_iter().chain(has_tls.then_some(&OWN_KEY[..]));
         let mut all = Vec::new();
-        // A statement may be about other objects, so each usual set is also tried without the policy's fields.
+        // A policy's statement may be about other objects, so each set is also tried without the policy's fields.
         let plain = usual.clone().map(|fields| RequiredHeaders::default().and(fields));
         for required_headers in usual.map(|fields| named.and(fields)).chain(plain) {
             if !required_headers.0.is_empty() && !all.contains(&required_headers) {

@@ -60,7 +60,7 @@ async fn excess_right(
         }
         _ => {}
     }
-    // The store is closed to direct writes, so only the job's policies show whether one would otherwise be allowed.
+    // The store denies all direct writes. So only the job's policies show whether the job has the right to write.
     let policy = account::policy(&server.with_path(&target.path), login).await?;
     let object = format!("arn:aws:s3:::{}/{}", target.path, target.name);
     let may_write = !policy.is_object() || may_allow(&policy, "s3:PutObject", &object);

@@ -166,8 +166,8 @@ fn request(
         ("x-amz-decoded-content-length", &*len),
         ("x-amz-trailer", CHECKSUM),
     ];
-    // The payload has no hash. A hash would make the store refuse a cut upload that it might keep from another
-    // client.
+    // The request has no payload hash. With a hash, the store would refuse a cut upload, although it might keep the
+    // cut upload of a client that sends no hash.
     let (fields, payload): (&[_], _) = match framing {
         UploadFraming::Length => (&[], "UNSIGNED-PAYLOAD"),
         UploadFraming::Chunked => (&[("transfer-encoding", "chunked")], "UNSIGNED-PAYLOAD"),

@@ -62,8 +62,8 @@ fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
 }
 
 /// Probes over TLS. MariaDB's automatic certificate is accepted unchecked, because no CA file can vouch for it. An
-/// impostor gains nothing from that: it has got the same login without TLS, and could also have said that it has
-/// no TLS.
+/// impostor gains nothing from that: the first probe has already sent the same login without TLS, and an impostor
+/// could also claim to have no TLS.
 async fn write_over_tls(probe: &BypassProbe<'_>, login: &Opts) -> Result<BypassVerdict, Error> {
     let checked = write(probe, login).await;
     if probe.server.asks_for_check() || !checked.as_ref().is_err_and(mysql::is_of_tls) {

@@ -74,7 +74,7 @@ pub(super) async fn close(account: &SqlAccount<'_>, info: &MysqlServerInfo) -> i
 /// name. So the same statement gives that name to a locked stand-in with the job's grants.
 fn move_account(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> String {
     let MysqlServerInfo { gate, hosts, .. } = info;
-    // A gate that has moved may come back to an address at which an earlier move has left a stand-in.
+    // If the gate has moved back to an earlier address, a stand-in may have that address already. Drop it first.
     let make_room = match hosts.contains('%') {
         true => String::new(),
         false => format!(

@@ -84,8 +84,8 @@ impl StoreDriver for MysqlStore {
         Some(users)
     }
 
-    /// The login asks the gate whether it can end sessions at the server. With that question, a gate lets the server
-    /// check a login that has no token.
+    /// The login carries a question to the gate: whether it can end sessions at the server. This question makes a gate
+    /// pass the login on to the server for checking, although the login has no token.
     async fn try_anonymous(
         &self,
         client: AnonymousClient<'_>,

@@ -20,8 +20,8 @@ pub(super) struct MysqlServerInfo {
 }
 
 impl MysqlServerInfo {
-    /// Queries the server for `init`. It is an error if the job's hosts would gain this host's account through the
-    /// gate.
+    /// Queries the server for `init`. It is an error if the account is only for this host, because the job's hosts could
+    /// then use it through the gate.
     pub async fn of(
         draft: &ConfigDraft,
         account: &SqlAccount<'_>,

@@ -105,8 +105,8 @@ async fn write(client: &Client, table: &str) -> Result<BypassVerdict, Error> {
     })
 }
 
-/// Turns an error into a verdict. A wrong password doesn't show a closed store: the job has the right password,
-/// because it needs that at the gate too.
+/// Turns an error into a verdict. A refused password doesn't show that the store is closed. The job must have the
+/// right password, because it needs that password at the gate too.
 fn judge(error: &Error) -> BypassVerdict {
     let Some(error) = error.as_db_error() else {
         return BypassVerdict::Unknown(text_of(error));

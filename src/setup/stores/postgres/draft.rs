@@ -69,8 +69,8 @@ async fn add_listener(
         let reachable = ReachableDatabases::of(draft, account, &existing_jobs.databases).await?;
         rules.extend(reachable.rules(draft, account, &resource));
     }
-    // The gate's own session uses another database if it can. Otherwise it would keep the job from dropping its
-    // database.
+    // The gate's own session logs in to a maintenance database if it can. A session in the job's database would keep
+    // the job from dropping that database.
     let own = first
         .log_in(MAINTENANCE[0])
         .await

@@ -159,8 +159,8 @@ async fn close_by_network(
     url: &Endpoint,
     topology: &RedisTopology,
 ) -> io::Result<()> {
-    // To `verify`, a server behind a firewall looks like a mistyped address. It can rule out a mistyped address only
-    // for the gate's upstream.
+    // To `verify`, a server behind a firewall looks like a mistyped address. It can rule out a typo only for the
+    // server that is the gate's upstream.
     let others = match topology.servers.len() {
         1 => String::new(),
         _ => format!(

@@ -46,7 +46,7 @@ impl ScratchKey<'_> {
     }
 
     /// Sends a command to the gate through a local port that adds the token, and follows one redirect of a cluster.
-    /// The local port has rewritten that redirect to the address of another local port.
+    /// The local port rewrites such a redirect, so that it names another local port.
     pub async fn command(
         &self,
         gate: &TargetGate,

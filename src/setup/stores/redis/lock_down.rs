@@ -20,7 +20,7 @@ use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions};
 use crate::setup::stores::step::{LockDownStep, script};
 
-/// A Redis user whose login the gate checks, and as whom the gate also logs in.
+/// A Redis user that appears twice in a listener: the job logs in to the gate as this user, and the gate to Redis.
 struct RedisAccount<'l> {
     user: &'l str,
     /// The files with the job's password and with the gate's. Both have the same password until the lock-down.
@@ -133,9 +133,9 @@ impl RedisAccount<'_> {
     ) -> String {
         let upstream = &listener.upstream;
         let authority = url.authority().unwrap_or_default();
-        // The script keeps the gate's password if it has this form. Up to version 0.8, that password had no prefix, so
-        // it can't be told from an earlier password of the job. With several gates it is kept all the same, because
-        // the other gates would not learn of a new password.
+        // The script keeps the gate's password if it matches this pattern. A password from version 0.8 or earlier has
+        // no prefix, so it can't be told from an earlier password of the job. With several gates, such a password is
+        // kept all the same, because the other gates would not learn of a new one.
         let form_to_keep = match options.existing.may_have_several_gates() {
             true => "(fencegate-)?[0-9a-f]{40}",
             false => "fencegate-[0-9a-f]{40}",

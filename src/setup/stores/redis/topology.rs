@@ -42,7 +42,7 @@ struct SentinelGroup {
 }
 
 impl RedisTopology {
-    /// Discovers the topology. For a URL of Sentinels, `service` is the name of the primary that it has.
+    /// Discovers the topology. If the URL names Sentinels, `service` is the name under which they know the primary.
     pub async fn find(url: &Endpoint, service: Option<String>) -> io::Result<RedisTopology> {
         let mut redis = open(url, &url.address()).await?;
         let info = redis

@@ -58,7 +58,7 @@ impl S3LockDownMethod {
         })
     }
 
-    /// The method of an existing listener. A listener from an earlier version gets the secret that it lacks.
+    /// The method of an existing listener. If an earlier version wrote the listener without a secret, this adds one.
     pub fn of_existing(
         draft: &mut ConfigDraft,
         listener: &ExistingListener,

@@ -110,8 +110,8 @@ impl MinioJob<'_> {
         Ok(format!("{} <<'POLICY'\n{policy:#}\nPOLICY", call("deny", words)))
     }
 
-    /// One call of a shell function for each access key. The function handles the denials that other set-ups have
-    /// left.
+    /// One call of the shell `function` for each access key. That function deals with the denying policies that other
+    /// lock-downs have left.
     fn for_each_key(&self, function: &str, options: &LockDownOptions) -> Vec<String> {
         let kind = match options.direction {
             LockDownDirection::Close => "all",

@@ -15,7 +15,7 @@ use crate::clients::http::{HttpStoreLogin, field};
 use crate::setup::draft::{ConfigDraft, ProxySetup};
 use crate::setup::stores::location::{HttpLocation, summarize_response};
 
-/// The `Host` that the job must sign. `None` if the same store is shown to answer under the address of a local port.
+/// The `Host` that the job must sign. `None` if the store is shown to accept a local port's address as `Host`.
 pub(super) async fn needed_host(bucket: &HttpLocation<'_>) -> io::Result<Option<String>> {
     Ok((!takes_any_name(bucket).await?).then(|| bucket.url.host().to_owned()))
 }

@@ -17,8 +17,8 @@ impl PolicyResources {
         let mut names = BTreeSet::new();
         for path in paths {
             let name = with_wildcards(path.trim_matches('/'));
-            // The bucket itself is included, because a change of it can change each object. A name with a wildcard is
-            // left out, because it would also match all objects.
+            // The bucket itself is included, because a change of the bucket can affect each object. A bucket name with
+            // a wildcard is left out, because it would also match all objects.
             names.extend(
                 name.split('/')
                     .next()

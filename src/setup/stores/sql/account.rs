@@ -164,8 +164,8 @@ impl<'u> SqlAccount<'u> {
         }
     }
 
-    /// The whole server as the data of a new rule. `id` comes from the one host that has answered, so it is
-    /// ignored if the URL has several hosts.
+    /// Describes the whole server as the data that a new rule fences. The server's `id` comes from the one host that
+    /// has answered, so it is ignored if the URL has several hosts.
     pub fn target<'t>(&'t self, id: Option<&'t str>) -> RuleTarget<'t> {
         RuleTarget::server(
             &self.server,

@@ -93,7 +93,7 @@ impl ExistingJobs {
     }
 }
 
-/// Fails if the rule matches the account, and belongs to another job or fences one of its databases already.
+/// Fails if the rule matches the account, and belongs to another job or already fences a database of that account.
 fn check(
     listener: &ExistingListener,
     rule: &ExistingRule,

@@ -6,8 +6,8 @@ use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::{ExistingListener, ExistingRule};
 use crate::setup::error::SetupInputError;
 
-/// A URL for each user and database in the listener's rules. `maintenance_databases` are maintenance databases, such as `postgres`.
-/// Such a database counts only if a resource is named after it. A rule without a database gets `fallback`, if any.
+/// A URL for each user and database in the listener's rules. A database in `maintenance_databases`, such as `postgres`,
+/// counts only if a resource is named after it. A rule without a database gets `fallback`, if any.
 pub(in crate::setup::stores) fn urls_of(
     listener: &ExistingListener,
     server: &Endpoint,

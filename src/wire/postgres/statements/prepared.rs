@@ -29,7 +29,7 @@ pub(super) struct PreparedAssignments {
     pub(super) assignments: Vec<SettingAssignment>,
     /// A bit for each parameter that can be the name of a setting. Bit 0 stands for `$1`.
     pub(super) parameters: u64,
-    /// The statement does nothing but assign, and it is certain that the server has no other statement under its name.
+    /// The statement only assigns reserved names, and the server certainly has no other statement under this name.
     pub(super) only_assigns: bool,
     /// A `DEALLOCATE` or `DISCARD` was sent for the statement. That can fail, so the entry stays until its space or its
     /// name is needed.
@@ -188,7 +188,7 @@ impl PreparedStatements {
         for (name, errors, parsed) in &self.unconfirmed {
             if let Some(prepared) = self.prepared.get_mut(name) {
                 prepared.only_assigns &= *errors == conversation.errors();
-                // The server has answered everything, and has parsed nothing.
+                // The server has answered everything and no Parse has succeeded since, so this Parse has failed.
                 if is_idle && *parsed == conversation.parsed() {
                     prepared.assignments.clear();
                 }

@@ -12,7 +12,7 @@ pub(crate) struct NodeLine<'l> {
     pub(crate) id: &'l str,
     /// The node's host name, or else its IP address, and its port.
     pub(crate) address: (&'l str, &'l str),
-    /// When the ping was sent that has no response yet, or 0.
+    /// The time of the oldest unanswered ping, or 0.
     pub(crate) ping_at: Option<u64>,
     pub(crate) pong_at: Option<u64>,
     pub(crate) epoch: Option<u64>,

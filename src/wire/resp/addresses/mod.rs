@@ -134,7 +134,7 @@ pub(crate) fn rewrite(
     route: NodeRouter<'_>,
 ) -> Result<Vec<u8>, RewriteError> {
     let mut tree = RespTree::read(value).ok_or(RewriteError::Unreadable)?;
-    // A node that has lost its address has no port.
+    // A node without a port has lost its address, so there is nothing to replace.
     let route: NodeRouter<'_> = &mut |node| match node.ports.is_empty() {
         true => NodeRoute::Unchanged,
         false => route(node),

@@ -45,7 +45,7 @@ pub(super) fn info(reply: &mut RespTree, route: NodeRouter<'_>) {
     let RespTree::Bulk(_, text) = reply else {
         return;
     };
-    // Other lines have paths, which need not be UTF-8.
+    // The text is split as bytes, because some lines have file paths, which need not be UTF-8.
     let lines = || text.split_inclusive(|byte| *byte == b'\n');
     let value_of = |key| lines().find_map(|line| field(line).filter(|field| field.0 == key));
     let primary = value_of("master_host").zip(value_of("master_port"));

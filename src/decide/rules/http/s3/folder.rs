@@ -16,7 +16,7 @@ pub(super) struct FolderRules<'r> {
     pub(super) rules: Vec<&'r HttpRule>,
     /// Whether these rules match every key below the folder.
     pub(super) cover_all_keys: bool,
-    /// Whether there is such a rule, none of them denies, and all keys that they match have the same resources.
+    /// Whether `rules` is not empty, no rule in it denies, and all matched keys have the same resources.
     pub(super) share_resources: bool,
 }
 

@@ -53,7 +53,7 @@ struct S3Extractor<'r, 'a, 's> {
     /// The first enforcing rule that matches an object, or else the first rule that matches one.
     rule: Option<&'r HttpRule>,
     needs_keys: bool,
-    /// The index of the latest key that was judged while nothing refused the request.
+    /// The index of the last key that was judged before any refusal. After a refusal, this key is its cause.
     key: Option<usize>,
     /// Some written key matches no rule if its backslashes are read as slashes.
     is_unmatched_with_slashes: bool,
@@ -213,7 +213,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         found: Option<&'r HttpRule>,
         view: &RequestView<'_>,
     ) -> Result<(), RuleObjection> {
-        // The first pass has applied `unmatched` to the key as written, and this second reading reaches no fence.
+        // The first pass has applied `unmatched` to the key as written. With slashes, the key reaches no fence.
         if found.is_none() && self.scratch.segments.backslashes == BackslashMode::Slashes {
             self.is_unmatched_with_slashes |= view.write;
             return Ok(());
@@ -238,7 +238,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
             .map_err(ambiguous)
     }
 
-    /// Applies the rule for the request's own path if that rule denies. It does so even if the objects are elsewhere.
+    /// Applies the rule for the request's own path if that rule denies, even if the affected objects have other paths.
     fn refuse_if_denied(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
         match self.find(view)? {
             Some(rule) if rule.action == RuleAction::Deny => self.apply_rule(Some(rule), view),

@@ -28,7 +28,7 @@ impl S3Domains {
 }
 
 impl PathSegments {
-    /// Reads the path of a request. `bucket` is the one in its host name.
+    /// Reads the path of a request. `bucket` is the bucket in the request's host name, if any.
     #[inline]
     pub(super) fn read_target(
         &mut self,
@@ -174,8 +174,8 @@ impl PathSegments {
             }
             start = end + 1;
         }
-        // Ceph, for example, treats `:lake` and `tenant:lake` as the bucket `lake`. `$` is allowed because Arrow
-        // requests a bucket with `$`, and recognises the kind of store by the error.
+        // Only plain bucket names pass: Ceph, for example, treats `:lake` and `tenant:lake` as the bucket `lake`. `$`
+        // is allowed because Apache Arrow requests a bucket with `$`, and recognises the kind of store by the error.
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'$');
         match self.text == "/" || !self.firm.is_empty() && self.at(0).bytes().all(is_plain) {
             true => Ok(()),

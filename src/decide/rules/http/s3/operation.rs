@@ -69,7 +69,7 @@ impl<'a> S3WriteFields<'a> {
         found
     }
 
-    /// Adds what the query says. A presigned URL can have there what other requests have in their header.
+    /// Adds what the query says. A presigned URL can carry in its query what other requests send as header fields.
     pub(super) fn read_query(&mut self, query: &'a str) -> Result<(), &'static str> {
         // Most SDKs send only the name of the operation.
         if query == "x-id=PutObject" {

@@ -28,8 +28,8 @@ impl KeySpec {
         if !writes {
             return self.find_from(first, words, count, keys);
         }
-        // The specification describes only the keyword's first occurrence, but the command may use another one. The
-        // first one can be a value that looks like the keyword, or an option that a later one replaces.
+        // The specification describes only the keyword's first occurrence, but the command may use a later one. The
+        // first occurrence can be a value that looks like the keyword, or an option that is overridden by a repeat.
         let mut positions: SmallVec<[i64; 4]> = positions.collect::<Result<_, _>>()?;
         positions.insert(0, first);
         if positions.len() == 1 || matches!(self.find, FindKeys::Range { last: 0.., .. }) {
@@ -37,7 +37,7 @@ impl KeySpec {
                 .iter()
                 .try_for_each(|at| self.find_from(*at, words, count, keys));
         }
-        // These keys can reach to the end of the command, so that each later word can be one.
+        // These keys can reach to the end of the command, so every later word counts as a key.
         let first = positions.iter().fold(first, |first, at| first.min(*at));
         add_positions((first, i64::MAX, 1), self.access, (words.len(), count), keys)
     }

@@ -37,7 +37,7 @@ impl CommandOptions {
             "sort" => (Some((1, KeyAccess::Read)), 2, SORT),
             "georadius" => (Some((1, KeyAccess::Read)), 6, GEORADIUS),
             "georadiusbymember" => (Some((1, KeyAccess::Read)), 5, GEORADIUS),
-            // With COPY the key stays as it is here, but it is written on the other server.
+            // With COPY the key is unchanged on this server, but it is written on the target server.
             "migrate" => (Some((3, KeyAccess::Write)), 6, MIGRATE),
             "xreadgroup" => (None, 1, XREADGROUP),
             _ => return None,

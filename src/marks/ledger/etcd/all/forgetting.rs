@@ -136,7 +136,7 @@ async fn watch(
 struct GroupSweeper<'m> {
     registration: &'m Registration,
     rules: &'m Arc<ForgetPolicy>,
-    /// Lets only one sweeper at a time raise the floors and delete marks, because its deletions compare the floors.
+    /// Lets only one sweeper at a time raise the floors and delete marks: a deletion fails if the floors change.
     deleting: &'m Mutex<()>,
     idle_tracker: RefCell<IdleTracker>,
 }
@@ -343,7 +343,7 @@ impl<'m> GroupSweeper<'m> {
         Ok(())
     }
 
-    /// Sends `writes` unless the floors have changed since that revision, because an operator may have lowered them.
+    /// Sends `writes` unless the floors have changed since the revision `floors`. An operator may have lowered them.
     async fn write(&self, floors: Revision, writes: Vec<TxnOp>) -> Result<TxnResponse, EtcdError> {
         let registration = self.registration;
         let cluster = &self.registration.cluster;
@@ -397,7 +397,8 @@ fn count_fitting(due: &[IdleMark<'_>], at_most: usize) -> usize {
 }
 
 const TICK: Duration = Duration::from_millis(100);
-/// Deletions per nested transaction. etcd limits the operations along one path of nesting, so groups allow more.
+/// Deletions per nested transaction. etcd limits the operations along each path from the outermost transaction to an
+/// innermost one, so nested groups allow more operations in total.
 const GROUP: usize = 32;
 const DELETIONS_MAX: usize = 16 * GROUP;
 /// The limit for the bytes of the names in one request.

@@ -62,7 +62,7 @@ pub(crate) struct WaitingChange {
     pub(crate) why: Option<String>,
 }
 
-/// Takes another gate's rules. If this gate can't serve beside that one, it returns the reason.
+/// Gets another gate's rules. If this gate can't serve together with that gate, the function returns the reason.
 pub(crate) type RulesCheck = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// This gate's rules for naming resources, and the check of other gates' rules against them.
@@ -85,7 +85,7 @@ impl PublishedRules {
 #[derive(Default)]
 pub(in crate::marks::ledger::etcd) struct GroupState {
     pub(in crate::marks::ledger::etcd) gates: Mutex<Vec<GateStatus>>,
-    /// The latest rules, and the channel to the current registration. A registration starts only with the latest rules.
+    /// The latest rules, and the current registration's command channel. A registration starts only with these rules.
     pub(super) declared: Mutex<(Option<PublishedRules>, Option<WeakUnboundedSender<WriterCommand>>)>,
     /// See [`SessionRecorder::keep_after_stop`].
     pub(super) keeps_sessions: AtomicBool,
@@ -171,7 +171,7 @@ pub(super) enum WriterCommand {
     Declare(PublishedRules, SyncSender<Result<(), DeclareError>>),
 }
 
-/// The callback of a fence that waits for a join result. If it is dropped, the fence gets [`LedgerError::NotOwner`].
+/// The callback that waits for the result of a join. If it is dropped uncalled, it gets [`LedgerError::NotOwner`].
 pub(super) struct JoinWaiter(pub Option<JoinCallback>);
 
 impl Drop for JoinWaiter {
@@ -288,8 +288,8 @@ impl GroupLedger for GroupLedgerHandle {
 
 impl SessionRecorder for GroupLedgerHandle {
     fn record_reaches(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError> {
-        // The writer stores the reaches (the backends, and what they can write) with the next join at the latest. So
-        // the call has to wait for etcd only if the gate has already joined a resource.
+        // `reaches` lists the backends and what they can write. The writer stores it with the next join at the latest.
+        // So the call has to wait for etcd only if the gate has already joined a resource.
         self.send(WriterCommand::RecordReaches(reaches.to_vec(), None));
         if !self.has_joined.load(Ordering::SeqCst) {
             return Ok(());

@@ -139,8 +139,9 @@ impl<'m> GateHeartbeat<'m> {
             registration.term.record_retirement();
             return Err(RenewalError::Over(RETIRED.to_owned()));
         }
-        // The floors (the lowest valid tokens where marks were deleted) may have been read before an operator's reset
-        // that the listing includes. The watch skips such a reset, so its revision must count here.
+        // The key of the floors (the lowest valid tokens where marks were deleted) may have been read just before an
+        // operator changed a floor. If the listing includes that change, the watch skips it. So the revision of the
+        // change must count here.
         let reset = response
             .kvs()
             .iter()
@@ -236,7 +237,7 @@ impl<'m> GateHeartbeat<'m> {
         Ok(())
     }
 
-    /// Replaces a lease that has expired, unless the other gates have already retired this one.
+    /// Replaces a lease that has expired, unless the other gates have already retired this gate.
     async fn replace_lease(&mut self) -> Result<(), EtcdError> {
         let cluster = &self.registration.cluster;
         let keys = &self.registration.cluster.keys;

@@ -23,8 +23,8 @@ pub(super) struct LazyLeaves {
     ids: BTreeSet<ResourceId>,
     /// After a failure, the leaves get no transaction of their own before this moment.
     retry_at: Option<Instant>,
-    /// When the writer next asks the keeper for eager releases, unless a transaction comes first. An eager release is a
-    /// leave right after a new lock holder's requests.
+    /// When the gate next checks for resources that it can leave early, right after a new lock holder's requests (an
+    /// *eager release*). An earlier transaction triggers that check too.
     poll_at: Option<Instant>,
 }
 
@@ -37,8 +37,8 @@ impl LazyLeaves {
         self.retry_at = Some(until);
     }
 
-    /// Schedules the next poll of the keeper. `age` is that of the youngest resource that awaits its eager release.
-    /// The older that is, the rarer the polls get.
+    /// Schedules the next check for eager releases. `age` is the age of the youngest release that is still planned. The
+    /// higher that age, the rarer the checks get.
     pub(super) fn schedule_poll(&mut self, age: Option<Duration>) {
         self.poll_at = age.map(|age| Instant::now() + POLL_PAUSE_MIN.max(age / 4));
     }
@@ -75,8 +75,8 @@ pub(super) fn operation(keys: &PrefixKeys, me: GateId, ids: &[ResourceId]) -> Op
     (!ids.is_empty()).then(|| group(groups.collect()))
 }
 
-/// Decodes the pending changes in the response to [`operation`]. An unreadable one is ignored, and left to the gate
-/// that wrote it.
+/// Decodes the pending changes (new highest tokens that wait for gates to leave) in the response to [`operation`]. An
+/// unreadable change is ignored here; the gate that wrote it has to deal with it.
 pub(super) fn pending_changes(response: Option<TxnOpResponse>) -> Vec<ResourceOutcome> {
     let Some(TxnOpResponse::Txn(all)) = response else {
         return Vec::new();
@@ -103,6 +103,7 @@ fn outcome_with_pending_change(kv: &KeyValue) -> Option<ResourceOutcome> {
     })
 }
 
-/// Leaves per nested transaction. etcd limits the operations along one path of nesting, so groups allow more.
+/// Leaves per nested transaction. etcd limits the operations along each path from the outermost transaction to an
+/// innermost one, so nested groups allow more operations in total.
 const GROUP: usize = 8;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(5);

@@ -56,7 +56,7 @@ pub(super) fn is_blocked(registration: &Registration, name: &str, tolerated: Rai
 }
 
 /// The longest wait for a lost session that may write this resource, and a description of the reason. The session
-/// counts even if its gate has left the resource.
+/// counts even if its gate no longer uses the resource.
 pub(super) fn wait_for(registration: &Registration, name: &str) -> Option<(RaiseWait, String)> {
     let roster = registration.roster.borrow();
     let own = registration.own_lost.borrow();
@@ -103,7 +103,7 @@ fn wait_of(registration: &Registration, id: LostSessionId, stored: StoredProbeRe
         (Some(ProbeResult::Alive), _) => RaiseWait::Proof,
         (_, Some((known, _))) if known.agreement.has_to_take(stored) => RaiseWait::Proof,
         (_, Some((known, keeper))) => known.orphan.wait(keeper.orphans(), Instant::now()),
-        // This gate's keeper tracks its own orphaned session, and delays its own changes for it.
+        // The session is this gate's own. The `Keeper` tracks it already, and delays this gate's changes for it.
         (_, None) if id.0 == registration.id => RaiseWait::Unchecked,
         (_, None) => RaiseWait::Proof,
     }
@@ -158,8 +158,8 @@ pub(super) fn open_orphans(registration: &Registration) {
     }
 }
 
-/// Tracks another gate's lost session, without a timed wait. The session's own gate does the timed wait, and keeps
-/// its resources recorded as in use until that is over.
+/// Tracks another gate's lost session, without waiting for `settle_after` here. The session's own gate waits for that
+/// time, and keeps the session's resources recorded as in use until the time is over.
 fn open_orphan(
     registration: &Registration,
     keeper: &dyn KeeperHandle,

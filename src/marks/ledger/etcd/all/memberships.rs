@@ -47,7 +47,7 @@ pub(super) struct MembershipSlot {
     pub audit: Option<ResetAudit>,
     pub raisers: ResourceRaisers,
     membership: Membership,
-    /// The format of this gate's own token, which selects the floor.
+    /// The format of this gate's own token. It selects the floor, the lowest valid token for a resource without a mark.
     format: TokenFormat,
     /// Whether this gate's join has just written a pending change.
     wrote_pending_change: bool,
@@ -73,7 +73,7 @@ impl MembershipSlot {
             .map(|(pending_change, _)| pending_change)
     }
 
-    /// See [`Membership::hear`].
+    /// Applies a pending change from the watch of etcd. Returns what [`Membership::hear`] does: whether to pass it on.
     fn apply_pending_change(&mut self, pending: RosterChange) -> bool {
         let is_new = self.membership.hear(pending.pending_change, pending.revision);
         if self.membership.view().want == Some((pending.pending_change, pending.revision)) {
@@ -228,7 +228,7 @@ impl MembershipTable {
         }
     }
 
-    /// Passes the roster's pending change of this resource on to the membership and to the keeper.
+    /// Passes the resource's pending change, as known from the watch, on to the membership and to the keeper.
     fn forward_pending_change(&mut self, id: ResourceId) {
         let Some(slot) = self.slots.get_mut(&id) else {
             return;
@@ -328,7 +328,7 @@ impl MembershipTable {
         self.schedule(id, Duration::ZERO);
     }
 
-    /// Applies the response to a transaction, answers the waiting fence if possible, and plans the next step.
+    /// Applies the response to a transaction, answers the [`JoinWaiter`] if possible, and plans the next step.
     pub(super) fn apply_outcome(
         &mut self,
         id: ResourceId,
@@ -377,7 +377,7 @@ impl MembershipTable {
         }
     }
 
-    /// Reports an error to the waiting fence. It is unknown whether the membership's operations took effect.
+    /// Reports an error to the [`JoinWaiter`]. It is unknown whether the membership's operations took effect.
     pub(super) fn fail(&mut self, id: ResourceId, error: &LedgerError) {
         let Some(slot) = self.slots.get_mut(&id) else {
             return;

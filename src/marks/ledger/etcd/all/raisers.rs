@@ -13,14 +13,14 @@ use crate::marks::ledger::{RaiseRecord, RaisedBy};
 /// The origins of the tokens that a gate may write for one resource.
 #[derive(Clone, Default)]
 pub(super) struct ResourceRaisers {
-    /// The origin of the token that this gate proposes with a join, or raises the mark to.
+    /// The origin of the token that has come to this gate, and that this gate wants to store.
     pub own: RaisedBy,
     /// The origin of the pending change that was last read from etcd.
     pub pending: RaisedBy,
 }
 
 impl ResourceRaisers {
-    /// The origin of the token `level`, which `planned_ops` write. A reset has none.
+    /// The origin of the token `level`, which `planned_ops` write. An operator's reset of the mark has no origin.
     pub(super) fn of(&self, level: MarkLevel, planned_ops: &[PlannedOp]) -> Option<&Arc<RaiseRecord>> {
         if planned_ops.contains(&PlannedOp::Audit) {
             return None;
@@ -44,7 +44,8 @@ impl ResourceRaisers {
         }
     }
 
-    /// The most bytes that the raisers add to a transaction. A join has `own` in each of its three branches.
+    /// The most bytes that the raisers add to a transaction. The transaction for a gate's first use of a resource has
+    /// three branches, each with a copy of `own`.
     pub(super) fn bytes(&self) -> usize {
         3 * raisers::bytes(self.own.as_deref()) + raisers::bytes(self.pending.as_deref())
     }

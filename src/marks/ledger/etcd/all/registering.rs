@@ -220,8 +220,8 @@ async fn refuse_stray_marks(cluster: &EtcdCluster) -> Result<(), RegisterError> 
     }
 }
 
-/// The writes that convert the prefix to `store.active: all`. If the last owner has not stopped cleanly, or has left
-/// sessions that it never saw end, the owner is recorded as an ended gate. So the active gates wait for its writes.
+/// The writes that convert the prefix to `store.active: all`. The last owner may have crashed, or may have left store
+/// sessions that were never seen to end. It is then recorded as an ended gate, so the active gates wait for its writes.
 fn conversion_writes(
     cluster: &EtcdCluster,
     prefix_state: &PrefixState,
@@ -312,7 +312,8 @@ fn marker_after(roster: &Roster) -> (RunMarker, Duration) {
     )
 }
 
-/// Deletes the keys that only `store.active: all` has, which retires all gates. The sessions stay for the next owner.
+/// Deletes the keys that only `store.active: all` has, which ends every gate's registration. The records of the store
+/// sessions stay for the next owner.
 pub(in crate::marks::ledger::etcd) fn delete_group_keys(keys: &PrefixKeys) -> [TxnOp; 4] {
     [WATCHED, ABOUT, TURN, USE].map(|folder| delete_below(keys.at(folder)))
 }

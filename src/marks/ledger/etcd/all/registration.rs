@@ -51,7 +51,8 @@ pub(super) struct Registration {
 /// The gate that has lost a session's response, and the session's number at that gate.
 pub(super) type LostSessionId = (GateId, u64);
 
-/// A lost session as this gate tracks it: what it knows itself, and how far that agrees with the session's key in etcd.
+/// A lost session as this gate tracks it. `orphan` has this gate's probe result, and `agreement` says how far that
+/// result is synchronized with the session's key in etcd.
 #[derive(Clone)]
 pub(super) struct LostSessionState {
     pub orphan: Arc<OrphanedSession>,

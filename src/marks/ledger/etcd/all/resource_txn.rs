@@ -30,7 +30,7 @@ pub(super) struct ResourceTxn<'s> {
     pub me: GateId,
     /// The revision of the floors (the lowest valid tokens where marks were deleted) that the plan was based on.
     pub floors: Revision,
-    /// The plan has taken into account all sessions with a lost response, up to this revision.
+    /// The revision up to which the plan has taken into account all store sessions with a lost response.
     pub lost_at: i64,
     /// The sequence number and the value of the audit entry for [`PlannedOp::Audit`].
     pub audit: Option<(u64, Vec<u8>)>,
@@ -41,14 +41,14 @@ pub(super) struct ResourceTxn<'s> {
 #[derive(Default)]
 pub(super) struct ResourceOutcome {
     pub view: ResourceView,
-    /// The previous mark, if the token proposed with a join has raised it.
+    /// The previous mark, if a token that was sent along with a join has raised the mark.
     pub before: Option<MarkLevel>,
     /// The origin of the view's pending change, or of its mark if no change is pending.
     pub raised_by: RaisedBy,
 }
 
 impl<'s> ResourceTxn<'s> {
-    /// For a transaction that ignores whether this gate has joined. Its usage record then counts like another gate's.
+    /// For a transaction that ignores whether this gate has joined. This gate's usage record counts like any other.
     pub(super) fn for_non_member(keys: &'s PrefixKeys, name: &'s str) -> ResourceTxn<'s> {
         ResourceTxn {
             keys,
@@ -237,7 +237,8 @@ impl<'s> ResourceTxn<'s> {
                 vec![
                     revision_is(format!("{own}\0"), 0).with_range(end),
                     revision_is(all, 0).with_range(own),
-                    // Another gate may have replaced its usage record with a lost session that this gate doesn't know yet.
+                    // Another gate may have replaced its usage record with the key of a session whose response
+                    // was lost. This gate may not know that key yet.
                     none_newer(keys.at(LOST), self.lost_at),
                 ]
             }

@@ -130,7 +130,7 @@ async fn retire_and_load(
         let (left, wait) = read_leftovers(registration, id, &gate, revision).await?;
         if let Some(known) = registration.roster.borrow_mut().gates.get_mut(&id) {
             let why = match gate.uses_all {
-                // `store create` and an import leave such a record too.
+                // Besides a change of mode, `fencegate store create` and an import leave such a record too.
                 true => {
                     "writes from before the active gates may still take effect: new holders wait, unless there is proof"
                 }

@@ -20,8 +20,8 @@ pub(super) struct TxnSequencer {
 
 /// Why a transaction has failed.
 pub(super) enum SequencerError {
-    /// The transaction had no effect. Either an earlier one has taken effect after all, or a cleanup has deleted the
-    /// [stamp](crate::marks::ledger::etcd::stamps) that it compared, a key that detects a restore of etcd.
+    /// The transaction had no effect. Either an earlier transaction has taken effect after all, or a cleanup deleted
+    /// the compared [stamp](crate::marks::ledger::etcd::stamps). A stamp is a key that detects a restore of etcd.
     Overtaken,
     /// The transaction had no effect, because the gate is retired.
     Retired,
@@ -41,7 +41,7 @@ impl TxnSequencer {
         }
     }
 
-    /// Sends one transaction. Without `writes` it leaves the key alone, unless an earlier write is in doubt.
+    /// Sends one transaction. Without `writes`, it writes `turn:ID` only if an earlier write may still take effect.
     pub(super) async fn transact(
         &mut self,
         cluster: &EtcdCluster,

@@ -52,9 +52,9 @@ pub(super) async fn raise_until_done(registration: Rc<Registration>, name: Arc<s
     }
 }
 
-/// Raises a resource to the token that `target` computes from its highest one. If no gate uses the resource, this writes
-/// the mark, and otherwise a pending change. It also completes a pending raise whose resource no gate uses any more.
-/// If `target` has raised the resource, returns the highest token before and after.
+/// Raises a resource to a new token, which `target` computes from the highest token so far. If no gate uses the
+/// resource, this writes the mark, and otherwise a pending change. It also completes a pending raise whose resource no
+/// gate uses any more. If `target` has raised the resource, returns the highest token before and after.
 pub(super) async fn raise(
     registration: &Registration,
     name: &str,
@@ -135,8 +135,8 @@ fn by_watch(registration: &Registration, level: MarkLevel) -> Arc<RaiseRecord> {
     })
 }
 
-/// Records a clean stop for a registration that has ended, as soon as none of its writes can take effect any more. If
-/// the other gates could still find a session at the store, the mere passing of time is not enough for that. The task
+/// Records a clean stop for a registration that has ended, as soon as none of its writes can take effect any more.
+/// Elapsed time alone doesn't show that, if the other gates could still find one of its sessions at the store. The task
 /// gives up when the other gates' wait is over anyway.
 pub(super) async fn report_settled(registration: Rc<Registration>, keeper: Arc<dyn KeeperHandle>) {
     let cluster = &registration.cluster;

@@ -20,7 +20,7 @@ use crate::marks::ledger::etcd::raiser_value::RaiserValue;
 use crate::marks::ledger::etcd::values::{self, FORMAT_ALL, PrefixKeys, ValueDecodeError};
 use crate::marks::ledger::{Mark, RaiseRecord, ceil_millis};
 
-// The colon keeps these keys apart from those of other ledgers whose prefixes begin with this one's.
+// The colon keeps these keys apart from those of another gate whose `store.prefix` begins with this gate's prefix.
 /// The common beginning of the keys that all gates watch.
 pub(super) const WATCHED: &str = "all:";
 /// Each gate's [`GateValue`].
@@ -29,8 +29,8 @@ pub(super) const GATE: &str = "all:gate/";
 pub(super) const ALIVE: &str = "all:alive/";
 pub(super) const PENDING_CHANGE: &str = "all:want/";
 pub(super) const LOST: &str = "all:lost/";
-/// This key is written with each reset of a floor (the lowest valid token where marks were deleted), so that the other
-/// gates' watches report the reset.
+/// This key is written each time an operator sets a floor (the lowest valid token where marks were deleted), so that
+/// the other gates' watches report the change.
 pub(super) const FLOORS: &str = "all:floors";
 /// Each gate's [`AboutValue`].
 pub(super) const ABOUT: &str = "about:";
@@ -217,7 +217,7 @@ struct PendingChangeValue {
     token: String,
     token_format: String,
     vacant: bool,
-    /// The gate at which an operator has ordered the reset. `None` for a raise.
+    /// The gate at which an operator has ordered this mark, which may be lower. `None` for a raise to a higher token.
     reset_by: Option<String>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     raiser: Option<RaiserValue>,

@@ -349,7 +349,7 @@ impl TransactionWriter {
         let me = self.registration.id;
         let floors = Txn::new().when([revision_is(keys.floors(), self.floors_revision.0)]);
         let mut operations = vec![TxnOp::txn(floors.or_else([TxnOp::get(keys.floors(), None)]))];
-        // A reset that has to wait leaves a gap in the numbers of the audit trail.
+        // An operator's reset of a mark may have to wait. Its number in the audit trail then stays unused.
         let mut number = match batch
             .memberships
             .iter()

@@ -30,8 +30,8 @@ pub(in crate::marks::ledger::etcd) struct MarkerWriter<'t> {
 }
 
 impl MarkerWriter<'_> {
-    /// Writes the marker with this `settle_after`, because the wait after an unclean end is over, or the
-    /// configuration has changed.
+    /// Writes the marker with this `settle_after`. Call this when the wait after the previous run's crash is over, or
+    /// the configuration has changed.
     pub(super) async fn settle(&self, settle_after: Duration) -> Result<(), LedgerError> {
         self.settle_after.set(self.settle_after.get().max(settle_after));
         let write = self.put(settled_in(settle_after));
@@ -90,7 +90,8 @@ impl MarkerWriter<'_> {
     }
 
     /// Writes the marker although the owner's key is gone: its lease has ended, or an earlier attempt without a
-    /// response has deleted it. Returns false if another gate has taken over. `refused` has the marker in etcd.
+    /// response has deleted it. Returns false if another gate has taken over. `refused` is the response to the refused
+    /// transaction, which has read the marker.
     async fn write_without_key(&self, marker: RunMarker, refused: &TxnResponse) -> Result<bool, LedgerError> {
         let Some(found) = keys_read(refused).next().flatten() else {
             return Ok(false);

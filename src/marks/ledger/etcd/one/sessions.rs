@@ -104,7 +104,7 @@ struct SessionBatch {
     drops_leftovers: bool,
 }
 
-/// Reads the sessions that earlier runs have left, in either mode. Retries until that succeeds.
+/// Reads the sessions that earlier runs have left, with any value of `store.active`. Retries until that succeeds.
 pub(in crate::marks::ledger::etcd) async fn begin<'t>(
     cluster: &'t EtcdCluster,
     term: &'t OwnerTerm,

@@ -284,8 +284,8 @@ impl OwnerWriter {
         Ok(again)
     }
 
-    /// Handles a refused change that only copies an audit entry. It needs only that this gate is the owner, and that
-    /// no other entry has its number. Returns the change if it has to be tried again.
+    /// Handles a refused change that only copies an audit entry. Such a change has two conditions: this gate is the
+    /// owner, and the entry's number is still free. Returns the change if it has to be tried again.
     fn handle_audit_refusal(
         &mut self,
         audit_copy: QueuedChange,

@@ -34,8 +34,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(StageOutcome::Go(CommandStage::Record))
     }
 
-    /// Waits for the connection's record, if a fenced write needs it. This step comes after the flight, so that a refused
-    /// client causes no record. A new holder doesn't wait for the flight meanwhile.
+    /// Waits for the connection's record, if a fenced write needs it. The command gets its flight first, so that no
+    /// record is written for a refused client. During this wait, the flight doesn't delay a new lock holder.
     pub(super) fn await_record(&mut self, command: &CommandState<C::Flight>) -> StageOutcome {
         self.context.report(MachineEvent::Admitted {
             resources: &command.request.resources,
@@ -73,9 +73,10 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// The offset in the stream to the server up to which fenced writes may be sent now.
     ///
     /// When a session's packets are lost, the server goes on with the commands that have reached its host. Together they can
-    /// take longer than `settle_after`. If the gate can end the session, that stops them. Otherwise it keeps each fenced
-    /// write within one read of the server. Redis runs all commands of a read before it turns to another client, so a new
-    /// holder's write can't come between them. Commands behind the last fenced write don't matter.
+    /// take longer than `settle_after`, the time for which a new holder waits. If the gate can kill the session, that
+    /// stops them. Otherwise the gate sends only as far ahead as the server takes in with one socket read. Redis runs
+    /// all commands of a read before it turns to another client, so a new holder's write can't come between them.
+    /// Commands behind the last fenced write don't matter.
     #[inline]
     pub(super) fn write_limit(&self) -> u64 {
         if self.server.is_killable && self.config.has_proof {

@@ -15,7 +15,7 @@ pub(crate) struct BlockingCommand {
     pub stage: UnblockStage,
     /// A copy of the command, if it is one of the server's built-in blocking writes.
     pub pop: Option<BlockingPop>,
-    /// It may belong to a module that goes on with it after `CLIENT UNBLOCK`.
+    /// The command may belong to a module, which may keep running it after `CLIENT UNBLOCK`.
     pub is_of_module: bool,
 }
 
@@ -108,7 +108,7 @@ impl BlockingPop {
         Some(self.deadline?.saturating_duration_since(now))
     }
 
-    /// The command with the rest of its timeout. `None` if that is over.
+    /// The encoded command, with the remaining time as its timeout. `None` if the timeout has expired.
     pub fn rest(mut self, now: Instant) -> Option<Vec<u8>> {
         match self.time_left(now).map(|left| left.as_millis()) {
             // Some servers round a millisecond down to 0, which means for ever.

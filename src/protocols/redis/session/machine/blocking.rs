@@ -130,7 +130,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(())
     }
 
-    /// Settles the first command, which has got the error `unblocked` earlier. `frame` is its real reply, or the probe's.
+    /// Settles the oldest command, which has got the error `unblocked`. `frame` is its real reply, or the probe's.
     #[cold]
     pub(super) fn complete_unblocked(
         &mut self,
@@ -194,8 +194,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     // ---- pops that go on waiting
 
-    /// A pause before a retry, if this is a pop without a token whose refusal is temporary. Some refusals come at once, so
-    /// the retry needs its own pause.
+    /// Schedules a retry, if this is a pop without a token whose refusal is temporary. The retry comes after a pause,
+    /// because some refusals are immediate and the pop would otherwise spin.
     pub(super) fn retry_pop(
         &self,
         command: &CommandState<C::Flight>,

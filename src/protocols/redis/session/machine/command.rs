@@ -27,10 +27,10 @@ pub(super) struct CommandState<F> {
     pub role: CommandRole,
     pub keys: CommandKeys,
     pub reply: ReplyKind,
-    /// The command needs a slot among `max_connections`, so it may not run on a spare connection.
+    /// The command needs a slot among `max_connections`. It may not run on a spare connection beyond that limit.
     pub needs_slot: bool,
     pub request: AdmissionRequest,
-    /// The command's permit to be sent. It is unfenced until the command is admitted.
+    /// The command's permit to be sent. Until the command is admitted, this is a placeholder without a token check.
     pub flight: F,
     /// The command's token has become the new highest token of a resource.
     pub has_raised: bool,
@@ -46,7 +46,7 @@ pub(super) enum CommandStage {
     Keys,
     Judge,
     Admit,
-    /// The second half of `admit.rs`: the command has its flight.
+    /// The second half of `admit.rs`: an admitted write waits until its connection is recorded durably.
     Record,
     Send,
     /// A blocking pop was refused for the moment, and begins again.
@@ -56,7 +56,7 @@ pub(super) enum CommandStage {
 /// What kind of command it is.
 pub(super) enum CommandRole {
     Unknown,
-    /// It concerns only the connection. If the shell can't meet its need, the connection ends.
+    /// The command concerns only the connection. If the shell can't get what the command needs, the connection ends.
     Connection,
     /// `may_block`: one of the transaction's commands could block outside a transaction.
     Exec {
@@ -95,7 +95,7 @@ pub(crate) enum CommandNeed {
     Server(ServerPurpose),
     /// The connection, and the server's command table.
     Table,
-    /// The keys of a command that the table can't tell.
+    /// The command's keys from the server, because the command table doesn't describe them.
     Keys,
     /// A slot among `max_connections`, in exchange for a spare connection.
     Slot,
@@ -144,7 +144,7 @@ pub(crate) enum NotSent {
     Error(Cow<'static, str>),
     /// Its keys have not come yet.
     NeedsMore,
-    /// Only a reply tells whether the client is authenticated, or the command would be too far ahead of the replies.
+    /// The command waits for a reply: to learn whether the client is authenticated, or because too much is in flight.
     AwaitsReplies,
     /// The whole session ends.
     End(RedisSessionEnd),
@@ -203,7 +203,7 @@ impl<F> WaitingCommand<F> {
         &self.command.request
     }
 
-    /// Whether its tokens have raised a mark while it waited for a slot.
+    /// Whether one of its tokens has become a resource's highest token while the command waited for a slot.
     pub fn has_raised(&self) -> bool {
         self.command.has_raised
     }

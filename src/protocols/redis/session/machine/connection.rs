@@ -19,7 +19,7 @@ use crate::wire::report::FencingStatus;
 use crate::wire::resp::write_command;
 
 impl<C: MachineContext> RedisMachine<'_, C> {
-    /// Answers the command, or finds out what its reply will mean.
+    /// Answers the command locally, or sets `command.reply`, which says how the server's reply changes the connection.
     pub(super) fn interpret(
         &mut self,
         command: &mut CommandState<C::Flight>,
@@ -50,7 +50,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                 self.read_names(IdentityCommand::Hello, user, name, words)?
             }
             ConnectionCommand::Multi => {
-                // The server refuses a second `MULTI` and goes on. It may come from the next user of a pool.
+                // The server refuses a nested `MULTI`, but keeps the transaction. A pool's next user may have sent it.
                 if self.profile.identity.is_of_transaction() {
                     self.profile.abort_transaction();
                 }

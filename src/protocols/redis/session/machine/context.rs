@@ -42,7 +42,7 @@ pub(crate) trait MachineContext {
     /// Whether requests for this resource wait for the writes of a crashed gate, or for another gate.
     fn is_recovering(&self, resource: &str) -> bool;
 
-    /// Whether the gate has replaced the keeper (the owner of all fences) that this connection uses.
+    /// Whether the gate has replaced the keeper (the object that holds all fences) since this connection got it.
     fn has_new_keeper(&self) -> bool;
 
     /// Records that a write may still take effect although it has its reply. Returns the time at which that doubt ends.
@@ -76,7 +76,7 @@ pub(crate) enum FenceDenial {
 
 /// Something for the metrics or the log. No decision depends on it.
 pub(crate) enum MachineEvent<'e> {
-    /// With `is_observed`, the listener only observes, and the command goes on.
+    /// A command is refused. With `is_observed`, the listener only logs the refusal, and the command goes on.
     Refused {
         error: &'e RedisRefusal,
         profile: &'e ClientProfile,
@@ -99,12 +99,12 @@ pub(crate) enum MachineEvent<'e> {
         writes: u64,
         took: Duration,
     },
-    /// The server has needed this time for fenced writes, on a connection whose end wouldn't prove that they are over.
+    /// The server's latency for fenced writes, on a connection where a kill wouldn't prove that its writes are over.
     TimeWithoutProof {
         writes: u64,
         took: Duration,
     },
-    /// The server has needed this time for a write without a fence.
+    /// The server's latency for a write without a fence.
     TimeWithoutFence(Duration),
     Notice(SessionNotice),
 }
@@ -114,7 +114,7 @@ pub(crate) enum MachineEvent<'e> {
 pub(crate) enum SessionNotice {
     CommandWithoutLogin,
     CommandOfReplica,
-    /// A reload has brought settings that the connection could write past.
+    /// After a reload, this connection has to end, because its writes could bypass the new settings.
     Outdated,
     /// The client reads no replies, and a reload waits for its write.
     DelaysReload,

@@ -16,7 +16,7 @@ use crate::marks::keeper::FlightCut;
 use crate::protocols::redis::error_reply::RedisRefusal;
 
 impl<C: MachineContext> RedisMachine<'_, C> {
-    /// Takes the next request back, if it may not be sent any more. Returns whether it has.
+    /// Cuts the next unsent request if its token check no longer holds. Returns true if the request was cut.
     pub(super) fn cut_if_stale(&mut self) -> bool {
         let next = self.pending.next_unsent();
         let Some(next) = next.filter(|next| next.is_stale() && !self.outbox.is_paused) else {

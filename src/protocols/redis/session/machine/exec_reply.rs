@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 use crate::wire::resp::ReplyParser;
 use crate::wire::resp::addresses::ReplyPiece;
 
-/// Knows where the elements belong, and adds them to the reply as it passes. It follows the replies and not the
-/// commands, which can be several transactions ahead.
+/// Inserts a `+OK` for each `FENCE` into the reply to `EXEC`, as that reply passes. Its state is updated from the
+/// replies, because the client's commands can be several transactions ahead.
 #[derive(Debug, Default)]
 pub struct ExecReplyEditor {
-    /// For each `FENCE`, the number of the server's elements that precede its `+OK`.
+    /// The position of each `FENCE`: the number of the server's elements that precede its `+OK`.
     places: VecDeque<u64>,
     /// The commands that the server has queued.
     queued: u64,
@@ -105,7 +105,7 @@ impl ExecReplyEditor {
 
     fn pass_value(&mut self, bytes: &[u8], give: &mut impl FnMut(&[u8])) -> usize {
         let Ok((taken, has_ended)) = self.parser.read(bytes) else {
-            // The session reads the same bytes, and ends the connection.
+            // The session's parser fails on the same bytes, and ends the connection.
             self.places.clear();
             return 0;
         };

@@ -11,7 +11,7 @@ use crate::marks::keeper::FlightCut;
 pub(crate) trait MachineFlight: Sized {
     /// The flight of a command that needs no token check.
     fn unfenced() -> Self;
-    /// A flight for another command with the same admission. It has to commit by itself.
+    /// A flight for another command with the same resources and tokens. The new flight has to be committed separately.
     fn twin(&self) -> Self;
     fn is_fenced_write(&self) -> bool;
     fn is_committed(&self) -> bool;

@@ -34,9 +34,9 @@ pub(crate) struct CommandInput {
 pub(crate) enum ClientPresence {
     #[default]
     Sending,
-    /// It sends nothing any more.
+    /// The client sends nothing any more.
     HalfClosed,
-    /// It gets no more replies: it has left, or it doesn't read them and others wait.
+    /// The client gets no more replies. It has left, or it delays others by not reading its replies.
     Gone,
 }
 
@@ -68,7 +68,7 @@ pub(super) enum CommandExtent {
     Part {
         /// How many words it has once it has come whole.
         words: usize,
-        /// Whether the gate may hold more of it until it can be decided.
+        /// Whether the gate may buffer more of the command before it has to decide.
         may_grow: bool,
     },
 }

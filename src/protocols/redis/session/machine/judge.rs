@@ -63,7 +63,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             return self.add_to_transaction(command, name, kind.write, may_block);
         }
 
-        // Libraries send commands such as `INFO` when they connect, and a holder may begin with a read that isn't compared.
+        // Libraries send commands such as `INFO` when they connect, and a lock holder may begin with a read whose token
+        // isn't compared. Such commands don't wait for a slot among `max_connections`.
         command.needs_slot = verdict == Verdict::Compare
             || kind.write
             || may_block
@@ -103,7 +104,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let is_whole = command.extent.is_whole();
         let pop = is_whole.then(|| BlockingPop::of(name, words, has_token, self.now));
         let blocked = BlockingCommand::new(name, pop.flatten());
-        // Its timeout also limits the wait at its fences.
+        // The pop's timeout also limits how long the pop waits for admission.
         if let Some(time_left) = blocked
             .pop_without_token()
             .and_then(|pop| pop.time_left(self.now))
@@ -114,12 +115,12 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 }
 
-/// Whether `fencegate traffic` wants the time of a command with these claims.
+/// Whether the duration of a command with these claims is measured for `fencegate traffic`.
 #[inline]
 pub(super) fn is_timed(claims: &RequestClaims, write: bool) -> bool {
     write && !claims.is_only_enforced() && !claims.is_exempt()
 }
 
-/// The shortest time that a pop may wait at its fences. Redis gives a pop an available element however short its timeout
-/// is, and checks timeouts only about this often.
+/// The lower limit for a pop's admission timeout. Redis gives a pop an available element however short the pop's
+/// timeout is, and checks timeouts only about this often.
 const POP_WAIT_MIN: Duration = Duration::from_millis(100);

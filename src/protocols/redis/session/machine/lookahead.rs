@@ -38,7 +38,7 @@ pub(crate) struct UpcomingRequest {
 struct PipelineLookahead<'m> {
     config: MachineConfig<'m>,
     table: &'m CommandTable,
-    /// The server has accepted the last `MULTI` of the present user.
+    /// The server has accepted the last `MULTI` that was sent under the connection's current login.
     takes_multi: bool,
     identity: ConnectionTokens,
     transaction: Option<MultiTransaction>,
@@ -78,7 +78,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             presented: PresentedClaims::default(),
             found: None,
         };
-        // In a transaction, only its `EXEC` waits.
+        // If the waiting command belongs to a transaction, it is the `EXEC`. So that transaction is over behind it.
         lookahead.identity.end_transaction();
         for resource in &waiting.request().resources {
             lookahead.presented.agrees(&resource.as_claim());
@@ -105,7 +105,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                     request,
                     stated,
                 });
-                // The fast loop doesn't number its commands.
+                // Keep the fast loop (`pipeline.rs`) away from these commands, because it doesn't number commands.
                 self.ahead_until = self.ahead_until.max(number + 1);
             }
             if lookahead.transaction.is_none() {

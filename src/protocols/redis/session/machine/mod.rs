@@ -107,7 +107,7 @@ pub(crate) struct RedisMachine<'a, C: MachineContext> {
     ahead_until: u64,
     /// No more commands are taken. The connection ends once the client has got all its replies.
     is_ending: bool,
-    /// A command gets no reply, so the client would mistake any later reply for that command's.
+    /// One command will never get a reply. The client would mistake any later reply for the missing one.
     has_gap: bool,
     /// The error reply for an outage, if the gate closes the connection instead of sending it (`refuse.rs`).
     outage: Option<Vec<u8>>,
@@ -171,7 +171,7 @@ pub(crate) enum RedisSessionEnd {
     Unblocked,
 }
 
-/// Why a transaction, a blocking command or a large one doesn't go on under the rules that it began with.
+/// The error text for a transaction, a blocking command or a large command that a reload has interrupted.
 const RULES_CHANGED: &str = "a reload has brought stricter rules since this began; send it again";
 
 impl<'a> MachineConfig<'a> {
@@ -274,7 +274,7 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
             && !self.is_ending
     }
 
-    /// Whether all that waits for the client is a stream of messages, which has no end.
+    /// Whether the client awaits no replies, and only receives pushed messages, as a subscriber does.
     pub fn only_listens(&self) -> bool {
         self.pending.is_empty() && self.server.sends_unasked()
     }

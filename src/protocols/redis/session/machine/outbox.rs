@@ -69,7 +69,7 @@ impl CommandOutbox {
         input.release_unless_grown();
     }
 
-    /// Puts a request in front of all that wait, of which the server has no byte. Returns its range of offsets.
+    /// Puts a request in front of all waiting ones, which must be wholly unsent. Returns its range of offsets.
     pub fn put_first(&mut self, request: &[u8]) -> Range<u64> {
         let all = [request, self.bytes.filled()].concat();
         self.bytes.clear();

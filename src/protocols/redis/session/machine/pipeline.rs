@@ -34,7 +34,7 @@ struct FastPathBatch<'b, C: MachineContext> {
     profile: &'b ClientProfile,
     pending: &'b mut PendingReplies<C::Flight>,
     used: &'b mut UsedResources,
-    /// See [`RedisMachine::write_limit`]. It is 0 until the session is recorded.
+    /// See [`RedisMachine::write_limit`]. It is 0 until the connection is recorded durably, so no fenced write passes.
     write_limit: u64,
     /// The rule of the last commands with one claim (a resource with its token), and whether they had a token.
     last: (usize, bool),
@@ -49,14 +49,14 @@ struct FastPathBatch<'b, C: MachineContext> {
 enum SharedFlightKind {
     /// They need no token.
     Free { is_timed: bool },
-    /// Each was admitted by itself, and can't become stale.
+    /// The commands are reads. Each was admitted separately, and can't become stale.
     Read,
-    /// They have the same claim, and no other one.
+    /// The commands are writes that all have the same single claim.
     Write,
 }
 
 impl<C: MachineContext> RedisMachine<'_, C> {
-    /// Whether the connection is in a state that no stage has to look at.
+    /// Whether the connection's state allows the fast loop, because no stage of the general path would act on it.
     #[inline]
     fn is_usual(&self) -> bool {
         self.server.conn_kind == ServerConnKind::Open
@@ -73,7 +73,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             && self.input.number >= self.ahead_until
     }
 
-    /// Queues the next usual commands. False: there was none, and nothing has changed. [`RedisMachine::may_take`] must be true.
+    /// Queues the next usual commands. If there is none, returns false and changes nothing.
+    /// [`RedisMachine::may_take`] must be true.
     #[inline(never)]
     pub fn take_usual_commands(&mut self) -> bool {
         let Some(table) = self.server.table.as_deref().filter(|_| self.is_usual()) else {
@@ -146,8 +147,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 }
 
 impl<C: MachineContext> FastPathBatch<'_, C> {
-    /// Takes a command with one key. A precedent is the rules' decision for an earlier command. If it applies, the rules
-    /// only have to find the resource.
+    /// Takes a command with one key. `precedent` caches the rules' decision for an earlier command. If that decision
+    /// applies to this command too, the rules only have to find the resource.
     #[inline(always)]
     fn take_one_key(
         &mut self,
@@ -269,7 +270,7 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
         };
         let counted = (claim.rule, claim.token.is_some());
         if self.shared == Some(shared) && (!write || is_alike && self.pending.takes_runs_of_writes()) {
-            // A write is compared when its run is sent.
+            // A read is admitted here. A write's token is compared later, when the shared flight commits.
             (write
                 || self
                     .context

@@ -13,12 +13,11 @@ pub(crate) struct ClientProfile {
     pub(super) login: ClientLoginState,
     /// The tokens that the connection presents.
     pub identity: ConnectionTokens,
-    /// It has presented a token at some time. Then it may use the connections that are reserved for fenced
-    /// writes.
+    /// The client has presented a token at some time. So it may use the connections reserved for fenced writes.
     pub is_holder: bool,
-    /// It has sent `FENCE REPORT ON`, and all its writes since have had a fence.
+    /// The client has sent `FENCE REPORT ON`, and all its writes since have had a fence.
     pub(super) wants_fencing: bool,
-    /// It has sent `FENCE REPORT OUTAGES`.
+    /// The client has sent `FENCE REPORT OUTAGES`.
     pub(super) wants_outages: bool,
     pub transaction: Option<MultiTransaction>,
     pub(super) replies: ReplyMode,
@@ -47,7 +46,7 @@ pub(super) enum ReplyMode {
 #[derive(Debug, Default)]
 pub(crate) struct MultiTransaction {
     stage: MultiStage,
-    /// It has sent `FENCE ENFORCED`, so no rule that only observes may take one of its commands.
+    /// The client has sent `FENCE ENFORCED`, so no command of the transaction may fall under a rule that only observes.
     pub(super) needs_enforcing: bool,
     /// The claims of the commands: each resource, with the token that the connection had when the command came.
     pub(super) claims: RequestClaims,
@@ -59,7 +58,7 @@ pub(crate) struct MultiTransaction {
     /// One of the commands could block if it stood outside a transaction.
     pub(super) may_block: bool,
     pub(super) is_timed: bool,
-    /// The shell has registered the transaction, so that a graceful shutdown waits for it.
+    /// The session has registered the transaction, so that a graceful shutdown waits for it.
     pub is_tracked: bool,
     has_commands: bool,
     /// How many `FENCE` commands it has.

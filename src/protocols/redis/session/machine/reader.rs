@@ -43,7 +43,7 @@ pub(super) enum ReplyProgress {
     Whole(ReplySummary),
     /// A message or a confirmation has come whole.
     Unasked(ReplySummary),
-    /// From here on the server sends its writes, and no replies. So the first pending command counts as answered.
+    /// Replication has begun: the server sends its writes, not replies. The first pending command counts as answered.
     Replication,
 }
 

@@ -28,7 +28,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         words: &[&[u8]],
         not_sent: NotSent,
     ) -> Result<StageOutcome, RedisSessionEnd> {
-        // A pop that tries again must not keep its flight during the pause.
+        // A blocking pop that is retried must not keep its flight (its permit to be sent) during the pause.
         command.flight = MachineFlight::unfenced();
         Ok(match not_sent {
             NotSent::End(end) => return Err(end),

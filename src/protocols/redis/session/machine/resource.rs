@@ -11,7 +11,7 @@ use crate::gate::admission::{Refusal, ResourceClaims};
 use crate::marks::keeper::{FenceClaim, ResourceAccess};
 use crate::protocols::redis::error_reply::RedisRefusal;
 
-/// The resources of one command, in the order of its flight's fences. There is nearly always one, which needs
+/// The resources of one command, in the order of their token checks. There is nearly always one, which needs
 /// no allocation.
 pub type CommandResources = SmallVec<[CommandResource; 1]>;
 
@@ -39,8 +39,8 @@ impl CommandResource {
         CommandResource::named(InlineName::from_slice(claim.resource.as_bytes()), claim)
     }
 
-    /// Makes this claim the only resource. The name is copied to its final place, because a move right after the copy
-    /// stalls the processor.
+    /// Replaces `into` with the one resource of this claim. The name is copied straight to its final place, because a
+    /// move right after the copy stalls the processor.
     #[inline(always)]
     pub(super) fn put(claim: &MergedClaim<'_>, into: &mut CommandResources) {
         *into = CommandResources::from_buf([CommandResource::named(InlineName::new(), claim)]);

@@ -63,7 +63,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                 };
                 Ok(self.with_server(purpose, CommandStage::Keys))
             }
-            // Only the server can tell whether this client may send so much.
+            // Only a part of a large command has come. Connect first: only the server knows if the client may send it.
             _ if self.server.conn_kind == ServerConnKind::Closed => {
                 command.role = CommandRole::Connection;
                 Ok(StageOutcome::Wait(
@@ -90,7 +90,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         StageOutcome::Done(CommandDisposition::Answered)
     }
 
-    /// Whether the client would learn addresses that the gate doesn't translate. `None` if only the table can tell.
+    /// Whether the client would learn addresses that the gate doesn't translate. `None` if the command table is needed.
     fn shows_addresses(&self, known: Option<ConnectionCommand<'_>>, words: &[&[u8]]) -> Option<bool> {
         use SubscriptionKind::{PatternSubscribe, Subscribe};
         match known {

@@ -32,8 +32,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     ) -> StageResult {
         match command.role {
             CommandRole::Data { .. } => self.announce(command, words),
-            // A transaction that may block stays held. If the server refused `MULTI`, one of its commands could
-            // block, and the gate could not end it.
+            // A transaction with a blocking command stays held back until `MULTI` is answered. If the server refused
+            // the `MULTI`, that command would run alone and could block, and the gate could not end it.
             CommandRole::Exec { may_block: false } => self.release_transaction(),
             CommandRole::Exec { may_block: true } | CommandRole::Connection | CommandRole::Unknown => {}
         }
@@ -130,7 +130,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// Puts a request behind the earlier ones. If the connection is about to end, the request is dropped, and
-    /// this returns `None`: an earlier request may have been cut in the middle.
+    /// this returns `None`: the server may have got only a part of an earlier request.
     pub(super) fn queue(
         &mut self,
         kind: ReplyKind,

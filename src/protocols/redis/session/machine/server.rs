@@ -30,7 +30,7 @@ pub(crate) struct ServerConnState {
     pub(super) mode: ServerConnMode,
     /// The client has chosen version 3 of the protocol.
     pub(super) is_resp3: bool,
-    /// The server has accepted the last `MULTI` of the present user.
+    /// The server has accepted the last `MULTI` that was sent under the connection's current login.
     pub(super) takes_multi: bool,
     /// The offset of the last `ASKING` in the stream to the server.
     pub(super) asking_at: Option<u64>,
@@ -39,7 +39,7 @@ pub(crate) struct ServerConnState {
     pub(super) heard_at: Option<Instant>,
     /// When the gate last went on reading replies, after it had waited for the client.
     pub(super) resumed_at: Option<Instant>,
-    /// Until then, a write that has its reply may still take effect.
+    /// Until this time, a write may still take effect although it has its reply, because a module may go on with it.
     pub runs_until: Option<Instant>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) enum RecordStage {
     /// The server could not tell the id yet.
     Postponed,
     Asking,
-    /// Nothing more is to be asked.
+    /// The gate has no more queries for the server, but the record is not stored yet.
     Answered,
     /// Fenced writes may be sent.
     Done,
@@ -97,13 +97,13 @@ pub(super) enum ServerConnMode {
     Subscribed(SubscriptionCounts),
     /// Replies, and reports about the commands of all clients.
     Monitor,
-    /// Its writes, and no replies. All bytes are passed on unchanged.
+    /// The replication stream, and no replies. All bytes are passed on unchanged.
     Replica,
 }
 
 impl ServerConnState {
-    /// Whether such a command can go on without help from the shell. The id of a holder's connection is queried before its
-    /// first command: later the reply could be stuck behind replies that the client doesn't read yet.
+    /// Whether a command with this purpose can go on without help from the shell. The id of a lock holder's connection
+    /// is queried before the first command. Later, the reply could be stuck behind replies that the client hasn't read.
     #[inline]
     pub(super) fn is_ready_for(&self, purpose: ServerPurpose, is_holder: bool) -> bool {
         let is_asked = matches!(self.record, RecordStage::Answered | RecordStage::Done);

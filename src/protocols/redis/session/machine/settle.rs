@@ -26,7 +26,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         self.server.heard_at = Some(now);
     }
 
-    /// The server's connection has ended. If no reply is to come, the client's connection ends in order.
+    /// The server's connection has ended. If no reply is to come, the client's connection is closed gracefully.
     #[cold]
     pub fn on_server_closed(&mut self) -> Result<(), RedisSessionEnd> {
         if self.pending.awaits_server() || !self.reader.is_between_replies() {
@@ -154,8 +154,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             self.complete_unblocked(&unblocked.clone(), frame, give);
             return Ok(());
         }
-        // This write may still run, and recording that consumes its flight. The later commands of its run
-        // (`pending/runs.rs`) share that flight, so the session ends.
+        // This write may still run, and recording that consumes its flight (its permit to be sent). The next commands
+        // of the pipeline share that flight (`pending/runs.rs`), so the session has to end.
         if first.followers > 0
             && first.may_still_run(frame)
             && let Some(run) = self.pending.pop()
@@ -301,7 +301,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     fn time(&mut self, reply: &PendingReply<C::Flight>) {
         let Some(sent) = reply.sent else { return };
         let is_write = reply.is_fenced_write() && !reply.in_transaction;
-        // A command that blocks is not slow.
+        // The time of a blocking command is not slowness, so it is not reported as `TimeWithoutProof`.
         let has_proof = self.has_proof() || reply.kind.is_blocking();
         if is_write || reply.is_timed {
             report_time(

@@ -44,7 +44,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                 InputProgress::Waiting(_) => return Ok(next),
             }
         }
-        // A held `MULTI` is sent now, because its `EXEC` has not come with it, or was refused.
+        // Send a `MULTI` that was held back for its `EXEC`. That `EXEC` has not arrived yet, or was refused.
         self.outbox.release_multi();
         // Don't wait if the rest of a command will never come, or if the client of a blocked command has left.
         if self.input.presence == ClientPresence::HalfClosed {
@@ -70,7 +70,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let mut command = waiting.command;
         let failure = result.map(|result| command.apply(result)).err();
         // If a command such as `MULTI`, `SELECT` or `AUTH` has failed, the next commands are meant for a transaction, a
-        // database or a user that the connection doesn't have. They must not reach the server if it is back by then.
+        // database or a user that the connection doesn't have. End the session, so that they never reach the server.
         self.is_ending |= failure.is_some() && matches!(command.role, CommandRole::Connection);
         let taken = self.advance(waiting.received, command, failure)?;
         if !matches!(taken, InputProgress::Waiting(_)) {
@@ -81,13 +81,14 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     fn take_command(&mut self) -> Result<InputProgress<C::Flight>, RedisSessionEnd> {
         let retries = std::mem::take(&mut self.input.retries);
-        // A pop is not retried for a client that has left: its element would be lost. After a shutdown, libraries reconnect.
+        // A blocking pop such as `BLPOP` is not retried for a client that has left, because its element would be lost.
+        // It is not retried during a shutdown either, because libraries reconnect.
         let drops_pop = retries > 0 && (self.input.has_ended() || self.stop != ShutdownStage::No);
         if drops_pop || self.config.disconnects_in_outages && self.stop == ShutdownStage::GraceIsOver {
             self.is_ending = true;
             return Ok(InputProgress::Something);
         }
-        // The fast loop would keep the memory of a large command's words and claims.
+        // Skip the fast loop for a large command, because that loop would not free the memory for its words afterwards.
         if self.input.held() <= OWN_BYTES && self.take_usual_commands() {
             return Ok(InputProgress::Something);
         }
@@ -181,8 +182,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             && self.outbox.room() > 0
     }
 
-    /// Whether a large command goes on although the client has not read earlier replies. Otherwise the command would keep
-    /// its memory, and its rest would also fill the backlog (`shell/memory/backlog.rs`).
+    /// Whether a large command goes on although the client has not read earlier replies. If the command waited, it
+    /// would keep its memory, and its rest would also fill the buffer for unread input (`shell/memory/backlog.rs`).
     #[cold]
     pub fn takes_large_command(&self) -> bool {
         let needs_replies = self.pending.is_full() || self.awaits_barrier() || self.waits_for_new_rules();

@@ -123,7 +123,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                 None => {}
             }
         }
-        // As after the server's refusal, an older token must not count in place of a refused one.
+        // If the gate refuses the login, the older token must stop counting, just as when the server refuses it.
         let checked = checked.inspect_err(|_| self.refuse_names(&changes))?;
         Ok(ReplyKind::Naming(Box::new(IdentityChange {
             changes,
@@ -143,7 +143,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let change = rules.read_presented(carrier, text);
         let change = change.map_err(|unread| self.refuse_token(carrier, text, unread))?;
         if change.has_token() && !rules.takes_tokens_of_connections() {
-            // Some libraries ignore errors for names.
+            // Some libraries ignore an error for a name, so refuse the client's later commands too.
             self.profile.identity.fail(carrier);
             let (reason, detail) = MisplacedTokenError::NoTransaction.reason_and_hint();
             return Err(RedisRefusal::new(reason, detail));
@@ -186,7 +186,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         RedisRefusal::new(Reason::MalformedToken, detail)
     }
 
-    /// Finds a token in a command that can't present it. The older token must not count after that.
+    /// Checks for a token in a command that can't present one. After such a token, the older token stops counting.
     pub(super) fn check_misplaced_token(
         &mut self,
         known: ConnectionCommand<'_>,

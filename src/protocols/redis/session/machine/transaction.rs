@@ -123,7 +123,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     pub(super) fn refuse_exec(&mut self, not_sent: NotSent) -> StageOutcome {
         let own_reply = match not_sent {
             NotSent::Refused(error) => self.error_for(&error.for_command("exec")),
-            // The others come only from a client without the server's password.
+            // Any other failure of `EXEC` means that the client has not given the server's password.
             _ => Some(b"-NOAUTH Authentication required.\r\n".to_vec()),
         };
         own_reply.map_or(StageOutcome::Done(CommandDisposition::Answered), |own_reply| {
@@ -156,7 +156,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         if self.pending.behind_multi().try_for_each(admit).is_some() {
             return self.outbox.release();
         }
-        // The commands stay held, so they give up their flights: only a request that is released can be taken back.
+        // The commands stay held, so they give up their flights. A higher token would otherwise have to cancel them,
+        // and only a released request can be cancelled.
         for reply in self.pending.behind_multi() {
             reply.flight = MachineFlight::unfenced();
         }

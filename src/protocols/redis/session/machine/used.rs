@@ -29,8 +29,8 @@ impl UsedResources {
 
     /// Notes the claims of a command, also if its token is stale.
     pub(super) fn record_all(&mut self, claims: &RequestClaims, identity: &ConnectionTokens) {
-        // A token for one transaction shows that several holders share the connection. And a rule that only observes
-        // must not cause a close.
+        // Such a connection must never be closed as overtaken. A token for one transaction shows that several holders
+        // share the connection. And a rule that only observes must not cause a close.
         self.has_more |= identity.is_of_transaction() || claims.is_observed();
         if !self.has_more {
             claims.enforced().for_each(|claim| self.record(&claim, identity));

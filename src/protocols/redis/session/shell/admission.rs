@@ -93,7 +93,7 @@ impl<'a> RedisShell<'a> {
         ));
         let mut outcome = None;
         if let AdmissionPurpose::Send(waiting) = purpose {
-            // The server gets the earlier commands first, because a raise would cut them.
+            // Send the earlier commands first, because a raise would cancel those that are still unsent.
             while self.pump()? {}
             let needs_record = request.write && !self.record.is_done();
             let looks_ahead = self.machine.may_look_ahead(waiting) && self.has_more_ahead(&resource_claims);
@@ -121,8 +121,8 @@ impl<'a> RedisShell<'a> {
     /// Whether a lookahead in the pipeline may find a raise. Call it before the admission of the present command begins.
     fn has_more_ahead(&self, resource_claims: &[FenceClaim<'_>]) -> bool {
         let keeper = self.env.keeper;
-        // Raises that were started ahead may not cover this command. The last lookahead may only have joined the resources
-        // (registered this gate as their user), or the gate may have left them since.
+        // Raises that were started ahead may not cover this command. The last lookahead may only have registered this
+        // gate as a user of the resources, without a raise. Or the gate may have deregistered since.
         let is_not_begun = || {
             keeper.would_raise(resource_claims)
                 && !resource_claims
@@ -162,7 +162,7 @@ impl<'a> RedisShell<'a> {
         }
     }
 
-    /// The client waits at a fence. Until the result is dropped, the gate may end old sessions with its login.
+    /// Lets the gate use this waiting client's login to kill old sessions, until the result is dropped.
     pub(super) fn share_login(&self) -> Option<Arc<SharedClientLogin>> {
         let url = &self.env.gate.listener.upstream.url;
         let shares = self.env.config().keeps_logins();
@@ -175,7 +175,7 @@ impl<'a> RedisShell<'a> {
     }
 }
 
-/// The text goes to the log only.
+/// The refusal for a command whose client has left. Its text goes to the log only.
 pub(super) fn client_left() -> NotSent {
     RedisRefusal::new(Reason::Draining, "the client left while its command waited").into()
 }

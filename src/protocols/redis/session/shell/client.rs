@@ -24,7 +24,7 @@ pub(super) struct RedisClientSocket {
     deferred: Option<Box<DeferredReplies>>,
     /// The bytes that have come behind the machine's input.
     pub backlog: Option<Box<CommandBacklog>>,
-    /// The memory that it has borrowed for a large command or transaction.
+    /// The memory that the session has borrowed for a large command or transaction.
     pub reservation: Option<Box<MemoryReservation>>,
 }
 
@@ -142,8 +142,8 @@ impl RedisClientSocket {
         self.deferred = None;
     }
 
-    /// Whether the socket takes replies that wait, or, with `reads`, has something for the input. If not, this task
-    /// is woken once that changes.
+    /// Whether the socket can take waiting replies or, with `reads`, has input. If not, this task is woken once that
+    /// changes.
     pub fn is_ready(&self, input: &CommandInput, reads: bool, cx: &mut Context<'_>) -> bool {
         let reads = reads && input.wants_bytes();
         self.deferred
@@ -199,7 +199,7 @@ impl RedisClientSocket {
 
 /// How many bytes may wait for a client that doesn't read. After that no more replies are read from the server.
 const REPLIES_BYTES_MAX: usize = 256 * 1024;
-/// How long a client may go on sending before it must have read that its connection has ended.
+/// How long the gate keeps the socket open, so that a client that is still sending can read its last reply.
 const LINGER: Duration = Duration::from_secs(2);
 /// How often to poll for acknowledgements. The kernel wakes no task for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

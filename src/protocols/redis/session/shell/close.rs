@@ -32,7 +32,7 @@ impl RedisShell<'_> {
             }
             _ => {}
         }
-        // A stream of messages has no end.
+        // A subscriber's stream of messages never ends, so it gets only a short time.
         let delivery_timeout = match machine.only_listens() {
             true => ListenerPhase::SHORT_GRACE,
             false => gate.settings.keys.upstream.response_timeout,

@@ -29,8 +29,8 @@ pub(super) struct ShellContext<'a> {
     pub ahead: RaisedAhead,
 }
 
-/// The raises of marks that were started before their commands' turn in a pipeline, by the commands' numbers. This
-/// includes joins, in which the gate registers as a user of a resource, because a join may turn out to raise the mark.
+/// The raises (durable writes of a new highest token) that were started early for later commands of a pipeline, by
+/// command number. This includes joins, in which the gate registers as a resource's user, because a join may raise too.
 #[derive(Default)]
 pub(super) struct RaisedAhead(BTreeMap<u64, StartedRaise>);
 

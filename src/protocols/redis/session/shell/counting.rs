@@ -149,8 +149,8 @@ impl<'a> SessionEnv<'a> {
 
     // ---- `fencegate traffic`
 
-    /// Whether a command with these claims is counted if it goes through. An enforcing listener leaves out the reads that no
-    /// rule matches: the server's table shows that they change nothing, and counting would slow a cache down.
+    /// Whether a forwarded command with these claims is counted. An enforcing listener leaves out the reads that no
+    /// rule matches: the server's command table shows that they change nothing, and counting would slow a cache down.
     #[inline]
     fn counts(&self, claims: &RequestClaims, write: bool) -> bool {
         self.gate.traffic.counts(claims)

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 /// The replies that wait, in their order.
 #[derive(Default)]
 pub struct DeferredReplies {
-    /// The lock is there because a session waits for its client through a shared reference.
+    /// This needs a mutex because [`DeferredReplies::is_ready`] polls the first part through a shared reference.
     parts: Mutex<VecDeque<DeferredPart>>,
-    /// The size of all parts that were ever added, which is at least that of the present ones.
+    /// The size of all parts that were ever added. It is an upper bound for the size of the waiting parts.
     len: usize,
 }
 

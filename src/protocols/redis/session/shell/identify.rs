@@ -168,8 +168,8 @@ impl RedisShell<'_> {
         })
     }
 
-    /// The capabilities of the session's own server. If `earlier` describes another server, the command table may be that
-    /// server's too, so it is discarded.
+    /// The capabilities of the server that has this session. If `earlier` describes another server, the command table
+    /// may come from that other server too, so the table is discarded.
     async fn own_capabilities(
         &mut self,
         earlier: ServerCapabilities,

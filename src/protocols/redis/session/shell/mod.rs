@@ -55,7 +55,7 @@ pub(in crate::protocols::redis) struct RedisShell<'a> {
     machine: RedisMachine<'a, ShellContext<'a>>,
     record: RecordProgress,
     tracking: ShutdownTracking,
-    /// For the pending replies of a long pipeline.
+    /// The borrowed memory for the pending replies of a long pipeline.
     loans: Vec<MemoryLoan>,
     alarm: DeadlineTimer,
     slow_reader: SlowReader,

@@ -82,7 +82,7 @@ impl RedisShell<'_> {
         };
     }
 
-    /// Begins the first record while a write waits at its fences, if the connection's identity is known.
+    /// Starts to store the first record while a write waits for admission, if the identity queries have finished.
     pub(super) fn begin_record(&mut self) {
         let RecordProgress {
             id_state,
@@ -102,7 +102,7 @@ impl RedisShell<'_> {
         }
     }
 
-    /// Records the connection for this write. It waits for the ledger as long as the write may wait.
+    /// Records the connection for this write. The wait for the ledger is limited by the write's timeout.
     pub(super) async fn write_record(&mut self, request: &AdmissionRequest) -> Result<(), NotSent> {
         self.identify().await?;
         match self.record.id_state {

@@ -79,7 +79,8 @@ impl RedisShell<'_> {
     }
 }
 
-/// The ids of the server's addresses. `hold` may know the server of its lock by another name.
+/// An id for each IP address of the server. The command `fencegate hold` compares them with its lock's server,
+/// which it may know by another host name.
 async fn resolved(url: &UpstreamUrl) -> Vec<String> {
     let UpstreamTarget::Tcp { host, port } = &url.target else {
         return Vec::new();

@@ -71,7 +71,7 @@ impl RedisShell<'_> {
             if is_multi && (self.record.is_done() || self.record.is_asking()) {
                 return Ok(());
             }
-            // The replies name the server's `run_id`, which saves the round trip that checks the table.
+            // The replies name the server's `run_id`. That saves a round trip to check the cached command table.
             self.await_identity().await?;
         }
         let has_table = !is_new || self.try_table().await?;
@@ -84,7 +84,8 @@ impl RedisShell<'_> {
         Ok(())
     }
 
-    /// Gets what [`RedisShell::ensure_connected`] has not waited for before a `MULTI`.
+    /// Waits for the connection's identity and the command table, which [`RedisShell::ensure_connected`] has not
+    /// waited for before a `MULTI`.
     pub(super) async fn catch_up(&mut self) -> Result<(), RedisSessionEnd> {
         self.await_identity().await?;
         self.sync_record_stage();
@@ -140,8 +141,8 @@ impl RedisShell<'_> {
         (control.for_run(self.server.run.clone()), capabilities)
     }
 
-    /// Reads the table early, so that the first write does not have to wait for it. If this fails, each command that
-    /// needs the table asks again.
+    /// Reads the command table early, so that the first write does not have to wait for it. If this fails, each command
+    /// that needs the table asks again.
     async fn try_table(&mut self) -> Result<bool, RedisSessionEnd> {
         match self.table().await {
             Err(NotSent::End(end)) => Err(end),
@@ -166,7 +167,7 @@ impl RedisShell<'_> {
             .find(words[0], words.get(1).copied())
             .is_none()
         {
-            // It may be new on the server.
+            // The server may have gained this command since the table was read.
             let table = self.await_control(control.newer_table()).await?;
             let entry = self
                 .machine

@@ -143,8 +143,8 @@ impl RedisShell<'_> {
         }
     }
 
-    /// Whether this session, which has nothing under way, has to end for a new holder. If not, its task is woken when
-    /// the next one comes.
+    /// Whether this idle session has to end, so that a new holder gets its slot. If not, this task is woken when the
+    /// next holder needs a slot.
     #[inline]
     pub(super) fn must_make_room(&mut self, cx: &Context<'_>) -> bool {
         let watch = &mut self.tracking.demand;

@@ -70,7 +70,7 @@ impl RedisShell<'_> {
         cx: &mut Context<'_>,
         idle_until: &mut Option<Instant>,
     ) -> Poll<Result<(), RedisSessionEnd>> {
-        // The side whose turn it is has nearly always woken this task, so it is read without a check of its readiness.
+        // Nearly always, the side that sends next has woken this task. So read that side without a readiness check.
         let mut expects_commands = self.machine.pending.is_empty();
         let mut expects_replies = !expects_commands;
         let mut has_replies = true;

@@ -61,7 +61,7 @@ impl RedisShell<'_> {
         }
     }
 
-    /// The token for the first fence, which has the slot 0.
+    /// The token that the connection presents for the first fence in the rules. That fence's token has the index 0.
     fn first_token(&self) -> Option<HeldToken<'static>> {
         let PresentedToken::Token(token, _) = self.machine.profile.identity.presents(0) else {
             return None;

@@ -46,7 +46,7 @@ impl RedisShell<'_> {
         if owes_nothing && gate.phase.is_closed() {
             return Err(RedisSessionEnd::Graceful);
         }
-        // The machine is told after this, so that it misses no reload.
+        // Get the latest gate first, and then update the machine, so that no reload is missed between the two.
         let latest = self
             .machine
             .exposed_command()
@@ -125,7 +125,7 @@ impl RedisShell<'_> {
         &mut self,
         ready: impl Future<Output = T>,
     ) -> Result<T, RedisSessionEnd> {
-        // It ends early only if the client has left.
+        // `drive` returns `None` only if the client has left.
         let done = self.drive(WakeOn::Nothing, ready).await?;
         done.ok_or(RedisSessionEnd::ClientGone)
     }
@@ -166,8 +166,8 @@ impl RedisShell<'_> {
         }
     }
 
-    /// Waits until something can be moved, until `also` is ready, or until the time `until`. No byte is lost
-    /// by that, because nothing is read here.
+    /// Waits until bytes can be moved, until `also` is ready, or until the time `until`. This reads nothing, so ending
+    /// the wait loses no byte.
     async fn pause<T>(
         &mut self,
         wake_on: WakeOn,

@@ -38,7 +38,7 @@ impl TransactionWriter {
             RegistrationState::Ended
         });
         if clean {
-            // The other gates then wait only if they see a session alive.
+            // The other gates then wait only if they find one of this gate's sessions alive at the store.
             last.settle_after_ms = 0;
         }
         let mut operations = vec![

@@ -235,7 +235,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         backwards.take_while(|reply| !matches!(reply.kind, ReplyKind::AssumedMulti))
     }
 
-    /// The server has refused the `MULTI` before the first entries, so each of its commands stands alone.
+    /// The server has refused a `MULTI`. So the entries at the front, which followed it, become ordinary commands.
     pub fn dissolve_transaction(&mut self) {
         for reply in &mut self.queue {
             match reply.kind {
@@ -321,7 +321,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         self.first().is_some_and(|first| !first.kind.is_from_server())
     }
 
-    /// Takes the first entry if it is a reply of the gate's own. Also says whether the client wants it.
+    /// Takes the first entry if it is a reply of the gate's own. The flag is false if `CLIENT REPLY` has muted it.
     pub fn next_own(&mut self) -> Option<(Vec<u8>, bool)> {
         let first = self.queue.front_mut()?;
         let ReplyKind::Own(own_reply) = &mut first.kind else {
@@ -341,9 +341,9 @@ impl<F: MachineFlight> PendingReplies<F> {
         first
     }
 
-    /// The flights for which the session has to notice a higher token: that of a command that can still be cut, or else
-    /// that of a blocked one. If the client reads no replies, the flights of sent commands count too, once for each
-    /// resource. `is_paused` says that the next command has been cut already.
+    /// The flights for which the session has to notice a higher token. This is the next unsent write, which can still
+    /// be cancelled, or else a blocked write. If the client reads no replies, sent writes count too, once for each
+    /// resource. `is_paused` says that the next write has been stopped already.
     pub fn flights_to_watch(&self, takes_replies: bool, is_paused: bool) -> impl Iterator<Item = &F> {
         let is_write = |reply: &&PendingReply<F>| reply.is_fenced_write();
         let next = self.next_unsent().filter(|_| !is_paused).filter(is_write);
@@ -358,7 +358,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         watched.map(|reply| &reply.flight)
     }
 
-    /// Gives all replies up.
+    /// Consumes the queue, and returns the entries that still have no reply.
     pub fn into_entries(self) -> impl Iterator<Item = PendingReply<F>> {
         self.queue.into_iter()
     }

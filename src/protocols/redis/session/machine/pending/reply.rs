@@ -36,8 +36,8 @@ pub(crate) struct PendingReply<F> {
     /// The command writes without a fence, and its duration is measured for `fencegate traffic`.
     pub is_timed: bool,
     pub exposure: ReloadExposure,
-    /// The resources for which the command was compared, in the order of its flight's fences. A write that is held
-    /// behind a `MULTI` has them before it has a flight.
+    /// The resources for which the command's tokens were compared, in the order of its flight's fences. A write that is
+    /// held back behind a `MULTI` gets its resources first, and its flight later.
     pub resources: CommandResources,
 }
 
@@ -239,14 +239,14 @@ impl<F: MachineFlight> PendingReply<F> {
         frame.is_broken_off() && self.is_fenced_write() && is_of_module
     }
 
-    /// Whether the same command may be admitted again after this cut.
+    /// Whether the same command may be admitted again. `cut` is the reason why its flight was cancelled.
     pub fn may_pass_after(&self, cut: FlightCut) -> bool {
         match cut {
             FlightCut::Fenced { index } => self
                 .resources
                 .get(index)
                 .is_some_and(CommandResource::needs_no_token),
-            // A token would raise the mark that an operator has just lowered.
+            // An operator has just lowered the resource's highest token, and a token would raise it again.
             FlightCut::Reset => !self.resources.iter().any(CommandResource::has_token),
             FlightCut::Stale { .. } | FlightCut::NotOwner => false,
         }

@@ -63,7 +63,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         }
     }
 
-    /// Makes a new run of the last `count` commands of this one. They are the first followers that were not sent.
+    /// Moves the last `count` commands of the run at `index` into a new run. They are the first unsent followers.
     fn split_off(&mut self, index: usize, count: u32) {
         if count == 0 {
             return;

@@ -12,8 +12,8 @@ impl<F: MachineFlight> PendingReplies<F> {
     /// Settles the replies at the front of `bytes` that are short, plain and whole. The server has got `sent` bytes.
     /// Returns the length of the settled replies, and whether one of them was not an error.
     ///
-    /// `time` is called with the moment at which fenced writes were sent, and with their number. The number 0 stands for
-    /// a write without a fence.
+    /// `time` is called with the moment at which fenced writes were sent, and with their count. For a write without a
+    /// fence, it is called with the count 0.
     pub fn settle_short(
         &mut self,
         bytes: &[u8],
@@ -66,8 +66,7 @@ impl<F: MachineFlight> PendingReplies<F> {
         self.sent = self.sent.saturating_sub(count);
         self.queue.drain(..count);
         if self.queue.is_empty() {
-            // The next entries then begin at the front again, where the memory is still in the processor's
-            // cache.
+            // After `clear`, the next entries begin at the start of the ring buffer, which is still in the CPU cache.
             self.queue.clear();
             self.own_bytes = 0;
         }

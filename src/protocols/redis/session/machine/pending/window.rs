@@ -7,9 +7,9 @@ use super::{MachineFlight, PendingReplies, PendingReply};
 
 #[derive(Debug)]
 pub(super) struct PipelineWindow {
-    /// The limit on commands, unless the last one is a fenced write, or is only queued in a transaction.
+    /// The limit on commands. [`WINDOW_MAX`] applies instead after a fenced write or a command in a transaction.
     commands: usize,
-    /// The limit on entries of the queue. The shell borrows the memory for those above [`WINDOW_MIN`].
+    /// The limit on queue entries. Memory for entries above [`WINDOW_MIN`] is borrowed from `max_pipeline_bytes`.
     entries: usize,
 }
 

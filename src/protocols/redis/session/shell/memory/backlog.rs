@@ -22,7 +22,7 @@ pub(crate) struct CommandBacklog {
     /// Set with the first chunk.
     pub(super) borrower: Option<Arc<MemoryBorrower>>,
     next: BacklogWait,
-    /// How many bytes of replies the client's host has acknowledged, and since when it has taken no more.
+    /// How many bytes of replies the client's host has acknowledged. `silent_since` is when this number last grew.
     acknowledged: u64,
     silent_since: Instant,
     /// Set when the session has begun to refuse all commands.
@@ -33,11 +33,11 @@ pub(crate) struct CommandBacklog {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BacklogIntake {
     Nothing,
-    /// All loans together must stay within `limit`.
+    /// The bytes are buffered. The memory that all connections borrow must stay within `limit`.
     Keep {
         limit: usize,
     },
-    /// The session takes no more commands.
+    /// The bytes are thrown away, because the session takes no more commands.
     Discard,
 }
 
@@ -69,12 +69,12 @@ enum BacklogWait {
 
 impl EvictionState {
     const TIMEOUT: Duration = Duration::from_secs(5);
-    /// After a pause of this length, the pipeline counts as ended. A proxy such as `fencegate hold` reads the errors
-    /// while it still has the pipeline's end to send.
+    /// After a pause of this length, the pipeline counts as ended. A pause is needed because a proxy, such as the
+    /// command `fencegate hold`, reads the errors while it still has the pipeline's end to send.
     const PAUSE_MIN: Duration = Duration::from_millis(500);
 
-    /// Whether a client that has got all its errors has finished its pipeline, or has had its time for that.
-    /// `is_drained`: it is not in the middle of a command.
+    /// Whether the session may end, once the client has got all its errors: the client has finished its pipeline, or
+    /// its time is over. `is_drained`: the client is not in the middle of a command.
     pub fn is_over(&self, is_drained: bool) -> bool {
         let pause = self.last_input.elapsed();
         match is_drained {
@@ -230,7 +230,8 @@ impl CommandBacklog {
         true
     }
 
-    /// Evicts stalled reservations, or else the connection that holds most. A client that only reads slowly doesn't evict itself.
+    /// Frees budget by evicting connections that stall in a large command, or else the one with the largest backlog.
+    /// This connection itself is evicted only after its client has read nothing for [`SILENCE_MAX`].
     fn claim_room(&self, now: Instant) -> BacklogWait {
         let own = self.borrower.as_ref().expect("the caller has tried to borrow");
         match own.largest_other() {

@@ -19,7 +19,7 @@ pub(crate) struct MemoryLoan(usize);
 pub(crate) struct MemoryBorrower {
     /// The size of its backlog.
     bytes: AtomicUsize,
-    /// Since when its reservation waits for a client that makes no progress.
+    /// Since when the client has made no progress with the large command or transaction for which memory is reserved.
     stalled_since: Mutex<Option<Instant>>,
     is_evicted: AtomicBool,
     waker: AtomicWaker,

@@ -94,7 +94,7 @@ impl RedisShell<'_> {
             return;
         }
         if is_deciding || self.machine.outbox.room() == 0 {
-            // The command waits at its fences or in the outbox.
+            // The command waits for admission or in the outbox, so the client is not what stalls it.
             own.clear_stall();
         } else if held <= OWN_BYTES {
             self.machine.input.shrink();

@@ -21,7 +21,7 @@ pub(crate) struct MemoryReservation {
     /// Each has [`STEP_BYTES`].
     loans: Vec<MemoryLoan>,
     overdraft: Option<MutexGuard<'static, ()>>,
-    /// What the session held at its client's last progress. `None` while it doesn't wait for its client.
+    /// How many bytes the session held when its client last made progress. `None` unless it is waiting for the client.
     held_at_progress: Option<usize>,
 }
 
