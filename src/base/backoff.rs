@@ -35,7 +35,7 @@ impl Backoff {
 
     /// The pause for a loop that also runs while nothing fails. A success resets the backoff and gives the first
     /// pause. A failure gives the next pause.
-    pub(crate) fn after<T, E>(&mut self, outcome: &Result<T, E>) -> Duration {
+    pub(crate) fn pause_after<T, E>(&mut self, outcome: &Result<T, E>) -> Duration {
         if outcome.is_err() {
             return self.next();
         }

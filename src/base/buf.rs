@@ -17,13 +17,13 @@ pub const BUF_MAX: usize = 160 * 1024;
 thread_local! {
     /// Memory that the connections of one core share. So an idle connection holds none, and a busy one gets
     /// memory that is still in the processor's cache.
-    static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+    static BUFFER_POOL: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// How many spare buffers a core keeps.
-const SPARE_MAX: usize = 256;
+const POOLED_BUFFERS_MAX: usize = 256;
 /// A buffer that has grown is kept only while there are fewer spare ones than this.
-const SPARE_LARGE_MAX: usize = 8;
+const POOLED_LARGE_BUFFERS_MAX: usize = 8;
 
 /// Bytes that were received and are not consumed yet.
 #[derive(Debug, Default)]
@@ -136,7 +136,7 @@ impl ByteBuf {
     #[inline]
     pub fn take_spare_up_to(&mut self, max: usize) {
         if self.capacity() == 0 {
-            let room = SPARE.with_borrow_mut(|spare| {
+            let room = BUFFER_POOL.with_borrow_mut(|spare| {
                 let latest = spare.iter().rposition(|room| room.capacity() <= max);
                 latest.map(|at| spare.swap_remove(at))
             });
@@ -148,7 +148,7 @@ impl ByteBuf {
     #[inline]
     pub fn release(&mut self) {
         if self.capacity() > 0 && self.is_empty() {
-            keep_spare(self.take_room());
+            return_to_pool(self.take_room());
         }
     }
 
@@ -184,14 +184,14 @@ impl ByteBuf {
     }
 }
 
-fn keep_spare(mut room: Vec<u8>) {
+fn return_to_pool(mut room: Vec<u8>) {
     let spare_max = match room.capacity() {
-        ..=BUF_MIN => SPARE_MAX,
-        large if large <= BUF_MAX => SPARE_LARGE_MAX,
+        ..=BUF_MIN => POOLED_BUFFERS_MAX,
+        large if large <= BUF_MAX => POOLED_LARGE_BUFFERS_MAX,
         _ => 0,
     };
     room.clear();
-    SPARE.with_borrow_mut(|spare| {
+    BUFFER_POOL.with_borrow_mut(|spare| {
         if spare.len() < spare_max {
             spare.push(room);
         }

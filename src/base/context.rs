@@ -27,7 +27,7 @@ impl<E> ContextError<E> {
     }
 
     /// Puts `hint` after the cause, and nothing before it.
-    pub(crate) fn hinted(cause: E, hint: impl Into<String>) -> ContextError<E> {
+    pub(crate) fn hint_only(cause: E, hint: impl Into<String>) -> ContextError<E> {
         ContextError::new("", cause).with_hint(hint)
     }
 

@@ -52,26 +52,28 @@ pub fn overridden_by(name: &str) -> Option<OverrideKind> {
         return None;
     }
     let is = |known: &&str| same_variable(name, known);
-    if METHOD.iter().any(is) {
+    if METHOD_OVERRIDE_FIELDS.iter().any(is) {
         Some(OverrideKind::Method)
-    } else if PATH.iter().any(is) {
+    } else if PATH_OVERRIDE_FIELDS.iter().any(is) {
         Some(OverrideKind::Path)
     } else {
         None
     }
 }
 
-const METHOD: [&str; 4] = [
+const METHOD_OVERRIDE_FIELDS: [&str; 4] = [
     "x-http-method",
     "x-method-override",
     "x-http-method-override",
     "x-original-method",
 ];
-const PATH: [&str; 2] = ["x-original-url", "x-rewrite-url"];
+const PATH_OVERRIDE_FIELDS: [&str; 2] = ["x-original-url", "x-rewrite-url"];
 
 #[cfg(test)]
 mod tests {
-    use super::{METHOD, OverrideKind, PATH, is_named, overridden_by, same_variable};
+    use super::{
+        METHOD_OVERRIDE_FIELDS, OverrideKind, PATH_OVERRIDE_FIELDS, is_named, overridden_by, same_variable,
+    };
 
     #[test]
     fn a_name_may_differ_only_in_the_case_of_its_letters() {
@@ -100,8 +102,8 @@ mod tests {
     #[test]
     fn every_override_is_known_in_all_spellings() {
         for (names, what) in [
-            (&METHOD[..], OverrideKind::Method),
-            (&PATH[..], OverrideKind::Path),
+            (&METHOD_OVERRIDE_FIELDS[..], OverrideKind::Method),
+            (&PATH_OVERRIDE_FIELDS[..], OverrideKind::Path),
         ] {
             for name in names {
                 for spelling in [

@@ -7,10 +7,10 @@
 
 /// The start of the detail of `stale-token` if the mark is above the tokens that the lock service issues now.
 /// `fencegate hold` and the admin page search for these words.
-pub(crate) const WENT_BACK: &str = "tokens went back in the lock service";
+pub(crate) const TOKENS_WENT_BACK_DETAIL: &str = "tokens went back in the lock service";
 /// The start of the detail of `upstream-failed` if the gate has stopped a statement for a temporary cause. `hold`
 /// searches for these words.
-pub(crate) const INTERRUPTED: &str =
+pub(crate) const INTERRUPTED_DETAIL: &str =
     "the gate has interrupted the statement, and a part of it may be committed";
 
 /// Why a request was refused or has failed. Over HTTP, this is the value of the header field `Fencegate-Reason`.

@@ -69,7 +69,7 @@ impl<'u> UrlParts<'u> {
     }
 
     /// Parses the list of hosts. Returns `None` if a host is invalid.
-    pub(crate) fn each_host(&self) -> Option<Vec<UrlHost>> {
+    pub(crate) fn parse_hosts(&self) -> Option<Vec<UrlHost>> {
         match self.hosts {
             "" => Some(Vec::new()),
             hosts => hosts.split(',').map(UrlHost::read).collect(),
@@ -90,7 +90,7 @@ impl<'u> UrlParts<'u> {
 
     /// Whether an `@` comes after the hosts. Then an unescaped `/` in a password may have ended the login early, and
     /// the other parts may contain pieces of the password.
-    pub(crate) fn has_late_login(&self) -> bool {
+    pub(crate) fn has_at_sign_after_hosts(&self) -> bool {
         let may_have_at = |name: &str| ["lock", "user", "username"].contains(&name) || is_secret(name);
         self.path().contains('@')
             || self
@@ -100,7 +100,7 @@ impl<'u> UrlParts<'u> {
 
     /// The URL without its login, and without the options that are secret.
     pub(crate) fn redacted(&self) -> String {
-        if self.has_late_login() {
+        if self.has_at_sign_after_hosts() {
             let after = self.rest.rsplit('@').next().unwrap_or_default();
             let place = after.split(['?', '&']).next().unwrap_or_default();
             return format!("{}://{place}", self.scheme);
@@ -194,7 +194,7 @@ impl UrlRedactor {
         // The whole login may be percent-encoded, including the colon before the password.
         let (user, _) = parts.user_and_password();
         pieces.extend(user.to_ascii_uppercase().find("%3A").map(|at| &user[at + 3..]));
-        if parts.has_late_login() {
+        if parts.has_at_sign_after_hosts() {
             let login = text[parts.scheme.len() + "://".len()..].rsplit_once('@');
             pieces.extend(login.and_then(|(login, _)| Some(login.split_once(':')?.1)));
         }
@@ -203,7 +203,7 @@ impl UrlRedactor {
         let both = format!("{written} {}", String::from_utf8_lossy(&plain));
         // Masking the word "a" would garble each message, and readers could guess it from the context.
         let words = both
-            .split(is_between_words)
+            .split(is_word_separator)
             .filter(|word| !["", "a"].contains(word));
         UrlRedactor(words.map(str::to_lowercase).collect())
     }
@@ -211,17 +211,17 @@ impl UrlRedactor {
     /// The message with `***` in place of each word that may belong to the password.
     pub(crate) fn redact(&self, message: &str) -> String {
         let hide = |piece: &str| {
-            let word = piece.trim_end_matches(is_between_words);
+            let word = piece.trim_end_matches(is_word_separator);
             match self.0.contains(&word.to_lowercase()) {
                 true => format!("***{}", &piece[word.len()..]),
                 false => piece.to_owned(),
             }
         };
-        message.split_inclusive(is_between_words).map(hide).collect()
+        message.split_inclusive(is_word_separator).map(hide).collect()
     }
 }
 
-fn is_between_words(character: char) -> bool {
+fn is_word_separator(character: char) -> bool {
     !character.is_alphanumeric()
 }
 

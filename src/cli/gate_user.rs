@@ -53,7 +53,7 @@ impl GateUser {
     /// Infers the gate's user from the owner of the folder with the stored tokens. If that folder is missing or root's,
     /// it is the packaged service's user, provided that `path` is that service's configuration. A service manager can
     /// give the user further groups.
-    pub(super) fn of_files(path: &Path, config: &GateConfig) -> Option<GateUser> {
+    pub(super) fn infer_from_files(path: &Path, config: &GateConfig) -> Option<GateUser> {
         let marks = match &config.store {
             LedgerConfig::File { path } => fs::metadata(path).ok(),
             LedgerConfig::Etcd(_) | LedgerConfig::Memory => None,
@@ -141,7 +141,7 @@ impl UnreadableConfig {
         let is_certain = process.is_some();
         let user = match process {
             Some(process) => GateUser::of_process(&process),
-            None => GateUser::of_files(in_use, config),
+            None => GateUser::infer_from_files(in_use, config),
         }?;
         let file = path.display().to_string();
         // Only an installed file must be readable itself. Any other may be a draft that gets its owner later.

@@ -57,6 +57,6 @@ pub(super) fn hint_for_unit(path: &Path) -> String {
 }
 
 /// Whether a warning says that the gate's stored tokens may be in another folder than the user thinks.
-pub(super) fn is_about_the_folder(warning: &ConfigProblem) -> bool {
+pub(super) fn is_store_path_warning(warning: &ConfigProblem) -> bool {
     warning.message.starts_with("store.path: ")
 }

@@ -10,7 +10,7 @@ use super::error::{CliError, print};
 use super::init;
 use super::text::escape_controls;
 use crate::setup::draft::existing::{ExistingConfig, ExistingListener};
-use crate::setup::lock_down::{self, ALIAS, LockDownDirection, LockDownOptions, LockDownStep};
+use crate::setup::lock_down::{self, DEFAULT_MC_ALIAS, LockDownDirection, LockDownOptions, LockDownStep};
 
 #[derive(clap::Args)]
 pub(super) struct LockDownArgs {
@@ -32,7 +32,7 @@ pub(super) struct LockDownArgs {
     #[arg(long, group = "action", requires = "listeners")]
     run: bool,
     /// The name that mc has for the MinIO.
-    #[arg(long, value_name = "NAME", default_value = ALIAS)]
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_MC_ALIAS)]
     alias: String,
     /// First add upstream.referer_file to each listener for MinIO or Amazon S3 that lacks it, as in files of version 0.8.
     #[arg(long, group = "action", conflicts_with = "undo")]
@@ -45,11 +45,11 @@ pub(super) fn run(arguments: &LockDownArgs) -> Result<(), CliError> {
         let options = arguments.options()?;
         runtime.block_on(init::migrate(
             &arguments.file.config,
-            &arguments.chosen(&options)?,
+            &arguments.chosen_listeners(&options)?,
         ))?;
     }
     let options = arguments.options()?;
-    let (steps, failures) = runtime.block_on(steps_of(&options, &arguments.chosen(&options)?));
+    let (steps, failures) = runtime.block_on(steps_of(&options, &arguments.chosen_listeners(&options)?));
     let wants_script = arguments.script || arguments.run;
     if !wants_script && !steps.is_empty() {
         let texts = Vec::from_iter(steps.iter().map(|step| &*step.text));
@@ -96,9 +96,12 @@ impl LockDownArgs {
         Ok(options)
     }
 
-    fn chosen<'r>(&self, options: &'r LockDownOptions) -> Result<Vec<&'r ExistingListener>, CliError> {
-        let chosen = options.listeners(&self.listeners);
-        chosen.map_err(|error| CliError::usage(escape_controls(&error.to_string())))
+    fn chosen_listeners<'r>(
+        &self,
+        options: &'r LockDownOptions,
+    ) -> Result<Vec<&'r ExistingListener>, CliError> {
+        let chosen_listeners = options.listeners(&self.listeners);
+        chosen_listeners.map_err(|error| CliError::usage(escape_controls(&error.to_string())))
     }
 }
 

@@ -42,7 +42,7 @@ use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tokio::runtime::Runtime;
 
 use self::error::CliError;
-use self::loading::{is_about_the_folder, load, load_for_client};
+use self::loading::{is_store_path_warning, load, load_for_client};
 use crate::base::url::UrlParts;
 use crate::net::task;
 use crate::{config, server};
@@ -122,7 +122,7 @@ pub fn run() -> ExitCode {
     // This comes first: every command can write to files, and a write above the file size limit would kill the
     // process.
     server::outlive_size_limit();
-    let matches = with_home(command()).try_get_matches();
+    let matches = with_tilde_expansion(command()).try_get_matches();
     match matches.and_then(|matches| CliArgs::from_arg_matches(&matches)) {
         Ok(arguments) => execute(arguments.verb).unwrap_or_else(|error| error.report()),
         Err(error) => refuse_arguments(&error),
@@ -134,14 +134,16 @@ fn command() -> Command {
 }
 
 /// Lets every path begin with `~/`. A shell doesn't replace it in `--config=~/x`, and systemd never does.
-fn with_home(command: Command) -> Command {
+fn with_tilde_expansion(command: Command) -> Command {
     let file = |path| config::resolve_file_path(path, std::env::var_os("HOME").as_deref());
-    command.mut_subcommands(with_home).mut_args(|argument| {
-        match argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
-            true => argument.value_parser(PathBufValueParser::new().try_map(file)),
-            false => argument,
-        }
-    })
+    command
+        .mut_subcommands(with_tilde_expansion)
+        .mut_args(
+            |argument| match argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
+                true => argument.value_parser(PathBufValueParser::new().try_map(file)),
+                false => argument,
+            },
+        )
 }
 
 fn execute(subcommand: CliCommand) -> Result<ExitCode, CliError> {

@@ -79,7 +79,7 @@ fn warn_of_the_folder(config: &GateConfig, warnings: &[ConfigProblem]) {
     };
     let of_folder = warnings
         .iter()
-        .filter(|warning| super::is_about_the_folder(warning));
+        .filter(|warning| super::is_store_path_warning(warning));
     let mut lines: Vec<String> = of_folder.map(ConfigProblem::to_string).collect();
     if config.marks_id().is_none() && matches!(path.join("marks").try_exists(), Ok(false)) {
         let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());

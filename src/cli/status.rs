@@ -141,7 +141,7 @@ fn as_text(report: &LockStatusReport) -> Option<String> {
 fn holder_row(holder: &LockHolder, history: Option<&RunHistory>) -> String {
     let who = holder_text(holder).unwrap_or_else(|| "a process that has left no name".into());
     match holder.token {
-        Some(token) if history.is_some_and(|history| history.has_ended(holder)) => {
+        Some(token) if history.is_some_and(|history| history.has_job_ended(holder)) => {
             format!("{who}, token {token}; its job has ended")
         }
         Some(token) => format!("{who}, token {token}"),

@@ -183,7 +183,7 @@ fn locate(
         ))
     })?;
     let (config, warnings) = super::load(config)?;
-    for mut warning in warnings.into_iter().filter(super::is_about_the_folder) {
+    for mut warning in warnings.into_iter().filter(super::is_store_path_warning) {
         warning.message.insert_str(0, "warning: ");
         eprintln!("{warning}");
     }

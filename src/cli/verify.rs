@@ -88,7 +88,7 @@ pub(super) fn run(arguments: &VerifyArgs) -> Result<ExitCode, CliError> {
     let mut run = Verification::new(&trial, &targets);
     let stopped = runtime.block_on(with_tokens(&mut run, arguments.yes)).err();
     if stopped.is_none() {
-        runtime.block_on(run.without_token(options.strict, arguments.anonymous));
+        runtime.block_on(run.run_checks_without_token(options.strict, arguments.anonymous));
     }
     let conclusion = VerifyConclusion::of(&run.findings, stopped.is_some(), arguments.accept_claims);
     let is_success = conclusion.is_success(options.strict);
@@ -132,7 +132,7 @@ async fn with_tokens(run: &mut Verification<'_>, has_yes: bool) -> Result<(), Ve
         return Ok(());
     }
     match announce(run) || has_yes || is_confirmed() {
-        true => run.with_tokens(has_yes).await,
+        true => run.run_checks_with_tokens(has_yes).await,
         false => Err(VerifyError::Unconfirmed),
     }
 }
@@ -207,7 +207,7 @@ fn rows<'f>(findings: &'f TargetFindings<'_>) -> impl Iterator<Item = [&'f str; 
 
 /// The results for one target as text. It is empty if `verify` has stopped before it had any.
 fn as_text(findings: &TargetFindings<'_>) -> String {
-    if findings.outcomes.len() == 1 && findings.is_shown(VerifyCheck::Gate) {
+    if findings.outcomes.len() == 1 && findings.has_passed(VerifyCheck::Gate) {
         return String::new();
     }
     let lines = rows(findings)

@@ -143,7 +143,7 @@ impl HttpStoreLogin {
     }
 }
 
-pub(crate) fn is_of_s3(response: &Response<Bytes>) -> bool {
+pub(crate) fn is_s3_response(response: &Response<Bytes>) -> bool {
     // Other stores have errors of the same form, but other codes.
     matches!(
         s3_code(response),

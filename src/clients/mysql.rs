@@ -97,7 +97,7 @@ pub(crate) async fn log_in_with(
     let options = &options;
     let attempt = |address: SocketAddr| async move {
         match over_tcp(options, requirement, address).await {
-            Err(error @ Error::Io(_)) if !is_of_tls(&error) => Err(error),
+            Err(error @ Error::Io(_)) if !is_tls_error(&error) => Err(error),
             answered => Ok(answered),
         }
     };
@@ -117,7 +117,7 @@ async fn over_tcp(
     Box::pin(relay::log_in(NetStream::tcp(socket), options, requirement)).await
 }
 
-pub(crate) fn is_of_tls(error: &Error) -> bool {
+pub(crate) fn is_tls_error(error: &Error) -> bool {
     matches!(error, Error::Io(IoError::Io(error)) if error.kind() == ErrorKind::InvalidData)
 }
 

@@ -80,7 +80,7 @@ pub(crate) fn tls_config(tls: &DatabaseTls) -> Result<Arc<ClientConfig>, TlsOpti
         | DatabaseTlsMode::Require => VerifyLevel::Nothing,
     };
     let files = ClientTlsFiles {
-        ca: tls.authorities.clone(),
+        ca: tls.ca_file.clone(),
         pair: tls.pair.clone(),
         alpn: Some("postgresql"),
     };

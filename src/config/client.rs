@@ -10,7 +10,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 
-use super::secret_text::{line_in, password_in};
+use super::secret_text::{ascii_secret_in, password_in};
 use super::trusted_proxies::TrustedProxies;
 use crate::base::Secret;
 use crate::decide::rules::ClientAllowlist;
@@ -128,7 +128,7 @@ impl AllowedClient {
         };
         let is_right = match (self.kind, login) {
             (LoginKind::Password, HttpLogin::Basic(pair)) if account.basic.is(pair) => true,
-            (LoginKind::Password, HttpLogin::Basic(pair)) if account.is_user_of(pair) => false,
+            (LoginKind::Password, HttpLogin::Basic(pair)) if account.matches_basic_user(pair) => false,
             (LoginKind::Password, HttpLogin::Password { user, password })
                 if *user == account.id.as_bytes() =>
             {
@@ -155,9 +155,9 @@ impl LoginFiles {
     fn account(&self, contents: &FileContents) -> Result<ClientSecrets, TlsFileError> {
         let (id, secret) = match self {
             LoginFiles::Password { user, .. } => (user.clone(), password_in(contents, "password_file")?),
-            LoginFiles::Bearer(_) => (String::new(), line_in(contents, "token_file")?),
+            LoginFiles::Bearer(_) => (String::new(), ascii_secret_in(contents, "token_file")?),
             LoginFiles::S3 { .. } => (
-                line_in(contents, "access_key_file")?.reveal().to_owned(),
+                ascii_secret_in(contents, "access_key_file")?.reveal().to_owned(),
                 password_in(contents, "secret_key_file")?,
             ),
         };
@@ -174,7 +174,7 @@ impl LoginFiles {
 impl ClientSecrets {
     #[cold]
     /// Whether `basic`, which is `user:password` in Base64, has this client's user name.
-    fn is_user_of(&self, basic: &[u8]) -> bool {
+    fn matches_basic_user(&self, basic: &[u8]) -> bool {
         let pair = BASE64_STANDARD_NO_PAD.decode(basic).unwrap_or_default();
         pair.split(|byte| *byte == b':').next() == Some(self.id.as_bytes())
     }
@@ -189,7 +189,7 @@ impl ClientSecrets {
         {
             return true;
         }
-        let key = signature.key_of(self.secret.reveal());
+        let key = signature.derive_key(self.secret.reveal());
         let is_right = signature.is_made_with(&key);
         if is_right {
             self.signing_key.store(Some(Arc::new(key)));

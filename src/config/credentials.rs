@@ -101,7 +101,7 @@ impl SecretFiles<'_> {
     /// # Errors
     /// The file holds no valid secret. The error never shows the file's content.
     pub fn secret(&self, key: &'static str) -> Result<Secret, TlsFileError> {
-        super::secret_text::line_in(self.0, key)
+        super::secret_text::ascii_secret_in(self.0, key)
     }
 
     /// The password in the file that this key names. Unlike other secrets, it may have spaces and accents.

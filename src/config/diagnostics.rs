@@ -34,7 +34,7 @@ impl<const MAX: usize> Diagnostics<MAX> {
     }
 
     /// Records that the caller has reached a limit of its own. Reading stops as soon as there is a message.
-    pub(super) fn truncate(&mut self) {
+    pub(super) fn mark_truncated(&mut self) {
         self.is_truncated = true;
     }
 

@@ -95,7 +95,7 @@ impl<'e> VariableExpander<'e> {
             false => Arc::clone(text),
         };
         let Some(bytes_left) = self.bytes_left.checked_sub(text.len()) else {
-            self.found.truncate();
+            self.found.mark_truncated();
             return Err(format!(
                 "with its variables, the configuration has more than {TEXT_MIB_MAX} MiB of text; use long variables less often"
             ));

@@ -53,7 +53,7 @@ impl ExaminedListener<'_> {
         (!self.identifies_clients()).then(|| {
             format!(
                 "the gate logs in for its clients and checks no login, so they need no password; add {}{policy}",
-                self.line_for_clients()
+                self.suggested_clients_entry()
             )
         })
     }
@@ -70,21 +70,21 @@ impl ExaminedListener<'_> {
     fn warning_about_unchecked_tokens(&self) -> Option<String> {
         let is_unchecked = matches!(self.listener.protocol, "http" | "redis")
             && self.keys["upstream"].get("credentials").is_none()
-            && self.is_in_service()
+            && self.looks_like_production()
             && self.accepts_any_host();
         is_unchecked.then(|| {
             format!(
                 "a client that may not write to the store can still send a high token, and shut out the holder; add {}, or if \
-                 the gate can't check the login, {ALLOW}",
-                self.line_for_clients()
+                 the gate can't check the login, {SUGGESTED_ALLOW_ENTRY}",
+                self.suggested_clients_entry()
             )
         })
     }
 
     fn warning_about_lent_address(&self) -> Option<String> {
-        (self.is_database() && self.is_on_a_network() && self.accepts_any_host()).then(|| {
+        (self.is_database() && self.binds_beyond_loopback() && self.accepts_any_host()).then(|| {
             format!(
-                "each host can connect, and the server takes it for the gate's host; add {ALLOW}, and let the server ask that \
+                "each host can connect, and the server takes it for the gate's host; add {SUGGESTED_ALLOW_ENTRY}, and let the server ask that \
                  host for passwords{}", if self.listener.protocol == "postgres" { ", which `require_password: true` under upstream checks" } else { "" }
             )
         })
@@ -94,7 +94,7 @@ impl ExaminedListener<'_> {
         let rule = self
             .fencing_rules()
             .find(|rule| user(rule).is_none() && rule.get("allow").is_none())?;
-        (self.is_database() && self.is_in_service() && !self.identifies_clients()).then(|| {
+        (self.is_database() && self.looks_like_production() && !self.identifies_clients()).then(|| {
             format!(
                 "rule {} takes each account, so one without grants can send a high token, and shut out the holder; add \
                  `user: NAME` to its match",
@@ -108,8 +108,8 @@ impl ExaminedListener<'_> {
     fn warning_about_split_server(&self, so_far: &[ExaminedListener<'_>]) -> Option<String> {
         let has_same_upstream =
             |other: &&ExaminedListener<'_>| other.listener.upstream.url == self.listener.upstream.url;
-        let is_in_service = self.is_in_service();
-        let mut own = self.rules_by_database().take_while(|_| is_in_service);
+        let looks_like_production = self.looks_like_production();
+        let mut own = self.rules_by_database().take_while(|_| looks_like_production);
         let (rule, other) = own.find_map(|rule| {
             let mut others = so_far
                 .iter()
@@ -156,11 +156,11 @@ impl ExaminedListener<'_> {
 
     /// Whether the listener seems to be in real use. A listener on loopback counts as an experiment, unless it has the
     /// rule that `fencegate init` writes for a real job.
-    fn is_in_service(&self) -> bool {
-        self.is_on_a_network() || self.fencing_rules().any(|rule| rule["name"] == "job")
+    fn looks_like_production(&self) -> bool {
+        self.binds_beyond_loopback() || self.fencing_rules().any(|rule| rule["name"] == "job")
     }
 
-    fn is_on_a_network(&self) -> bool {
+    fn binds_beyond_loopback(&self) -> bool {
         !self.listener.bind.ip().to_canonical().is_loopback()
     }
 
@@ -169,7 +169,7 @@ impl ExaminedListener<'_> {
     }
 
     /// The `clients` entry that a warning suggests for this listener.
-    fn line_for_clients(&self) -> String {
+    fn suggested_clients_entry(&self) -> String {
         let is_s3 = self.keys["errors"] == "s3" || self.keys["upstream"]["credentials"].get("s3").is_some();
         let login = match self.listener.protocol {
             "redis" => "username: USER, password_file: FILE",
@@ -184,6 +184,6 @@ fn user(rule: &Json) -> Option<&str> {
     rule["match"]["user"].as_str()
 }
 
-const ALLOW: &str = "`allow: { cidr: [NETWORK] }` with the job's hosts";
+const SUGGESTED_ALLOW_ENTRY: &str = "`allow: { cidr: [NETWORK] }` with the job's hosts";
 /// The most rules of a listener that are compared. The check compares each pair, so its time is quadratic.
 const COMPARED_RULES_MAX: usize = 64;

@@ -84,7 +84,10 @@ struct FailoverWaits {
 
 impl FailoverWaits {
     fn new(reader: &ConfigReader, owner_ttl: Duration, settle_after: Duration) -> FailoverWaits {
-        let notice = (owner_ttl.min(ALIVE_TTL_MAX) + RETIREMENT, "to notice the failure");
+        let notice = (
+            owner_ttl.min(ALIVE_TTL_MAX) + LEASE_EXPIRY_DETECTION_TIME,
+            "to notice the failure",
+        );
         let mut parts = vec![
             (owner_ttl, "for owner_ttl"),
             (settle_after, "for the longest settle_after"),
@@ -139,6 +142,6 @@ fn have_proof(reader: &ConfigReader, listeners: usize) -> Vec<bool> {
 
 /// The time from the end of a failed gate's etcd lease until another gate treats that gate as gone. etcd checks for
 /// expired leases every 0.5 s, and the other gate then waits 0.4 s.
-const RETIREMENT: Duration = Duration::from_secs(1);
+const LEASE_EXPIRY_DETECTION_TIME: Duration = Duration::from_secs(1);
 /// The suggested `drain_timeout` leaves this much extra time for a slow etcd.
 const MARGIN: Duration = Duration::from_secs(5);

@@ -23,13 +23,13 @@ pub(super) fn for_unknown_key(
     keys: &[KeyDefinition],
     name: &str,
 ) -> String {
-    misplaced(keys, name)
-        .or_else(|| of_another_protocol(protocols, what, name))
+    hint_for_misplaced_key(keys, name)
+        .or_else(|| hint_for_other_protocol(protocols, what, name))
         .unwrap_or_else(|| nearest_or_all_keys(what, keys, name))
 }
 
 /// A hint that names the maps one level down that have this key.
-fn misplaced(keys: &[KeyDefinition], name: &str) -> Option<String> {
+fn hint_for_misplaced_key(keys: &[KeyDefinition], name: &str) -> Option<String> {
     let has =
         |outer: &&KeyDefinition| nested_section(&outer.shape).is_some_and(|(_, inner)| knows(&inner, name));
     let places: Vec<_> = keys
@@ -42,7 +42,7 @@ fn misplaced(keys: &[KeyDefinition], name: &str) -> Option<String> {
 }
 
 /// A hint that names the other protocols whose listeners have this key in a map called `what`.
-fn of_another_protocol(protocols: &KnownProtocols, what: &'static str, name: &str) -> Option<String> {
+fn hint_for_other_protocol(protocols: &KnownProtocols, what: &'static str, name: &str) -> Option<String> {
     let own = protocols.current?;
     let others = protocols.all.iter().filter(|(word, _)| *word != own);
     let words: Vec<&str> = others

@@ -163,7 +163,7 @@ impl<K: ScalarKind, V: ValueKind> ValueKind for Pairs<K, V> {
         let entries = match &item.node.value {
             YamlValue::Map(entries) if !entries.is_empty() => entries,
             _ => {
-                reader.wrong_kind(item, &item.path, "a map of field names and their values");
+                reader.report_wrong_kind(item, &item.path, "a map of field names and their values");
                 return None;
             }
         };

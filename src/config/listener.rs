@@ -137,14 +137,14 @@ impl UpstreamConfig {
     /// Whether this upstream can take over the sessions that stay open through a reload. `earlier` is the upstream
     /// before the reload. It can if the URLs are equal. It also can if either URL names several servers, because the
     /// gate then disconnects the sessions that are at a server other than the current one.
-    pub(crate) fn takes_sessions_of(&self, earlier: &UpstreamConfig) -> bool {
+    pub(crate) fn can_keep_sessions_of(&self, earlier: &UpstreamConfig) -> bool {
         self.url == earlier.url || self.url.has_several_servers() || earlier.url.has_several_servers()
     }
 
     /// Whether a connection that was made for one of the two upstreams can be used for the other.
-    pub(crate) fn connects_like(&self, other: &UpstreamConfig) -> bool {
+    pub(crate) fn can_share_connections_with(&self, other: &UpstreamConfig) -> bool {
         let has_same_tls = match (&self.tls, &other.tls) {
-            (Some(own), Some(other)) => own.is_like(other),
+            (Some(own), Some(other)) => own.is_equivalent_to(other),
             (own, other) => own.is_none() && other.is_none(),
         };
         self.url == other.url && self.connect_timeout == other.connect_timeout && has_same_tls

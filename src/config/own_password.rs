@@ -7,7 +7,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::secret_text::line_in;
+use super::secret_text::ascii_secret_in;
 use crate::base::Secret;
 use crate::net::{FromFiles, WatchedFiles};
 
@@ -28,7 +28,7 @@ impl OwnPassword {
     pub(super) fn watching(key: &'static str, path: &Path, first: Secret) -> OwnPassword {
         let watch = || {
             FromFiles::new([(key, Some(path.into()))], move |files| {
-                Ok((line_in(files, key)?, None))
+                Ok((ascii_secret_in(files, key)?, None))
             })
         };
         match path.is_file().then(watch) {

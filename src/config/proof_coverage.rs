@@ -20,9 +20,9 @@ impl ProofCoverage {
 
     /// Explains why the end of a session proves nothing at a server with these modules or extensions (`parts`).
     /// `None` if the operator has listed all of them.
-    pub(crate) fn gap(&self, parts: &[String]) -> Option<Arc<str>> {
+    pub(crate) fn reason_if_uncovered(&self, parts: &[String]) -> Option<Arc<str>> {
         let is_uncovered = |part: &&String| !self.0.iter().any(|name| name.eq_ignore_ascii_case(part));
-        let open = parts.iter().filter(is_uncovered).take(NAMED_MAX);
+        let open = parts.iter().filter(is_uncovered).take(NAMES_IN_MESSAGE_MAX);
         let open: Vec<String> = open.map(|part| part.escape_debug().take(64).collect()).collect();
         let names = open.join(", ");
         let cause = match &*names {
@@ -36,4 +36,4 @@ impl ProofCoverage {
 }
 
 /// The most modules or extensions that one message names.
-const NAMED_MAX: usize = 8;
+const NAMES_IN_MESSAGE_MAX: usize = 8;

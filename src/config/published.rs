@@ -36,9 +36,12 @@ pub fn json_schema<S>(protocols: &[&ProtocolEntry<S>]) -> String {
 
 fn section(keys: &[KeyDefinition]) -> Json {
     if let [key @ KeyDefinition { name: ANY_NAME, .. }] = keys {
-        return json!({ "type": "object", "additionalProperties": described(key), "minProperties": 1 });
+        return json!({ "type": "object", "additionalProperties": key_schema(key), "minProperties": 1 });
     }
-    let properties: Map<String, Json> = keys.iter().map(|key| (key.name.into(), described(key))).collect();
+    let properties: Map<String, Json> = keys
+        .iter()
+        .map(|key| (key.name.into(), key_schema(key)))
+        .collect();
     let required = keys.iter().filter(|key| key.required);
     json!({
         "type": "object",
@@ -48,7 +51,7 @@ fn section(keys: &[KeyDefinition]) -> Json {
     })
 }
 
-fn described(key: &KeyDefinition) -> Json {
+fn key_schema(key: &KeyDefinition) -> Json {
     let mut value = shape(&key.shape);
     value["description"] = key.text.clone().into();
     // `safe_methods` may be an empty list. `ValueShape` can't express that, and can't change because it is public API.
@@ -67,7 +70,7 @@ fn described(key: &KeyDefinition) -> Json {
 fn shape(of: &ValueShape) -> Json {
     match of {
         ValueShape::Scalar(_, _, form) => scalar(*form),
-        ValueShape::Words(words) => json!({ "anyOf": [{ "enum": words }, any_case(words)] }),
+        ValueShape::Words(words) => json!({ "anyOf": [{ "enum": words }, case_insensitive_schema(words)] }),
         ValueShape::List(inner) => json!({ "type": "array", "items": shape(inner), "minItems": 1 }),
         ValueShape::OneOrMore(inner) => {
             json!({ "anyOf": [shape(inner), shape(&ValueShape::List(inner.clone()))] })
@@ -96,7 +99,7 @@ fn scalar(form: ScalarForm) -> Json {
         ScalarForm::OneOf(words) => {
             let typed = words.iter().map(|word| form.show(word));
             let all: Vec<Json> = typed.chain(words.iter().map(|word| (*word).into())).collect();
-            json!({ "anyOf": [{ "enum": all }, any_case(words)] })
+            json!({ "anyOf": [{ "enum": all }, case_insensitive_schema(words)] })
         }
     }
 }
@@ -107,7 +110,7 @@ fn text(pattern: &str) -> Json {
 }
 
 /// A schema for these words and their synonyms in any letter case. Schema patterns have no flag to ignore case.
-fn any_case(words: &[&str]) -> Json {
+fn case_insensitive_schema(words: &[&str]) -> Json {
     let letter = |c: char| match c.is_ascii_lowercase() {
         true => format!("[{c}{}]", c.to_ascii_uppercase()),
         false => c.to_string(),
@@ -163,19 +166,19 @@ fn write_key(out: &mut String, key: &KeyDefinition, indent: usize) {
             keys().iter().for_each(|key| write_key(out, key, indent + 2));
         }
         _ => {
-            let _ = writeln!(out, "{space}{hash}{}: {}", key.name, written(key));
+            let _ = writeln!(out, "{space}{hash}{}: {}", key.name, default_or_example(key));
         }
     }
 }
 
 /// A key's default or example value, as one line of YAML.
-fn written(key: &KeyDefinition) -> String {
+fn default_or_example(key: &KeyDefinition) -> String {
     match (key.default, key.example, &key.shape) {
         (None | Some("{}"), None, ValueShape::Section(_, keys)) => {
             let keys: Vec<String> = keys()
                 .iter()
                 .filter(|key| nested_section(&key.shape).is_none())
-                .map(|key| format!("{}: {}", key.name, written(key)))
+                .map(|key| format!("{}: {}", key.name, default_or_example(key)))
                 .collect();
             format!("{{ {} }}", keys.join(", "))
         }

@@ -207,7 +207,7 @@ impl ConfigReader {
     }
 
     /// Removes the recorded values of these keys, because they have no effect in this configuration.
-    pub(super) fn hide(&mut self, places: &KeyPlaces, names: &[&str]) {
+    pub(super) fn remove_from_shown(&mut self, places: &KeyPlaces, names: &[&str]) {
         let paths: Vec<String> = names.iter().map(|name| places.path(name)).collect();
         self.shown.retain(|(path, _)| !paths.contains(path));
     }
@@ -281,7 +281,7 @@ impl ConfigReader {
                 None
             }
             _ => {
-                self.wrong_kind(item, &item.path, what);
+                self.report_wrong_kind(item, &item.path, what);
                 None
             }
         }
@@ -296,7 +296,7 @@ impl ConfigReader {
     ) -> Option<KeyMap<'t>> {
         let YamlValue::Map(entries) = &item.node.value else {
             let whole = if item.path.is_empty() { what } else { &item.path };
-            self.wrong_kind(item, whole, "a map of keys");
+            self.report_wrong_kind(item, whole, "a map of keys");
             return None;
         };
         let place = |entry: &YamlEntry| (entry.key.clone(), entry.at, entry.node.at);
@@ -332,7 +332,7 @@ impl ConfigReader {
     }
 
     /// Reports that the item must be `what`, unless it has a problem already. `name` is the item's name in the message.
-    pub(super) fn wrong_kind(&mut self, item: &ConfigItem<'_>, name: &str, what: &str) {
+    pub(super) fn report_wrong_kind(&mut self, item: &ConfigItem<'_>, name: &str, what: &str) {
         if !matches!(item.node.value, YamlValue::Bad) {
             let is = describe(&item.node.value);
             self.problem(item.node.at, format!("{name} must be {what}, and this is {is}"));

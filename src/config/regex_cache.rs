@@ -35,7 +35,7 @@ impl RegexCache {
         let pattern = TokenPattern::parse(text)?;
         self.compiled_bytes += compiled_bytes(text);
         if self.compiled_bytes > COMPILED_MIB_MAX << 20 {
-            problems.truncate();
+            problems.mark_truncated();
             return Err(format!(
                 "the different regular expressions up to this one compile to more than {COMPILED_MIB_MAX} MiB; let rules share \
              one, and write [0-9a-z] instead of \\w, which stands for all letters of Unicode"

@@ -54,7 +54,7 @@ const COMPARED_ELSEWHERE: &[&str] = &[
 
 /// Keys that are read again for each request, so an open connection can switch to the new configuration.
 /// `trusted_proxies` is not among them: it decides at the start of a connection whether a PROXY header is trusted.
-const OF_REQUESTS: &[&str] = &[
+const PER_REQUEST_KEYS: &[&str] = &[
     "clients",
     "s3",
     "paths",
@@ -75,7 +75,7 @@ const OF_REQUESTS: &[&str] = &[
 
 /// JSON pointers to the keys that also affect a request that is already in flight. Such a request uses the safest
 /// value that the key has had since the request began.
-const OF_SETTLING: [&str; 5] = [
+const IN_FLIGHT_KEYS: [&str; 5] = [
     "/upstream/settle_after",
     "/upstream/after_close",
     "/upstream/proof",
@@ -87,13 +87,13 @@ const OF_SETTLING: [&str; 5] = [
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReloadKeys {
     /// The values whose change closes open connections, each as `key: value`.
-    pub(crate) of_connection: BTreeSet<String>,
-    /// The values of the keys in [`OF_REQUESTS`], each as `key: value`.
-    pub(crate) of_requests: BTreeSet<String>,
-    /// The values of the keys in [`OF_SETTLING`], in the same order.
-    pub(crate) of_settling: [Option<Value>; OF_SETTLING.len()],
+    pub(crate) connection_values: BTreeSet<String>,
+    /// The values of the keys in [`PER_REQUEST_KEYS`], each as `key: value`.
+    pub(crate) per_request_values: BTreeSet<String>,
+    /// The values of the keys in [`IN_FLIGHT_KEYS`], in the same order.
+    pub(crate) in_flight_values: [Option<Value>; IN_FLIGHT_KEYS.len()],
     /// For each rule, its values that are not in [`COMPARED_ELSEWHERE`], such as the token's place and format.
-    pub(crate) of_rules: BTreeSet<BTreeSet<String>>,
+    pub(crate) rule_values: BTreeSet<BTreeSet<String>>,
     /// A hash of all the listener's values.
     pub(crate) digest: u64,
 }
@@ -102,23 +102,23 @@ impl ReloadKeys {
     /// Sorts the values of `listener`, which is the listener's part of the configuration as JSON.
     pub(crate) fn of(listener: &Value) -> ReloadKeys {
         let mut keys = ReloadKeys {
-            of_settling: OF_SETTLING.map(|key| listener.pointer(key).cloned()),
+            in_flight_values: IN_FLIGHT_KEYS.map(|key| listener.pointer(key).cloned()),
             digest: BuildHasherDefault::<DefaultHasher>::default().hash_one(listener),
             ..ReloadKeys::default()
         };
         let members = listener.as_object().into_iter().flatten();
         for (name, value) in members.filter(|(name, _)| *name != "rules") {
             for (key, value) in leaves(name, value) {
-                let values = match is_among(&key, OF_REQUESTS) {
-                    true => &mut keys.of_requests,
-                    false => &mut keys.of_connection,
+                let values = match is_among(&key, PER_REQUEST_KEYS) {
+                    true => &mut keys.per_request_values,
+                    false => &mut keys.connection_values,
                 };
                 values.insert(format!("{key}: {value}"));
             }
         }
         for rule in listener["rules"].as_array().into_iter().flatten() {
             let values = leaves("rules", rule).into_iter();
-            keys.of_rules
+            keys.rule_values
                 .insert(values.map(|(key, value)| format!("{key}: {value}")).collect());
         }
         keys

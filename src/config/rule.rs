@@ -20,8 +20,8 @@ use super::values::{Name, Positive, Span, show_duration, whole};
 use crate::base::TokenFormat;
 use crate::decide::rules::{
     AnyRule, CertPattern, ClientAllowlist, FenceSummary, MissingTokenPolicy, PatternKind, ReadPolicy,
-    RuleAction, RuleMode, RuleTerms, TokenPattern, TokenScope, UnmatchedPolicies, UnmatchedPolicy, covered,
-    warning_about_glob,
+    RuleAction, RuleMode, RuleTerms, TokenPattern, TokenScope, UnmatchedPolicies, UnmatchedPolicy,
+    covered_rules, warning_about_glob,
 };
 use crate::{scalars, section, words};
 
@@ -179,7 +179,7 @@ impl CommonRuleKeys {
         drain_timeout
     }
 
-    fn check_forgetting(&self, reader: &mut ConfigReader) {
+    fn check_forget_after(&self, reader: &mut ConfigReader) {
         if self.forget_after.is_some() && self.missing == MissingTokenPolicy::PassUntilFenced {
             let message = format!(
                 "{} ends missing: pass_until_fenced: once a mark is forgotten, writes without a token are refused on all resources of this rule, also on new ones; add forget_after when all clients send tokens",
@@ -268,14 +268,14 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
         let rule = build(&one.keys, values, terms.build(reader, index, drain));
         let timeouts = reader.drain_timeouts.entry(listener.name.clone()).or_default();
         timeouts.insert(rule.name.clone(), rule.drain_timeout);
-        terms.check_forgetting(reader);
+        terms.check_forget_after(reader);
         for (placed, mut fence) in one.fences.iter().zip(rule.fences()) {
             fence.shape.forget_after = terms.forget_after;
             fences.push((placed.at, fence));
         }
         rules.push(rule);
     }
-    for (rule, first) in covered(&rules) {
+    for (rule, first) in covered_rules(&rules) {
         let message = format!(
             "rule {:?} never matches: rule {:?} before it takes all of its requests",
             rule.name, first.name

@@ -19,12 +19,12 @@ scalars! {
     InlineSecret(Secret): "a secret", "secrets", ScalarForm::Secret, inline;
     /// A file with a random secret that is also written into an access policy of the store. It is read at each
     /// start and reload.
-    RandomFile(Secret): "a file", "files", ScalarForm::Text, |path| random_in(&File::parse(path)?)
-        => |reader, item, path| random_in(&reader.file(item, File::parse(path)?)?);
+    RandomFile(Secret): "a file", "files", ScalarForm::Text, |path| read_random_secret(&File::parse(path)?)
+        => |reader, item, path| read_random_secret(&reader.file(item, File::parse(path)?)?);
 }
 
 /// Reads a secret that is also written into the store's access policy. It must be long enough, and alphanumeric.
-fn random_in(path: &Path) -> Result<Secret, String> {
+fn read_random_secret(path: &Path) -> Result<Secret, String> {
     let secret = read_secret(path)?;
     // In an access policy, other characters than letters and digits can have a special meaning.
     let is_plain = secret.reveal().bytes().all(|byte| byte.is_ascii_alphanumeric());

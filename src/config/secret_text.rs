@@ -29,7 +29,7 @@ pub(super) fn password_in(files: &FileContents, key: &'static str) -> Result<Sec
 }
 
 /// The secret in a file that is watched for changes. It must fit into a header field: visible ASCII without spaces.
-pub(super) fn line_in(files: &FileContents, key: &'static str) -> Result<Secret, TlsFileError> {
+pub(super) fn ascii_secret_in(files: &FileContents, key: &'static str) -> Result<Secret, TlsFileError> {
     let secret = of_file(files.bytes(key)?).filter(|secret| secret.bytes() <= WATCHED_BYTES_MAX);
     secret.ok_or_else(|| {
         let what = format!(

@@ -11,7 +11,7 @@ use super::reader::{ConfigItem, ConfigReader};
 use super::shape::ScalarForm;
 use super::url::{TcpUrl, UpstreamTarget, UpstreamUrl, parse_with_home, scheme_of, target, wrong_scheme};
 use super::url_error::{UpstreamUrlError, UrlSyntaxHint};
-use super::url_options::{UrlTls, refusal, without_login};
+use super::url_options::{UrlTls, options_unless_login, refusal};
 use crate::base::percent::encoded;
 use crate::base::url::UrlParts;
 use crate::endpoint::options::{UrlOption, UrlOptions, normalize};
@@ -111,15 +111,15 @@ fn read(text: &str, protocol: &str) -> Result<(UpstreamUrl, UrlTls), UpstreamUrl
     let (scheme, after) = text.split_at(text.find("://").unwrap_or(0));
     let text = scheme.to_ascii_lowercase() + after;
     let mut parts = UrlParts::split(&text).ok_or_else(|| wrong_scheme(&text, own, right))?;
-    without_login(&parts, keys)?;
+    options_unless_login(&parts, keys)?;
     let fragment;
     (parts.rest, fragment) = parts
         .rest
         .split_at(parts.rest.find('#').unwrap_or(parts.rest.len()));
-    let mut options = without_login(&parts, keys)?;
+    let mut options = options_unless_login(&parts, keys)?;
     let mut tls = UrlTls::take(&mut options)?;
     let by_scheme = (DatabaseTlsMode::Require, "the scheme".to_owned());
-    if own == "redis" && (parts.scheme.contains("sentinel") || options.find(MASTER).is_some()) {
+    if own == "redis" && (parts.scheme.contains("sentinel") || options.find(MASTER_NAME_OPTIONS).is_some()) {
         let url = sentinels(parts, &options, fragment)?;
         tls.modes
             .extend((url.scheme == SENTINELS_WITH_TLS).then_some(by_scheme));
@@ -157,7 +157,7 @@ fn read(text: &str, protocol: &str) -> Result<(UpstreamUrl, UrlTls), UpstreamUrl
                 right: UrlSyntaxHint::Several(own),
             });
         }
-        let hosts = parts.each_host().unwrap_or_default();
+        let hosts = parts.parse_hosts().unwrap_or_default();
         let addresses = hosts.iter().map(|host| host.address(usual_port)).collect();
         return Ok((several(own, addresses, name, UrlSyntaxHint::Several(own))?, tls));
     }
@@ -181,7 +181,7 @@ fn sentinels(
 ) -> Result<UpstreamUrl, UpstreamUrlError> {
     let mut query = Vec::new();
     for option in &options.0 {
-        if !option.is_named(MASTER) && !option.is_named("addr db database") {
+        if !option.is_named(MASTER_NAME_OPTIONS) && !option.is_named("addr db database") {
             return Err(refusal(option));
         }
         query.push(format!("{}={}", option.name, encoded(&option.value)));
@@ -227,7 +227,7 @@ fn several(
 }
 
 /// The names of the options that give the Sentinels' master, separated by spaces.
-const MASTER: &str = "sentinelmasterid mastername servicename master";
+const MASTER_NAME_OPTIONS: &str = "sentinelmasterid mastername servicename master";
 /// The scheme of Sentinels and servers that speak TLS.
 pub(super) const SENTINELS_WITH_TLS: &str = "rediss+sentinel";
 /// The most hosts in one URL. The gate keeps a connection to each, and polls it several times a second.

@@ -51,7 +51,11 @@ impl<'c> SplitPathCheck<'c> {
 fn resources_of_init(listener: &Json) -> impl Iterator<Item = &str> {
     let rules = || entries(&listener["rules"]);
     let folders = |name| -> HashSet<&str> {
-        let has_name = |rule: &&Json| rule["name"].as_str().is_some_and(|own| is_numbered(own, name));
+        let has_name = |rule: &&Json| {
+            rule["name"]
+                .as_str()
+                .is_some_and(|own| is_stem_or_numbered(own, name))
+        };
         rules().filter(has_name).filter_map(folder).collect()
     };
     let of_init = &folders("move") & &folders("job");
@@ -62,7 +66,7 @@ fn resources_of_init(listener: &Json) -> impl Iterator<Item = &str> {
         .filter(|resource| {
             resource
                 .split_once('/')
-                .is_some_and(|(start, _)| is_numbered(start, "files"))
+                .is_some_and(|(start, _)| is_stem_or_numbered(start, "files"))
         })
 }
 
@@ -71,7 +75,7 @@ fn folder(rule: &Json) -> Option<&str> {
 }
 
 /// Whether the name is `stem`, or one like `stem_2`.
-fn is_numbered(name: &str, stem: &str) -> bool {
+fn is_stem_or_numbered(name: &str, stem: &str) -> bool {
     match name.split_once('_') {
         Some((start, number)) => start == stem && number.parse::<u32>().is_ok(),
         None => name == stem,

@@ -12,7 +12,7 @@ use super::secret::{self, InlineSecret};
 use super::shape::ScalarForm;
 use super::tls::ClientTlsKeys;
 use super::url::{HttpUrl, UpstreamTarget, UpstreamUrl};
-use super::values::{File, Folder, Text, clean_duration, some_duration};
+use super::values::{File, Folder, Text, parse_canonical_duration, some_duration};
 use super::{store_folder, units};
 use crate::base::Secret;
 use crate::{scalars, section, words};
@@ -142,12 +142,12 @@ scalars! {
     /// The id of the marks.
     MarksIdText(String): "an id", "ids", ScalarForm::Like("[A-Za-z0-9._-]{1,64}"), id;
     /// The length of a lease.
-    LeaseTtl(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), lease => clean_duration::<LeaseTtl>;
+    LeaseTtl(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), lease => parse_canonical_duration::<LeaseTtl>;
 }
 
 /// The keys that only one kind of ledger has.
-const OF_FILE: &[&str] = &["path"];
-const OF_ETCD: &[&str] = &[
+const FILE_ONLY_KEYS: &[&str] = &["path"];
+const ETCD_ONLY_KEYS: &[&str] = &[
     "endpoints",
     "prefix",
     "active",
@@ -160,8 +160,8 @@ const OF_ETCD: &[&str] = &[
 
 impl StoreKeys {
     fn check(self, reader: &mut ConfigReader) -> Option<LedgerConfig> {
-        self.check_kind(reader, OF_FILE, StoreKind::File, "file");
-        self.check_kind(reader, OF_ETCD, StoreKind::Etcd, "etcd");
+        self.check_kind(reader, FILE_ONLY_KEYS, StoreKind::File, "file");
+        self.check_kind(reader, ETCD_ONLY_KEYS, StoreKind::Etcd, "etcd");
         reader.added.marks_id.clone_from(&self.id);
         match self.kind {
             StoreKind::File => {
@@ -184,7 +184,7 @@ impl StoreKeys {
         if self.kind == of {
             return;
         }
-        reader.hide(&self.places, names);
+        reader.remove_from_shown(&self.places, names);
         for name in names.iter().filter(|name| self.places.has(name)) {
             reader.problem_at_key(&self.places, name, &format!("is for kind: {word}"));
         }

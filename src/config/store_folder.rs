@@ -39,15 +39,15 @@ pub(super) fn choose(reader: &mut ConfigReader, places: &KeyPlaces, written: Pat
     let (folder, warning) = match home::expand(&written, reader.home.as_deref()) {
         None => (written.clone(), warning_about_folder(&written, &config)),
         Some(at_home) => {
-            let starts = likely_starts(reader.home.as_deref().map(Path::new), &config);
-            let old = old_ledgers(&written, at_home.as_deref().ok(), &starts);
+            let starts = likely_working_folders(reader.home.as_deref().map(Path::new), &config);
+            let old = ledgers_at_literal_path(&written, at_home.as_deref().ok(), &starts);
             let decided = decide(&written, at_home, &old);
             reader.made(places, "path", decided)?
         }
     };
     reader.warn_at_value(places, "path", warning);
     if folder != written {
-        reader.hide(places, &["path"]);
+        reader.remove_from_shown(places, &["path"]);
         let shown = folder.display().to_string();
         reader.shown.push((places.path("path"), shown.into()));
     }
@@ -127,7 +127,7 @@ fn marks_beside(written: &Path, config: &Path) -> Option<PathBuf> {
 
 /// The warning for a folder without marks, if an earlier, misspelled version of its path has left marks elsewhere.
 fn warning_about_new_ledger(whole: &Path) -> Option<String> {
-    let old = misspelled(whole);
+    let old = ledgers_at_misspelled_paths(whole);
     let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect();
     (!old.is_empty()).then(|| {
         format!(
@@ -142,7 +142,7 @@ fn warning_about_new_ledger(whole: &Path) -> Option<String> {
 
 /// Finds ledgers that a misspelled path has left in the working folder. For the folder `/data/marks`, an example is
 /// `./$DATA/marks`: it begins with a name like `$DATA` or `~`, and ends as `folder` does.
-fn misspelled(folder: &Path) -> Vec<PathBuf> {
+fn ledgers_at_misspelled_paths(folder: &Path) -> Vec<PathBuf> {
     let parts: Vec<_> = folder.iter().skip(1).collect();
     let entries = fs::read_dir(".").into_iter().flatten().take(ENTRIES_MAX);
     let names = entries.flatten().map(|entry| PathBuf::from(entry.file_name()));
@@ -222,7 +222,7 @@ fn merge_command(old: &[PathBuf], new: &Path) -> String {
 }
 
 /// Finds ledgers under the literal path, below the working folder or below one of `starts`.
-fn old_ledgers(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Vec<PathBuf> {
+fn ledgers_at_literal_path(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Vec<PathBuf> {
     let identity = |folder: &Path| fs::metadata(folder).ok().map(|about| (about.dev(), about.ino()));
     let here = Some(absolute(written)).filter(|here| may_hold_marks(here));
     // Only this user's files count. Any user can make a folder in /tmp, and that must not keep this gate from starting.
@@ -243,7 +243,7 @@ fn old_ledgers(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Ve
 
 /// The folders in which a gate may have been started: the working folder, the configuration's folder and the home
 /// folder, their ancestors and their direct children, and the working folder of the Debian package.
-fn likely_starts(home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
+fn likely_working_folders(home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
     let known = [Some(Path::new(".")), config.parent(), home]
         .into_iter()
         .flatten();

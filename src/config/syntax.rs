@@ -96,7 +96,7 @@ fn wrong_indentation(text: &str, number: usize) -> Option<String> {
         if index + 1 == number {
             let is_deeper = levels.last().is_none_or(|level| level.spaces < spaces);
             return (!(opens && is_deeper))
-                .then(|| misplaced(&levels, spaces, is_list))
+                .then(|| explain_indent_mismatch(&levels, spaces, is_list))
                 .flatten();
         }
         opens = content.trim_end().ends_with([':', '-', '|', '>']);
@@ -120,7 +120,7 @@ fn wrong_indentation(text: &str, number: usize) -> Option<String> {
 }
 
 /// Explains why a line that is indented by `spaces` fits none of the open `levels`. `None` if it fits.
-fn misplaced(levels: &[IndentLevel], spaces: usize, is_list: bool) -> Option<String> {
+fn explain_indent_mismatch(levels: &[IndentLevel], spaces: usize, is_list: bool) -> Option<String> {
     if let Some(level) = levels.iter().find(|level| level.spaces == spaces) {
         let inner = levels.iter().find(|inner| inner.spaces > spaces);
         return match (level.is_list && !is_list, inner) {

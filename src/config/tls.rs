@@ -10,7 +10,7 @@ use super::paths::resolve_file_path;
 use super::reader::{ConfigReader, KeyPlaces};
 use super::server_urls::SENTINELS_WITH_TLS;
 use super::url::{UpstreamTarget, UpstreamUrl};
-use super::url_options::{FILES, UrlTls};
+use super::url_options::{TLS_FILE_OPTIONS, UrlTls};
 use super::values::{File, Text};
 use crate::base::clock::wall_ms;
 use crate::endpoint::tls::DatabaseTlsMode;
@@ -95,7 +95,7 @@ impl ClientTlsKeys {
         };
         let load = match waives_name {
             true if self.ca_file.is_none() => {
-                reader.problem_at_value(above, "url", NO_AUTHORITY);
+                reader.problem_at_value(above, "url", CA_FILE_REQUIRED);
                 return None;
             }
             true => {
@@ -249,7 +249,7 @@ impl UrlTls {
             (&mut keys.cert_file, cert),
             (&mut keys.key_file, key),
         ];
-        for ((slot, file), (key, _)) in slots.into_iter().zip(FILES) {
+        for ((slot, file), (key, _)) in slots.into_iter().zip(TLS_FILE_OPTIONS) {
             match file {
                 Some(_) if slot.is_some() => {
                     return Err(format!(
@@ -293,4 +293,4 @@ fn warn_if_expired(reader: &mut ConfigReader, places: &KeyPlaces, tls: &dyn Watc
     }
 }
 
-const NO_AUTHORITY: &str = "anybody can get a certificate from a public authority, so a check without the name needs your own in tls.ca_file";
+const CA_FILE_REQUIRED: &str = "anybody can get a certificate from a public authority, so a check without the name needs your own in tls.ca_file";

@@ -321,14 +321,14 @@ pub(super) const TEXT_MIB_MAX: usize = 32;
 /// Limits the punctuation before parsing begins. The parser may buffer a whole `[…]` or `{…}` before it returns the
 /// first value, so the limit on nodes would come too late.
 fn check_punctuation(text: &str) -> Result<(), FatalYamlError> {
-    const MARKS_MAX: usize = 1 << 20;
+    const PUNCTUATION_MAX: usize = 1 << 20;
     let mut marks = text.match_indices([',', ':', '[', '{', '?', '&', '*', '!']);
-    match marks.nth(MARKS_MAX) {
+    match marks.nth(PUNCTUATION_MAX) {
         None => Ok(()),
         Some((index, _)) => Err((
             end_of(&text[..index]),
             format!(
-                "the configuration has more than {MARKS_MAX} commas, colons and other signs of YAML; make it smaller"
+                "the configuration has more than {PUNCTUATION_MAX} commas, colons and other signs of YAML; make it smaller"
             ),
         )),
     }

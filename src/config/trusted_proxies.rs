@@ -23,7 +23,7 @@ impl TrustedProxies {
     }
 
     /// Whether this address is a trusted proxy. The placeholder for an unknown client never is.
-    pub(crate) fn includes(&self, ip: IpAddr) -> bool {
+    pub(crate) fn is_trusted_ip(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         ip != forwarded_for::UNKNOWN_CLIENT && self.networks.iter().any(|network| network.contains(&ip))
     }
@@ -34,7 +34,7 @@ impl TrustedProxies {
     pub(crate) fn client(&self, source: IpAddr, fields: &[Header<'_>]) -> IpAddr {
         let mut earlier = forwarded_for::nearest_first(fields);
         let mut client = source;
-        while self.includes(client)
+        while self.is_trusted_ip(client)
             && let Some(named) = earlier.next()
         {
             client = named;

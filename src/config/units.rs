@@ -62,14 +62,14 @@ pub(super) fn duration(text: &str) -> Result<(Duration, String), String> {
             (None, _) => return Err(wrong("is not a duration")),
         };
         total = total
-            .zip(times(number, unit))
+            .zip(multiply_exactly(number, unit))
             .map(|(sum, more)| more.saturating_add(sum));
         last_unit = unit;
     }
     match total {
         Some(nanos) if nanos > 720 * HOUR => Err(format!("{text:?} is too long; the maximum is 720h")),
         Some(nanos) if nanos % MS == 0 => {
-            let clean = spelled(nanos, last_unit.max(MS), &TIME_UNITS[2..]);
+            let clean = format_amount(nanos, last_unit.max(MS), &TIME_UNITS[2..]);
             Ok((Duration::from_nanos_u128(nanos), clean))
         }
         Some(_) | None => Err(format!(
@@ -91,11 +91,11 @@ pub(super) fn size(text: &str) -> Result<(usize, String), String> {
         ));
     }
     let unit = unit_named(&SIZE_UNITS, name).ok_or_else(wrong)?;
-    let bytes =
-        times(number, unit).ok_or_else(|| format!("{text:?} is not a whole number of bytes; round it"))?;
+    let bytes = multiply_exactly(number, unit)
+        .ok_or_else(|| format!("{text:?} is not a whole number of bytes; round it"))?;
     let clean = match name {
         "" => bytes.to_string(),
-        _ => spelled(bytes, unit, &SIZE_UNITS),
+        _ => format_amount(bytes, unit, &SIZE_UNITS),
     };
     Ok((usize::try_from(bytes).map_err(|_| wrong())?, clean))
 }
@@ -142,7 +142,7 @@ fn unit_named(units: &[(u128, &[&str])], name: &str) -> Option<u128> {
 }
 
 /// Multiplies a decimal number by a unit. `None` if the product is not a whole number. An overflow saturates.
-fn times(number: &str, unit: u128) -> Option<u128> {
+fn multiply_exactly(number: &str, unit: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let fraction = fraction.trim_end_matches('0');
     let value = |digits: &str| {
@@ -155,7 +155,7 @@ fn times(number: &str, unit: u128) -> Option<u128> {
 }
 
 /// The amount in the largest unit up to `unit_max` that gives a whole number.
-fn spelled(amount: u128, unit_max: u128, units: &[(u128, &[&str])]) -> String {
+fn format_amount(amount: u128, unit_max: u128, units: &[(u128, &[&str])]) -> String {
     let mut units = units.iter();
     let fitting = units.find(|(unit, _)| *unit <= unit_max && amount.is_multiple_of(*unit));
     let (unit, names) = fitting.expect("the smallest unit is 1");

@@ -15,7 +15,7 @@ use crate::endpoint::{AS_LIBPQ, CHECKS_NAME, waives_name};
 pub(super) struct UrlTls {
     /// Each mode, with the part of the URL that asks for it.
     pub(super) modes: Vec<(DatabaseTlsMode, String)>,
-    /// The paths of the TLS files, in the order of [`FILES`].
+    /// The paths of the TLS files, in the order of [`TLS_FILE_OPTIONS`].
     pub(super) files: [Option<String>; 3],
     /// The URL's host name, if the option `hostaddr` has replaced it with an IP address.
     pub(super) server_name: Option<String>,
@@ -32,14 +32,14 @@ impl UrlTls {
 }
 
 /// Each key under `tls`, and the names of the URL options that stand for it, separated by spaces.
-pub(super) const FILES: [(&str, &str); 3] = [
+pub(super) const TLS_FILE_OPTIONS: [(&str, &str); 3] = [
     ("ca_file", "sslrootcert sslca sslcacerts sslcafile serversslcert"),
     ("cert_file", "sslcert sslcertfile"),
     ("key_file", "sslkey sslkeyfile"),
 ];
 
 /// Returns the URL's decoded options, or an error if it has a login. That error suggests the configuration keys `keys`.
-pub(super) fn without_login(
+pub(super) fn options_unless_login(
     parts: &UrlParts<'_>,
     keys: &'static str,
 ) -> Result<UrlOptions, UpstreamUrlError> {
@@ -97,13 +97,14 @@ impl UrlTls {
             options.take(CHECKS_NAME);
         }
         for option in &options.0 {
-            let is_file = !option.value.is_empty() && FILES.iter().any(|(_, names)| option.is_named(names));
+            let is_file =
+                !option.value.is_empty() && TLS_FILE_OPTIONS.iter().any(|(_, names)| option.is_named(names));
             let mode = mode_of(option).or(is_file.then_some(DatabaseTlsMode::Require));
             tls.modes
                 .extend(mode.map(|mode| (mode, format!("the option {}", option.written_name))));
         }
         options.0.retain(|option| mode_of(option).is_none());
-        for (file, (_, names)) in tls.files.iter_mut().zip(FILES) {
+        for (file, (_, names)) in tls.files.iter_mut().zip(TLS_FILE_OPTIONS) {
             *file = options.take_one(names)?;
         }
         Ok(tls)

@@ -46,21 +46,21 @@ macro_rules! scalars {
 
 scalars! {
     /// A length of time. It can be zero.
-    Span(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), duration => clean_duration::<Span>;
+    Span(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), duration => parse_canonical_duration::<Span>;
     /// A length of time that is more than zero.
-    Positive(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), some_duration => clean_duration::<Positive>;
+    Positive(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), some_duration => parse_canonical_duration::<Positive>;
     /// The size limit for the head of an HTTP message.
-    HeadSize(usize): "a size", "sizes", ScalarForm::Number(1 << 10, 1 << 20, units::SIZE), head_size => clean_size;
+    HeadSize(usize): "a size", "sizes", ScalarForm::Number(1 << 10, 1 << 20, units::SIZE), head_size => parse_canonical_head_size;
     /// The size of a memory budget.
-    MemorySize(usize): "a size", "sizes", ScalarForm::Number(1 << 20, 1 << 40, units::SIZE), memory_size => clean_memory_size;
+    MemorySize(usize): "a size", "sizes", ScalarForm::Number(1 << 20, 1 << 40, units::SIZE), memory_size => parse_canonical_memory_size;
     /// The size limit for a body.
-    BodySize(usize): "a size", "sizes", ScalarForm::Number(1, 1 << 30, units::SIZE), body_size => clean_body_size;
+    BodySize(usize): "a size", "sizes", ScalarForm::Number(1, 1 << 30, units::SIZE), body_size => parse_canonical_body_size;
     /// A whole number from 1 to 1000000.
     Count(usize): "a number", "numbers", ScalarForm::Number(1, 1_000_000, "[0-9]+"), count;
     /// `true` or `false`.
     Flag(bool): "true or false", "flags", ScalarForm::OneOf(&["true", "false"]), flag => clean::<Flag>;
     /// An address to listen at.
-    Bind(SocketAddr): "IP:PORT", "addresses", ScalarForm::Like("[^ ]*:[0-9]+"), bind => clean_bind;
+    Bind(SocketAddr): "IP:PORT", "addresses", ScalarForm::Like("[^ ]*:[0-9]+"), bind => parse_canonical_bind;
     /// A name that goes into metrics and logs.
     Name(String): "a name", "names", ScalarForm::Text, name;
     /// A text that is not empty.
@@ -106,7 +106,7 @@ fn clean<S: ScalarKind<Value: ToString>>(
 }
 
 /// Parses a duration of any kind, and records its canonical spelling.
-pub(super) fn clean_duration<S: ScalarKind>(
+pub(super) fn parse_canonical_duration<S: ScalarKind>(
     reader: &mut ConfigReader,
     item: &ConfigItem<'_>,
     text: &str,
@@ -116,23 +116,39 @@ pub(super) fn clean_duration<S: ScalarKind>(
 }
 
 /// Parses the size of an HTTP head, and records its canonical spelling. The next two functions do so for other sizes.
-fn clean_size(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<usize, String> {
+fn parse_canonical_head_size(
+    reader: &mut ConfigReader,
+    item: &ConfigItem<'_>,
+    text: &str,
+) -> Result<usize, String> {
     reader.set_canonical_spelling(item, units::size(text)?.1);
     head_size(text)
 }
 
-fn clean_memory_size(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<usize, String> {
+fn parse_canonical_memory_size(
+    reader: &mut ConfigReader,
+    item: &ConfigItem<'_>,
+    text: &str,
+) -> Result<usize, String> {
     reader.set_canonical_spelling(item, units::size(text)?.1);
     memory_size(text)
 }
 
-fn clean_body_size(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<usize, String> {
+fn parse_canonical_body_size(
+    reader: &mut ConfigReader,
+    item: &ConfigItem<'_>,
+    text: &str,
+) -> Result<usize, String> {
     reader.set_canonical_spelling(item, units::size(text)?.1);
     body_size(text)
 }
 
 /// Parses an address. An `IP:PORT` is displayed as it is written, and any other form as the address that it means.
-fn clean_bind(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<SocketAddr, String> {
+fn parse_canonical_bind(
+    reader: &mut ConfigReader,
+    item: &ConfigItem<'_>,
+    text: &str,
+) -> Result<SocketAddr, String> {
     text.parse().or_else(|_| clean::<Bind>(reader, item, text))
 }
 

@@ -27,7 +27,7 @@ pub(super) fn take(
     scheme: &UrlScheme,
     options: &mut UrlQuery,
 ) -> Result<Vec<HostAddress>, UrlError> {
-    let hosts = parts.each_host().ok_or(UrlError::WrongHost)?;
+    let hosts = parts.parse_hosts().ok_or(UrlError::WrongHost)?;
     let addresses = match scheme.protocol {
         UrlProtocol::Postgres => of_postgres(hosts, scheme, options)?,
         UrlProtocol::Mysql => of_mysql(hosts, options)?,

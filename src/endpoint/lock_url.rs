@@ -116,7 +116,7 @@ impl LockUrl {
         port: u16,
         form: LockUrlForm,
     ) -> Result<LockUrl, LockUrlError> {
-        let written = parts.each_host();
+        let written = parts.parse_hosts();
         if form == LockUrlForm::Namespace
             && (written.is_none() || !parts.login.is_empty() || parts.hosts.contains([':', ',']))
         {
@@ -169,7 +169,8 @@ impl LockUrl {
             LockUrlForm::Name,
         )?;
         url.name = decoded(path)?;
-        let warning = if parts.has_late_login() && (parts.login.contains(':') || hosts.contains(':')) {
+        let warning = if parts.has_at_sign_after_hosts() && (parts.login.contains(':') || hosts.contains(':'))
+        {
             format!("the @ after the host is part of the lock's name; {ENCODE}")
         } else if hosts.contains(['?', '#']) {
             "the options directly after the host are ignored, and the lock's name is all after the first /"

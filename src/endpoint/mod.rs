@@ -32,7 +32,7 @@ use self::query::UrlQuery;
 pub(crate) use self::store::UrlDialect;
 use self::tls::DatabaseTlsMode;
 pub(crate) use self::tls_options::{AS_LIBPQ, CHECKS_NAME, waives_name};
-use self::tls_options::{UrlTlsOptions, checks_as_node};
+use self::tls_options::{UrlTlsOptions, node_reject_unauthorized};
 use crate::base::url::UrlParts;
 
 /// The parsed URL of a gate or a store. The type has no `Debug`, because that would show the password.
@@ -110,10 +110,10 @@ impl Endpoint {
     /// Reads a URL. If it leads to a local port of an outer `hold`, the result leads to the gate behind that
     /// port. Otherwise the outer `hold` would replace the token.
     pub(crate) fn read(text: &str) -> Result<Endpoint, UrlError> {
-        Endpoint::parse(text)?.behind_outer_hold()
+        Endpoint::parse(text)?.resolve_outer_hold_ports()
     }
 
-    fn behind_outer_hold(self) -> Result<Endpoint, UrlError> {
+    fn resolve_outer_hold_ports(self) -> Result<Endpoint, UrlError> {
         self.behind(&variable(GATES).unwrap_or_default())
     }
 
@@ -142,7 +142,7 @@ impl Endpoint {
     fn parse(text: &str) -> Result<Endpoint, UrlError> {
         let parts = UrlParts::split(text).ok_or(UrlError::NoUrl)?;
         Endpoint::of(&parts, UrlDialect::Application, EndpointKind::Gate).map_err(|error| {
-            match parts.has_late_login() {
+            match parts.has_at_sign_after_hosts() {
                 true => UrlError::AfterLateLogin(Box::new(error)),
                 false => error,
             }
@@ -151,7 +151,7 @@ impl Endpoint {
 
     fn of(parts: &UrlParts<'_>, dialect: UrlDialect, kind: EndpointKind) -> Result<Endpoint, UrlError> {
         let scheme = UrlScheme::read(parts, dialect)?;
-        let may_show_password = parts.has_late_login();
+        let may_show_password = parts.has_at_sign_after_hosts();
         let mut options = UrlQuery::read(parts, scheme.protocol);
         let hosts = hosts::take(parts, &scheme, &mut options)?;
         let given = options.clone().take_all(|_| true);
@@ -162,7 +162,7 @@ impl Endpoint {
         if kind == EndpointKind::Store
             && matches!(scheme.protocol, UrlProtocol::Postgres | UrlProtocol::Mysql)
         {
-            tls.waive_name(given, scheme.protocol == UrlProtocol::Postgres);
+            tls.update_waives_name(given, scheme.protocol == UrlProtocol::Postgres);
         }
         options
             .warnings
@@ -320,9 +320,9 @@ fn take_tls(scheme: &UrlScheme, options: &mut UrlQuery) -> Result<UrlTlsOptions,
             let tls = UrlTlsOptions::of_database(&given, is_postgres, &scheme.driver)?;
             if tls.mode != DatabaseTlsMode::Disable {
                 options.take_all(UrlTlsOptions::is_for_tls);
-                options.extend(tls.switch_off.clone());
+                options.extend(tls.option_to_disable_tls.clone());
                 // Without TLS, these drivers send a password that the server has not cached only with this option.
-                let is_node = given.0.iter().any(|one| checks_as_node(one).is_some());
+                let is_node = given.0.iter().any(|one| node_reject_unauthorized(one).is_some());
                 let needs_key = !is_postgres && (scheme.driver == "jdbc" || is_node);
                 if needs_key && !options.has("allowpublickeyretrieval") {
                     options.extend(Some("allowPublicKeyRetrieval=true".into()));

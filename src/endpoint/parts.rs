@@ -57,7 +57,7 @@ impl Endpoint {
     }
 
     /// The name of an option that points to a file with the client's login, in a form that only its driver reads.
-    pub(crate) fn unread_login(&self) -> Option<&str> {
+    pub(crate) fn unsupported_login_option(&self) -> Option<&str> {
         let mut unused = self.hosts[0].tls_options.unused.iter();
         let of_tls =
             unused.find(|name| ["keystore", "clientcertificatekeystoreurl"].contains(&&*normalize(name)));
@@ -91,7 +91,7 @@ impl Endpoint {
     }
 
     /// The name of an option that asks for a check which our connections don't make.
-    pub(crate) fn unheeded_check(&self) -> Option<&str> {
+    pub(crate) fn unsupported_check_option(&self) -> Option<&str> {
         let options = &self.hosts[0].tls_options;
         let demand = options
             .demands_check
@@ -124,7 +124,7 @@ impl Endpoint {
         &self.hosts[0].tls_options.unknown
     }
 
-    pub(crate) fn has_tls_of(&self, other: &Endpoint) -> bool {
+    pub(crate) fn has_same_tls_as(&self, other: &Endpoint) -> bool {
         let tls = |url: &Endpoint| (url.forced_tls().mode, url.hosts[0].tls_mode, url.authority());
         tls(self) == tls(other)
     }

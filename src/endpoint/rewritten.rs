@@ -16,7 +16,7 @@ use crate::base::url::is_secret;
 impl Endpoint {
     /// A URL for a command on the job's host. Its certificate check is no weaker than this URL's. `user` may be empty.
     pub(crate) fn for_job(&self, user: &str, path: &str) -> String {
-        let (start, _) = host::origin(&self.hosts, &before_host(user));
+        let (start, _) = host::origin(&self.hosts, &login_prefix(user));
         start + &encoded_path(path) + &self.query_for_job()
     }
 
@@ -75,7 +75,7 @@ impl Endpoint {
             false => {}
         }
         // JDBC takes no login before the host.
-        let login = before_host(if scheme.starts_with("jdbc:") { "" } else { user });
+        let login = login_prefix(if scheme.starts_with("jdbc:") { "" } else { user });
         let url = with_query(format!("{scheme}://{login}{address}{path}"), &options);
         // SQLAlchemy, which names its driver after a plus, doesn't decode a database's name.
         match scheme.contains('+') {
@@ -126,7 +126,7 @@ pub(super) fn with_options(url: String, options: &[UrlOption]) -> String {
     with_query(url, &options.iter().map(written).collect::<Vec<_>>())
 }
 
-fn before_host(user: &str) -> String {
+fn login_prefix(user: &str) -> String {
     if user.is_empty() {
         String::new()
     } else {

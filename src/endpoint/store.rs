@@ -29,7 +29,7 @@ impl Endpoint {
     /// Parses a store's URL into at least one endpoint. There are several if the store's clients take only one host.
     pub(crate) fn of_store(parts: UrlParts<'_>, dialect: UrlDialect) -> Result<Vec<Endpoint>, UrlError> {
         match &*parts.family() {
-            _ if parts.has_late_login() => return Err(UrlError::LateLogin),
+            _ if parts.has_at_sign_after_hosts() => return Err(UrlError::LateLogin),
             _ if parts.scheme.contains("sentinel") => return Err(UrlError::Sentinels),
             "s3" => return Err(UrlError::BucketWithoutServer),
             "unix" => return Err(UrlError::NoStore),
@@ -44,7 +44,7 @@ impl Endpoint {
             let parts = UrlParts { hosts, ..parts };
             match dialect {
                 UrlDialect::Application => {
-                    Endpoint::of(&parts, dialect, EndpointKind::Store)?.behind_outer_hold()
+                    Endpoint::of(&parts, dialect, EndpointKind::Store)?.resolve_outer_hold_ports()
                 }
                 UrlDialect::Bypass => Endpoint::for_bypass(&parts),
             }

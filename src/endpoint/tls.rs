@@ -9,7 +9,7 @@ use super::options::normalize;
 pub(crate) struct DatabaseTls {
     pub(crate) mode: DatabaseTlsMode,
     /// The file with the CA certificates. Without one, the default CAs are used.
-    pub(crate) authorities: Option<PathBuf>,
+    pub(crate) ca_file: Option<PathBuf>,
     /// The client's certificate and its key.
     pub(crate) pair: Option<(PathBuf, PathBuf)>,
 }
@@ -49,17 +49,13 @@ impl DatabaseTls {
     /// Without a CA file, `VerifyCa` becomes `VerifyFull`. Anybody can get a certificate from a public CA for some name.
     pub(crate) fn new(
         mode: DatabaseTlsMode,
-        authorities: Option<PathBuf>,
+        ca_file: Option<PathBuf>,
         pair: Option<(PathBuf, PathBuf)>,
     ) -> DatabaseTls {
         let mode = match mode {
-            DatabaseTlsMode::VerifyCa if authorities.is_none() => DatabaseTlsMode::VerifyFull,
+            DatabaseTlsMode::VerifyCa if ca_file.is_none() => DatabaseTlsMode::VerifyFull,
             mode => mode,
         };
-        DatabaseTls {
-            mode,
-            authorities,
-            pair,
-        }
+        DatabaseTls { mode, ca_file, pair }
     }
 }

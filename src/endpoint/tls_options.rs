@@ -28,7 +28,7 @@ pub(super) struct UrlTlsOptions {
     /// The client's certificate and its key.
     pub(super) pair: Option<(PathBuf, PathBuf)>,
     /// The option to add to the job's URL, so that its driver doesn't insist on TLS to the local port.
-    pub(super) switch_off: Option<String>,
+    pub(super) option_to_disable_tls: Option<String>,
     /// These settings as URL options, for a nested `hold` that the job starts. Older versions can read them too.
     pub(super) query: Vec<UrlOption>,
 }
@@ -44,7 +44,7 @@ impl UrlTlsOptions {
             unknown: Vec::new(),
             ca: None,
             pair: None,
-            switch_off: None,
+            option_to_disable_tls: None,
             query: Vec::new(),
         }
     }
@@ -95,7 +95,7 @@ impl UrlTlsOptions {
         if mode == DatabaseTlsMode::Disable {
             return Ok(options);
         }
-        options.switch_off = match driver {
+        options.option_to_disable_tls = match driver {
             "asyncpg" => is_inherited.then(|| "ssl=disable".to_owned()),
             // These drivers fail if they get this option.
             "pg8000" | "pymysql" | "aiomysql" | "asyncmy" | "mysqlconnector" => None,
@@ -119,14 +119,14 @@ impl UrlTlsOptions {
     }
 
     /// Sets the field `waives_name` from the function [`waives_name`]. `given` has all options of a database's URL.
-    pub(super) fn waive_name(&mut self, given: UrlOptions, is_postgres: bool) {
+    pub(super) fn update_waives_name(&mut self, given: UrlOptions, is_postgres: bool) {
         let mut all = from_environment(is_postgres);
         all.0.extend(given.0);
         self.waives_name = self.ca.is_some() && waives_name(&all);
     }
 
     /// The same files, for TLS with a checked certificate.
-    pub(super) fn checking(&self) -> UrlTlsOptions {
+    pub(super) fn with_certificate_check(&self) -> UrlTlsOptions {
         let mut options = self.clone();
         options.mode = DatabaseTlsMode::Require;
         options.checks_certificate = true;
@@ -155,7 +155,7 @@ impl UrlTlsOptions {
         self.pair = cert.zip(key);
         // As in the databases' own clients: a check gains nothing if a connection without TLS is accepted too.
         self.checks_certificate = self.mode == DatabaseTlsMode::Require || self.ca.is_some();
-        if given.0.iter().any(waives_check) {
+        if given.0.iter().any(disables_verification) {
             self.checks_certificate = false;
             self.query.push(UrlOption::new("ssl_cert_reqs", "none"));
         }
@@ -163,11 +163,17 @@ impl UrlTlsOptions {
             .0
             .iter()
             .find(|one| demands_check(one))
-            .filter(|_| !given.0.iter().any(waives_check));
+            .filter(|_| !given.0.iter().any(disables_verification));
         self.demands_check = demand.map(|one| one.written_name.clone());
-        let unused = given.0.iter().filter(|setting| setting.is_named(UNUSED));
+        let unused = given
+            .0
+            .iter()
+            .filter(|setting| setting.is_named(UNUSED_TRUST_OPTIONS));
         self.unused = unused.map(|setting| setting.written_name.clone()).collect();
-        let unknown = given.0.iter().filter(|setting| !setting.is_named(HEEDED));
+        let unknown = given
+            .0
+            .iter()
+            .filter(|setting| !setting.is_named(FOLLOWED_OR_HARMLESS));
         self.unknown = unknown.map(|setting| setting.written_name.clone()).collect();
         self
     }
@@ -188,7 +194,7 @@ pub(super) fn parse_option(option: &str) -> UrlOption {
 
 /// Parses `ssl={"rejectUnauthorized":true}` of node's mysql2, and returns whether the certificate is to be checked.
 /// `None` for other values, also if the object has more members.
-pub(super) fn checks_as_node(setting: &UrlOption) -> Option<bool> {
+pub(super) fn node_reject_unauthorized(setting: &UrlOption) -> Option<bool> {
     let mut members: BTreeMap<String, bool> = serde_json::from_str(&setting.value).ok()?;
     let checks = members.remove("rejectUnauthorized").unwrap_or(true);
     (setting.name == "ssl" && members.is_empty()).then_some(checks)
@@ -199,7 +205,9 @@ fn demands_check(setting: &UrlOption) -> bool {
     match &*setting.name {
         "sslmode" => value.starts_with("verify"),
         "ssl" | "tls" => {
-            value.starts_with("verify") || flag(&value) == Some(true) || checks_as_node(setting) == Some(true)
+            value.starts_with("verify")
+                || flag(&value) == Some(true)
+                || node_reject_unauthorized(setting) == Some(true)
         }
         "sslrootcert" => value == "system",
         "sslaccept" => value == "strict",
@@ -218,12 +226,12 @@ pub(crate) fn waives_name(options: &UrlOptions) -> bool {
 }
 
 /// Whether the option says that the certificate is not to be checked.
-fn waives_check(setting: &UrlOption) -> bool {
+fn disables_verification(setting: &UrlOption) -> bool {
     let is = |values: &[&str]| values.contains(&&*setting.value.to_ascii_lowercase());
     match &*setting.name {
         "sslcertreqs" => is(&["none", "cert_none", "0"]),
         "sslmode" | "tls" => is(&["trust", "no-verify", "skip-verify"]),
-        "ssl" => checks_as_node(setting) == Some(false),
+        "ssl" => node_reject_unauthorized(setting) == Some(false),
         "sslfactory" => setting.value.ends_with(".NonValidatingFactory"),
         "skipverify" | "trustservercertificate" => setting.is_on(),
         "verifyservercertificate" => !setting.is_on(),
@@ -254,7 +262,9 @@ fn mode(given: &UrlOptions) -> Result<Option<DatabaseTlsMode>, UrlError> {
         "" if setting.name == "sslmode" => return Ok(None),
         "allow" | "prefer" | "preferred" => DatabaseTlsMode::Prefer,
         "" | "trust" | "no-verify" | "skip-verify" => DatabaseTlsMode::Require,
-        _ if flag(&value).is_some() || checks_as_node(setting).is_some() => DatabaseTlsMode::Require,
+        _ if flag(&value).is_some() || node_reject_unauthorized(setting).is_some() => {
+            DatabaseTlsMode::Require
+        }
         _ if value.starts_with("require") || value.starts_with("verify") => DatabaseTlsMode::Require,
         _ => return Err(UrlError::UnknownTlsMode),
     }))
@@ -277,10 +287,10 @@ const OTHER_NAMES: &str =
 pub(crate) const AS_LIBPQ: &str = "uselibpqcompat";
 pub(crate) const CHECKS_NAME: &str = "sslverifyidentity";
 /// The options that our connections follow, or that make no connection less safe.
-const HEEDED: &str = "sslmode ssl usessl tls requiressl ssldisabled sslverifycert sslverifyidentity sslcheckhostname \
+const FOLLOWED_OR_HARMLESS: &str = "sslmode ssl usessl tls requiressl ssldisabled sslverifycert sslverifyidentity sslcheckhostname \
     sslverifyservercert sslcertreqs sslaccept sslfactory skipverify trustservercertificate verifyservercertificate \
     sslrootcert sslca sslcacerts sslcafile serversslcert sslcert sslcertfile sslkey sslkeyfile sslsni sslcompression \
     uselibpqcompat";
 /// Options that decide which servers the client trusts or which certificate it presents. `hold` doesn't use them.
-const UNUSED: &str = "sslcrl sslcrldir sslpassword sslcapath sslcadata sslvalidateocsp truststore keystore \
+const UNUSED_TRUST_OPTIONS: &str = "sslcrl sslcrldir sslpassword sslcapath sslcadata sslvalidateocsp truststore keystore \
     trustcertificatekeystoreurl clientcertificatekeystoreurl";

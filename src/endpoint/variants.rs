@@ -36,7 +36,7 @@ impl Endpoint {
         match self.hosts[0].tls_mode {
             DatabaseTlsMode::Disable => Ok(self.clone()),
             DatabaseTlsMode::Require if self.checks_certificate() => Ok(self.clone()),
-            _ => self.with_tls(&self.hosts[0].tls_options.checking()),
+            _ => self.with_tls(&self.hosts[0].tls_options.with_certificate_check()),
         }
     }
 
@@ -46,7 +46,7 @@ impl Endpoint {
         self.with_tls(&UrlTlsOptions {
             waives_name: false,
             demands_check: Some("sslmode".into()),
-            ..self.hosts[0].tls_options.checking()
+            ..self.hosts[0].tls_options.with_certificate_check()
         })
     }
 
@@ -61,7 +61,7 @@ impl Endpoint {
         self.with_tls(&UrlTlsOptions {
             ca: authority.or(own.ca.clone()),
             waives_name,
-            ..own.checking()
+            ..own.with_certificate_check()
         })
     }
 

@@ -131,5 +131,5 @@ impl From<HttpLoginError> for LoginFailure<'_> {
 }
 
 /// The refusal's text for a write by a client that may only read.
-pub(crate) const ONLY_READS: &str = "this login may only read";
+pub(crate) const READ_ONLY_LOGIN: &str = "this login may only read";
 const FAILED: &str = "a login has failed";

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::{Gate, LoginFailure, Protocol};
 use crate::wire::destination::PrefaceResponse;
 use crate::wire::preface;
-use crate::wire::refusal::OTHER_HOST;
+use crate::wire::refusal::HOST_NOT_ALLOWED;
 
 /// The connection of a host that may not connect.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl<P: Protocol> Gate<P> {
         };
         let refusing = P::refuse_host(&self.settings, host);
         Box::pin(async move {
-            let _ends_either_way = timeout(TIME_MAX, refusing).await;
+            let _ends_either_way = timeout(REFUSAL_TIMEOUT, refusing).await;
             drop(permit);
         })
     }
@@ -60,7 +60,7 @@ impl<P: Protocol> Gate<P> {
 impl RefusedHost {
     /// The reason and the detail in one line.
     pub(crate) fn text(&self) -> String {
-        format!("{OTHER_HOST}: {}", self.detail)
+        format!("{HOST_NOT_ALLOWED}: {}", self.detail)
     }
 
     /// Refuses a client of a protocol in which the client speaks first. `response` gets the client's first bytes. If it
@@ -83,7 +83,7 @@ impl RefusedHost {
     /// line (the preface), and names a destination. Any other client would mistake a response for the store's.
     pub(crate) async fn respond_to_preface(self) -> io::Result<()> {
         self.respond(|host, start| {
-            let (_, extras) = preface::parse_with_extras(start, START_BYTES).ok()?;
+            let (_, extras) = preface::parse_with_extras(start, FIRST_READ_BYTES).ok()?;
             extras.destination?;
             Some(PrefaceResponse::Refused(host.text()).line().into())
         })
@@ -92,8 +92,8 @@ impl RefusedHost {
 
     /// Reads the client's next bytes. The result is empty if the client waits for the server to speak first.
     pub(crate) async fn receive(&mut self) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::with_capacity(START_BYTES);
-        timeout(TIME_MAX / 2, self.socket.read_buf(&mut bytes))
+        let mut bytes = Vec::with_capacity(FIRST_READ_BYTES);
+        timeout(REFUSAL_TIMEOUT / 2, self.socket.read_buf(&mut bytes))
             .await
             .unwrap_or(Ok(0))?;
         Ok(bytes)
@@ -117,8 +117,8 @@ impl RefusedHost {
 /// Limits how many refusals run at once. Further connections are closed immediately, so that denied hosts can't use
 /// up the open files of the process.
 static PERMITS: Semaphore = Semaphore::const_new(16);
-const TIME_MAX: Duration = Duration::from_secs(2);
-const START_BYTES: usize = 2048;
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRST_READ_BYTES: usize = 2048;
 const DISCARDED_BYTES_MAX: u64 = 256 << 10;
 /// The fatal alert `access_denied` of TLS.
 const ACCESS_DENIED: [u8; 7] = [21, 3, 3, 0, 2, 2, 49];

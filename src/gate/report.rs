@@ -37,7 +37,7 @@ pub(crate) fn fencing(claims: &RequestClaims) -> FencingStatus {
 /// Says whether the gate can get *proof*: the store's confirmation that a session is gone. `finding` is the result of a
 /// test on the requesting client's own session. `works` is the text for a success, and `rights` is the hint for
 /// missing rights.
-pub(crate) fn proof_of(finding: Option<ProbeFinding>, works: &str, rights: &str) -> ProofStatus {
+pub(crate) fn proof_status(finding: Option<ProbeFinding>, works: &str, rights: &str) -> ProofStatus {
     match finding {
         Some(ProbeFinding::Gone) => ProofStatus::Works(works.into()),
         Some(ProbeFinding::Unprovable(NoProofReason::Uncovered(why))) => ProofStatus::Unused(why.to_string()),
@@ -69,7 +69,7 @@ impl<P: Protocol> Gate<P> {
         let guards = &rules.former().guards;
         // A request for a report has no token and names no lock. Refusals for that reason say nothing about the write.
         let is_caused_by_query = |fault| match fault {
-            ObjectionKind::WrongLock => guards.requires_names(),
+            ObjectionKind::WrongLock => guards.requires_lock_names(),
             other => matches!(other, ObjectionKind::Missing | ObjectionKind::Malformed(_)),
         };
         let refusal = match claims.verdict() {

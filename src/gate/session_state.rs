@@ -46,7 +46,7 @@ pub(crate) struct SessionState {
     tracks_requests: bool,
     is_between_requests: AtomicBool,
     /// The session was open when the present report of the listener's traffic began.
-    pub(super) predates_report: AtomicBool,
+    pub(super) predates_traffic_report: AtomicBool,
     has_ended: AtomicBool,
     ending: Notify,
 }
@@ -124,7 +124,7 @@ impl OwnedHeldToken {
             )
         };
         self.resource()
-            .is_some_and(|name| keeper.fences.has_overtaken(&claim_on(name)))
+            .is_some_and(|name| keeper.fences.has_seen_higher_token(&claim_on(name)))
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct OpenSessions<S> {
     /// Whether `list` has any changes. It can be read without the mutex.
     has_changes: AtomicBool,
     /// The latest rules are stricter than this gate's, whether or not its sessions move to them.
-    is_overruled: AtomicBool,
+    has_stricter_successor: AtomicBool,
 }
 
 /// A part of the latest configuration that could stop a write which this gate lets through.
@@ -122,8 +122,8 @@ impl<S> OpenSessions<S> {
     }
 
     /// Whether the latest rules are stricter than this gate's.
-    pub(crate) fn is_overruled(&self) -> bool {
-        self.is_overruled.load(Ordering::Relaxed)
+    pub(crate) fn has_stricter_successor(&self) -> bool {
+        self.has_stricter_successor.load(Ordering::Relaxed)
     }
 
     /// Whether a write may be under way that began under this gate's rules, although the latest rules are stricter.
@@ -131,14 +131,14 @@ impl<S> OpenSessions<S> {
         let works = |(flags, _): &(Arc<SessionFlags>, ObeysCheck<S>)| {
             flags.is_outdated.load(Ordering::Relaxed) || !flags.is_current.load(Ordering::Acquire)
         };
-        self.is_overruled.load(Ordering::Relaxed)
+        self.has_stricter_successor.load(Ordering::Relaxed)
             && (self.writes.iter().any(|count| count.load(Ordering::Acquire) > 0)
                 || self.list.lock().open.values().any(works))
     }
 
     /// How many loose sessions could bypass the latest rules.
-    pub(super) fn loose_count(&self) -> usize {
-        if !self.is_overruled.load(Ordering::Relaxed) {
+    pub(super) fn loose_session_count(&self) -> usize {
+        if !self.has_stricter_successor.load(Ordering::Relaxed) {
             return 0;
         }
         let list = self.list.lock();
@@ -150,10 +150,11 @@ impl<S> OpenSessions<S> {
     /// Flags the sessions that could bypass these changes as outdated, and returns their number. With `follow`, the
     /// sessions move to the new gate by themselves, so none is flagged.
     pub(super) fn end_outdated(&self, changes: Vec<StricterSetting<S>>, follow: bool) -> usize {
-        let is_overruled = changes
+        let has_stricter_successor = changes
             .iter()
             .any(|change| !matches!(change, StricterSetting::Hosts(_)));
-        self.is_overruled.store(is_overruled, Ordering::Relaxed);
+        self.has_stricter_successor
+            .store(has_stricter_successor, Ordering::Relaxed);
         let changes = if follow { Vec::new() } else { changes };
         let mut list = self.list.lock();
         self.has_changes.store(!changes.is_empty(), Ordering::Relaxed);
@@ -256,7 +257,7 @@ impl<S> Default for OpenSessions<S> {
             list: Mutex::new(list),
             writes: PerThread::default(),
             has_changes: AtomicBool::new(false),
-            is_overruled: AtomicBool::new(false),
+            has_stricter_successor: AtomicBool::new(false),
         }
     }
 }
@@ -278,5 +279,5 @@ impl<S> fmt::Debug for OpenSession<S> {
 }
 
 /// Why an outdated session ends, for its client and for the log.
-pub(crate) const OUTDATED: &str =
+pub(crate) const OUTDATED_SESSION_MESSAGE: &str =
     "a reload has brought stricter rules or settings, which this connection could write past; connect again";

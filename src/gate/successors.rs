@@ -25,12 +25,12 @@ pub(super) struct SuccessorSettings<S> {
 impl<P: Protocol> Gate<P> {
     /// Whether this gate would accept a client in the same way as `earlier` did.
     pub(crate) fn accepts_client_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
-        self.allows_host(ip) && self.accepts_like(earlier)
+        self.allows_host(ip) && self.has_same_client_settings(earlier)
     }
 
     /// [`Gate::accepts_client_of`] for a client that keeps its connection to the store, so the backend's TLS counts too.
     pub(crate) fn accepts_session_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
-        self.allows_host(ip) && self.connects_like(earlier)
+        self.allows_host(ip) && self.has_same_connection_settings(earlier)
     }
 
     /// The settings of this gate that the sessions of `earlier` must not bypass. With `follow`, those sessions move to
@@ -38,41 +38,42 @@ impl<P: Protocol> Gate<P> {
     pub(super) fn changes_from(&self, earlier: &Gate<P>, follow: bool) -> Vec<StricterSetting<P::Settings>> {
         let mut changes = Vec::new();
         let is_stricter = P::rules(&self.settings).is_stricter_than(P::rules(&earlier.settings));
-        if is_stricter || !follow && !self.reads_like(earlier) {
+        if is_stricter || !follow && !self.reads_tokens_like(earlier) {
             changes.push(StricterSetting::Rules(Arc::clone(&self.settings)));
         }
         if !follow {
-            changes.extend((!self.serves_like(earlier)).then_some(StricterSetting::Other));
+            changes.extend((!self.has_same_request_settings(earlier)).then_some(StricterSetting::Other));
             changes.extend(self.listener.access.hosts.clone().map(StricterSetting::Hosts));
         }
         changes
     }
 
     /// Whether this client may stay under `earlier` for a while. The caller must also check for stricter rules.
-    pub(crate) fn has_settings_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
-        self.allows_host(ip) && self.serves_like(earlier) && self.reads_like(earlier)
+    pub(crate) fn allows_staying_under(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
+        self.allows_host(ip) && self.has_same_request_settings(earlier) && self.reads_tokens_like(earlier)
     }
 
     /// Whether a session that stays under `earlier` is subject to every setting of this gate, apart from the rules.
-    fn serves_like(&self, earlier: &Gate<P>) -> bool {
-        self.connects_like(earlier) && self.keys().of_requests == earlier.keys().of_requests
+    fn has_same_request_settings(&self, earlier: &Gate<P>) -> bool {
+        self.has_same_connection_settings(earlier)
+            && self.keys().per_request_values == earlier.keys().per_request_values
     }
 
     /// Whether each rule of this gate reads tokens in the same way as some rule of `earlier`.
-    fn reads_like(&self, earlier: &Gate<P>) -> bool {
-        self.keys().of_rules.is_subset(&earlier.keys().of_rules)
+    fn reads_tokens_like(&self, earlier: &Gate<P>) -> bool {
+        self.keys().rule_values.is_subset(&earlier.keys().rule_values)
     }
 
-    /// Like [`Gate::accepts_like`], but also false if this gate speaks TLS to the backend and `earlier` doesn't.
-    fn connects_like(&self, earlier: &Gate<P>) -> bool {
+    /// Like [`Gate::has_same_client_settings`], but also false if this gate speaks TLS to the backend and `earlier` doesn't.
+    fn has_same_connection_settings(&self, earlier: &Gate<P>) -> bool {
         let lacks_tls = self.listener.upstream.tls.is_some() && earlier.listener.upstream.tls.is_none();
-        !lacks_tls && self.accepts_like(earlier)
+        !lacks_tls && self.has_same_client_settings(earlier)
     }
 
     /// Whether both gates have the same settings for client connections, and `earlier` has TLS if this gate has.
-    fn accepts_like(&self, earlier: &Gate<P>) -> bool {
+    fn has_same_client_settings(&self, earlier: &Gate<P>) -> bool {
         let lacks_tls = self.listener.tls.is_some() && earlier.listener.tls.is_none();
-        !lacks_tls && self.keys().of_connection == earlier.keys().of_connection
+        !lacks_tls && self.keys().connection_values == earlier.keys().connection_values
     }
 
     fn keys(&self) -> &ReloadKeys {
@@ -84,7 +85,7 @@ impl<P: Protocol> Gate<P> {
     pub(super) fn add_successor(&self, later: &Gate<P>) {
         let known = self.successors.load();
         let mut keys = known.iter().filter_map(|known| known.listener.reload_keys.get());
-        if keys.all(|keys| keys.of_settling != later.keys().of_settling) {
+        if keys.all(|keys| keys.in_flight_values != later.keys().in_flight_values) {
             let new = Arc::new(SuccessorSettings {
                 listener: Arc::clone(&later.listener),
                 settings: Arc::clone(&later.settings),
@@ -101,7 +102,7 @@ impl<P: Protocol> Gate<P> {
     }
 
     /// Whether the predicate holds for the gate's own settings, and for those of all its successors. The predicate may
-    /// depend only on [`ReloadKeys::of_settling`].
+    /// depend only on [`ReloadKeys::in_flight_values`].
     pub(crate) fn holds_across_reloads(&self, predicate: impl Fn(&P::Settings) -> bool) -> bool {
         predicate(&self.settings)
             && self

@@ -34,7 +34,7 @@ pub(super) fn record_for<P: Protocol>(
 
 impl<P: Protocol> Gate<P> {
     /// Counts a refusal of the rule with this index. A failure of the store is no refusal.
-    pub(crate) fn count_kind_of_refusal(
+    pub(crate) fn count_refusal_in_traffic(
         &self,
         subject: RequestSubject<ShapedText<'_>>,
         rule: Option<usize>,
@@ -56,7 +56,7 @@ impl<P: Protocol> Gate<P> {
     fn record_start_of_report(&self) {
         if P::JUDGES_SESSIONS_ONCE {
             for session in self.phase.sessions.open() {
-                session.predates_report.store(true, Ordering::Relaxed);
+                session.predates_traffic_report.store(true, Ordering::Relaxed);
             }
         }
     }
@@ -77,7 +77,7 @@ impl<P: Protocol> Gate<P> {
         let sessions = self.phase.sessions.open();
         let older = sessions
             .iter()
-            .filter(|session| session.predates_report.load(Ordering::Relaxed));
+            .filter(|session| session.predates_traffic_report.load(Ordering::Relaxed));
         report.older_sessions = older.count();
         report
     }

@@ -268,7 +268,7 @@ impl<P: Protocol> AnyGate for Gate<P> {
     }
 
     fn loose_sessions(&self) -> usize {
-        self.sessions.loose_count()
+        self.sessions.loose_session_count()
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::prepared_locks::PreparedLock;
 use super::say::say;
 use super::signals::SignalStream;
-use super::{BUSY, HoldError, HoldOptions, LockSpec, RETRY, SILENT_MAX, holder_text};
+use super::{BUSY, HoldError, HoldOptions, LockSpec, RETRY_INTERVAL, WAIT_NOTICE_DELAY, holder_text};
 use crate::locks::{
     AcquireProgress, BoxFuture, Grant, Lock, LockContender, LockError, LockHolder, LockStatus, LockToken,
     WaitReason,
@@ -56,7 +56,7 @@ pub(super) async fn acquire(
                 {
                     say!("the service of {shown} refuses now; trying again: {reason}");
                     progress.record(WaitReason::Error(LockError::Refused(reason)));
-                    sleep(RETRY).await;
+                    sleep(RETRY_INTERVAL).await;
                 }
                 Err(LockError::Away(reason) | LockError::Lost(reason)) if wait => {
                     match options.locks.len() {
@@ -64,12 +64,12 @@ pub(super) async fn acquire(
                         _ => say!("the service of {shown} doesn't answer; trying again: {reason}"),
                     }
                     progress.record(WaitReason::Error(LockError::Away(reason)));
-                    sleep(RETRY).await;
+                    sleep(RETRY_INTERVAL).await;
                 }
                 // Retry briefly even with `--try`. The service may be electing a leader, and without a retry all
                 // machines would skip this run.
                 Err(LockError::Away(_) | LockError::Lost(_)) if began.elapsed() < RETRY_FOR => {
-                    sleep(RETRY / 4).await
+                    sleep(RETRY_INTERVAL / 4).await
                 }
                 taken => return taken,
             }
@@ -83,7 +83,7 @@ pub(super) async fn acquire(
         sleep(left).await;
         if options.parties.is_none() {
             // Wait for the service's next response, which may grant the lock or show its holder.
-            let _or_stuck = timeout(RESPONSE_MAX, progress.until_blocked()).await;
+            let _or_stuck = timeout(RESPONSE_TIMEOUT, progress.until_blocked()).await;
         }
     };
     // If another branch wins, a request may still have acquired the lock. `give_up` releases it.
@@ -93,7 +93,7 @@ pub(super) async fn acquire(
             Err(error) => Err(AcquireError::Failed(HoldError::failed(format!("{shown} can't be taken: {error}")))),
         },
         () = over => Err(match progress.wait_reason() {
-            WaitReason::Holder if progress.age() < FRESH_MAX => AcquireError::Busy,
+            WaitReason::Holder if progress.age() < HOLDER_REPORT_AGE_MAX => AcquireError::Busy,
             reason => AcquireError::TimedOut(reason),
         }),
         never = report_wait(spec, shown, options, &progress), if reports_wait => never,
@@ -110,11 +110,11 @@ async fn report_wait<T>(
     options: &HoldOptions,
     progress: &AcquireProgress,
 ) -> T {
-    sleep(SILENT_MAX).await;
+    sleep(WAIT_NOTICE_DELAY).await;
     progress.until_holder_seen().await;
     // Use a second client, because the first is busy with the wait.
     let holder = match spec.open_named(options) {
-        Ok(mut second) => read_holder(&mut *second.lock, RESPONSE_MAX).await,
+        Ok(mut second) => read_holder(&mut *second.lock, RESPONSE_TIMEOUT).await,
         Err(_) => None,
     };
     let token = holder.as_ref().and_then(|holder| holder.token);
@@ -148,7 +148,7 @@ pub(super) async fn give_up(asked: &mut [PreparedLock]) {
     };
     let _best_effort = tokio::join!(
         release_all(taken, |_| false),
-        within(RESPONSE_MAX, last.lock.release())
+        within(RESPONSE_TIMEOUT, last.lock.release())
     );
 }
 
@@ -165,16 +165,16 @@ impl AcquireError {
                 return HoldError::new(BUSY, "not all parties have reached the barrier");
             }
             // The holder's token is only for the message, so an error doesn't matter.
-            AcquireError::Busy => Ok(within(RESPONSE_MAX, lock.holder()).await.unwrap_or(None)),
+            AcquireError::Busy => Ok(within(RESPONSE_TIMEOUT, lock.holder()).await.unwrap_or(None)),
             // The last report of a holder is old. The connection to the service may have broken since, so query again.
-            AcquireError::TimedOut(WaitReason::Holder) => within(RESPONSE_MAX, lock.holder())
+            AcquireError::TimedOut(WaitReason::Holder) => within(RESPONSE_TIMEOUT, lock.holder())
                 .await
                 .map_err(WaitReason::Error),
             // A service that accepts no writes may still be able to report a holder.
             AcquireError::TimedOut(cause @ (WaitReason::NoResponse | WaitReason::Error(_)))
                 if lock.is_holder_proof() =>
             {
-                match within(RESPONSE_MAX, Box::pin(other_holder(&mut **lock))).await {
+                match within(RESPONSE_TIMEOUT, Box::pin(other_holder(&mut **lock))).await {
                     Ok(Some(token)) => Ok(Some(token)),
                     Err(error) if cause == WaitReason::NoResponse => Err(WaitReason::Error(error)),
                     Ok(None) | Err(_) => Err(cause),
@@ -188,7 +188,7 @@ impl AcquireError {
                 ..HoldError::new(BUSY, busy_text(shown, None, None))
             },
             Ok(token) => {
-                let holder = read_holder(&mut **lock, RESPONSE_MAX.saturating_sub(began.elapsed())).await;
+                let holder = read_holder(&mut **lock, RESPONSE_TIMEOUT.saturating_sub(began.elapsed())).await;
                 HoldError::new(BUSY, busy_text(shown, token, holder))
             }
             Err(cause) => HoldError::failed(format!("{shown} can't be taken: {cause}")),
@@ -209,7 +209,7 @@ pub(super) async fn release_all(locks: &mut [PreparedLock], is_lost: impl Fn(usi
         let is_lost = is_lost(at);
         async move {
             let retry_for = if is_lost { Duration::ZERO } else { RETRY_FOR };
-            let released = within(RELEASE_MAX, Box::pin(release(&mut *prepared.lock, retry_for))).await;
+            let released = within(RELEASE_TIMEOUT, Box::pin(release(&mut *prepared.lock, retry_for))).await;
             if let (Err(error), false) = (&released, is_lost) {
                 say!(
                     "{} can't be released, and ends with its ttl: {error}",
@@ -227,7 +227,7 @@ async fn release(lock: &mut dyn Lock, retry_for: Duration) -> Result<(), LockErr
     let began = Instant::now();
     loop {
         match lock.release().await {
-            Err(LockError::Away(_)) if began.elapsed() < retry_for => sleep(RETRY / 4).await,
+            Err(LockError::Away(_)) if began.elapsed() < retry_for => sleep(RETRY_INTERVAL / 4).await,
             released => return released,
         }
     }
@@ -248,7 +248,7 @@ pub(super) async fn wait_for_others(
     let all_released = async {
         while let Err(error @ LockError::Away(_)) = lock.released_by_all().await {
             say!("the other parties may still run; asking again: {error}");
-            sleep(RETRY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     };
     tokio::select! {
@@ -263,7 +263,7 @@ const CERT_RENEWAL_MAX: Duration = Duration::from_secs(60);
 /// How long an unavailable service is retried with `--try`, and for a release.
 const RETRY_FOR: Duration = Duration::from_secs(3);
 /// A release may need a new connection with TLS and a login: four round trips, of a second each to a distant service.
-const RELEASE_MAX: Duration = Duration::from_secs(6);
-const RESPONSE_MAX: Duration = Duration::from_secs(3);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(6);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A report of another holder that is younger than this needs no second query.
-const FRESH_MAX: Duration = Duration::from_secs(2);
+const HOLDER_REPORT_AGE_MAX: Duration = Duration::from_secs(2);

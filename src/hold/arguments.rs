@@ -9,16 +9,16 @@ pub(super) enum HoldArgumentError {
     #[error("--header {0:?} is not the name of a header field")]
     HeaderIsNoName(String),
     #[error("--header {0} has another meaning in HTTP")]
-    HeaderOfHttp(String),
+    HeaderReservedByHttp(String),
     #[error("--header {0} has another meaning for the gate; choose another field")]
-    HeaderOfGate(String),
+    HeaderReservedByGate(String),
     #[error("--via is not NAME=URL, as STORE=http://gate:8080")]
     ViaWithoutName,
     /// The message doesn't quote the text, because it may be a part of a login.
     #[error("--via: the text before the = is not the name of a variable")]
     ViaIsNoVariable,
     #[error("--via {0}: hold sets this variable itself; choose another name")]
-    ViaOfHold(String),
+    ViaIsReserved(String),
     #[error("--via {0}: {1}")]
     ViaUrl(String, #[source] UrlError),
     #[error(

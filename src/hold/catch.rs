@@ -34,7 +34,7 @@ use self::old_addresses::OldAddressChecker;
 use self::sockets::JobSockets;
 use self::supervisor::{CatchFindings, SeccompSupervisor};
 use self::table::CatchTable;
-use super::system_calls::is_fatal;
+use super::system_calls::is_fatal_syscall;
 use super::via::CaughtPorts;
 use crate::base::addresses::AddressSet;
 use crate::endpoint::{Endpoint, UrlProtocol};
@@ -64,7 +64,7 @@ impl CatchSpec {
             .split_once('=')
             .filter(|(_, url)| url.contains("://"))
             .ok_or(CatchError::Form)?;
-        let addresses: Option<Vec<_>> = items(list).map(AddressSet::read).collect();
+        let addresses: Option<Vec<_>> = split_addresses(list).map(AddressSet::read).collect();
         let addresses = addresses.ok_or(CatchError::Form)?;
         let first = || addresses[0].clone();
         let gate = Endpoint::read(url.trim()).map_err(|error| CatchError::Gate(first(), error))?;
@@ -96,7 +96,7 @@ impl CatchRuntime {
             (libc::SYS_seccomp, "seccomp"),
             (libc::SYS_process_vm_readv, "process_vm_readv"),
         ] {
-            if is_fatal(call)? {
+            if is_fatal_syscall(call)? {
                 return Err(CatchError::Forbidden(name));
             }
         }
@@ -164,6 +164,6 @@ impl CatchRuntime {
 }
 
 /// Splits `ADDRESS[,ADDRESS…]`.
-fn items(list: &str) -> impl Iterator<Item = &str> {
+fn split_addresses(list: &str) -> impl Iterator<Item = &str> {
     list.trim_end_matches([',', ' ']).split(',').map(str::trim)
 }

@@ -5,7 +5,7 @@
 use super::catch::{CatchSpec, DirectAddresses};
 use super::claim::ResourceClaim;
 use super::presented::VARIABLES;
-use super::term::FOLLOWER;
+use super::term::FOLLOWER_VARIABLE;
 use super::via::ViaSpec;
 use super::{HoldError, HoldOptions, check_header, prepared_locks, say, skippable};
 use crate::endpoint::GATES;
@@ -57,5 +57,5 @@ pub(crate) fn skippable(options: &HoldOptions) -> Result<(), HoldError> {
 
 /// The variables that `hold` sets for the command, besides those of `--via`.
 pub(crate) fn own_variables() -> impl Iterator<Item = &'static str> {
-    VARIABLES.into_iter().chain([FOLLOWER, GATES])
+    VARIABLES.into_iter().chain([FOLLOWER_VARIABLE, GATES])
 }

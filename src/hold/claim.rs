@@ -17,7 +17,7 @@ use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, PresentedTokens};
 use super::say::say;
 use super::term::HolderTerm;
 use super::via::{GateOutage, ReportQuery, ReportQueryError, claim_over_tcp, is_retryable};
-use super::{FAILED, HoldError, HoldOptions, LOST, RETRY, SILENT_MAX};
+use super::{FAILED, HoldError, HoldOptions, LOST, RETRY_INTERVAL, WAIT_NOTICE_DELAY};
 use crate::base::Reason;
 use crate::clients::ClientError;
 use crate::clients::http::{OutgoingHead, PASSWORD};
@@ -35,14 +35,14 @@ pub(super) struct ResourceClaim {
 
 enum ClaimOutcome {
     /// The resource is claimed.
-    Made,
+    Claimed,
     /// The resource's rule has `mode: observe`, so the gate refuses no older holder.
     Observed,
     /// No rule covers the URL, or the response is not from a gate.
     Unfenced,
     Refused(GateRefusal),
     /// The gate has refused the login, with this detail.
-    NoLogin(String),
+    LoginRefused(String),
 }
 
 impl ResourceClaim {
@@ -72,7 +72,7 @@ impl ResourceClaim {
         let outage = GateOutage::default();
         loop {
             let mut asking = pin!(self.send(presented, &options.header));
-            let response = match timeout(SILENT_MAX, &mut asking).await {
+            let response = match timeout(WAIT_NOTICE_DELAY, &mut asking).await {
                 Ok(response) => response,
                 Err(_late) => {
                     say_once(format!("waiting until older writes to {url} have settled"));
@@ -87,7 +87,7 @@ impl ResourceClaim {
                 error => HoldError::failed(format!("{url} can't be claimed: no gate answers there: {error}")),
             })?;
             let why = match response {
-                ClaimOutcome::Made => return Ok(()),
+                ClaimOutcome::Claimed => return Ok(()),
                 ClaimOutcome::Observed if options.strict => {
                     "its rule has mode: observe, which --strict forbids; remove that key".into()
                 }
@@ -96,12 +96,12 @@ impl ResourceClaim {
                     return Ok(());
                 }
                 ClaimOutcome::Unfenced => "no rule fences it, or there is no gate".into(),
-                ClaimOutcome::NoLogin(detail) => format!(
+                ClaimOutcome::LoginRefused(detail) => format!(
                     "{detail}; put the job's keys into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or its user into the URL and its password into {PASSWORD}"
                 ),
                 ClaimOutcome::Refused(refusal) if refusal.kind() == RefusalKind::Temporary => {
                     say_once(format!("{url} can't be claimed yet: {refusal}"));
-                    sleep(RETRY).await;
+                    sleep(RETRY_INTERVAL).await;
                     continue;
                 }
                 ClaimOutcome::Refused(refusal) => return Err(self.refused(&refusal, term)),
@@ -112,7 +112,7 @@ impl ResourceClaim {
 
     fn refused(&self, refusal: &GateRefusal, term: &HolderTerm) -> HoldError {
         let is_stale = refusal.reason == Some(Reason::StaleToken);
-        let advice = if is_stale && !refusal.is_gone_back() {
+        let advice = if is_stale && !refusal.is_token_regression() {
             ". Another lock guards this resource too, or its earlier tokens came from another lock service: \
             then `fencegate fences reset` lets the new tokens in. After a restore of the service, use `fences reset-service`"
         } else if refusal.reason == Some(Reason::MissingToken) {
@@ -173,18 +173,18 @@ impl ClaimOutcome {
         let detail = field(response, "fencegate-detail").unwrap_or_default();
         match field(response, "fencegate-reason") {
             Some(reason) => ClaimOutcome::Refused(GateRefusal::new(reason.as_ref(), &detail)),
-            None if field(response, LOGIN_FIELD).is_some() => ClaimOutcome::NoLogin(detail.into_owned()),
+            None if field(response, LOGIN_FIELD).is_some() => ClaimOutcome::LoginRefused(detail.into_owned()),
             None if response.status() != 204 || field(response, "fencegate-resource").is_none() => {
                 ClaimOutcome::Unfenced
             }
             None if field(response, "fencegate-mode").is_some() => ClaimOutcome::Observed,
-            None => ClaimOutcome::Made,
+            None => ClaimOutcome::Claimed,
         }
     }
 
     fn of_tcp(response: PrefaceResponse) -> ClaimOutcome {
         match response {
-            PrefaceResponse::Connected => ClaimOutcome::Made,
+            PrefaceResponse::Connected => ClaimOutcome::Claimed,
             PrefaceResponse::Observed => ClaimOutcome::Observed,
             PrefaceResponse::Elsewhere => ClaimOutcome::Unfenced,
             PrefaceResponse::Refused(why) => ClaimOutcome::Refused(GateRefusal::read(&why)),

@@ -38,7 +38,7 @@ pub(super) async fn judge(
         review.record_refused_connection(why);
     }
     // The queries can show that the job has retried a failed write. Without a timely answer, the write stays failed.
-    let _late = timeout(SEARCH_MAX, run_queries(&mut review, plan)).await;
+    let _late = timeout(QUERIES_TIMEOUT, run_queries(&mut review, plan)).await;
     if code != 0 {
         // Add a message only if `hold` has seen a cause. A job that has failed for its own reasons has reported
         // them itself.
@@ -100,4 +100,4 @@ async fn resources_of(target: &JobRequestTarget, gates: &[Endpoint], outage: &Ga
     }
 }
 
-const SEARCH_MAX: Duration = Duration::from_secs(10);
+const QUERIES_TIMEOUT: Duration = Duration::from_secs(10);

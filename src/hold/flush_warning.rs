@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::say::say;
 use super::via::ReportQuery;
-use super::{HoldPlan, SILENT_MAX, leads_to};
+use super::{HoldPlan, WAIT_NOTICE_DELAY, leads_to};
 use crate::endpoint::{Endpoint, UrlProtocol};
 use crate::locks::{RedisDatabase, redis_database};
 
@@ -17,7 +17,7 @@ pub(super) async fn warn(plan: &HoldPlan<'_>) {
         .gates()
         .filter(|(_, gate)| gate.protocol == UrlProtocol::Redis)
     {
-        if timeout(SILENT_MAX, leads_to_a_lock(gate, &locks)).await == Ok(true) {
+        if timeout(WAIT_NOTICE_DELAY, leads_to_a_lock(gate, &locks)).await == Ok(true) {
             say!(
                 "warning: the lock is in the same Redis database as {label}, so the job's FLUSHDB would delete it. Stop the job on \
                  all hosts, and move the lock to another database, or to another server if the job sends FLUSHALL"

@@ -16,7 +16,7 @@ use super::running::{open_ports, run_command};
 use super::say::say;
 use super::signals::SignalStream;
 use super::term::HolderTerm;
-use super::{HoldError, HoldOptions, HoldPlan, LOST, RETRY};
+use super::{HoldError, HoldOptions, HoldPlan, LOST, RETRY_INTERVAL};
 use crate::locks::{Candidacy, ElectionFollower, LockError};
 
 /// Runs the command until it exits, or until its term ends. `pattern` is the value of `--identity`.
@@ -34,9 +34,9 @@ pub(super) async fn follow(
         begun = begin(&mut *followed.election, options.wait) => begun?,
         signal = signals.next_terminating() => return Err(HoldError::by_signal(signal, "before the command was started")),
     }
-    let term = Arc::new(HolderTerm::awaited(&options.command[0]));
+    let term = Arc::new(HolderTerm::not_yet_begun(&options.command[0]));
     let outcome = run(&mut followed, &term, plan, signals).await;
-    outcome.map_err(|error| error.during(&term))
+    outcome.map_err(|error| error.with_token_of(&term))
 }
 
 async fn run(
@@ -96,7 +96,7 @@ async fn begin(election: &mut dyn ElectionFollower, wait: Option<Duration>) -> R
             if !std::mem::replace(&mut has_reported, true) {
                 say!("the lock service doesn't answer; the command starts when it does: {last}");
             }
-            sleep(RETRY / 2).await;
+            sleep(RETRY_INTERVAL / 2).await;
         }
         true
     };
@@ -124,7 +124,7 @@ async fn track_election(followed: &mut FollowedElection, term: &HolderTerm, opti
                     };
                     say!("the lock service doesn't answer; {meanwhile}: {error}");
                 }
-                sleep(RETRY / 4).await;
+                sleep(RETRY_INTERVAL / 4).await;
                 continue;
             }
         };
@@ -159,7 +159,7 @@ async fn track_election(followed: &mut FollowedElection, term: &HolderTerm, opti
         }
         let changed = async {
             if election.changed().await.is_err() {
-                sleep(RETRY / 4).await;
+                sleep(RETRY_INTERVAL / 4).await;
             }
         };
         tokio::select! {

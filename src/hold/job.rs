@@ -31,7 +31,7 @@ pub(super) use self::time_limit::TimeLimit;
 use super::processes::{self, ProcessInfo};
 use super::say::say;
 use super::signals::{self, JobSignal, exit_code_of};
-use super::{HoldError, SILENT_MAX, SignalReceivers, TIMED_OUT};
+use super::{HoldError, SignalReceivers, TIMED_OUT, WAIT_NOTICE_DELAY};
 use crate::base::clock::boot_now;
 
 /// The command and the processes that it has started.
@@ -60,10 +60,10 @@ pub(super) struct RunningJob {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LeftoverPolicy {
     /// `hold` waits for them, and keeps the lock meanwhile.
-    KeepsLock,
+    WaitAlways,
     /// If the command has failed, `hold` doesn't wait for these processes. They could keep a crashed service the leader
     /// for ever.
-    FailsToo,
+    WaitUnlessFailed,
 }
 
 /// A message that is shown at most once, when its cause has lasted for some time.
@@ -89,7 +89,7 @@ impl RunningJob {
         let kill_on_exit = KillOnExit::new().map_err(no_pipe)?;
         let terminal = ControllingTerminal::open();
         let has_own_group = terminal.is_none();
-        let mut process = process_of(command, variables);
+        let mut process = build_command(command, variables);
         let move_below_reaper = reaper.pre_exec_hook();
         let die_with = kill_on_exit.pre_exec_hook();
         let prepare = move || {
@@ -160,7 +160,7 @@ impl RunningJob {
             && signal.number != libc::SIGTSTP
             && !signal.has_reached_group;
         signal.stops()
-            && !(may_be_control_signal && processes::catches(self.processes.command(), signal.number))
+            && !(may_be_control_signal && processes::has_handler(self.processes.command(), signal.number))
     }
 
     /// Suspends the whole job, and then `hold` itself. It returns when `hold` continues; the job is still
@@ -199,7 +199,7 @@ impl RunningJob {
 
     /// Waits until the whole job has ended, and returns the exit code of the command.
     pub(super) async fn ended(&mut self) -> u8 {
-        self.wait(LeftoverPolicy::KeepsLock).await
+        self.wait(LeftoverPolicy::WaitAlways).await
     }
 
     /// Waits for the job, and returns the command's exit code. `leftovers` says whether to wait for leftover processes.
@@ -208,22 +208,23 @@ impl RunningJob {
             let children = self.reap();
             let ProcessScan { running, workers } = self.processes.scan();
             self.processes.send_deferred(&running);
-            self.kill_on_exit.cover(running.iter().chain(&workers));
+            self.kill_on_exit
+                .arm_for_processes(running.iter().chain(&workers));
             match (self.status, running.first()) {
                 // The scan can miss a process whose parent forked it and exited meanwhile. That process is a new
-                // child of the reaper, which `has_only` detects.
-                (Some(status), None) if self.reaper.has_only(&children) => {
+                // child of the reaper, which `has_no_children_but` detects.
+                (Some(status), None) if self.reaper.has_no_children_but(&children) => {
                     if self.limit.as_ref().and_then(TimeLimit::exceeded).is_some() {
                         self.restore_terminal();
                     }
-                    return code_of(status);
+                    return exit_code_of_status(status);
                 }
                 (Some(status), Some(_))
-                    if leftovers == LeftoverPolicy::FailsToo
+                    if leftovers == LeftoverPolicy::WaitUnlessFailed
                         && !status.success()
                         && !self.got_term_or_int =>
                 {
-                    return code_of(status);
+                    return exit_code_of_status(status);
                 }
                 (Some(_), Some(process)) => self.report_leftover(process, leftovers),
                 _ => {}
@@ -273,7 +274,7 @@ impl RunningJob {
     /// Sends KILL to all processes. Call it repeatedly, because a process may have forked just before it was killed.
     fn kill(&mut self) {
         self.processes.signal_all(JobSignal::own(libc::SIGKILL));
-        if self.survivor_notice.is_due(SILENT_MAX)
+        if self.survivor_notice.is_due(WAIT_NOTICE_DELAY)
             && let Some(process) = self.processes.scan().running.first()
         {
             say!(
@@ -293,15 +294,15 @@ impl RunningJob {
     /// Prints once that the command has exited, but other processes of the job still run.
     fn report_leftover(&mut self, process: &ProcessInfo, leftovers: LeftoverPolicy) {
         let wait_max = match self.was_asked_to_end || self.got_term_or_int {
-            true => SILENT_MAX,
+            true => WAIT_NOTICE_DELAY,
             false => Duration::ZERO,
         };
         if !self.leftover_notice.is_due(wait_max) {
             return;
         }
         let then = match leftovers {
-            LeftoverPolicy::KeepsLock => "the lock is kept",
-            LeftoverPolicy::FailsToo => "hold waits for it",
+            LeftoverPolicy::WaitAlways => "the lock is kept",
+            LeftoverPolicy::WaitUnlessFailed => "hold waits for it",
         };
         say!(
             "the command has ended, but it has left process {} running: {then}",
@@ -333,7 +334,7 @@ impl DelayedNotice {
     }
 }
 
-fn process_of(command: &[OsString], variables: Vec<(String, Option<String>)>) -> Command {
+fn build_command(command: &[OsString], variables: Vec<(String, Option<String>)>) -> Command {
     let mut process = Command::new(&command[0]);
     process.args(&command[1..]);
     for (name, value) in variables {
@@ -372,7 +373,7 @@ fn start_error(program: &OsStr, error: &io::Error) -> HoldError {
     }
 }
 
-fn code_of(status: ExitStatus) -> u8 {
+fn exit_code_of_status(status: ExitStatus) -> u8 {
     match status.code() {
         Some(code) => u8::try_from(code).unwrap_or(u8::MAX),
         None => exit_code_of(status.signal().unwrap_or_default()),

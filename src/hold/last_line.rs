@@ -59,7 +59,7 @@ async fn other_holder(prepared: &mut PreparedLock, own: &HeldLock) -> Option<Str
             response => response,
         }
     };
-    let response = timeout(RESPONSE_MAX, asking).await;
+    let response = timeout(RESPONSE_TIMEOUT, asking).await;
     let token = response.ok()?.ok()?.filter(|token| *token != own.token)?;
     Some(format!(
         "; another process has {} now, and its token is {token}",
@@ -86,4 +86,4 @@ pub(super) fn may_be_secret(name: &str) -> bool {
 }
 
 /// The timeout for the query of the holder. It is short, because the holder is only needed for the message.
-const RESPONSE_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -237,10 +237,10 @@ fn check_header(header: &str) -> Result<(), HoldArgumentError> {
         return Err(HoldArgumentError::HeaderIsNoName(header.into()));
     }
     if RESERVED.iter().any(is_header) {
-        return Err(HoldArgumentError::HeaderOfHttp(header.into()));
+        return Err(HoldArgumentError::HeaderReservedByHttp(header.into()));
     }
     if [NAME_FIELD, LIST_FIELD, HOLDER_FIELD].iter().any(is_header) {
-        return Err(HoldArgumentError::HeaderOfGate(header.into()));
+        return Err(HoldArgumentError::HeaderReservedByGate(header.into()));
     }
     Ok(())
 }
@@ -263,7 +263,7 @@ impl HoldError {
     }
 
     /// Adds to the error the token that `hold` has at this moment, if it has one.
-    fn during(self, term: &HolderTerm) -> HoldError {
+    fn with_token_of(self, term: &HolderTerm) -> HoldError {
         HoldError {
             token: term.presented().map(|presented| presented.shown().to_owned()),
             ..self
@@ -294,6 +294,6 @@ const LOST: u8 = 76;
 const TIMED_OUT: u8 = 124;
 /// The exit code if `hold` itself failed, or its arguments are wrong.
 pub(crate) const FAILED: u8 = 125;
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// When a wait has lasted this long, `hold` prints its reason.
-const SILENT_MAX: Duration = Duration::from_secs(2);
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(2);

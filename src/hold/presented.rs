@@ -56,7 +56,7 @@ impl PresentedTokens {
     }
 
     /// Presents the token 1, without any acquired lock.
-    pub(super) fn made_up(lock: Option<&str>, program: &OsStr) -> PresentedTokens {
+    pub(super) fn with_dummy_token(lock: Option<&str>, program: &OsStr) -> PresentedTokens {
         PresentedTokens {
             token: "1".into(),
             name: lock.map(|name| encoded(name.as_bytes())),
@@ -117,7 +117,7 @@ impl PresentedTokens {
 }
 
 /// Whether the text has the form of [`PresentedTokens::holder`].
-pub(super) fn is_holder(text: &str) -> bool {
+pub(super) fn is_holder_description(text: &str) -> bool {
     let keys = text
         .split(',')
         .map(|part| part.split('=').next().unwrap_or_default());

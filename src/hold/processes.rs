@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::system_calls::is_fatal;
+use super::system_calls::is_fatal_syscall;
 
 /// A running process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,7 +28,7 @@ pub(super) struct SignalSet(u64);
 /// The id of the subreaper, the process below which the job runs. It is 0 if that is `hold` itself.
 static REAPER: AtomicU32 = AtomicU32::new(0);
 /// The id of a helper child of `hold` that doesn't belong to the job, or 0.
-static LEFT_OUT: AtomicU32 = AtomicU32::new(0);
+static EXCLUDED_CHILD: AtomicU32 = AtomicU32::new(0);
 
 /// From now on, only the processes below this reaper are listed. `None` stands for this process.
 pub(super) fn set_reaper(reaper: Option<u32>) {
@@ -36,12 +36,12 @@ pub(super) fn set_reaper(reaper: Option<u32>) {
 }
 
 /// Excludes this child from all later lists. `None` ends the exclusion.
-pub(super) fn leave_out(child: Option<u32>) {
-    LEFT_OUT.store(child.unwrap_or(0), Relaxed);
+pub(super) fn set_excluded_child(child: Option<u32>) {
+    EXCLUDED_CHILD.store(child.unwrap_or(0), Relaxed);
 }
 
 /// The direct children of the job's subreaper, including zombies.
-pub(super) fn top_level() -> Vec<u32> {
+pub(super) fn reaper_children() -> Vec<u32> {
     match REAPER.load(Relaxed) {
         0 => own_children(),
         reaper => children(reaper),
@@ -51,7 +51,7 @@ pub(super) fn top_level() -> Vec<u32> {
 /// The children of this process, including zombies.
 pub(super) fn own_children() -> Vec<u32> {
     let mut all = children(std::process::id());
-    all.retain(|id| *id != LEFT_OUT.load(Relaxed));
+    all.retain(|id| *id != EXCLUDED_CHILD.load(Relaxed));
     all
 }
 
@@ -77,7 +77,7 @@ fn descendants_through(may_descend: impl Fn(u32) -> bool) -> Vec<ProcessInfo> {
     let mut at = 0;
     // Walk twice. If a parent exits during the first walk, its child has moved up to the subreaper.
     for _ in 0..2 {
-        ids.extend(top_level().into_iter().filter(|id| seen.insert(*id)));
+        ids.extend(reaper_children().into_iter().filter(|id| seen.insert(*id)));
         while let Some(&id) = ids.get(at) {
             if may_descend(id) {
                 ids.extend(children(id).into_iter().filter(|id| seen.insert(*id)));
@@ -101,7 +101,7 @@ pub(super) fn pending(id: i32) -> SignalSet {
 }
 
 /// Whether a process has a handler for this signal.
-pub(super) fn catches(id: i32, signal: i32) -> bool {
+pub(super) fn has_handler(id: i32, signal: i32) -> bool {
     SignalSet::read(id, "SigCgt:").is_some_and(|mut caught| caught.remove(signal))
 }
 
@@ -170,10 +170,10 @@ pub(super) fn entries(folder: &str) -> impl Iterator<Item = DirEntry> {
 
 /// Runs `read`, which reads from the `/proc` folder of the process `id`. If that is denied, it runs again with the file
 /// system ids of the process's owner. Root in a container needs this for a process that has changed its user.
-pub(super) fn inspect<T>(id: i32, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub(super) fn with_owner_fallback<T>(id: i32, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     static MAY_ACT: LazyLock<bool> = LazyLock::new(|| {
         let mut calls = [libc::SYS_setfsuid, libc::SYS_setfsgid].into_iter();
-        calls.all(|call| matches!(is_fatal(call), Ok(false)))
+        calls.all(|call| matches!(is_fatal_syscall(call), Ok(false)))
     });
     match read() {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && *MAY_ACT => {}

@@ -18,7 +18,7 @@ pub(super) fn exemptions(vias: &[ViaSpec]) -> Vec<(&'static str, OsString)> {
     if vias.is_empty() || vias.iter().any(is_proxy) || proxy().is_none() {
         return Vec::new();
     }
-    let extended = |name: &str| match exempt_by(name).trim_ascii() {
+    let extended = |name: &str| match no_proxy_list(name).trim_ascii() {
         b"" => "127.0.0.1".into(),
         // The wildcard works only if it stands alone.
         b"*" => "*".into(),
@@ -49,7 +49,7 @@ fn proxy() -> Option<&'static str> {
 }
 
 /// The exemption list of a client that reads the variable `name` first, and the other spelling as a fallback.
-fn exempt_by(name: &str) -> Vec<u8> {
+fn no_proxy_list(name: &str) -> Vec<u8> {
     let list = variable_os(name).or_else(|| EXEMPTIONS.into_iter().find_map(variable_os));
     list.unwrap_or_default().into_vec()
 }
@@ -63,7 +63,7 @@ fn is_exempt(addresses: &AddressSet) -> bool {
         }
         HostSet::Network(_) | HostSet::Any => false,
     };
-    let lists = EXEMPTIONS.map(|name| String::from_utf8_lossy(&exempt_by(name)).to_ascii_lowercase());
+    let lists = EXEMPTIONS.map(|name| String::from_utf8_lossy(&no_proxy_list(name)).to_ascii_lowercase());
     lists
         .iter()
         .all(|list| list == "*" || list.split(',').map(str::trim).any(covers))

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::held_locks::HeldLocks;
 use super::say::say;
 use super::signals::SignalStream;
-use super::{HoldError, RETRY};
+use super::{HoldError, RETRY_INTERVAL};
 use crate::base::clock::boot_now;
 use crate::locks::{LockError, RunRecorder, RunsError};
 
@@ -22,7 +22,7 @@ impl RunRecording {
         let recorders = locks.held.iter().map(|held| RunRecorder::new(held.token));
         let mut recording = RunRecording(recorders.collect());
         let left = time_left(locks);
-        let _the_end_tries_again = recording.record(locks, None, RECORD_MAX.min(left / 3)).await;
+        let _the_end_tries_again = recording.record(locks, None, RECORD_TIMEOUT.min(left / 3)).await;
         recording
     }
 
@@ -40,17 +40,19 @@ impl RunRecording {
                 .map_or_else(|error| error.exit_code, |code| *code),
         );
         if outcome.as_ref().is_err_and(|error| error.lost.is_some()) {
-            let _said_with_the_loss = self.record(locks, exit_code, AFTER_LOSS_MAX).await;
+            let _said_with_the_loss = self.record(locks, exit_code, TIMEOUT_AFTER_LOSS).await;
             return ControlFlow::Continue(());
         }
-        let deadline = Instant::now() + (time_left(locks) / 2).clamp(RECORD_MAX, END_MAX);
+        let deadline = Instant::now() + (time_left(locks) / 2).clamp(RECORD_TIMEOUT, END_RETRY_MAX);
         let trying = async {
             // The first try is short, because it may use a dead connection. A later one gets more time, for a new
             // login.
-            let mut limit = RECORD_MAX;
+            let mut limit = RECORD_TIMEOUT;
             loop {
                 match self.record(locks, exit_code, limit).await.pop()? {
-                    LockError::Away(_) if Instant::now() + RETRY < deadline => sleep(RETRY / 4).await,
+                    LockError::Away(_) if Instant::now() + RETRY_INTERVAL < deadline => {
+                        sleep(RETRY_INTERVAL / 4).await
+                    }
                     error => return Some(error.to_string()),
                 }
                 limit = deadline.duration_since(Instant::now());
@@ -58,7 +60,7 @@ impl RunRecording {
         };
         let interrupted = async {
             // A signal ends only the retries, and not the first try.
-            sleep(RECORD_MAX).await;
+            sleep(RECORD_TIMEOUT).await;
             signals.next_terminating().await
         };
         let (failure, flow) = tokio::select! {
@@ -104,8 +106,8 @@ fn time_left(locks: &HeldLocks) -> Duration {
 }
 
 /// The timeout for one write of the record. The first write needs six round trips.
-const RECORD_MAX: Duration = Duration::from_secs(3);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest time for all tries to record the end.
-const END_MAX: Duration = Duration::from_secs(15);
+const END_RETRY_MAX: Duration = Duration::from_secs(15);
 /// The timeout after a lost lock. It is short, because the service is often unreachable then.
-const AFTER_LOSS_MAX: Duration = Duration::from_secs(1);
+const TIMEOUT_AFTER_LOSS: Duration = Duration::from_secs(1);

@@ -41,7 +41,7 @@ pub(super) async fn run_under_locks(
     ));
     let mut kept_until = None;
     let outcome = run_in_term(renewals, &term, plan, signals, &mut kept_until).await;
-    let outcome = outcome.map_err(|error| error.during(&term));
+    let outcome = outcome.map_err(|error| error.with_token_of(&term));
     let flow = recording.end(&mut locks, &outcome, signals).await;
     if let Some(end) = kept_until.filter(|_| flow.is_continue()) {
         locks.renewals().0.renew_until(end, signals).await;
@@ -148,8 +148,8 @@ pub(super) async fn run_command(
         signals.watch_group();
     }
     let leftovers = match options.identity {
-        Some(_) => LeftoverPolicy::FailsToo,
-        None => LeftoverPolicy::KeepsLock,
+        Some(_) => LeftoverPolicy::WaitUnlessFailed,
+        None => LeftoverPolicy::WaitAlways,
     };
     let code = loop {
         tokio::select! {

@@ -89,10 +89,10 @@ pub(super) fn finish() {
     stop_deferring();
     let (written, all_written) = channel();
     if LINES.try_send(WriterMessage::End(written)).is_ok() {
-        let _late = all_written.recv_timeout(LAST_LINES_MAX);
+        let _late = all_written.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
 const LINES_MAX: usize = 64;
 /// How long [`finish`] waits.
-const LAST_LINES_MAX: Duration = Duration::from_millis(500);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);

@@ -117,11 +117,11 @@ impl SignalStream {
         }
         let is_from_kernel = field(offset_of!(libc::signalfd_siginfo, ssi_code)) == libc::SI_KERNEL;
         let is_of_terminal =
-            STOPS.contains(&number) || matches!(number, libc::SIGINT | libc::SIGQUIT | libc::SIGWINCH);
+            STOP_SIGNALS.contains(&number) || matches!(number, libc::SIGINT | libc::SIGQUIT | libc::SIGWINCH);
         let is_witnessed = self
             .witness
             .as_mut()
-            .is_some_and(|witness| witness.has_got(number));
+            .is_some_and(|witness| witness.was_sent_to_group(number));
         Some(JobSignal {
             number,
             has_reached_group: is_witnessed || is_from_kernel && is_of_terminal,
@@ -153,7 +153,7 @@ impl JobSignal {
 
     /// Whether it suspends a process until CONT.
     pub(super) fn stops(self) -> bool {
-        self.is_one_of(&STOPS)
+        self.is_one_of(&STOP_SIGNALS)
     }
 
     /// Whether it terminates a process that has no handler.
@@ -214,6 +214,6 @@ fn set_of(numbers: impl IntoIterator<Item = i32>) -> libc::sigset_t {
 const DUPLICATE_WINDOW: Duration = Duration::from_millis(100);
 /// After this time without a signal, signals that reached only the [`GroupSignalWitness`] are forgotten.
 const STRAY_AFTER: Duration = Duration::from_millis(500);
-const STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
+const STOP_SIGNALS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
 /// Signals that concern only `hold` itself, and neither terminate nor suspend it.
 const NOT_PASSED_ON: [i32; 3] = [libc::SIGCHLD, libc::SIGCONT, libc::SIGURG];

@@ -35,9 +35,9 @@ pub(crate) async fn read_status(options: &HoldOptions) -> Result<Vec<LockStatusR
         ));
     }
     let reports = locks.iter_mut().map(async |prepared| {
-        let status = timeout(READ_MAX, LockStatus::read(&mut *prepared.lock)).await;
+        let status = timeout(READ_TIMEOUT, LockStatus::read(&mut *prepared.lock)).await;
         let status =
-            status.unwrap_or_else(|_late| Err(LockError::Away(format!("no answer within {READ_MAX:?}"))));
+            status.unwrap_or_else(|_late| Err(LockError::Away(format!("no answer within {READ_TIMEOUT:?}"))));
         LockStatusReport {
             name: prepared
                 .spec
@@ -65,4 +65,4 @@ pub(crate) fn holder_text(holder: &LockHolder) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-const READ_MAX: Duration = Duration::from_secs(20);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);

@@ -72,7 +72,7 @@ async fn query_protection(gate: &Endpoint) -> ProtectionStatus {
     let mut writing_reads = Vec::new();
     for response in query.send_to_all(&hosts).await {
         let why = match response {
-            Ok(report) if is_exact && let Some(why) = report.fencing.gap() => {
+            Ok(report) if is_exact && let Some(why) = report.fencing.problem_and_fix() => {
                 let nearest = report.nearest.map(|rule| format!(". {}", printable(&rule)));
                 format!(
                     "the gate lets the session pass without a fence: {why}{}",

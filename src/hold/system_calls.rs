@@ -10,7 +10,7 @@ use rustix::process::{DumpableBehavior, Pid, WaitOptions, set_dumpable_behavior,
 
 /// Whether the call kills a child process. The child passes -1 as the first argument; the call must have no effect
 /// then.
-pub(super) fn is_fatal(call: c_long) -> io::Result<bool> {
+pub(super) fn is_fatal_syscall(call: c_long) -> io::Result<bool> {
     // The child reports through a pipe. Its exit status would be lost if CHLD is ignored, or if another thread
     // reaps it.
     let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;

@@ -27,7 +27,7 @@ use crate::report::GateRefusal;
 pub(super) struct HolderTerm {
     presented: OnceLock<PresentedTokens>,
     holder: String,
-    /// Under `--follow`: a random text that only this command's processes have in the variable [`FOLLOWER`].
+    /// Under `--follow`: a random text that only this command's processes have in the variable [`FOLLOWER_VARIABLE`].
     follower: Option<String>,
     /// The number of election queries that were sent.
     queries_sent: AtomicU64,
@@ -50,7 +50,7 @@ impl HolderTerm {
     }
 
     /// A term that the command has yet to win.
-    pub(super) fn awaited(program: &OsStr) -> HolderTerm {
+    pub(super) fn not_yet_begun(program: &OsStr) -> HolderTerm {
         HolderTerm::new(program, Some(random_id()))
     }
 
@@ -81,19 +81,19 @@ impl HolderTerm {
         if self.presented().is_none() {
             let query = self.queries_sent.load(Relaxed) + 1;
             self.query_needed.notify_one();
-            let response = timeout(ELECTION_TIMEOUT, self.reaches(query));
+            let response = timeout(ELECTION_TIMEOUT, self.wait_for_query(query));
             response.await.map_err(|_late| ElectionTimeoutError)?;
         }
         Ok(self.presented())
     }
 
     /// Waits until there is a token.
-    pub(super) async fn begun(&self) {
-        self.reaches(BEGUN).await;
+    pub(super) async fn until_begun(&self) {
+        self.wait_for_query(BEGUN).await;
     }
 
     /// Waits until the query with this number, or a later one, has been answered.
-    async fn reaches(&self, query: u64) {
+    async fn wait_for_query(&self, query: u64) {
         let mut answered = self.last_answered.subscribe();
         let _the_sender_lives = answered.wait_for(|answered| *answered >= query).await;
     }
@@ -124,7 +124,7 @@ impl HolderTerm {
     pub(super) fn variables(&self) -> Vec<(String, Option<String>)> {
         let values = self.presented().map(PresentedTokens::values).unwrap_or_default();
         let all = VARIABLES.into_iter().zip(values);
-        let all = all.chain([(FOLLOWER, self.follower.clone())]);
+        let all = all.chain([(FOLLOWER_VARIABLE, self.follower.clone())]);
         all.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
@@ -141,7 +141,7 @@ impl HolderTerm {
             None if is(Reason::MissingToken) => {
                 ". The command doesn't lead, or --identity doesn't match its name in the election"
             }
-            Some(_) if refusal.is_gone_back() => {
+            Some(_) if refusal.is_token_regression() => {
                 ". If that service was restored or replaced, stop all holders from before that, and run \
                  `fencegate fences reset-service` at the gate"
             }
@@ -163,7 +163,7 @@ impl HolderTerm {
 }
 
 /// The environment variable that the command gets under `--follow`, in place of a token.
-pub(super) const FOLLOWER: &str = "FENCEGATE_FOLLOWER";
+pub(super) const FOLLOWER_VARIABLE: &str = "FENCEGATE_FOLLOWER";
 const BEGUN: u64 = u64::MAX;
 /// How long a request waits for a query of the election. After a longer wait, the request could get the token of a
 /// term that began after its client had sent it.
@@ -179,7 +179,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_for_a_query_that_was_sent_after_it() {
-        let term = HolderTerm::awaited("job".as_ref());
+        let term = HolderTerm::not_yet_begun("job".as_ref());
         let earlier = term.next_query();
         let mut one = pin!(term.resolve_token());
         let mut other = pin!(term.resolve_token());

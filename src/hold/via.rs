@@ -67,9 +67,9 @@ use self::warnings::PortWarnings;
 use super::arguments::HoldArgumentError;
 use super::presented::VARIABLES;
 use super::say::say;
-use super::term::{FOLLOWER, HolderTerm};
+use super::term::{FOLLOWER_VARIABLE, HolderTerm};
 use super::verdict::{JobJudge, JobRequest, JobReview, PortEvent, PortId, RouteKind, Strictness};
-use super::{DEFAULT_HEADER, SILENT_MAX};
+use super::{DEFAULT_HEADER, WAIT_NOTICE_DELAY};
 use crate::base::Moment;
 use crate::endpoint::{Endpoint, GATES, UrlProtocol};
 use crate::report::WritingRead;
@@ -150,7 +150,7 @@ pub(super) struct CaughtAddress {
     pub(super) fallback: Option<SocketAddr>,
     /// The TCP port at which `hold` checks whether the host's server is alive. It may differ from the caught port,
     /// which may be open for one connection only, as in FTP.
-    pub(super) lasting_port: u16,
+    pub(super) liveness_port: u16,
 }
 
 impl ViaSpec {
@@ -165,8 +165,8 @@ impl ViaSpec {
         if !is_word || name.is_empty() || name.starts_with(|first: char| first.is_ascii_digit()) {
             return Err(HoldArgumentError::ViaIsNoVariable);
         }
-        if VARIABLES.contains(&name) || name == FOLLOWER {
-            return Err(HoldArgumentError::ViaOfHold(name.into()));
+        if VARIABLES.contains(&name) || name == FOLLOWER_VARIABLE {
+            return Err(HoldArgumentError::ViaIsReserved(name.into()));
         }
         let gate = Endpoint::read(url).map_err(|error| match url.contains("://") {
             true => HoldArgumentError::ViaUrl(name.into(), error),
@@ -325,7 +325,7 @@ impl LocalPorts {
         self.accepting = self.nodes.end();
         while self.accepting.join_next().await.is_some() {}
         let mut connections = std::mem::take(&mut *self.connections.lock());
-        if timeout(SILENT_MAX, join(&mut connections)).await.is_ok() {
+        if timeout(WAIT_NOTICE_DELAY, join(&mut connections)).await.is_ok() {
             return;
         }
         say!("the command has ended; waiting until the gate has got all its writes");

@@ -103,7 +103,7 @@ impl ElectionQueue {
         let numbers = self.entries().filter_map(|entry| entry.token);
         self.highest = numbers.fold(self.highest, u64::max);
         match &self.candidacy {
-            Candidacy::Waiting { .. } if self.may_have_led(&before, unseen) => self.end(MISSED),
+            Candidacy::Waiting { .. } if self.may_have_led(&before, unseen) => self.end(MISSED_TERM_REASON),
             Candidacy::Waiting { .. } => self.candidacy = self.first_term(),
             Candidacy::Leading { token, .. } if self.own_token() != Some(*token) => self.end_term(),
             Candidacy::Leading { .. } | Candidacy::Ended(_) => {}
@@ -120,15 +120,15 @@ impl ElectionQueue {
 
     /// Ends the candidacy because the service has lost a part of its history, and may issue tokens a second time.
     pub(super) fn record_rollback(&mut self) {
-        self.end(WENT_BACK);
+        self.end(ROLLBACK_REASON);
     }
 
     /// Ends the candidacy because the term is over. The reason names the new leader, if the queue shows it.
     fn end_term(&mut self) {
         let first = self.entries().next().and_then(|first| first.identity.as_ref());
         let reason = match first.filter(|identity| !identity.is_empty()) {
-            Some(leader) => format!("{ENDED}, and {leader:?} leads now"),
-            None => ENDED.to_owned(),
+            Some(leader) => format!("{TERM_ENDED_REASON}, and {leader:?} leads now"),
+            None => TERM_ENDED_REASON.to_owned(),
         };
         self.end(&reason);
     }
@@ -209,11 +209,11 @@ fn find(queue: &[(ElectionEntry, EntryOwner)], entry: &ElectionEntry) -> Option<
     is_same.then_some(*owner)
 }
 
-const ENDED: &str = "its place at the head of the election's queue is gone";
-const MISSED: &str = "it may have had a term that hold has not seen";
+const TERM_ENDED_REASON: &str = "its place at the head of the election's queue is gone";
+const MISSED_TERM_REASON: &str = "it may have had a term that hold has not seen";
 const TWO_MATCHES: &str = "two contenders match --identity: the command has joined the election anew, or the pattern also \
                      matches another process";
-const WENT_BACK: &str = "the tokens of the lock service have gone back; it was restored or replaced";
+const ROLLBACK_REASON: &str = "the tokens of the lock service have gone back; it was restored or replaced";
 
 #[cfg(test)]
 mod tests;

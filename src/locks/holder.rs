@@ -47,7 +47,7 @@ impl LockHolder {
         let words: Vec<&str> = str::from_utf8(value).unwrap_or_default().split(' ').collect();
         let (process, time) = match words[..] {
             [host, pid] => (HolderProcess::read(host, pid), None),
-            [host, pid, time] => (HolderProcess::read(host, pid), milliseconds(time)),
+            [host, pid, time] => (HolderProcess::read(host, pid), parse_rfc3339_ms(time)),
             _ => (None, None),
         };
         LockHolder {
@@ -95,7 +95,7 @@ pub(super) fn own_key_value() -> String {
 }
 
 /// Parses a time in the format of RFC 3339 into milliseconds since 1970.
-pub(super) fn milliseconds(time: &str) -> Option<u64> {
+pub(super) fn parse_rfc3339_ms(time: &str) -> Option<u64> {
     let time = chrono::DateTime::parse_from_rfc3339(time).ok()?;
     time.timestamp_millis().try_into().ok()
 }

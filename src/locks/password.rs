@@ -61,7 +61,7 @@ pub(crate) fn read_private(path: &Path, warnings: &mut Vec<String>) -> Option<St
 }
 
 /// A file in the user's home directory.
-pub(crate) fn at_home(name: &str, variables: VariableLookup<'_>) -> PathBuf {
+pub(crate) fn home_path(name: &str, variables: VariableLookup<'_>) -> PathBuf {
     let home = variables("HOME").or_else(|| Some(OsAccount::own()?.home));
     PathBuf::from(home.unwrap_or_default()).join(name)
 }

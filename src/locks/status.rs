@@ -33,7 +33,7 @@ impl LockStatus {
             if runs
                 .latest
                 .as_ref()
-                .is_none_or(|run| run.end.is_some() || is_holder(run, holder.as_ref()))
+                .is_none_or(|run| run.end.is_some() || is_run_of_holder(run, holder.as_ref()))
             {
                 break;
             }
@@ -53,7 +53,7 @@ impl RunHistory {
     fn of(runs: RunHistoryRecord, now_ms: u64, holder: Option<&mut LockHolder>) -> RunHistory {
         let mut last_run = runs.latest;
         if let (Some(run), Some(holder)) = (&last_run, holder)
-            && is_holder(run, Some(holder))
+            && is_run_of_holder(run, Some(holder))
         {
             holder.process = Some(run.process.clone());
             holder.start = Some(HolderSince::Acquired(run.started_ms));
@@ -69,10 +69,10 @@ impl RunHistory {
     }
 
     /// Whether this holder's job has ended already, and the holder merely keeps the lock, as with `hold --at-least`.
-    pub(crate) fn has_ended(&self, holder: &LockHolder) -> bool {
+    pub(crate) fn has_job_ended(&self, holder: &LockHolder) -> bool {
         self.last_run
             .as_ref()
-            .is_some_and(|run| is_holder(run, Some(holder)))
+            .is_some_and(|run| is_run_of_holder(run, Some(holder)))
     }
 
     /// The time since the end of the last success.
@@ -82,7 +82,7 @@ impl RunHistory {
     }
 }
 
-fn is_holder(run: &JobRun, holder: Option<&LockHolder>) -> bool {
+fn is_run_of_holder(run: &JobRun, holder: Option<&LockHolder>) -> bool {
     holder.is_some_and(|holder| holder.token == Some(LockToken::of(run.token)))
 }
 

@@ -20,13 +20,13 @@ impl<'u> StoreUrl<'u> {
     /// # Errors
     /// The URL is invalid. The text shows no part of it.
     pub fn read(text: &'u str, port: u16) -> Result<StoreUrl<'u>, String> {
-        let parts = UrlParts::split(text).ok_or(WRONG)?;
-        let mut url = LockUrl::with_options(parts, port, LockUrlForm::Database).map_err(|_| WRONG)?;
+        let parts = UrlParts::split(text).ok_or(INVALID_URL)?;
+        let mut url = LockUrl::with_options(parts, port, LockUrlForm::Database).map_err(|_| INVALID_URL)?;
         url.is_of_store = true;
         let is_one_server = matches!(&url.written_hosts[..], [host] if !host.name.is_empty() && host.port.unwrap_or(port) != 0);
         // If a password has an unescaped `/`, the rest of the password would be shown as the path.
-        if !is_one_server || parts.has_late_login() {
-            return Err(WRONG.into());
+        if !is_one_server || parts.has_at_sign_after_hosts() {
+            return Err(INVALID_URL.into());
         }
         let scheme = parts.scheme;
         Ok(StoreUrl { scheme, port, url })
@@ -110,5 +110,5 @@ impl fmt::Display for StoreUrl<'_> {
     }
 }
 
-const WRONG: &str = "the URL must name one server, as SCHEME://USER@HOST:PORT/PATH; \
+const INVALID_URL: &str = "the URL must name one server, as SCHEME://USER@HOST:PORT/PATH; \
     in a password or a name, write %2F for /, %40 for @ and %25 for %";

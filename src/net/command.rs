@@ -34,7 +34,7 @@ pub(crate) fn is_helper(id: u32) -> bool {
 struct HelperProcess {
     process: Option<u32>,
     /// The process id, until the process has ended. It is also the id of the helper's process group.
-    running: Option<u32>,
+    unreaped_pid: Option<u32>,
 }
 
 impl HelperProcess {
@@ -42,7 +42,7 @@ impl HelperProcess {
         HELPER_PIDS.lock().extend(process);
         HelperProcess {
             process,
-            running: process,
+            unreaped_pid: process,
         }
     }
 }
@@ -50,7 +50,7 @@ impl HelperProcess {
 impl Drop for HelperProcess {
     fn drop(&mut self) {
         HELPER_PIDS.lock().retain(|id| Some(*id) != self.process);
-        if let Some(group) = self.running.and_then(|id| Pid::from_raw(id.cast_signed())) {
+        if let Some(group) = self.unreaped_pid.and_then(|id| Pid::from_raw(id.cast_signed())) {
             // Otherwise each helper that hangs would leave its child processes behind. The id can't have been reused,
             // because the process has not been reaped.
             let _may_have_ended = kill_process_group(group, Signal::KILL);
@@ -84,13 +84,13 @@ pub(crate) async fn output_of(mut command: Command, bytes_max: u64) -> io::Resul
     let status = tokio::select! {
         _read = &mut reading => child.wait().await,
         status = child.wait() => {
-            helper.running = None;
+            helper.unreaped_pid = None;
             // Processes that the command has started may keep the output open.
-            let _or_enough_came = timeout(OUTPUT_WITHIN, reading).await;
+            let _or_enough_came = timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
             status
         }
     };
-    helper.running = None;
+    helper.unreaped_pid = None;
     status.map(|status| (status, text))
 }
 
@@ -105,4 +105,4 @@ fn unblock_signals() {
 }
 
 /// How long the output is still read after the helper has exited.
-const OUTPUT_WITHIN: Duration = Duration::from_millis(100);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);

@@ -11,13 +11,13 @@ use super::{DeadlineTimer, NetStream};
 use crate::base::buf::BUF_MAX;
 
 /// How long a client may go on sending.
-const TOTAL: Duration = Duration::from_secs(30);
+const LINGER_MAX: Duration = Duration::from_secs(30);
 /// How long the client may pause between its bytes.
-const PAUSE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Closes the connection once the client has ended its side too, or after 30 s.
 pub async fn close(stream: NetStream, alarm: &mut DeadlineTimer) {
-    close_within(stream, alarm, TOTAL).await;
+    close_within(stream, alarm, LINGER_MAX).await;
 }
 
 /// Like [`close`], but waits no longer than `total`.
@@ -28,7 +28,7 @@ pub async fn close_within(mut stream: NetStream, alarm: &mut DeadlineTimer, tota
     let end = Instant::now() + total;
     let mut waste = Vec::with_capacity(BUF_MAX / 8);
     loop {
-        let deadline = end.min(Instant::now() + PAUSE);
+        let deadline = end.min(Instant::now() + IDLE_TIMEOUT);
         let ready = poll_fn(|cx| match stream.poll_discard_ready(cx) {
             Poll::Ready(()) => Poll::Ready(true),
             Poll::Pending => alarm.poll(cx, deadline).map(|()| false),

@@ -190,7 +190,7 @@ impl NetStream {
     }
 
     /// Whether the kernel has an unread byte from the peer. The byte is not consumed.
-    pub(crate) fn has_next_byte(&self) -> bool {
+    pub(crate) fn has_unread_byte(&self) -> bool {
         self.socket()
             .peek(&mut [MaybeUninit::uninit()])
             .is_ok_and(|len| len > 0)
@@ -323,7 +323,7 @@ impl NetStream {
     /// Limits the length of a write to one TLS record. With a longer write, the peer could read the first records
     /// while [`NetStream::try_write`] still reports zero bytes written.
     #[inline]
-    pub(crate) fn exact_len(&self, len: usize) -> usize {
+    pub(crate) fn limit_to_one_record(&self, len: usize) -> usize {
         match &self.io {
             StreamTransport::Tls(_) => len.min(tls_session::RECORD_MAX),
             StreamTransport::Tcp(_) | StreamTransport::Unix(_) => len,
@@ -432,15 +432,15 @@ impl NetStream {
 
     /// Limits further writes to the peer's receive window. The kernel ends the connection if a written byte is not
     /// acknowledged within `timeout`, even while this process is stopped.
-    pub(crate) fn keep_to_window(&mut self, timeout: Duration) {
+    pub(crate) fn limit_to_receive_window(&mut self, timeout: Duration) {
         if self.window.is_none() && self.tcp_socket().is_some() {
             self.window = Some(Box::new(ReceiveWindow::new(timeout)));
         }
     }
 
-    /// Undoes [`NetStream::keep_to_window`] if the next write would have to wait because of it.
+    /// Undoes [`NetStream::limit_to_receive_window`] if the next write would have to wait because of it.
     #[inline]
-    pub(crate) fn leave_full_window(&mut self) {
+    pub(crate) fn drop_window_limit_if_full(&mut self) {
         if let (Some(window), Some(socket)) = (&self.window, self.tcp_socket())
             && window.is_full(socket)
             && SockRef::from(socket).set_tcp_user_timeout(None).is_ok()
@@ -451,7 +451,7 @@ impl NetStream {
 
     /// From now on the kernel ends the connection if the peer takes no bytes for `timeout`, whatever the reason.
     /// That also applies after a graceful close.
-    pub(crate) fn give_up_after(&self, timeout: Duration) {
+    pub(crate) fn set_user_timeout(&self, timeout: Duration) {
         if let Some(socket) = self.tcp_socket() {
             let _best_effort = SockRef::from(socket).set_tcp_user_timeout(Some(timeout));
         }

@@ -42,21 +42,21 @@ impl SlowReader {
 
     /// Whether a store has taken bytes within `timeout`. Unlike a client, a store gets no extra time to empty its
     /// buffers, because a new lock holder may be waiting for the write to end.
-    pub(crate) fn store_reads(&mut self, info: Option<TcpInfo>, timeout: Duration) -> bool {
+    pub(crate) fn store_still_reads(&mut self, info: Option<TcpInfo>, timeout: Duration) -> bool {
         info.is_some_and(|info| self.extend(&info, None, timeout))
     }
 
     /// Whether a client has taken bytes within `timeout`, or may still be reading earlier ones while more wait for it.
-    pub(crate) fn client_reads(&mut self, info: Option<TcpInfo>, timeout: Duration) -> bool {
+    pub(crate) fn client_still_reads(&mut self, info: Option<TcpInfo>, timeout: Duration) -> bool {
         info.is_some_and(|info| match info.has_queue() {
             true => self.extend(&info, None, extended_timeout(&info, timeout)),
             false => self.extend(&info, None, timeout),
         })
     }
 
-    /// Like [`SlowReader::client_reads`], for an HTTP/2 stream that has waited for flow control since `moved_at`. The
+    /// Like [`SlowReader::client_still_reads`], for an HTTP/2 stream that has waited for flow control since `moved_at`. The
     /// progress of other streams counts only while the connection itself is full.
-    pub(crate) fn stream_reads(
+    pub(crate) fn stream_still_reads(
         &mut self,
         info: Option<TcpInfo>,
         moved_at: Instant,
@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_client_gets_time_for_what_it_has_taken_up_to_ten_timeouts() {
-        let reads = |(kib, seconds)| SlowReader::default().client_reads(Some(full(kib, seconds)), TIMEOUT);
+        let reads =
+            |(kib, seconds)| SlowReader::default().client_still_reads(Some(full(kib, seconds)), TIMEOUT);
         let within = [(128, 59), (2048, 239), (1 << 30, 599)];
         assert_eq!(within.map(reads), [true; 3]);
         assert_eq!(within.map(|(kib, seconds)| reads((kib, seconds + 2))), [false; 3]);
@@ -127,24 +128,24 @@ mod tests {
     fn a_store_and_a_client_that_has_got_everything_get_one_timeout() {
         let full = full(1 << 30, 61);
         let mut reader = SlowReader::default();
-        assert!(!reader.store_reads(Some(full), TIMEOUT));
-        assert!(!reader.client_reads(Some(TcpInfo { unsent: 0, ..full }), TIMEOUT));
-        assert!(reader.client_reads(Some(full), TIMEOUT));
+        assert!(!reader.store_still_reads(Some(full), TIMEOUT));
+        assert!(!reader.client_still_reads(Some(TcpInfo { unsent: 0, ..full }), TIMEOUT));
+        assert!(reader.client_still_reads(Some(full), TIMEOUT));
     }
 
     #[test]
     fn a_repetition_is_no_progress() {
         let mut reader = SlowReader::default();
-        assert!(!reader.store_reads(Some(full(128, 61)), TIMEOUT));
-        assert!(!reader.store_reads(Some(full(128, 0)), TIMEOUT));
-        assert!(reader.store_reads(Some(full(129, 0)), TIMEOUT));
+        assert!(!reader.store_still_reads(Some(full(128, 61)), TIMEOUT));
+        assert!(!reader.store_still_reads(Some(full(128, 0)), TIMEOUT));
+        assert!(reader.store_still_reads(Some(full(129, 0)), TIMEOUT));
     }
 
     #[test]
     fn other_streams_excuse_a_stream_only_while_they_fill_the_connection() {
         let full = full(128, 0);
         let moved_at = Instant::now() - 2 * TIMEOUT;
-        let reads = |info| SlowReader::default().stream_reads(Some(info), moved_at, TIMEOUT);
+        let reads = |info| SlowReader::default().stream_still_reads(Some(info), moved_at, TIMEOUT);
         assert!(reads(full) && !reads(TcpInfo { unsent: 0, ..full }));
     }
 }

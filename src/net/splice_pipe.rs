@@ -21,13 +21,13 @@ const PIPE_BYTES: usize = 256 * 1024;
 /// The most pipes at once. Further streams are copied through buffers. The default takes half of the pipe memory that
 /// the kernel allows an unprivileged user, because that user's other processes need pipes too.
 static PIPES_MAX: AtomicUsize = AtomicUsize::new(128);
-static PIPES: AtomicUsize = AtomicUsize::new(0);
+static OPEN_PIPES: AtomicUsize = AtomicUsize::new(0);
 
 /// How many empty pipes each thread keeps for reuse. Creating a pipe costs more than moving one chunk through it.
-const SPARE_MAX: usize = 16;
+const POOLED_PIPES_MAX: usize = 16;
 
 thread_local! {
-    static SPARE: RefCell<Vec<SplicePipe>> = const { RefCell::new(Vec::new()) };
+    static PIPE_POOL: RefCell<Vec<SplicePipe>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Limits the number of pipes, so that the process has enough open files for connections.
@@ -41,7 +41,7 @@ pub struct SplicePipe {
     _permit: PipePermit,
     read_end: OwnedFd,
     write_end: OwnedFd,
-    held: usize,
+    buffered_len: usize,
 }
 
 impl SplicePipe {
@@ -52,7 +52,7 @@ impl SplicePipe {
         let (StreamTransport::Tcp(_), StreamTransport::Tcp(_)) = (&from.io, &to.io) else {
             return None;
         };
-        if let Some(spare) = SPARE.with_borrow_mut(Vec::pop) {
+        if let Some(spare) = PIPE_POOL.with_borrow_mut(Vec::pop) {
             return Some(spare);
         }
         let permit = PipePermit::acquire()?;
@@ -63,14 +63,14 @@ impl SplicePipe {
             _permit: permit,
             read_end,
             write_end,
-            held: 0,
+            buffered_len: 0,
         })
     }
 
     /// Keeps the pipe for another stream of this thread, if it is empty.
     pub fn give_back(self) {
-        SPARE.with_borrow_mut(|spare| {
-            if self.is_empty() && spare.len() < SPARE_MAX {
+        PIPE_POOL.with_borrow_mut(|spare| {
+            if self.is_empty() && spare.len() < POOLED_PIPES_MAX {
                 spare.push(self);
             }
         });
@@ -78,13 +78,13 @@ impl SplicePipe {
 
     /// Closes the spare pipes of this thread.
     pub fn close_spare() {
-        SPARE.with_borrow_mut(Vec::clear);
+        PIPE_POOL.with_borrow_mut(Vec::clear);
     }
 
     /// Whether nothing is in it.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.held == 0
+        self.buffered_len == 0
     }
 
     /// One read of at most `max` bytes into the pipe, which must be empty.
@@ -106,7 +106,7 @@ impl SplicePipe {
                 spliced => spliced,
             }
         })?;
-        self.held = read;
+        self.buffered_len = read;
         Ok(read)
     }
 
@@ -116,13 +116,13 @@ impl SplicePipe {
     /// Those of the socket, `WouldBlock` among them.
     pub fn pour(&mut self, to: &NetStream) -> io::Result<usize> {
         let socket = to.tcp_socket().ok_or(io::ErrorKind::Unsupported)?;
-        let taken = ReceiveWindow::send(to.window.as_deref(), socket, self.held, |len| {
+        let taken = ReceiveWindow::send(to.window.as_deref(), socket, self.buffered_len, |len| {
             try_splice(to, Interest::WRITABLE, |socket| {
                 splice(&self.read_end, None, socket, None, len, SpliceFlags::NONBLOCK)
             })
         })?;
-        debug_assert!(taken <= self.held);
-        self.held = self.held.saturating_sub(taken);
+        debug_assert!(taken <= self.buffered_len);
+        self.buffered_len = self.buffered_len.saturating_sub(taken);
         Ok(taken)
     }
 }
@@ -136,7 +136,7 @@ impl PipePermit {
         // Relaxed: the number protects no other data.
         let pipes_max = PIPES_MAX.load(Ordering::Relaxed);
         let room = |open: usize| (open < pipes_max).then_some(open + 1);
-        PIPES
+        OPEN_PIPES
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, room)
             .ok()
             .map(|_| PipePermit)
@@ -145,7 +145,7 @@ impl PipePermit {
 
 impl Drop for PipePermit {
     fn drop(&mut self) {
-        PIPES.fetch_sub(1, Ordering::Relaxed);
+        OPEN_PIPES.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -15,7 +15,7 @@ pub struct DeadlineTimer {
     /// It is created on first use, because many connections never need it.
     sleep: Option<Pin<Box<Sleep>>>,
     /// The data and vtable addresses of the waker in `sleep`. While `sleep` holds that waker, no other can have them.
-    wakes: Option<(usize, usize)>,
+    registered_waker: Option<(usize, usize)>,
 }
 
 const FAR_FUTURE: Duration = Duration::from_secs(24 * 3600);
@@ -30,11 +30,11 @@ impl DeadlineTimer {
         let sleep = self.sleep.get_or_insert_with(far_sleep);
         if sleep.deadline() > deadline.into() {
             sleep.as_mut().reset(deadline.into());
-        } else if self.wakes == Some(waker) && !sleep.is_elapsed() {
+        } else if self.registered_waker == Some(waker) && !sleep.is_elapsed() {
             // A poll would only replace the waker with a copy.
             return Poll::Pending;
         }
-        self.wakes = None;
+        self.registered_waker = None;
         while sleep.as_mut().poll(cx).is_ready() {
             // The timer may have fired for an earlier deadline that no longer matters.
             if Instant::now() >= deadline {
@@ -44,7 +44,7 @@ impl DeadlineTimer {
             sleep.as_mut().reset(deadline.into());
         }
         // If the task has used up tokio's cooperative budget, `sleep` has not stored the waker.
-        self.wakes = has_budget_remaining().then_some(waker);
+        self.registered_waker = has_budget_remaining().then_some(waker);
         Poll::Pending
     }
 }

@@ -24,7 +24,7 @@ impl TlsFailure {
     pub(crate) fn is_about_certificate(error: &io::Error) -> bool {
         match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(TlsFailure(Error::InvalidCertificate(_) | Error::NoCertificatesPresented)) => true,
-            Some(TlsFailure(Error::AlertReceived(alert))) => about_our_certificate(*alert).is_some(),
+            Some(TlsFailure(Error::AlertReceived(alert))) => hint_for_client_certificate(*alert).is_some(),
             _ => false,
         }
     }
@@ -48,7 +48,7 @@ impl fmt::Display for TlsFailure {
             {
                 return write!(f, "invalid peer certificate: {}", cause.0);
             }
-            Error::InvalidCertificate(cause) => Some(about_its_certificate(cause)),
+            Error::InvalidCertificate(cause) => Some(hint_for_server_certificate(cause)),
             Error::AlertReceived(Alert::HandshakeFailure | Alert::InsufficientSecurity) => {
                 return write!(
                     f,
@@ -65,7 +65,7 @@ impl fmt::Display for TlsFailure {
             Error::AlertReceived(Alert::AccessDenied) => Some(
                 "a gate sends this if its listener's allow does not include this host, and logs the address to add there",
             ),
-            Error::AlertReceived(alert) => about_our_certificate(*alert),
+            Error::AlertReceived(alert) => hint_for_client_certificate(*alert),
             Error::InvalidMessage(_) => Some("check that the server speaks TLS at this port"),
             _ => None,
         };
@@ -74,7 +74,7 @@ impl fmt::Display for TlsFailure {
     }
 }
 
-fn about_its_certificate(cause: &CertificateError) -> &'static str {
+fn hint_for_server_certificate(cause: &CertificateError) -> &'static str {
     match cause {
         CertificateError::UnknownIssuer => {
             "no trusted authority has issued it: name its authority's file, and let the server send its whole chain"
@@ -89,7 +89,7 @@ fn about_its_certificate(cause: &CertificateError) -> &'static str {
     }
 }
 
-fn about_our_certificate(alert: Alert) -> Option<&'static str> {
+fn hint_for_client_certificate(alert: Alert) -> Option<&'static str> {
     Some(match alert {
         Alert::CertificateRequired | Alert::NoCertificate => {
             "the server needs a client certificate: name one, and its key"

@@ -35,12 +35,12 @@ pub struct TlsSession {
     socket: TcpStream,
     tls: Connection,
     /// Received ciphertext for which rustls had no room yet.
-    raw: ByteBuf,
+    incoming_ciphertext: ByteBuf,
     /// How many decrypted bytes rustls has ready.
     plaintext_len: usize,
     /// Whether the peer has sent `close_notify`. Without it, the end of the socket is an error: a response may be
     /// incomplete, so the outcome of its write is unknown.
-    ended: bool,
+    got_close_notify: bool,
     /// Ciphertext that the socket has not taken yet. While it has records with the caller's data, further output
     /// stays in rustls. So an empty buffer means that those records have been sent completely.
     out: ByteBuf,
@@ -53,10 +53,10 @@ pub struct TlsSession {
 
 thread_local! {
     /// This thread's read buffer. Bytes that rustls doesn't take at once are copied to the session.
-    static READ: RefCell<Vec<u8>> = RefCell::new(Vec::with_capacity(READ_MAX));
+    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(Vec::with_capacity(READ_MAX));
     /// This thread's buffer for new records. If the socket doesn't take all of them at once, the session keeps the
     /// buffer.
-    static WRITE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static WRITE_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 impl TlsSession {
@@ -68,9 +68,9 @@ impl TlsSession {
         let mut session = TlsSession {
             socket,
             tls,
-            raw: ByteBuf::default(),
+            incoming_ciphertext: ByteBuf::default(),
             plaintext_len: 0,
-            ended: false,
+            got_close_notify: false,
             out: ByteBuf::default(),
             sealed: 0,
             is_idle: false,
@@ -114,10 +114,10 @@ impl TlsSession {
             if self.plaintext_len > 0 {
                 return self.take_plain(buf, max);
             }
-            if self.ended {
+            if self.got_close_notify {
                 return Ok(0);
             }
-            if !self.raw.is_empty() {
+            if !self.incoming_ciphertext.is_empty() {
                 self.decrypt_buffered()?;
             } else if self.fill(ReadinessSource::Runtime)? == 0 {
                 // This is `Ok` only after `close_notify`.
@@ -197,7 +197,7 @@ impl TlsSession {
     }
 
     pub fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.plaintext_len > 0 || !self.raw.is_empty() || self.ended {
+        if self.plaintext_len > 0 || !self.incoming_ciphertext.is_empty() || self.got_close_notify {
             return Poll::Ready(());
         }
         self.socket.poll_read_ready(cx).map(drop)
@@ -215,7 +215,7 @@ impl TlsSession {
             ReadinessSource::Runtime
         };
         for _ in 0..EMPTY_READS_MAX {
-            if self.plaintext_len > 0 || !self.raw.is_empty() || self.ended {
+            if self.plaintext_len > 0 || !self.incoming_ciphertext.is_empty() || self.got_close_notify {
                 return false;
             }
             match self.fill(source) {
@@ -241,10 +241,10 @@ impl TlsSession {
         }
     }
 
-    /// Reads from the socket once, and feeds rustls. Bytes for which rustls has no room go to `raw`. Zero bytes mean
+    /// Reads from the socket once, and feeds rustls. Bytes for which rustls has no room go to `incoming_ciphertext`. Zero bytes mean
     /// the end of the socket, which is not the same as `close_notify`.
     fn fill(&mut self, source: ReadinessSource) -> io::Result<usize> {
-        READ.with_borrow_mut(|buf| {
+        READ_BUFFER.with_borrow_mut(|buf| {
             buf.clear();
             let read = match source {
                 ReadinessSource::Runtime => syscalls::recv(&self.socket, buf, READ_MAX)?,
@@ -256,18 +256,18 @@ impl TlsSession {
                 return Ok(0);
             }
             let taken = self.decrypt(buf)?;
-            self.raw.end().extend_from_slice(&buf[taken..]);
+            self.incoming_ciphertext.end().extend_from_slice(&buf[taken..]);
             Ok(read)
         })
     }
 
-    /// Feeds the ciphertext in `raw` to rustls, as far as rustls has room.
+    /// Feeds the ciphertext in `incoming_ciphertext` to rustls, as far as rustls has room.
     fn decrypt_buffered(&mut self) -> io::Result<()> {
-        let mut raw = std::mem::take(&mut self.raw);
-        let taken = self.decrypt(raw.filled())?;
-        raw.consume(taken);
-        if !raw.is_empty() {
-            self.raw = raw;
+        let mut incoming_ciphertext = std::mem::take(&mut self.incoming_ciphertext);
+        let taken = self.decrypt(incoming_ciphertext.filled())?;
+        incoming_ciphertext.consume(taken);
+        if !incoming_ciphertext.is_empty() {
+            self.incoming_ciphertext = incoming_ciphertext;
         }
         Ok(())
     }
@@ -279,7 +279,7 @@ impl TlsSession {
             match self.tls.process_new_packets() {
                 Ok(state) => {
                     self.plaintext_len = state.plaintext_bytes_to_read();
-                    self.ended = state.peer_has_closed();
+                    self.got_close_notify = state.peer_has_closed();
                 }
                 Err(error) => {
                     let _alert = self.send_tls_responses();
@@ -308,7 +308,7 @@ impl TlsSession {
     /// Why a write has failed. A server that refuses our certificate sends an alert and closes, and the write may
     /// come before the read that would find the alert.
     pub(super) fn cause_of(&mut self, error: io::Error) -> io::Error {
-        if matches!(self.tls, Connection::Server(_)) || !self.raw.is_empty() {
+        if matches!(self.tls, Connection::Server(_)) || !self.incoming_ciphertext.is_empty() {
             return error;
         }
         let alert = self.fill(ReadinessSource::Kernel).err();
@@ -341,7 +341,7 @@ impl TlsSession {
     fn collect_records(&mut self) -> io::Result<()> {
         while self.tls.wants_write() {
             if self.out.capacity() == 0 {
-                self.out.put_room(WRITE.take());
+                self.out.put_room(WRITE_BUFFER.take());
             }
             self.tls.write_tls(self.out.end())?;
         }
@@ -357,7 +357,7 @@ impl TlsSession {
         })?;
         self.out.consume(taken);
         if self.out.is_empty() {
-            WRITE.set(self.out.take_room());
+            WRITE_BUFFER.set(self.out.take_room());
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ struct WindowState {
     /// The value for `TCP_USER_TIMEOUT`.
     timeout: Duration,
     has_timeout: bool,
-    has_probes: bool,
+    has_keepalive: bool,
     /// The peer has room for at least this many more bytes. It may not shrink its window (RFC 9293, 3.8.6), so most
     /// writes need no query to the kernel.
     room: usize,
@@ -48,7 +48,7 @@ impl ReceiveWindow {
         ReceiveWindow(Mutex::new(WindowState {
             timeout,
             has_timeout: false,
-            has_probes: false,
+            has_keepalive: false,
             room: 0,
             waits_since: None,
             alarm: None,
@@ -114,7 +114,7 @@ impl WindowState {
     /// Turns TCP keepalive on. The kernel has nothing to send, so it would not probe the peer by itself. It would
     /// then notice neither a vanished peer nor a lost window update.
     fn start_probes(&mut self, socket: &TcpStream) {
-        if !std::mem::replace(&mut self.has_probes, true) {
+        if !std::mem::replace(&mut self.has_keepalive, true) {
             let pause = (self.timeout / 6).clamp(Duration::from_secs(1), Duration::from_secs(15));
             let often = TcpKeepalive::new().with_time(pause).with_interval(pause);
             let _best_effort = SockRef::from(socket).set_tcp_keepalive(&often);

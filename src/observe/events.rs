@@ -63,10 +63,10 @@ struct EventRing {
     kept: VecDeque<(Arc<GateEvent>, EventRemarks)>,
     /// From this number on, the numbering has no gaps. Before it, events may have been dropped without a number.
     counted_from: u64,
-    followers: usize,
-    next_follower: u64,
+    subscriber_count: usize,
+    last_subscriber_id: u64,
     /// When the last subscriber left.
-    left_at: Instant,
+    last_unsubscribe_at: Instant,
     /// The wakers of the subscribers that wait for the next event.
     waiting: Vec<(u64, Waker)>,
     /// The refusals of the present second.
@@ -84,9 +84,9 @@ impl Default for EventBus {
                 next: 1,
                 kept: VecDeque::new(),
                 counted_from: 1,
-                followers: 0,
-                next_follower: 0,
-                left_at: Instant::now(),
+                subscriber_count: 0,
+                last_subscriber_id: 0,
+                last_unsubscribe_at: Instant::now(),
                 waiting: Vec::new(),
                 refusals: RateWindow::default(),
                 ownership: None,
@@ -124,9 +124,12 @@ impl EventBus {
         }
         let mut wakers = Vec::new();
         let mut state = self.0.state.lock();
-        // Report how many refusals the last second left out, before `has_room` begins a new second.
+        // Report how many refusals the last second left out, before `try_acquire` begins a new second.
         self.append_left_out(&mut state, &mut wakers);
-        if state.refusals.has_room(Instant::now(), REFUSALS_PER_SECOND_MAX) {
+        if state
+            .refusals
+            .try_acquire(Instant::now(), REFUSALS_PER_SECOND_MAX)
+        {
             let kind = GateEventKind::Refused(Box::new(RefusedEvent::of(refusal)));
             self.append(&mut state, kind, remarks, &mut wakers);
         }
@@ -161,7 +164,7 @@ impl EventBus {
         remarks: &EventRemarks,
         wakers: &mut Vec<Waker>,
     ) {
-        if state.followers == 0 && state.left_at.elapsed() > LINGER {
+        if state.subscriber_count == 0 && state.last_unsubscribe_at.elapsed() > LINGER {
             self.0.wanted.store(false, Ordering::Relaxed);
             // This event and later ones are not counted. Skipping a number shows that there is a gap.
             state.next += 1;
@@ -257,7 +260,7 @@ mod tests {
 
     fn nobody_for_long(events: &EventBus) {
         let long_ago = Instant::now().checked_sub(LINGER + Duration::from_secs(1));
-        events.0.state.lock().left_at = long_ago.expect("this machine runs for longer than that");
+        events.0.state.lock().last_unsubscribe_at = long_ago.expect("this machine runs for longer than that");
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub struct LockHealth {
     errors: Mutex<BTreeMap<String, Option<String>>>,
     went_back: Family<MetricLabels<1>, Gauge>,
     /// For each service whose tokens went back: the evidence, as a text.
-    signs: Mutex<BTreeMap<String, String>>,
+    went_back_evidence: Mutex<BTreeMap<String, String>>,
 }
 
 impl LockHealth {
@@ -37,7 +37,7 @@ impl LockHealth {
                 "lock_service_went_back",
                 "1 while marks are above the tokens of the lock service",
             ),
-            signs: Mutex::default(),
+            went_back_evidence: Mutex::default(),
         }
     }
 
@@ -73,7 +73,7 @@ impl LockHealth {
         let is_on = sign.is_some();
         if let Some(sign) = sign {
             if self
-                .signs
+                .went_back_evidence
                 .lock()
                 .insert(service.to_owned(), sign.clone())
                 .is_none()
@@ -89,7 +89,7 @@ impl LockHealth {
                     "a lock service's tokens went back, so its holders are refused"
                 );
             }
-        } else if self.signs.lock().remove(service).is_some() {
+        } else if self.went_back_evidence.lock().remove(service).is_some() {
             tracing::info!(
                 service,
                 "no mark is known to be above the tokens of a lock service any more"
@@ -102,14 +102,14 @@ impl LockHealth {
 
     /// The evidence that the service's tokens went back, if there is any.
     pub(crate) fn went_back(&self, service: &str) -> Option<String> {
-        self.signs.lock().get(service).cloned()
+        self.went_back_evidence.lock().get(service).cloned()
     }
 
     /// Forgets all services, because the configuration has changed.
     pub fn clear(&self) {
         self.up.clear();
         self.went_back.clear();
-        self.signs.lock().clear();
+        self.went_back_evidence.lock().clear();
         self.errors.lock().clear();
     }
 }

@@ -52,7 +52,7 @@ pub struct LogHandle {
 /// MiB at most.
 const QUEUE_LINES_MAX: usize = 2048;
 /// How long the process waits at its end for lines that are not written yet.
-const LAST_LINES_MAX: Duration = Duration::from_millis(1500);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Starts the log for the whole process. From here on panics are logged too.
 ///
@@ -115,7 +115,7 @@ impl RunningLog {
             let _gave_up = done.send(());
         });
         if flush.is_ok() {
-            let _late = ended.recv_timeout(LAST_LINES_MAX);
+            let _late = ended.recv_timeout(FINAL_FLUSH_TIMEOUT);
         }
     }
 }

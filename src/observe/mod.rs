@@ -220,7 +220,7 @@ pub struct Metrics {
     pub recent: RecentActivity,
     pub(crate) forgetting: ForgettingMetrics,
     /// What stores have answered when the gate asked whether an old session is gone.
-    findings: Family<MetricLabels<1>, Counter>,
+    probe_results: Family<MetricLabels<1>, Counter>,
     refusals: Mutex<RefusalLogLimiter>,
     raises: Mutex<RaiseLogLimiter>,
     /// Log lines that could not be written.
@@ -333,7 +333,7 @@ impl Metrics {
             upstreams: UpstreamMetrics::register(&mut registry),
             upstream_health: UpstreamHealth::register(&mut registry),
             forgetting: ForgettingMetrics::register(&mut registry),
-            findings: register(
+            probe_results: register(
                 &mut registry,
                 "proof_findings",
                 "What stores have said about old sessions",
@@ -346,7 +346,7 @@ impl Metrics {
         };
         metrics.reloaded(true);
         for finding in ProbeFinding::LABELS {
-            metrics.findings_of(finding);
+            metrics.probe_result_counter(finding);
         }
         metrics
     }
@@ -371,11 +371,12 @@ impl Metrics {
 
     /// Counts a new answer of a store to the question whether an old session is gone.
     pub(crate) fn count_finding(&self, finding: &ProbeFinding) {
-        self.findings_of(finding.label()).inc();
+        self.probe_result_counter(finding.label()).inc();
     }
 
-    fn findings_of(&self, word: &str) -> Counter {
-        self.findings.get_or_create_owned(&[("finding", word.to_owned())])
+    fn probe_result_counter(&self, word: &str) -> Counter {
+        self.probe_results
+            .get_or_create_owned(&[("finding", word.to_owned())])
     }
 
     /// Records whether the latest configuration was accepted.

@@ -31,7 +31,7 @@ impl RateWindow {
 
     /// Counts an event. Returns whether there were fewer than `max` before it. Begins the next second if this
     /// one is over.
-    pub(super) fn has_room(&mut self, now: Instant, max: u32) -> bool {
+    pub(super) fn try_acquire(&mut self, now: Instant, max: u32) -> bool {
         if self.is_over(now) {
             self.since = Some(now);
             self.used = 0;
@@ -46,7 +46,7 @@ impl RateWindow {
 
     /// Counts a log line. Returns `None` if it is to be left out, or else the number of lines left out before it.
     pub(super) fn pass(&mut self, now: Instant, max: u32) -> Option<u64> {
-        let room = self.has_room(now, max);
+        let room = self.try_acquire(now, max);
         room.then(|| std::mem::take(&mut self.left_out))
     }
 }

@@ -22,7 +22,7 @@ pub use self::timeline::{HandOver, HandOverCause, MarkTimeline};
 use super::events::{BoundedText, RaiseDetails, RefusalDetails, RefusedEvent};
 use super::statement::{EventRemarks, RaiserInfo};
 use crate::base::clock::wall_ms;
-use crate::base::reason::WENT_BACK;
+use crate::base::reason::TOKENS_WENT_BACK_DETAIL;
 #[doc(hidden)]
 pub use crate::released::names::observe::recent::*;
 
@@ -157,8 +157,8 @@ impl RecentActivity {
         kept_remarks.clone_from(remarks);
         kept.count += 1;
         kept.last_ms = kept.last_ms.max(now_ms);
-        let has_new_cause =
-            refusal.detail.starts_with(WENT_BACK) && !kept.example.detail.starts_with(WENT_BACK);
+        let has_new_cause = refusal.detail.starts_with(TOKENS_WENT_BACK_DETAIL)
+            && !kept.example.detail.starts_with(TOKENS_WENT_BACK_DETAIL);
         if has_new_cause || kept.example.refused.highest.as_deref() != refusal.highest {
             kept.example = RefusalExample::of(refusal);
         }

@@ -21,11 +21,11 @@ use crate::observe::record;
 /// How long repeated refusals are counted before the log gives their number.
 const WINDOW: Duration = Duration::from_secs(10);
 /// How many refusals of one group are written in full in each window.
-const IN_FULL_MAX: u32 = 5;
+const FULL_LINES_PER_GROUP_MAX: u32 = 5;
 /// How many groups are counted separately. Refusals of further groups are counted together.
 const GROUPS_MAX: usize = 1024;
 /// How many refusals of all clients are written in full in a second.
-const IN_FULL_PER_SECOND_MAX: u32 = 100;
+const FULL_LINES_PER_SECOND_MAX: u32 = 100;
 /// The most resources that are counted by name: in one group, and in all groups together. Each resource takes a log
 /// line, and all lines of a window must fit into the log's queue.
 const NAMES_PER_GROUP_MAX: usize = 16;
@@ -107,7 +107,8 @@ impl RefusalLogLimiter {
             by_resource: BTreeMap::new(),
             other_resources: false,
         });
-        let in_full = count.in_full < IN_FULL_MAX && self.second.has_room(now, IN_FULL_PER_SECOND_MAX);
+        let in_full = count.in_full < FULL_LINES_PER_GROUP_MAX
+            && self.second.try_acquire(now, FULL_LINES_PER_SECOND_MAX);
         match in_full {
             true => count.in_full += 1,
             false => count.more += 1,
@@ -179,7 +180,7 @@ impl Metrics {
         let mut raises = self.raises.lock();
         let logs_in_full = raises
             .per_second_max
-            .is_none_or(|max| raises.second.has_room(Instant::now(), max));
+            .is_none_or(|max| raises.second.try_acquire(Instant::now(), max));
         drop(raises);
         if logs_in_full {
             tracing::info!(
@@ -281,7 +282,7 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
     use std::time::{Duration, Instant};
 
-    use super::{GROUPS_MAX, IN_FULL_MAX, IN_FULL_PER_SECOND_MAX, RefusalLogLimiter, WINDOW};
+    use super::{FULL_LINES_PER_GROUP_MAX, FULL_LINES_PER_SECOND_MAX, GROUPS_MAX, RefusalLogLimiter, WINDOW};
     use crate::base::Reason;
     use crate::observe::events::RefusalDetails;
 
@@ -299,7 +300,7 @@ mod tests {
         let start = Instant::now();
         let stale = refusal(1, Reason::StaleToken);
         let written = (0..1000).filter(|_| refusals.logs_in_full(&stale, start)).count();
-        assert_eq!(written as u32, IN_FULL_MAX);
+        assert_eq!(written as u32, FULL_LINES_PER_GROUP_MAX);
         assert!(
             refusals.logs_in_full(&refusal(1, Reason::MissingToken), start),
             "another reason"
@@ -311,7 +312,10 @@ mod tests {
         assert!(refusals.take(start + WINDOW / 2, false).is_empty());
         let over = refusals.take(start + WINDOW, false);
         let more: u64 = over.iter().map(|(_, count)| count.more).sum();
-        assert_eq!((over.len(), more), (3, 1000 - u64::from(IN_FULL_MAX)));
+        assert_eq!(
+            (over.len(), more),
+            (3, 1000 - u64::from(FULL_LINES_PER_GROUP_MAX))
+        );
         assert!(refusals.logs_in_full(&stale, start + WINDOW), "a new window");
     }
 
@@ -323,7 +327,7 @@ mod tests {
         let written = (0..clients)
             .filter(|client| refusals.logs_in_full(&refusal(*client, Reason::StaleToken), start))
             .count();
-        assert_eq!(written as u32, IN_FULL_PER_SECOND_MAX);
+        assert_eq!(written as u32, FULL_LINES_PER_SECOND_MAX);
         let groups = refusals.take(start, true);
         assert!(groups.len() <= GROUPS_MAX + 1, "{}", groups.len());
         let counted: u64 = groups

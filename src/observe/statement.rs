@@ -51,19 +51,19 @@ impl RawStatement {
     /// Sets who the client says it is. Any bytes are accepted.
     #[inline]
     pub(crate) fn set_holder(&mut self, encoded: &[u8]) {
-        keep_start(&mut self.holder, encoded);
+        copy_truncated(&mut self.holder, encoded);
     }
 
     /// Sets the lock that the client names. Any bytes are accepted.
     #[inline]
     pub(crate) fn set_lock(&mut self, encoded: &[u8]) {
-        keep_start(&mut self.lock, encoded);
+        copy_truncated(&mut self.lock, encoded);
     }
 
     /// Sets the login: the name in `clients`, or the database's account.
     #[inline]
     pub(crate) fn set_login(&mut self, name: &str) {
-        keep_start(&mut self.login, name.as_bytes());
+        copy_truncated(&mut self.login, name.as_bytes());
     }
 
     #[inline]
@@ -89,13 +89,13 @@ impl RawStatement {
 }
 
 #[inline]
-fn keep_start(room: &mut Vec<u8>, encoded: &[u8]) {
+fn copy_truncated(room: &mut Vec<u8>, encoded: &[u8]) {
     room.clear();
     room.extend_from_slice(&encoded[..encoded.len().min(ENCODED_BYTES_MAX)]);
 }
 
 /// Makes a text safe to show: cuts it, and puts `�` for characters that control a terminal, or hide or reorder text.
-pub(crate) fn readable(decoded: &str) -> Option<Box<str>> {
+pub(crate) fn sanitize_for_display(decoded: &str) -> Option<Box<str>> {
     let is_unsafe = |c: char| {
         c.is_control()
             || matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
@@ -122,7 +122,7 @@ pub(crate) struct ClientStatement {
 impl ClientStatement {
     /// Makes these decoded texts safe to show. `None` if all are empty.
     pub(crate) fn of(holder: &str, lock: &str, login: &str) -> Option<Arc<ClientStatement>> {
-        let [holder, lock, login] = [holder, lock, login].map(readable);
+        let [holder, lock, login] = [holder, lock, login].map(sanitize_for_display);
         (holder.is_some() || lock.is_some() || login.is_some())
             .then(|| Arc::new(ClientStatement { holder, lock, login }))
     }

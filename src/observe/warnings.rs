@@ -84,14 +84,14 @@ impl ListenerWarnings {
         }
     }
 
-    /// Whether [`ListenerWarnings::signed_for_s3`] has given its one warning already.
+    /// Whether [`ListenerWarnings::warn_of_s3_request`] has given its one warning already.
     #[inline]
     pub(crate) fn has_seen_s3(&self) -> bool {
         self.has_seen_s3.load(Ordering::Relaxed)
     }
 
     /// Warns once that a listener without the key `s3` gets requests for S3.
-    pub(crate) fn signed_for_s3(&self, subject: String, client: IpAddr) {
+    pub(crate) fn warn_of_s3_request(&self, subject: String, client: IpAddr) {
         if !self.has_seen_s3.swap(true, Ordering::Relaxed) {
             self.warn(WITHOUT_S3, NearMiss::without_rule(subject), client);
         }
@@ -99,7 +99,7 @@ impl ListenerWarnings {
 
     /// Warns of an accepted token that is suspiciously lower than those of other locks. `forget_after` assumes that
     /// tokens grow across all locks, so such a token would be refused once old marks are forgotten.
-    pub(crate) fn unordered_token(&self, subject: String, client: IpAddr) {
+    pub(crate) fn warn_of_unordered_token(&self, subject: String, client: IpAddr) {
         self.warn(UNORDERED, NearMiss::without_rule(subject), client);
     }
 

@@ -159,7 +159,7 @@ impl RulesProposal {
         let warning = |mine: &DeclaredListener| {
             let its = counterpart(mine, own, theirs)?;
             let Some((here, there)) = mine.reading.as_ref().zip(its.reading.as_ref()) else {
-                return Some(UNKNOWN.to_owned());
+                return Some(OLD_VERSION_WARNING.to_owned());
             };
             let only_there = there.others.keys().filter(|key| !here.others.contains_key(*key));
             let others = here
@@ -291,7 +291,7 @@ impl GateComparison<'_> {
                     && (self.differ(its_counterpart, its)?
                         || self.differ(counterpart(its, theirs, own), mine)?);
                 if !is_meant {
-                    return Err(other_names(mine, its, self.proposal.occasion));
+                    return Err(naming_conflict_error(mine, its, self.proposal.occasion));
                 }
             }
         }
@@ -420,7 +420,7 @@ fn counterpart<'d>(
     })
 }
 
-fn other_names(
+fn naming_conflict_error(
     mine: &DeclaredListener,
     its: &DeclaredListener,
     occasion: AgreementOccasion,
@@ -434,7 +434,7 @@ fn other_names(
 }
 
 /// The warning about a gate whose declaration lacks the keys to compare.
-pub(super) const UNKNOWN: &str = "an active gate of version 0.6.0 or older doesn't publish its s3, paths and locks, so \
+pub(super) const OLD_VERSION_WARNING: &str = "an active gate of version 0.6.0 or older doesn't publish its s3, paths and locks, so \
     they can't be compared; keep them the same at all gates until it is upgraded";
 
 #[cfg(test)]

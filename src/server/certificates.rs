@@ -17,7 +17,7 @@ use crate::observe::{Metrics, NO_LISTENER, TlsFileMetrics, TlsSide};
 
 /// The time between two reads of the files. Notifications from the kernel would miss changes on network file systems
 /// and in folders that are replaced as a whole.
-const PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// All watched files of a configuration.
 #[derive(Debug)]
@@ -110,7 +110,7 @@ impl SecretFileWatcher {
             return;
         }
         loop {
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let refreshed = tokio::task::spawn_blocking(move || {
                 self.tls.iter().for_each(CertificateFiles::refresh);
                 self.credentials.iter().for_each(CredentialFiles::refresh);

@@ -165,15 +165,15 @@ struct LocalListener {
 }
 
 /// How long after [`CoreMessage::StopAccepting`] a core may still get connections that were accepted before.
-const LAST_CLIENTS_MAX: Duration = Duration::from_secs(10);
+const LATE_CONNECTIONS_WINDOW: Duration = Duration::from_secs(10);
 
 impl LocalListener {
     /// Whether the listener was removed, has no clients, and can get no more.
-    fn is_over(&self) -> bool {
+    fn can_be_dropped(&self) -> bool {
         self.clients == 0
             && self
                 .stopped_accepting_at
-                .is_some_and(|at| at.elapsed() > LAST_CLIENTS_MAX)
+                .is_some_and(|at| at.elapsed() > LATE_CONNECTIONS_WINDOW)
     }
 }
 
@@ -244,7 +244,7 @@ async fn run(mut messages: mpsc::UnboundedReceiver<CoreMessage>, connections: &A
             _ = tick.tick() => {
                 listeners.values().for_each(|local| local.part.sweep());
                 SplicePipe::close_spare();
-                listeners.retain(|_, local| !local.is_over());
+                listeners.retain(|_, local| !local.can_be_dropped());
             }
         }
     }

@@ -259,7 +259,7 @@ impl DeclaredRules {
         let named = |(index, rule): (usize, &Value)| {
             let mut rule = rule.as_object().cloned().unwrap_or_default();
             rule.insert("name".into(), format!("rule-{index}").into());
-            without_variables(rule.into())
+            escape_variables(rule.into())
         };
         let mut listener = json!({
             "name": "declared",
@@ -366,14 +366,14 @@ fn drop_defaults(keys: &mut Value) {
 }
 
 /// Escapes what a configuration would take for an environment variable.
-fn without_variables(value: Value) -> Value {
+fn escape_variables(value: Value) -> Value {
     match value {
         Value::String(text) => text.replace('$', "$$").into(),
-        Value::Array(all) => all.into_iter().map(without_variables).collect(),
+        Value::Array(all) => all.into_iter().map(escape_variables).collect(),
         Value::Object(all) => {
             let members = all.into_iter();
             members
-                .map(|(key, configured)| (key, without_variables(configured)))
+                .map(|(key, configured)| (key, escape_variables(configured)))
                 .collect()
         }
         other => other,

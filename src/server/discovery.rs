@@ -49,7 +49,7 @@ impl DiscoveryRecord {
             is_of_another_user: false,
             process: PathBuf::new(),
         };
-        let mut memory = File::from(memfd_create(NAME, MemfdFlags::CLOEXEC)?);
+        let mut memory = File::from(memfd_create(MEMFD_NAME, MemfdFlags::CLOEXEC)?);
         memory.write_all(&serde_json::to_vec(&record)?)?;
         Ok(memory)
     }
@@ -68,7 +68,7 @@ impl DiscoveryRecord {
     }
 
     fn of(process: &Path) -> Option<DiscoveryRecord> {
-        let link = format!("/memfd:{NAME} (deleted)");
+        let link = format!("/memfd:{MEMFD_NAME} (deleted)");
         let mut open = fs::read_dir(process.join("fd")).ok()?.flatten();
         let found = open.find(|open| fs::read_link(open.path()).is_ok_and(|to| to == Path::new(&link)))?;
         // The descriptor may have been reused for a pipe by now, so opening it must not block.
@@ -76,7 +76,7 @@ impl DiscoveryRecord {
         let options = options.read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY);
         let memory = options.open(found.path()).ok()?;
         let owner = memory.metadata().ok()?.uid();
-        let record = serde_json::from_reader(io::BufReader::new(memory.take(BYTES_MAX))).ok()?;
+        let record = serde_json::from_reader(io::BufReader::new(memory.take(RECORD_BYTES_MAX))).ok()?;
         Some(DiscoveryRecord {
             is_of_another_user: owner != rustix::process::geteuid().as_raw(),
             process: process.to_owned(),
@@ -114,5 +114,5 @@ fn namespaces(process: &Path) -> [Option<(u64, u64)>; 2] {
     })
 }
 
-const NAME: &str = "fencegate-note";
-const BYTES_MAX: u64 = 1 << 20;
+const MEMFD_NAME: &str = "fencegate-note";
+const RECORD_BYTES_MAX: u64 = 1 << 20;

@@ -33,7 +33,7 @@ pub struct FileBudget {
 }
 
 /// For files that are open for a short time: to read a folder or a certificate, or to resolve a name.
-const SPARE: usize = 32;
+const SHORT_LIVED_FILES: usize = 32;
 const ADMIN_MAX: usize = 256;
 /// A bound for systems without a limit, so that the sums below can't overflow.
 const FILES_MAX: usize = 1 << 30;
@@ -43,7 +43,7 @@ impl FileBudget {
     /// Divides `files_max` files, of which `open` are already open and stay open.
     pub fn of(files_max: u64, open: usize) -> FileBudget {
         let files_max = usize::try_from(files_max).unwrap_or(usize::MAX).min(FILES_MAX);
-        let free = files_max.saturating_sub(open + SPARE);
+        let free = files_max.saturating_sub(open + SHORT_LIVED_FILES);
         let admin = (free / 8).clamp(4, ADMIN_MAX);
         let pipes = (free / 32).min(PIPES_MAX);
         let pairs = free.saturating_sub(admin + 2 * pipes) / 2;
@@ -57,7 +57,7 @@ impl FileBudget {
 }
 
 /// How many files are open now.
-pub fn open_now() -> usize {
+pub fn count_open_files() -> usize {
     // Without /proc, assume more files than a start opens.
     std::fs::read_dir("/proc/self/fd").map_or(64, Iterator::count)
 }
@@ -72,13 +72,14 @@ pub fn outlive_size_limit() {
 
 #[cfg(test)]
 mod tests {
-    use super::{FILES_MAX, FileBudget, SPARE};
+    use super::{FILES_MAX, FileBudget, SHORT_LIVED_FILES};
 
     #[test]
     fn the_shares_never_add_up_to_more_than_there_is() {
         for files_max in (100..3000).chain([65_536, 1 << 20, u64::MAX]) {
             let shares = FileBudget::of(files_max, 30);
-            let used = shares.clients + shares.backends + shares.admin + 2 * shares.pipes + 30 + SPARE;
+            let used =
+                shares.clients + shares.backends + shares.admin + 2 * shares.pipes + 30 + SHORT_LIVED_FILES;
             assert!(used as u64 <= files_max, "{files_max}: {shares:?}");
             assert!(
                 shares.clients * 3 > (files_max as usize).min(FILES_MAX).saturating_sub(100),

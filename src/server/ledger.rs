@@ -229,7 +229,7 @@ fn open_etcd(
         .events
         .ownership(InstanceRole::Standby, "it has not owned the marks yet");
     metrics.owner.show();
-    let agent = EtcdAgent::start_as(
+    let agent = EtcdAgent::start_in_mode(
         config.are_all_active(),
         config.marks_id().map(MarksId::new),
         settings(store, settle_after.clone()),

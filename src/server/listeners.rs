@@ -172,7 +172,7 @@ impl ListenerSet {
 
     /// Returns a function that tells whether a retired gate may still have a write under way that the present rules
     /// would assign to other resources.
-    pub fn overruled_work(&self) -> impl Fn() -> bool + Send + use<> {
+    pub fn outdated_writes_check(&self) -> impl Fn() -> bool + Send + use<> {
         let gates: Vec<_> = self
             .retired
             .iter()
@@ -344,7 +344,7 @@ impl ListenerSet {
     ///
     /// # Errors
     /// The process can't listen on an address.
-    pub fn accept_again(&mut self, all: &[ConfiguredListener]) -> Result<(), ServerError> {
+    pub fn resume_accepting(&mut self, all: &[ConfiguredListener]) -> Result<(), ServerError> {
         if self.sockets.is_empty() {
             let new_sockets = self.bind_new_addresses(all)?;
             self.assign_sockets(new_sockets);

@@ -42,7 +42,7 @@ pub(super) struct NamingSync {
     /// The entries of this gate's last successful save.
     saved: Vec<NamingEntry>,
     /// `Some` if a save is still due. The value says whether that save has to forget the old names.
-    unsaved: Option<bool>,
+    pending_save: Option<bool>,
     /// Whether [`NamingSync::recall`] has succeeded once, so that the gate could serve.
     has_served: bool,
     /// During a reload: for each listener, the patterns of the names that it has taken from the stored list.
@@ -76,7 +76,7 @@ impl NamingSync {
             config: Arc::clone(config),
             effective,
             saved: Vec::new(),
-            unsaved: None,
+            pending_save: None,
             has_served: false,
             recalled: Vec::new(),
         };
@@ -126,7 +126,7 @@ impl NamingSync {
         let names = NamingEntries::of(after, &effective.json);
         let stored = match forget_old_names {
             true => Vec::new(),
-            false => self.stored_for(&names)?,
+            false => self.stored_entries_for_reload(&names)?,
         };
         let keeper = self.current_keeper.get();
         let mut ask_other_gates = || {
@@ -152,7 +152,7 @@ impl NamingSync {
     }
 
     /// The stored entries that a reload takes over. A gate that has not served yet gets them from [`NamingSync::recall`].
-    fn stored_for(&self, after: &NamingEntries<'_>) -> Result<Vec<NamingEntry>, ReloadError> {
+    fn stored_entries_for_reload(&self, after: &NamingEntries<'_>) -> Result<Vec<NamingEntry>, ReloadError> {
         let running = self.names().entries();
         if !self.has_served || after.entries() == running {
             return Ok(Vec::new());
@@ -196,7 +196,7 @@ impl NamingSync {
             match self.current_keeper.get().is_owner() {
                 true => warnings.extend(self.save(forget_old_names)),
                 // Only gates that serve are in the list, so a standby saves later.
-                false => self.unsaved = Some(false),
+                false => self.pending_save = Some(false),
             }
         }
         warnings
@@ -212,8 +212,8 @@ impl NamingSync {
         {
             tokio::time::sleep(retry.next()).await;
         }
-        let mut pause = Backoff::new(PERIOD, PAUSE_MAX);
-        let mut wait = PERIOD;
+        let mut pause = Backoff::new(MAINTENANCE_INTERVAL, SAVE_RETRY_PAUSE_MAX);
+        let mut wait = MAINTENANCE_INTERVAL;
         let mut next_search = Instant::now();
         loop {
             tokio::time::sleep(wait).await;
@@ -223,9 +223,12 @@ impl NamingSync {
                 .iter_mut()
                 .for_each(DeclarationPublisher::warn_of_older_gates);
             if naming.rollout.is_some() && next_search <= Instant::now() {
-                (naming, next_search) = run_blocking(naming, NamingSync::search_again).await;
+                (naming, next_search) = run_blocking(naming, NamingSync::reload_spellings).await;
             }
-            let Some(forget) = naming.unsaved.filter(|_| naming.current_keeper.get().is_owner()) else {
+            let Some(forget) = naming
+                .pending_save
+                .filter(|_| naming.current_keeper.get().is_owner())
+            else {
                 continue;
             };
             let (_, failure) = run_blocking(naming, move |naming| naming.save(forget)).await;
@@ -233,7 +236,7 @@ impl NamingSync {
                 wait = pause.next();
             } else {
                 pause.reset();
-                wait = PERIOD;
+                wait = MAINTENANCE_INTERVAL;
                 tracing::info!("the names of the resources are saved now");
             }
         }
@@ -242,7 +245,7 @@ impl NamingSync {
     /// Searches the marks again for other spellings of typed ids, such as `007` for 7 (`spellings.rs`). Another active
     /// gate may still create such marks, if the id has no type in its rules. Returns the time of the next search,
     /// which is chosen so that searching takes only a small share of etcd's time.
-    fn search_again(&mut self) -> Instant {
+    fn reload_spellings(&mut self) -> Instant {
         let keeper = self.current_keeper.get();
         let start = Instant::now();
         if keeper.is_owner()
@@ -293,7 +296,7 @@ impl NamingSync {
             names.record(stored, forget_old_names)
         });
         self.saved = saved.as_ref().map(|_| names.entries()).unwrap_or_default();
-        self.unsaved = saved.is_err().then_some(forget_old_names);
+        self.pending_save = saved.is_err().then_some(forget_old_names);
         saved.err().map(|error| {
             format!(
                 "the names of the resources are not saved yet: {error}. The gate tries again; until then, don't \
@@ -331,6 +334,6 @@ const SPELLING_SEARCH_FAILED: &str =
 /// The pause after a search for spellings is this many times as long as the search was.
 const SEARCH_PAUSE_FACTOR: u32 = 20;
 /// How often [`NamingSync::maintain`] looks for work.
-const PERIOD: Duration = Duration::from_secs(2);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest pause between two attempts to save the names.
-const PAUSE_MAX: Duration = Duration::from_secs(20);
+const SAVE_RETRY_PAUSE_MAX: Duration = Duration::from_secs(20);

@@ -93,7 +93,7 @@ impl<'c> NamingEntries<'c> {
                 .filter(|entry| self.is_successor(at, entry, stored) && !self.has(at, entry))
             {
                 let Some(earlier) = entry.settings(configured) else {
-                    tracing::error!(listener = &*configured.listener.name, "{UNREADABLE}");
+                    tracing::error!(listener = &*configured.listener.name, "{UNREADABLE_RULES_ERROR}");
                     continue;
                 };
                 configured.settings.recall(&*earlier);
@@ -120,11 +120,11 @@ impl<'c> NamingEntries<'c> {
                 .all(|own| own.listener != entry.listener && own.port != entry.port);
             !own.contains(entry)
                 && (successors.peek().is_none()
-                    || !forget && (is_removed || successors.any(|at| !self.has_names_of(at, entry))))
+                    || !forget && (is_removed || successors.any(|at| !self.names_resources_like(at, entry))))
         });
         // The remaining entries are about requests that this gate doesn't fence. Limit their size, and drop the
         // oldest first.
-        let mut room = SPARE_BYTES_MAX;
+        let mut room = OTHER_ENTRIES_BYTES_MAX;
         stored.reverse();
         stored.retain(|entry| {
             room = room.saturating_sub(json!(entry).to_string().len());
@@ -171,7 +171,7 @@ impl<'c> NamingEntries<'c> {
     }
 
     /// Whether the listener with index `at` has the entry's rules, or other rules that give resources the same names.
-    fn has_names_of(&self, at: usize, entry: &NamingEntry) -> bool {
+    fn names_resources_like(&self, at: usize, entry: &NamingEntry) -> bool {
         let configured = &self.listeners[at];
         let renaming = || configured.settings.renaming(&*entry.settings(configured)?);
         self.has(at, entry) || renaming() == Some(RenameEffect::Same)
@@ -189,6 +189,6 @@ impl NamingEntry {
 }
 
 /// The size limit of the stored entries that are not this gate's own. Entries with `in_effect` are kept beyond it.
-const SPARE_BYTES_MAX: usize = 256 << 10;
-const UNREADABLE: &str = "this version can't read earlier rules of this listener. If they gave resources other names, an \
+const OTHER_ENTRIES_BYTES_MAX: usize = 256 << 10;
+const UNREADABLE_RULES_ERROR: &str = "this version can't read earlier rules of this listener. If they gave resources other names, an \
     old holder can pass: run the version that had them. If not, run `fencegate reload --forget-old-names`";

@@ -47,7 +47,7 @@ impl StopOvertime {
             true => Duration::ZERO,
             false => ListenerPhase::session_grace_period(config.shutdown_timeout, config.settle_after_max()),
         };
-        let until = now + (timeout - RESERVE.min(timeout / 2));
+        let until = now + (timeout - FINAL_STEPS_RESERVE.min(timeout / 2));
         keeper.work.next_round();
         StopOvertime {
             deadline: now + timeout,
@@ -61,7 +61,7 @@ impl StopOvertime {
     }
 
     /// Whether the listeners stay open. Poll it until it returns false.
-    pub fn goes_on(&mut self, keeper: &Keeper, now: Instant) -> bool {
+    pub fn should_continue(&mut self, keeper: &Keeper, now: Instant) -> bool {
         let wants_round = match self.has_earlier_work(keeper, now) {
             true => now < self.round_until,
             false => self.next_round(keeper, now),
@@ -74,17 +74,17 @@ impl StopOvertime {
 
     /// Whether work that began before the present round is still under way, and is worth waiting for.
     fn has_earlier_work(&self, keeper: &Keeper, now: Instant) -> bool {
-        keeper.work.has_earlier(&[WorkKind::Write])
+        keeper.work.has_earlier_work(&[WorkKind::Write])
             || now < self.sessions_until
                 && keeper
                     .work
-                    .has_earlier(&[WorkKind::SessionWrite, WorkKind::Transaction])
-            || self.waits_for_requests && keeper.work.has_earlier(&[WorkKind::Request])
+                    .has_earlier_work(&[WorkKind::SessionWrite, WorkKind::Transaction])
+            || self.waits_for_requests && keeper.work.has_earlier_work(&[WorkKind::Request])
     }
 
     /// Begins the next round. Returns whether that round is worth waiting for.
     fn next_round(&mut self, keeper: &Keeper, now: Instant) -> bool {
-        let was_long = now.duration_since(self.round_began) >= LONG;
+        let was_long = now.duration_since(self.round_began) >= LONG_WAIT_MIN;
         self.long_rounds += u32::from(was_long);
         keeper.work.next_round();
         self.round_began = now;
@@ -95,8 +95,8 @@ impl StopOvertime {
 }
 
 /// A round or a wait of at least this time counts as long. Shorter work delays nobody noticeably.
-pub const LONG: Duration = Duration::from_millis(250);
+pub const LONG_WAIT_MIN: Duration = Duration::from_millis(250);
 /// The overtime ends after so many long rounds, because under a steady load of long writes no round is short.
 const LONG_ROUNDS_MAX: u32 = 3;
 /// The part of `shutdown_timeout` that is kept for the steps after the overtime.
-const RESERVE: Duration = Duration::from_secs(2);
+const FINAL_STEPS_RESERVE: Duration = Duration::from_secs(2);

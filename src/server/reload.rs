@@ -25,7 +25,7 @@ use crate::observe::record;
 use crate::server::admin::{ReloadError, ReloadReport};
 
 /// Keys that can't change while the process runs.
-const FIXED: [&str; 4] = ["store.", "admin.", "log.format", "log.file"];
+const RESTART_ONLY_KEYS: [&str; 4] = ["store.", "admin.", "log.format", "log.file"];
 
 /// The keys whose values differ, written like `listeners[0].bind`.
 pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<String> {
@@ -42,11 +42,11 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
 }
 
 /// Refuses changes of keys that can't change while the process runs.
-pub fn check_fixed(changed: &[String], store: &LedgerConfig) -> Result<(), ReloadError> {
+pub fn check_restart_only_keys(changed: &[String], store: &LedgerConfig) -> Result<(), ReloadError> {
     let fixed: Vec<&str> = changed
         .iter()
         .map(String::as_str)
-        .filter(|key| is_fixed(key, store))
+        .filter(|key| needs_restart(key, store))
         .collect();
     match fixed.is_empty() {
         true => Ok(()),
@@ -61,7 +61,7 @@ pub fn check_fixed(changed: &[String], store: &LedgerConfig) -> Result<(), Reloa
 pub(crate) fn keys_for_restart(running: &Value, after: &GateConfig) -> Vec<String> {
     let differs = |(key, value): &&(String, Value)| {
         let before = running.pointer(&format!("/{}", key.replace(['.', '['], "/").replace(']', "")));
-        is_fixed(key, &after.store) && !means_the_same(key, before, Some(value))
+        needs_restart(key, &after.store) && !means_the_same(key, before, Some(value))
     };
     after
         .shown
@@ -71,10 +71,10 @@ pub(crate) fn keys_for_restart(running: &Value, after: &GateConfig) -> Vec<Strin
         .collect()
 }
 
-fn is_fixed(key: &str, store: &LedgerConfig) -> bool {
+fn needs_restart(key: &str, store: &LedgerConfig) -> bool {
     // With etcd, `version` decides whether a pause kills the process. That is set up only at the start.
     let decides_on_pause = key == "version" && matches!(store, LedgerConfig::Etcd(_));
-    decides_on_pause || FIXED.iter().any(|fixed| key.starts_with(fixed))
+    decides_on_pause || RESTART_ONLY_KEYS.iter().any(|fixed| key.starts_with(fixed))
 }
 
 /// Describes for people what a reload from `before` to `after` would do.
@@ -84,10 +84,10 @@ pub fn compare(before: &GateConfig, after: &GateConfig) -> Vec<String> {
         return vec!["nothing differs".to_owned()];
     }
     let mut lines = vec![summary(&changed, &before.as_json(), &after.as_json())];
-    let refused = check_fixed(&changed, &after.store)
+    let refused = check_restart_only_keys(&changed, &after.store)
         .err()
         .into_iter()
-        .chain(check_kinds(before, &TokenKinds::of(after.fences())).err());
+        .chain(check_token_kinds(before, &TokenKinds::of(after.fences())).err());
     lines.extend(refused.map(|why| format!("a reload is refused: {why}")));
     let other_format = check_formats(before.fences(), after.fences()).err();
     lines.extend(other_format.map(|why| format!("a plain reload is refused, and so is a restart: {why}")));
@@ -150,7 +150,7 @@ fn newly_typed_resource<'c>(
 pub fn warnings(before: &GateConfig, after: &GateConfig) -> Vec<String> {
     let left_behind = before.listeners.iter().map(|old| &*old.listener).filter(|old| {
         !after.listeners.iter().any(|new| {
-            new.listener.upstream.takes_sessions_of(&old.upstream)
+            new.listener.upstream.can_keep_sessions_of(&old.upstream)
                 && replaced_by(&new.listener, &after.listeners, iter::once(*old)).is_some()
         })
     });
@@ -184,7 +184,7 @@ fn weakened_rules(before: &GateConfig, after: &GateConfig) -> BTreeSet<String> {
 
 /// Refuses to change a resource's tokens between pairs and single numbers, because lock holders with the old kind may
 /// still be running.
-pub fn check_kinds(before: &GateConfig, after: &TokenKinds) -> Result<(), ReloadError> {
+pub fn check_token_kinds(before: &GateConfig, after: &TokenKinds) -> Result<(), ReloadError> {
     for old in before.fences().filter(|fence| fence.mode == RuleMode::Enforce) {
         if let Some(new) = after.conflicting_fence(&old) {
             return Err(ReloadError(format!(
@@ -302,7 +302,7 @@ pub struct ConfigFileWatcher {
 }
 
 /// The time between two reads of the file. Polling works on every file system, and the file is small.
-const PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl ConfigFileWatcher {
     pub fn new(path: &Path) -> ConfigFileWatcher {
@@ -315,7 +315,7 @@ impl ConfigFileWatcher {
     /// Waits for the next change. A file that can't be read doesn't count as a change.
     pub async fn changed(&mut self) {
         loop {
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let path = self.path.clone();
             if let Ok(Ok(text)) = tokio::task::spawn_blocking(move || std::fs::read(path)).await
                 && self.seen.as_ref() != Some(&text)
@@ -329,7 +329,7 @@ impl ConfigFileWatcher {
 
 #[cfg(test)]
 mod tests {
-    use super::{changed, check_fixed};
+    use super::{changed, check_restart_only_keys};
 
     #[test]
     fn keys_that_came_went_or_changed_are_named() {
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn the_store_and_the_admin_address_are_for_a_restart() {
-        let check = |key: &str| check_fixed(&[key.to_owned()], &super::LedgerConfig::Memory);
+        let check = |key: &str| check_restart_only_keys(&[key.to_owned()], &super::LedgerConfig::Memory);
         assert!(check("listeners[0].bind").is_ok() && check("log.level").is_ok());
         for key in ["store.path", "admin.bind", "log.file"] {
             assert!(check(key).unwrap_err().0.starts_with(key), "{key}");

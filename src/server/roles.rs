@@ -27,15 +27,15 @@ struct RoleRenewal {
 }
 
 /// How long the start waits for the first keys. After that, the other listeners serve, and the gate is not ready.
-const START_MAX: Duration = Duration::from_secs(5);
+const FIRST_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl RoleRenewals {
-    /// Starts the tasks. Returns when each source has answered or failed, or after [`START_MAX`].
+    /// Starts the tasks. Returns when each source has answered or failed, or after [`FIRST_KEYS_TIMEOUT`].
     pub(super) async fn start(config: &GateConfig, metrics: &Metrics) -> RoleRenewals {
         let mut roles = RoleRenewals::default();
         roles.replace(config, metrics);
         let is_awaited = |one: &RoleRenewal| !one.role.has_had_keys() && !one.role.has_failed();
-        let _late = timeout(START_MAX, async {
+        let _late = timeout(FIRST_KEYS_TIMEOUT, async {
             while roles.0.iter().any(is_awaited) {
                 sleep(Duration::from_millis(10)).await;
             }
@@ -109,7 +109,7 @@ async fn keep_renewing(listener: Arc<str>, role: Arc<AwsRole>, wake: Arc<Notify>
     let mut has_failed = false;
     loop {
         if role.has_had_keys() || has_failed {
-            let due = role.due(has_failed.then(|| retry.next()));
+            let due = role.next_renewal(has_failed.then(|| retry.next()));
             // Neither branch loses anything: both only end the pause.
             tokio::select! {
                 () = due.reached() => {}

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::agreement::{AgreementOccasion, RulesProposal, UNKNOWN};
+use super::agreement::{AgreementOccasion, OLD_VERSION_WARNING, RulesProposal};
 use super::declaration::{GateDeclaration, digest_of};
 use crate::gate::GateConfig;
 use crate::marks::ledger::etcd::{EtcdAgent, GateStatusKind, RulesCheck};
@@ -74,7 +74,7 @@ impl DeclarationPublisher {
         });
         let older: BTreeSet<_> = older.map(|gate| gate.who).collect();
         for gate in older.difference(&self.older) {
-            tracing::warn!(gate, "{UNKNOWN}");
+            tracing::warn!(gate, "{OLD_VERSION_WARNING}");
         }
         self.older = older;
     }

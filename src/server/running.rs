@@ -45,7 +45,7 @@ use crate::server::admin::{
 };
 
 /// How many files may be open, if the system doesn't tell its limit.
-const FILES_MIN: u64 = 1024;
+const FILES_LIMIT_FALLBACK: u64 = 1024;
 
 /// The parts of the running process.
 pub struct RunningServer {
@@ -97,13 +97,13 @@ impl RunningServer {
     ) -> Result<RunningServer, ServerError> {
         let files_max = files::raise_limit().unwrap_or_else(|error| {
             tracing::warn!(%error, "the limit on open files can't be raised");
-            FILES_MIN
+            FILES_LIMIT_FALLBACK
         });
         let agent = opened.agent();
         let current_keeper = opened.current_keeper;
         let settle_after = opened.settle_after;
         let cores = WorkerCores::start()?;
-        let shares = FileBudget::of(files_max, files::open_now());
+        let shares = FileBudget::of(files_max, files::count_open_files());
         tracing::debug!(
             files_max,
             ?shares,
@@ -306,10 +306,10 @@ impl RunningServer {
         forget_old_names: bool,
     ) -> Result<ReloadReport, ReloadError> {
         let changed = reload::changed(&self.config.shown, &config.shown);
-        reload::check_fixed(&changed, &config.store)?;
+        reload::check_restart_only_keys(&changed, &config.store)?;
         let effective = EffectiveConfig::of(&config);
         config.set_reload_keys(&effective.json);
-        reload::check_kinds(&self.config, &effective.kinds)?;
+        reload::check_token_kinds(&self.config, &effective.kinds)?;
         // Fetch the roles' keys before taking the mutex below, because their source can be slow.
         runtime.block_on(self.roles.prepare(&config))?;
         let mut naming = Arc::clone(&self.naming).blocking_lock_owned();
@@ -366,7 +366,7 @@ impl RunningServer {
             // A core answers after it has taken its new gates. A core that hangs must not hang this thread too.
             let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
         });
-        barriers.install_barriers(self.listeners.overruled_work());
+        barriers.install_barriers(self.listeners.outdated_writes_check());
         warnings.extend(runtime.block_on(self.listeners.wait_for_loose_sessions(Duration::from_secs(2))));
         warnings.extend(naming.conclude(
             (&self.config, self.effective.load_full()),

@@ -52,10 +52,10 @@ impl<'a> SessionWait<'a> {
 
     /// A second, short wait for the sessions that have opened since this wait began. A new holder's token ends the old
     /// holder's session, and so the first wait. Without a second wait, the new holder would be dropped during login.
-    pub fn for_newcomers(&self, listeners: &ListenerSet) -> SessionWait<'a> {
+    pub fn for_new_sessions(&self, listeners: &ListenerSet) -> SessionWait<'a> {
         let mut sessions = listeners.sessions();
         sessions.retain(|session| !session.tracks_requests());
-        let until = self.until.min(Instant::now() + NEWCOMERS_MAX);
+        let until = self.until.min(Instant::now() + NEW_SESSIONS_WAIT_MAX);
         SessionWait::until(until, sessions, self.current_keeper)
     }
 
@@ -188,13 +188,13 @@ impl AwaitedSession {
 fn wait_timeout(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
     match shutdown_timeout.saturating_sub(settle_after) {
         Duration::ZERO => shutdown_timeout / 2,
-        spare => spare - CLOSING.min(spare / 2),
+        spare => spare - CLOSE_RESERVE.min(spare / 2),
     }
 }
 
 /// The time for closing the sessions.
-const CLOSING: Duration = Duration::from_secs(2);
-const NEWCOMERS_MAX: Duration = Duration::from_secs(2);
+const CLOSE_RESERVE: Duration = Duration::from_secs(2);
+const NEW_SESSIONS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How many sessions the log lists at most.
 const LOGGED_SESSIONS_MAX: usize = 20;
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::core::WorkerCores;
 use super::ledger::LedgerCloser;
 use super::listeners::ListenerSet;
-use super::overtime::{LONG, StopOvertime};
+use super::overtime::{LONG_WAIT_MIN, StopOvertime};
 use super::proof::ProofCoordinator;
 use super::session_wait::SessionWait;
 use super::signals::ProcessSignals;
@@ -68,7 +68,7 @@ impl<'a> GracefulStop<'a> {
         }
         // Neither branch loses anything.
         tokio::select! {
-            () = self.serve_during(&mut wait) => {}
+            () = self.serve_during_session_wait(&mut wait) => {}
             () = signals.stop() => {
                 tracing::info!("another signal to stop: no longer waiting for sessions");
                 wait.give_up();
@@ -80,13 +80,13 @@ impl<'a> GracefulStop<'a> {
 
     /// Runs the wait for sessions. That can take hours, during which other gates come and go. So this gate accepts new
     /// clients whenever no other gate serves them.
-    async fn serve_during(&mut self, wait: &mut SessionWait<'_>) {
+    async fn serve_during_session_wait(&mut self, wait: &mut SessionWait<'_>) {
         let begun = Instant::now();
         let mut accepts_until = begun;
         let mut log_at = begun;
         while wait.goes_on(self.listeners, POLL_INTERVAL).await {
             let now = Instant::now();
-            if now < begun + LONG {
+            if now < begun + LONG_WAIT_MIN {
                 continue;
             }
             let is_needed = !self.does_another_gate_serve() && self.accept_again();
@@ -113,7 +113,7 @@ impl<'a> GracefulStop<'a> {
 
     /// Opens the listening sockets again if they are closed. Returns false if that has failed.
     fn accept_again(&mut self) -> bool {
-        let accepts = self.listeners.accept_again(&self.config.listeners);
+        let accepts = self.listeners.resume_accepting(&self.config.listeners);
         if let Err(error) = &accepts {
             paced!(warn, %error, "no other gate serves, but this one can't take new connections again");
         }
@@ -139,7 +139,7 @@ impl<'a> GracefulStop<'a> {
         }
         if let Some(earlier) = sessions {
             self.listeners.stop_accepting().await;
-            let mut wait = earlier.for_newcomers(self.listeners);
+            let mut wait = earlier.for_new_sessions(self.listeners);
             while wait.goes_on(self.listeners, POLL_INTERVAL).await {}
             wait.log_unfinished();
             self.listeners.shorten_grace();
@@ -151,9 +151,9 @@ impl<'a> GracefulStop<'a> {
     /// Waits until no connection is open and no write can still take effect, or until the deadline. Before the deadline,
     /// it *seals* the keeper (the state of all resources), so that no further write sends its last byte to the store.
     async fn wait_until_settled(&mut self, has_overtime: bool, deadline: Instant) {
-        let seal_at = has_overtime.then(|| Instant::now() + LAST_WRITES);
+        let seal_at = has_overtime.then(|| Instant::now() + LAST_WRITES_GRACE);
         // The backend needs a moment to finish with an upload that the gate aborts.
-        let cut_at = deadline - LAST_WRITES.min(self.config.shutdown_timeout / 4);
+        let cut_at = deadline - LAST_WRITES_GRACE.min(self.config.shutdown_timeout / 4);
         while Instant::now() < deadline {
             let keeper = self.current_keeper.get();
             let now = Instant::now();
@@ -167,7 +167,7 @@ impl<'a> GracefulStop<'a> {
             // A write that stays in doubt beyond the deadline makes the stop unclean in any case.
             let is_hopeless = keeper.in_flight() == 0
                 && now + keeper.doubts.settles_in() > deadline
-                && !self.proof.is_coming();
+                && !self.proof.expects_early_proof();
             if is_settled || is_hopeless {
                 if is_unused {
                     return;
@@ -191,8 +191,8 @@ impl<'a> GracefulStop<'a> {
             is_shared,
             begun..deadline,
         );
-        while overtime.goes_on(&self.current_keeper.get(), Instant::now()) {
-            if begun.elapsed() > LONG && !self.ready.swap(true, Ordering::SeqCst) {
+        while overtime.should_continue(&self.current_keeper.get(), Instant::now()) {
+            if begun.elapsed() > LONG_WAIT_MIN && !self.ready.swap(true, Ordering::SeqCst) {
                 let keeper = self.current_keeper.get();
                 tracing::info!(
                     in_flight = keeper.in_flight(),
@@ -210,6 +210,6 @@ impl<'a> GracefulStop<'a> {
 /// How often a stop checks the work under way.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long writes may take to send their last byte after the overtime. Sessions end before that.
-const LAST_WRITES: Duration = ListenerPhase::SHORT_GRACE.saturating_add(Duration::from_millis(250));
+const LAST_WRITES_GRACE: Duration = ListenerPhase::SHORT_GRACE.saturating_add(Duration::from_millis(250));
 /// How often the log lists the sessions that a stop waits for.
 const LOG_EVERY: Duration = Duration::from_secs(60);

@@ -27,7 +27,7 @@ pub fn replaced_by<'l>(
         .enumerate()
         .filter(|(_, old)| old.protocol == listener.protocol);
     let same_name = alike.clone().find(|(_, old)| old.name == listener.name);
-    let same_address = || alike.find(|(_, old)| old.bind == listener.bind && is_gone(old, all));
+    let same_address = || alike.find(|(_, old)| old.bind == listener.bind && is_name_removed(old, all));
     same_name.or_else(same_address).map(|(at, _)| at)
 }
 
@@ -141,6 +141,6 @@ pub fn may_share_data(old: &ListenerConfig, fences: &[FenceSummary], new: &Confi
             .any(|fence| others.first_overlapping(fence).is_some())
 }
 
-fn is_gone(old: &ListenerConfig, all: &[ConfiguredListener]) -> bool {
+fn is_name_removed(old: &ListenerConfig, all: &[ConfiguredListener]) -> bool {
     all.iter().all(|configured| configured.listener.name != old.name)
 }

@@ -23,10 +23,10 @@ pub(crate) fn summary(keys: &[String], before: &Value, after: &Value) -> String 
     ];
     let lists = lists.iter().filter(|(_, names)| !names.is_empty());
     let parts: Vec<_> = lists
-        .map(|(word, names)| format!("{word}: {}", listed(names)))
+        .map(|(word, names)| format!("{word}: {}", format_names(names)))
         .collect();
     match parts.is_empty() {
-        true => format!("changed: {}", listed(keys)),
+        true => format!("changed: {}", format_names(keys)),
         false => parts.join("; "),
     }
 }
@@ -55,13 +55,13 @@ impl ConfigChanges {
                             .then(|| format!("the order of {key}")),
                     );
                 }
-                None => keys.extend(differing(key, before, after)),
+                None => keys.extend(differing_keys(key, before, after)),
             }
         }
         match entry {
             None => self.changed.extend(keys),
             Some(_) if keys.is_empty() => {}
-            Some(entry) => self.changed.push(format!("{entry} ({})", listed(&keys))),
+            Some(entry) => self.changed.push(format!("{entry} ({})", format_names(&keys))),
         }
     }
 
@@ -121,9 +121,9 @@ impl<'v> NamedEntries<'v> {
 }
 
 /// The keys at or below `path` whose values differ. A list counts as one value, and so does an added or removed map.
-fn differing(path: &str, before: &Value, after: &Value) -> Vec<String> {
+fn differing_keys(path: &str, before: &Value, after: &Value) -> Vec<String> {
     if before.is_object() && after.is_object() {
-        let below = |key: &str| differing(&format!("{path}.{key}"), &before[key], &after[key]);
+        let below = |key: &str| differing_keys(&format!("{path}.{key}"), &before[key], &after[key]);
         return keys_of(before, after).into_iter().flat_map(below).collect();
     }
     let differs = !means_the_same(path, Some(before), Some(after));
@@ -135,7 +135,7 @@ fn keys_of<'v>(before: &'v Value, after: &'v Value) -> BTreeSet<&'v str> {
     maps.flat_map(|map| map.keys().map(String::as_str)).collect()
 }
 
-fn listed(names: &[String]) -> String {
+fn format_names(names: &[String]) -> String {
     match names.split_at_checked(NAMES_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => names.join(", "),

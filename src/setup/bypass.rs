@@ -12,7 +12,7 @@ use crate::locks::random_id;
 
 /// The check for a path where any write could do harm. It only tries to connect. So it can report the store as closed
 /// only if the server is unreachable.
-pub(super) async fn without_write(server: &Endpoint, job: JobHints<'_>) -> BypassVerdict {
+pub(super) async fn try_connect_only(server: &Endpoint, job: JobHints<'_>) -> BypassVerdict {
     let name = String::new();
     let verdict = BypassProbe { server, name, job }.unreachable().await;
     verdict.unwrap_or(BypassVerdict::Unknown(
@@ -39,7 +39,7 @@ pub(crate) async fn try_direct_write(
     }
     match store.write_directly(&probe).await {
         Err(ClientError::Url(error)) => Err(error),
-        Ok(BypassVerdict::Closed(why)) if let Some(option) = server.unread_login() => {
+        Ok(BypassVerdict::Closed(why)) if let Some(option) = server.unsupported_login_option() => {
             Ok(BypassVerdict::Unknown(format!(
                 "{why}. But the job may log in with the file of {option}, which fencegate can't read; name its user, or its certificate and key in PEM, in place of that option"
             )))

@@ -61,7 +61,7 @@ pub(crate) fn parse_store_url(text: &str, earlier: &[Endpoint]) -> Result<Endpoi
     let own = folder(&url);
     let overlaps = |other: PathBuf| own.starts_with(&other) || other.starts_with(&own);
     match earlier.iter().map(folder).position(overlaps) {
-        Some(at) if has_files(&url) => Err(StoreUrlError::Overlap(at + 1, earlier.len() + 1)),
+        Some(at) if is_file_store(&url) => Err(StoreUrlError::Overlap(at + 1, earlier.len() + 1)),
         _ => Ok(url),
     }
 }
@@ -76,7 +76,7 @@ pub(crate) async fn add_all(draft: &mut ConfigDraft, stores: Vec<Endpoint>) -> R
         let addresses = with_step_timeout(check(draft, &store)).await;
         let addresses = addresses.map_err(|cause| draft_error(&store, cause))?;
         match servers.iter_mut().find(|server| server.has(&store, &addresses)) {
-            Some(server) if !server.stores[0].has_tls_of(&store) => {
+            Some(server) if !server.stores[0].has_same_tls_as(&store) => {
                 let why = "an earlier URL names this server with other options for TLS; give both the same";
                 return Err(draft_error(&store, io::Error::other(why)));
             }
@@ -87,8 +87,8 @@ pub(crate) async fn add_all(draft: &mut ConfigDraft, stores: Vec<Endpoint>) -> R
             }),
         }
     }
-    let sites = servers.iter().filter(|server| has_files(&server.stores[0]));
-    draft.resources.has_several_sites = sites.count() > 1;
+    let sites = servers.iter().filter(|server| is_file_store(&server.stores[0]));
+    draft.resources.has_several_http_servers = sites.count() > 1;
     for ServerUrls { stores, .. } in servers {
         let urls = Vec::from_iter(&stores);
         let added = with_step_timeout(stores::driver_for(urls[0]).draft(draft, &urls)).await;
@@ -105,7 +105,7 @@ async fn check(draft: &mut ConfigDraft, url: &Endpoint) -> io::Result<Vec<Socket
              demands one too, as docs/access.md shows",
         ));
     }
-    if let Some(option) = url.unheeded_check() {
+    if let Some(option) = url.unsupported_check_option() {
         return Err(io::Error::other(format!(
             "the gate can't check the server as {option} asks; if they are enough, write sslmode=verify-full and \
              sslrootcert=FILE in its place"
@@ -143,7 +143,7 @@ impl ServerUrls {
         let first = &self.stores[0];
         let has_name = first.address() == store.address();
         // With HTTP or TLS, one IP address can have several servers, which the host name selects.
-        let is_by_name = has_files(store) || store.checks_certificate();
+        let is_by_name = is_file_store(store) || store.checks_certificate();
         let has_address = !is_by_name && addresses.iter().any(|address| self.addresses.contains(address));
         first.protocol == store.protocol
             && first.master_name == store.master_name
@@ -156,6 +156,6 @@ fn draft_error(url: &Endpoint, cause: io::Error) -> DraftError {
     DraftError { store, cause }
 }
 
-fn has_files(url: &Endpoint) -> bool {
+fn is_file_store(url: &Endpoint) -> bool {
     stores::driver_for(url).profile().data == DataModel::Files
 }

@@ -7,7 +7,7 @@ use std::io;
 use super::draft::ConfigDraft;
 use super::draft::existing::ExistingListener;
 use super::stores;
-pub(crate) use super::stores::lock_down_options::{ALIAS, LockDownDirection, LockDownOptions};
+pub(crate) use super::stores::lock_down_options::{DEFAULT_MC_ALIAS, LockDownDirection, LockDownOptions};
 pub(crate) use super::stores::step::LockDownStep;
 use crate::clients::with_step_timeout;
 

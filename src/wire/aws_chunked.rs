@@ -19,7 +19,7 @@ use super::MalformedError;
 pub use crate::released::names::wire::aws_chunked::*;
 
 /// The size of all new chunks but the last. AWS refuses less than 8 KiB, and MinIO more than 16 MiB.
-const CHUNK: u64 = 64 * 1024;
+const CHUNK_BYTES: u64 = 64 * 1024;
 /// The longest line. A signature has 64 bytes, or 144 with ECDSA.
 const LINE_MAX: usize = 256;
 
@@ -118,7 +118,10 @@ impl AwsChunkedRewriter {
         };
         let framing = |size: u64| size.checked_ilog(16).map_or(0, |log| u64::from(log) + 1 + 4);
         let end = "0\r\n".len() + name.len() + ":".len() + len + "\r\n\r\n".len();
-        self.length + self.length / CHUNK * framing(CHUNK) + framing(self.length % CHUNK) + end as u64
+        self.length
+            + self.length / CHUNK_BYTES * framing(CHUNK_BYTES)
+            + framing(self.length % CHUNK_BYTES)
+            + end as u64
     }
 
     /// Reads all of `bytes`, and appends to `out` what may go to the store.
@@ -183,8 +186,8 @@ impl AwsChunkedRewriter {
             return out.extend_from_slice(payload);
         }
         while !payload.is_empty() {
-            let room = (CHUNK - self.written % CHUNK).min(self.length - self.written);
-            if self.written.is_multiple_of(CHUNK) {
+            let room = (CHUNK_BYTES - self.written % CHUNK_BYTES).min(self.length - self.written);
+            if self.written.is_multiple_of(CHUNK_BYTES) {
                 let _memory_never_fails = write!(out, "{room:x}\r\n");
             }
             let piece = at_most(payload, room);
@@ -204,7 +207,7 @@ impl AwsChunkedRewriter {
         self.line.extend_from_slice(&bytes[..taken]);
         if end.is_some() || self.line.len() == LINE_MAX {
             let mut line = std::mem::take(&mut self.line);
-            self.state = self.after(&line)?;
+            self.state = self.state_after_line(&line)?;
             line.clear();
             self.line = line;
         }
@@ -212,7 +215,7 @@ impl AwsChunkedRewriter {
     }
 
     /// The state after this line. A line that is too long has no LF, so it is refused in every state.
-    fn after(&mut self, line: &[u8]) -> Result<AwsChunkedState, MalformedError> {
+    fn state_after_line(&mut self, line: &[u8]) -> Result<AwsChunkedState, MalformedError> {
         match (self.state, line) {
             (AwsChunkedState::Size, _) => self.after_size(line),
             (AwsChunkedState::PayloadEnd, b"\r\n") => Ok(AwsChunkedState::Size),

@@ -95,7 +95,7 @@ pub trait SqlConversation: Clone + Send + Sync {
 /// Whether an error with this SQLSTATE may have interrupted the server while it waited for another server. A cancel
 /// request, a timeout or a broken connection can do that. The listed codes and classes can't, because they are about
 /// the statement, its data or its transaction.
-pub(super) fn interrupts(sqlstate: &[u8]) -> bool {
+pub(super) fn may_have_interrupted(sqlstate: &[u8]) -> bool {
     let mut ordinary_codes =
         "0A 21 22 23 250 25P01 25P02 26 34 3B 3D 3F 40001 40P01 42 44 45 55P03 P0".split(' ');
     !ordinary_codes.any(|start| sqlstate.starts_with(start.as_bytes()))

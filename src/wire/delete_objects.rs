@@ -66,22 +66,22 @@ pub fn keys(body: &[u8]) -> Result<Vec<String>, MalformedError> {
                     .split(['/', '\\'])
                     .any(|part| part.trim() == "..")
                 {
-                    return Err(ODD_VERSION);
+                    return Err(INVALID_VERSION_ID);
                 }
                 state = state.leave()?;
             }
             (Event::Text(_), DeleteXmlState::Quiet) => {}
             (Event::Text(text), _) if text.trim_ascii().is_empty() => {}
             (Event::End(_), DeleteXmlState::Key) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => {
-                return Err(ONE_KEY);
+                return Err(NEEDS_ONE_KEY);
             }
-            (Event::End(_), DeleteXmlState::Key) if keys.len() == KEYS_MAX => return Err(COUNT),
+            (Event::End(_), DeleteXmlState::Key) if keys.len() == KEYS_MAX => return Err(WRONG_KEY_COUNT),
             (Event::End(_), DeleteXmlState::Key) => {
                 keys.push(std::mem::take(&mut key));
                 state = DeleteXmlState::Object { has_key: true };
             }
             (Event::End(_), _) => state = state.leave()?,
-            (Event::Eof, DeleteXmlState::Epilog) if keys.is_empty() => return Err(COUNT),
+            (Event::Eof, DeleteXmlState::Epilog) if keys.is_empty() => return Err(WRONG_KEY_COUNT),
             (Event::Eof, DeleteXmlState::Epilog) => return Ok(keys),
             (Event::Eof, _) => return Err(NOT_XML),
             _ => return Err(NOT_PLAIN),
@@ -103,7 +103,7 @@ impl DeleteXmlState {
             (DeleteXmlState::Delete, b"Quiet") => Ok(DeleteXmlState::Quiet),
             (DeleteXmlState::Delete, b"Object") => Ok(DeleteXmlState::Object { has_key: false }),
             (DeleteXmlState::Object { has_key: false }, b"Key") => Ok(DeleteXmlState::Key),
-            (DeleteXmlState::Object { has_key: true }, b"Key") => Err(ONE_KEY),
+            (DeleteXmlState::Object { has_key: true }, b"Key") => Err(NEEDS_ONE_KEY),
             (DeleteXmlState::Object { has_key }, b"VersionId" | b"ETag" | b"LastModifiedTime" | b"Size") => {
                 Ok(DeleteXmlState::Detail { has_key })
             }
@@ -116,7 +116,7 @@ impl DeleteXmlState {
             DeleteXmlState::Delete => Ok(DeleteXmlState::Epilog),
             DeleteXmlState::Quiet | DeleteXmlState::Object { has_key: true } => Ok(DeleteXmlState::Delete),
             DeleteXmlState::Detail { has_key } => Ok(DeleteXmlState::Object { has_key }),
-            DeleteXmlState::Object { has_key: false } => Err(ONE_KEY),
+            DeleteXmlState::Object { has_key: false } => Err(NEEDS_ONE_KEY),
             DeleteXmlState::Prolog | DeleteXmlState::Key | DeleteXmlState::Epilog => Err(NOT_XML),
         }
     }
@@ -149,11 +149,11 @@ const NOT_PLAIN: MalformedError = MalformedError(
     "stores could find different keys in this DeleteObjects; send XML 1.0 with only the elements of S3, and without \
      comments, CDATA, attributes, prefixes and a DTD",
 );
-const ONE_KEY: MalformedError =
+const NEEDS_ONE_KEY: MalformedError =
     MalformedError("each Object of a DeleteObjects needs exactly one Key of 1 to 1024 bytes");
-const ODD_VERSION: MalformedError =
+const INVALID_VERSION_ID: MalformedError =
     MalformedError("a VersionId has a .. segment; send the ID that the store has given");
-const COUNT: MalformedError = MalformedError("a DeleteObjects needs 1 to 1000 keys");
+const WRONG_KEY_COUNT: MalformedError = MalformedError("a DeleteObjects needs 1 to 1000 keys");
 
 #[cfg(test)]
 mod tests {

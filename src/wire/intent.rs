@@ -62,9 +62,9 @@ impl<'t> SqlText<'t> {
     }
 
     pub(crate) fn intent(self) -> SqlIntent {
-        let usual = self.read(self.dialect.usual_settings());
+        let usual = self.read(self.dialect.default_settings());
         let intent = match usual.unfinished {
-            Some(items) => usual.intent.max(of_statement(&items)).max(SqlIntent::Unknown),
+            Some(items) => usual.intent.max(statement_intent(&items)).max(SqlIntent::Unknown),
             None => usual.intent,
         };
         match intent < SqlIntent::Unknown
@@ -78,7 +78,7 @@ impl<'t> SqlText<'t> {
     /// The first keyword in capitals, such as `INSERT`. Only this word is returned, because the rest may be secret.
     pub(crate) fn verb(self) -> Option<String> {
         let first = self
-            .lexemes(self.dialect.usual_settings())
+            .lexemes(self.dialect.default_settings())
             .find(|item| !item.is("("))?;
         let is_keyword =
             (2..=12).contains(&first.text.len()) && first.text.iter().all(u8::is_ascii_alphabetic);
@@ -88,7 +88,7 @@ impl<'t> SqlText<'t> {
 
     /// The number of `?` placeholders in a MySQL statement.
     pub(crate) fn parameters(self) -> usize {
-        let all = self.lexemes(self.dialect.usual_settings());
+        let all = self.lexemes(self.dialect.default_settings());
         all.filter(|item| item.kind == LexemeKind::Parameter).count()
     }
 
@@ -118,12 +118,12 @@ impl<'t> SqlText<'t> {
     fn read(self, settings: LexerSettings) -> IntentScan {
         let mut lexer = self.dialect.lexer(settings);
         let mut text = self.text.strip_suffix(b"\0").unwrap_or(self.text);
-        let mut end: &[u8] = if self.is_whole { END } else { b"" };
+        let mut end: &[u8] = if self.is_whole { TERMINATOR } else { b"" };
         let mut intent = SqlIntent::Nothing;
         let mut items = Vec::new();
         while let Some(item) = lexer(&mut text).or_else(|| lexer(&mut end)) {
             if item.is(";") {
-                intent = intent.max(of_statement(&items));
+                intent = intent.max(statement_intent(&items));
                 if self.is_whole && end.is_empty() {
                     return IntentScan {
                         intent,
@@ -153,7 +153,7 @@ impl<'t> SqlText<'t> {
     fn lexemes(self, settings: LexerSettings) -> impl Iterator<Item = SqlLexeme> {
         let mut lexer = self.dialect.lexer(settings);
         let mut text = self.text;
-        let mut end = END;
+        let mut end = TERMINATOR;
         std::iter::from_fn(move || lexer(&mut text).or_else(|| lexer(&mut end)))
     }
 }
@@ -162,7 +162,7 @@ impl<'t> SqlText<'t> {
 type BoxLexer = Box<dyn FnMut(&mut &[u8]) -> Option<SqlLexeme>>;
 
 impl SqlDialect {
-    fn usual_settings(self) -> LexerSettings {
+    fn default_settings(self) -> LexerSettings {
         LexerSettings {
             syntax: StringSyntax {
                 has_escapes: self == SqlDialect::Mysql,
@@ -203,7 +203,7 @@ impl LexerSettings {
     }
 }
 
-fn of_statement(items: &[SqlLexeme]) -> SqlIntent {
+fn statement_intent(items: &[SqlLexeme]) -> SqlIntent {
     let Some(start) = items.iter().position(|item| !item.is("(")) else {
         return SqlIntent::Nothing;
     };
@@ -229,7 +229,7 @@ fn of_statement(items: &[SqlLexeme]) -> SqlIntent {
         b"savepoint" | b"lock" | b"prepare" => SqlIntent::Setup,
         b"begin" | b"start" | b"set" | b"use" => harmless(SqlIntent::Setup),
         b"show" | b"describe" | b"desc" | b"fetch" | b"listen" => harmless(SqlIntent::Read),
-        b"copy" if copies_out(items) => SqlIntent::Read,
+        b"copy" if is_copy_to_client(items) => SqlIntent::Read,
         // `EXPLAIN ANALYZE` executes its statement.
         b"explain" if has(&["analyze", "analyse"]) && has(&["execute", "create", "refresh"]) => {
             SqlIntent::Write
@@ -253,7 +253,7 @@ fn sets_more_than_the_session(items: &[SqlLexeme]) -> bool {
 }
 
 /// Whether a `COPY` only sends a table, or the result of a harmless query, to the client.
-fn copies_out(items: &[SqlLexeme]) -> bool {
+fn is_copy_to_client(items: &[SqlLexeme]) -> bool {
     let mut outer = with_depths(items).enumerate();
     let Some((to, _)) = outer.find(|(_, (depth, item))| *depth == 0 && item.is("to")) else {
         return false;
@@ -277,7 +277,7 @@ fn may_write(items: &[SqlLexeme]) -> bool {
     (1..=items.len()).any(|len| match &items[..len] {
         [.., before, word] if word.is_any(&["into", "update", "delete"]) => !before.is_any(&["for", "key"]),
         [.., dot, name] if dot.is(".") && name.is("nextval") => true,
-        [.., item] if is_joined_into(item) => true,
+        [.., item] if hides_into_keyword(item) => true,
         [.., next, value, word] if word.is("for") => next.is("next") && value.is("value"),
         [.., schema, dot, name, bracket] if bracket.is("(") && dot.is(".") => {
             !schema.is("pg_catalog") || is_unknown_function(name)
@@ -288,7 +288,7 @@ fn may_write(items: &[SqlLexeme]) -> bool {
 }
 
 /// Whether a lexeme hides the keyword `INTO`. A server splits `1.5INTO` and MySQL's `\NINTO`, but our lexers don't.
-fn is_joined_into(item: &SqlLexeme) -> bool {
+fn hides_into_keyword(item: &SqlLexeme) -> bool {
     let has_value = item.is("ninto") || item.text.first().is_some_and(u8::is_ascii_digit);
     matches!(item.kind, LexemeKind::Word | LexemeKind::Number)
         && has_value
@@ -299,8 +299,8 @@ fn is_joined_into(item: &SqlLexeme) -> bool {
 fn is_unknown_function(name: &SqlLexeme) -> bool {
     let begins = |start: &&str| name.text.starts_with(start.as_bytes());
     match name.kind {
-        LexemeKind::Word if begins(&"pg_") => PG_WRITES.iter().any(begins),
-        LexemeKind::Word => !BEFORE_BRACKET.split(' ').any(|known| name.is(known)),
+        LexemeKind::Word if begins(&"pg_") => PG_WRITE_FUNCTION_PREFIXES.iter().any(begins),
+        LexemeKind::Word => !HARMLESS_BEFORE_BRACKET.split(' ').any(|known| name.is(known)),
         LexemeKind::Name | LexemeKind::Text | LexemeKind::Odd => true,
         LexemeKind::Sign
         | LexemeKind::Number
@@ -311,7 +311,7 @@ fn is_unknown_function(name: &SqlLexeme) -> bool {
 }
 
 /// Appended to a text, this ends any open lexeme, line comment and statement.
-const END: &[u8] = b"\n;";
+const TERMINATOR: &[u8] = b"\n;";
 /// Every server runs a conditional comment whose version is below this one. MariaDB skips versions 50700 to 99999.
 const MYSQL_5_7: &[u8] = b"50700";
 const COMMON_WRITES: [&str; 5] = ["insert", "update", "delete", "replace", "merge"];
@@ -325,12 +325,12 @@ const SERVER_WIDE_TARGETS: [&str; 6] = [
     "group_replication",
 ];
 /// Words that are harmless before a `(`: keywords, and common functions that change no data.
-const BEFORE_BRACKET: &str = "select from join on using where and or not in any all exists as by over filter union values \
+const HARMLESS_BEFORE_BRACKET: &str = "select from join on using where and or not in any all exists as by over filter union values \
     when then else distinct explain cast char varchar numeric decimal array count sum min max avg coalesce nullif lower upper \
     length concat round extract now version database user current_schema current_database current_setting set_config \
     string_agg array_agg group_concat generate_series last_insert_id connection_id sleep";
 /// The name prefixes of PostgreSQL's built-in functions that send a message or change something durable.
-const PG_WRITES: [&str; 9] = [
+const PG_WRITE_FUNCTION_PREFIXES: [&str; 9] = [
     "pg_notify",
     "pg_logical_",
     "pg_replication_",

@@ -28,7 +28,7 @@ pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<Sql
             || item.kind == LexemeKind::Word && taken.len() > item.text.len();
         let part = lexeme(&item, taken);
         // A word right behind a string is the rest of a value whose quote was not escaped.
-        if shown.len() + part.len() >= SHOWN_MAX
+        if shown.len() + part.len() >= OUTLINE_LEN_MAX
             || !is_apart && item.kind == LexemeKind::Word && shown.ends_with('?')
         {
             break;
@@ -105,6 +105,6 @@ impl PreparedTexts {
 }
 
 /// The longest outline. MySQL's clients keep only 512 bytes of an error.
-const SHOWN_MAX: usize = 240;
+const OUTLINE_LEN_MAX: usize = 240;
 const TEXTS_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 512;

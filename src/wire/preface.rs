@@ -43,7 +43,7 @@ pub enum PrefaceStatus<'a> {
 pub fn parse(bytes: &[u8], max: usize) -> Result<PrefaceStatus<'_>, MalformedError> {
     match parse_with_extras(bytes, max)? {
         // `parse` can't return a destination. The line is refused, so that the destination is not silently ignored.
-        (_, rest) if rest.destination.is_some() => Err(WRONG),
+        (_, rest) if rest.destination.is_some() => Err(MALFORMED_PREFACE),
         (begins, _) => Ok(begins),
     }
 }
@@ -70,25 +70,25 @@ pub(crate) fn parse_with_extras(
             false => Err(MalformedError("the preface is longer than max_header_bytes")),
         };
     };
-    let words = window.get(WORD.len()..end).ok_or(WRONG)?;
+    let words = window.get(WORD.len()..end).ok_or(MALFORMED_PREFACE)?;
     let words = words.strip_suffix(b"\r").unwrap_or(words);
     let words = std::str::from_utf8(words).map_err(|_| MalformedError("the preface is not UTF-8"))?;
     let is_word = |text: &str| !text.is_empty() && !text.contains(char::is_control);
     let (before, destination) = PrefaceDestination::split_off(words).unzip();
     let mut words = before.unwrap_or(words).split(' ');
     if !words.clone().all(is_word) {
-        return Err(WRONG);
+        return Err(MALFORMED_PREFACE);
     }
-    let resource = words.next().ok_or(WRONG)?;
+    let resource = words.next().ok_or(MALFORMED_PREFACE)?;
     let token = words.next();
-    let labels = TokenLabels::read(words.map(str::as_bytes)).ok_or(WRONG)?;
+    let labels = TokenLabels::read(words.map(str::as_bytes)).ok_or(MALFORMED_PREFACE)?;
     Ok((
         PrefaceStatus::With(Preface { resource, token }, end + 1),
         PrefaceExtras { labels, destination },
     ))
 }
 
-const WRONG: MalformedError = MalformedError(
+const MALFORMED_PREFACE: MalformedError = MalformedError(
     "the preface is not FENCE, a resource and a token with one space between them; only LOCK, TOKENS and HOLDER may follow, each once with its value, and then TO with IP:PORT",
 );
 

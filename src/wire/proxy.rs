@@ -15,7 +15,7 @@ pub use crate::released::names::wire::proxy::*;
 /// The start of version 2.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The bytes of signature, version and command, family, and length.
-const FIXED: usize = 16;
+const V2_FIXED_LEN: usize = 16;
 /// The start of version 1.
 const WORD: &[u8; 6] = b"PROXY ";
 /// The shortest line of version 1, its end included: `PROXY UNKNOWN`.
@@ -55,7 +55,7 @@ impl<'a> ProxyHeader<'a> {
     pub fn parse(bytes: &'a [u8], max: usize) -> Result<Option<(ProxyHeader<'a>, usize)>, MalformedError> {
         let parsed = match bytes.first() {
             None => return Ok(None),
-            Some(b'\r') => binary(bytes, max)?,
+            Some(b'\r') => parse_v2(bytes, max)?,
             Some(_) => line(bytes)?,
         };
         match parsed {
@@ -95,10 +95,10 @@ const TOO_LONG: MalformedError = MalformedError("the header is longer than max_h
 /// no more than these never consumes bytes that follow the header.
 #[must_use]
 pub fn wanted(bytes: &[u8]) -> usize {
-    let least = match (bytes.first(), bytes.get(14..FIXED)) {
+    let least = match (bytes.first(), bytes.get(14..V2_FIXED_LEN)) {
         (None, _) => 1,
-        (Some(b'\r'), None) => FIXED,
-        (Some(b'\r'), Some(length)) => FIXED + usize::from(u16::from_be_bytes([length[0], length[1]])),
+        (Some(b'\r'), None) => V2_FIXED_LEN,
+        (Some(b'\r'), Some(length)) => V2_FIXED_LEN + usize::from(u16::from_be_bytes([length[0], length[1]])),
         (Some(_), _) => LINE_MIN,
     };
     least.saturating_sub(bytes.len()).max(1)
@@ -106,7 +106,7 @@ pub fn wanted(bytes: &[u8]) -> usize {
 
 type ParsedProxyHeader<'a> = Result<Option<(ProxyHeader<'a>, usize)>, MalformedError>;
 
-fn binary(bytes: &[u8], max: usize) -> ParsedProxyHeader<'_> {
+fn parse_v2(bytes: &[u8], max: usize) -> ParsedProxyHeader<'_> {
     if !prefixes_match(bytes, SIGNATURE) {
         return Err(MalformedError("this is not a PROXY header"));
     }
@@ -124,20 +124,20 @@ fn binary(bytes: &[u8], max: usize) -> ParsedProxyHeader<'_> {
     };
     let block =
         address_bytes(family).ok_or(MalformedError("a PROXY header's family or protocol is reserved"))?;
-    let Some(length) = bytes.get(14..FIXED) else {
+    let Some(length) = bytes.get(14..V2_FIXED_LEN) else {
         return Ok(None);
     };
-    let len = FIXED + usize::from(u16::from_be_bytes([length[0], length[1]]));
+    let len = V2_FIXED_LEN + usize::from(u16::from_be_bytes([length[0], length[1]]));
     if len > max {
         return Err(TOO_LONG);
     }
-    if len < FIXED + block {
+    if len < V2_FIXED_LEN + block {
         return Err(MalformedError("a PROXY header is too short for its addresses"));
     }
     let Some(whole) = bytes.get(..len) else {
         return Ok(None);
     };
-    let (addresses, tlvs) = whole[FIXED..].split_at(block);
+    let (addresses, tlvs) = whole[V2_FIXED_LEN..].split_at(block);
     check_tlvs(whole, tlvs)?;
     let is_local = *command == 0x20;
     let addresses = read_addresses(family, addresses).filter(|_| !is_local);
@@ -182,7 +182,7 @@ fn check_tlvs(whole: &[u8], tlvs: &[u8]) -> Result<(), MalformedError> {
             split_tlv(left).ok_or(MalformedError("a TLV runs past the end of its header"))?;
         if kind == CRC32C {
             sums += 1;
-            check_sum(whole, whole.len() - rest.len() - value.len(), value)?;
+            verify_checksum(whole, whole.len() - rest.len() - value.len(), value)?;
         }
         left = rest;
     }
@@ -192,7 +192,7 @@ fn check_tlvs(whole: &[u8], tlvs: &[u8]) -> Result<(), MalformedError> {
     }
 }
 
-fn check_sum(whole: &[u8], at: usize, value: &[u8]) -> Result<(), MalformedError> {
+fn verify_checksum(whole: &[u8], at: usize, value: &[u8]) -> Result<(), MalformedError> {
     let wanted = <[u8; 4]>::try_from(value)
         .map_err(|_| MalformedError("a PROXY header's checksum must have four bytes"))?;
     let found = [&whole[..at], &[0; 4], &whole[at + 4..]]

@@ -2,12 +2,12 @@
 //! and `fencegate verify`. A refusal is `REASON: DETAIL`. The reason is for programs, and the detail is for people.
 //!
 //! Four facts have no reason code, and released gates report them only as fixed phrases in the detail. The methods
-//! `cause_first`, `is_interruption`, `is_gone_back` and `names_a_rule` look for these phrases. No other file does.
+//! `cause_first`, `is_interruption`, `is_token_regression` and `names_a_rule` look for these phrases. No other file does.
 
 use std::fmt;
 
 use crate::base::Reason;
-use crate::base::reason::{INTERRUPTED, WENT_BACK};
+use crate::base::reason::{INTERRUPTED_DETAIL, TOKENS_WENT_BACK_DETAIL};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GateRefusal {
@@ -72,12 +72,12 @@ impl GateRefusal {
 
     /// Whether the gate has stopped a statement for a temporary cause, and the statement can have no further effect.
     pub(crate) fn is_interruption(&self) -> bool {
-        self.reason == Some(Reason::UpstreamFailed) && self.text.contains(INTERRUPTED)
+        self.reason == Some(Reason::UpstreamFailed) && self.text.contains(INTERRUPTED_DETAIL)
     }
 
     /// Whether the token is stale because the tokens of its lock service have gone backwards.
-    pub(crate) fn is_gone_back(&self) -> bool {
-        self.reason == Some(Reason::StaleToken) && self.text.contains(WENT_BACK)
+    pub(crate) fn is_token_regression(&self) -> bool {
+        self.reason == Some(Reason::StaleToken) && self.text.contains(TOKENS_WENT_BACK_DETAIL)
     }
 
     /// Whether a refusal of Redis has the field `rule`.
@@ -87,17 +87,17 @@ impl GateRefusal {
 
     /// The start of the text. Refusals with the same heading need the same hint.
     pub(crate) fn heading(&self) -> &str {
-        let len = match (self.text.find(WENT_BACK), self.reason) {
-            (Some(at), _) => at + WENT_BACK.len(),
+        let len = match (self.text.find(TOKENS_WENT_BACK_DETAIL), self.reason) {
+            (Some(at), _) => at + TOKENS_WENT_BACK_DETAIL.len(),
             (None, Some(reason)) => reason.as_str().len(),
             (None, None) => self.text.find(':').unwrap_or(self.text.len()),
         };
         &self.text[..len]
     }
 
-    /// Whether the reason is [`OTHER_HOST`].
-    pub(crate) fn is_for_host(&self) -> bool {
-        self.heading().replace(' ', "-") == OTHER_HOST
+    /// Whether the reason is [`HOST_NOT_ALLOWED`].
+    pub(crate) fn is_host_not_allowed(&self) -> bool {
+        self.heading().replace(' ', "-") == HOST_NOT_ALLOWED
     }
 
     pub(crate) fn is_for_token(&self) -> bool {
@@ -138,7 +138,7 @@ impl fmt::Display for GateRefusal {
 
 /// The reason with which a listener refuses a host that is not in its `allow`. It is not a [`Reason`], because a new
 /// variant would break the users of that public enum.
-pub(crate) const OTHER_HOST: &str = "host-not-allowed";
+pub(crate) const HOST_NOT_ALLOWED: &str = "host-not-allowed";
 
 const REASONS: [Reason; 19] = [
     Reason::StaleToken,

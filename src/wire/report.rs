@@ -51,7 +51,7 @@ impl FencingStatus {
     }
 
     /// Why the write passes unchecked, and how to correct that. `None` if nothing needs correcting.
-    pub(crate) fn gap(self) -> Option<&'static str> {
+    pub(crate) fn problem_and_fix(self) -> Option<&'static str> {
         match self {
             FencingStatus::Ok | FencingStatus::Exempt => None,
             FencingStatus::Unmatched => Some("no rule matches it; correct the rule's match, or add a rule"),
@@ -115,7 +115,7 @@ pub(crate) const QUESTION_ATTRIBUTE: &str = "fencing_question";
 /// The value of [`QUESTION_OPTION`] or [`QUESTION_ATTRIBUTE`] that asks whether this login's writes are fenced. It
 /// needs no password. In MySQL the user's name is appended to this value, because a failed login under that name could
 /// lock the account.
-pub(crate) const WRITE: &str = "write:";
+pub(crate) const QUESTION_WRITE: &str = "write:";
 /// The value that asks whether the gate can end this session at the store, to prove that its writes are over.
 pub(crate) const PROOF: &str = "proof";
 /// The value with which a MySQL login asks for a [`FencingStatus`].

@@ -30,7 +30,7 @@ impl ReservedNames {
     }
 
     /// Whether a text contains a reserved name, or is just the word `fencegate`.
-    pub(super) fn is_in(&self, text: &[u8]) -> bool {
+    pub(super) fn occurs_in(&self, text: &[u8]) -> bool {
         let mut all = self.others().chain([PREFIX]);
         text.eq_ignore_ascii_case(b"fencegate") || all.any(|name| contains(text, name))
     }
@@ -73,7 +73,7 @@ impl ClientEncoding {
     /// The byte as a lexer has to see it. The second byte of a two-byte character is changed so that it never looks
     /// like ASCII. `is_in_pair` carries the state from one byte to the next.
     #[inline]
-    pub(super) fn unmask(self, byte: u8, is_in_pair: &mut bool) -> u8 {
+    pub(super) fn mask_trail_byte(self, byte: u8, is_in_pair: &mut bool) -> u8 {
         if self == ClientEncoding::Ascii {
             return byte;
         }

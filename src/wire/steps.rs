@@ -17,7 +17,7 @@ pub(crate) enum MessageSteps {
     /// It runs these steps.
     Runs(Vec<SqlStep>),
     /// It sets this reserved name (one that carries a token or a resource) in a way that the gate can't read.
-    Hides(Vec<u8>),
+    SetsUnreadably(Vec<u8>),
     /// It detaches the transaction from the session, so that any session can commit it, as `PREPARE TRANSACTION` does.
     Detaches,
 }
@@ -64,7 +64,7 @@ pub(crate) enum SqlOperand {
 }
 
 impl SqlOperand {
-    pub fn truth(is_true: bool) -> SqlOperand {
+    pub fn from_bool(is_true: bool) -> SqlOperand {
         SqlOperand::Text(vec![if is_true { b't' } else { b'f' }])
     }
 
@@ -288,4 +288,4 @@ const UNION_ITEMS_MAX: usize = 20_000;
 /// A statement that begins with one of these is not read any further.
 const WRITES: [&str; 6] = ["insert", "update", "delete", "replace", "merge", "copy"];
 /// A message of up to this length is read whole before the server gets a part of it.
-pub(crate) const WHOLE_MAX: usize = 1024 * 1024;
+pub(crate) const BUFFERED_MESSAGE_MAX: usize = 1024 * 1024;

@@ -16,7 +16,7 @@ use crate::harness::gate::{Gate, Setup};
 use crate::harness::redis::{Client, RULES, Server, assert_contains, newer_server, setup, until, waiting};
 use crate::http::merges::assert_raise_waits;
 
-/// A proxy that keeps a write with the word `LATE`, and breaks only the gate's side of that connection.
+/// A proxy that keeps a write with the word `HEADER_TIMEOUT_TEXT`, and breaks only the gate's side of that connection.
 struct Trap {
     port: u16,
     server: Arc<AtomicU16>,

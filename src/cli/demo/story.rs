@@ -60,11 +60,11 @@ const B: Booking = ("B", -70);
 /// The balance if no booking is lost.
 const CORRECT_BALANCE: i64 = OPENING + A.1 + B.1;
 /// Two old bookings that add up to nothing. Many of them make an upload of some 300 kB.
-const OLDER: &str = "older-booking +5\nits-reversal -5\n";
-const OLDER_PAIRS: usize = 9_000;
+const FILLER_BOOKINGS: &str = "older-booking +5\nits-reversal -5\n";
+const FILLER_PAIRS: usize = 9_000;
 /// The time limit for B's write. If the gate had to wait for A's write to end, B would wait for the 2 s of the setting
 /// `settle_after`. This limit is lower, so it shows that B has not waited.
-const AT_ONCE_MS: u128 = 1500;
+const UNBLOCKED_WRITE_MS_MAX: u128 = 1500;
 
 /// Plays the acts.
 pub struct Story {
@@ -155,7 +155,7 @@ impl Story {
     /// Puts an account into the store, in a bucket of its own. Returns its path.
     async fn open(&self, act: &StoryAct) -> Result<String, CliError> {
         let account = match act.in_upload {
-            true => format!("opening {OPENING:+}\n{}", OLDER.repeat(OLDER_PAIRS)),
+            true => format!("opening {OPENING:+}\n{}", FILLER_BOOKINGS.repeat(FILLER_PAIRS)),
             false => format!("opening {OPENING:+}\n"),
         };
         let path = format!("/{}/account", act.bucket);
@@ -214,7 +214,11 @@ impl Story {
         };
         let text = format!("writes it with token {token}: answer 200 after {took_ms} ms{meanwhile}");
         step("B", &text);
-        ensure("B doesn't have to wait for A", took_ms < AT_ONCE_MS, &took_ms)?;
+        ensure(
+            "B doesn't have to wait for A",
+            took_ms < UNBLOCKED_WRITE_MS_MAX,
+            &took_ms,
+        )?;
         Ok(token)
     }
 

@@ -110,7 +110,7 @@ impl NewFiles {
     }
 
     /// Records that this run has created the folder, so a failure removes it with all its contents.
-    pub(super) fn own_tree(&mut self, path: &Path) {
+    pub(super) fn record_created_tree(&mut self, path: &Path) {
         self.0.push(CreatedPath::Tree(path.to_owned()));
     }
 

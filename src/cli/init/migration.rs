@@ -16,10 +16,12 @@ use crate::setup::lock_down;
 /// Edits the configuration. Nothing changes at a store, and a gate that reloads the file works as before.
 pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&ExistingListener]) -> Result<(), CliError> {
     let before = OriginalConfig::read(path)?;
-    let existing = ExistingConfig::read(before.config.as_json()).map_err(stopped)?;
-    let mut draft = ConfigDraft::of_file(existing, path).map_err(stopped)?;
+    let existing = ExistingConfig::read(before.config.as_json()).map_err(nothing_written_error)?;
+    let mut draft = ConfigDraft::of_file(existing, path).map_err(nothing_written_error)?;
     for listener in listeners.iter().filter(|listener| listener.s3.is_object()) {
-        lock_down::migrate(listener, &mut draft).await.map_err(stopped)?;
+        lock_down::migrate(listener, &mut draft)
+            .await
+            .map_err(nothing_written_error)?;
     }
     let changes = draft.take_changes();
     if changes.is_empty() {
@@ -41,6 +43,6 @@ pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&ExistingListener]
     Ok(())
 }
 
-fn stopped(error: impl Error) -> CliError {
+fn nothing_written_error(error: impl Error) -> CliError {
     CliError::runtime(escape_controls(&format!("{error}. Nothing was written")))
 }

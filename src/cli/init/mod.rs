@@ -123,7 +123,7 @@ pub(super) fn run(arguments: &InitArgs) -> Result<(), CliError> {
     };
     let (config, mut warnings) = parse_new_config(output, &text)?;
     if let Some(unit) = &unit {
-        sandbox::refuse_files(&unit.user, before.as_ref().map(|before| &before.config), &config)?;
+        sandbox::check_new_files(&unit.user, before.as_ref().map(|before| &before.config), &config)?;
     }
     if let Some(before) = &before {
         adding::refuse_shared_names(&before.config, &config)?;

@@ -32,7 +32,7 @@ pub(super) fn secret_access(path: &Path, config: &GateConfig) -> SecretAccess {
             || earlier.is_empty()
             || earlier.iter().any(|file| user.can_read(file) == Some(true))
     };
-    if let Some(user) = GateUser::of_files(path, config).filter(is_trusted) {
+    if let Some(user) = GateUser::infer_from_files(path, config).filter(is_trusted) {
         return SecretAccess::Gate(user);
     }
     let is_private = |(_, metadata): &(&Path, Metadata)| metadata.mode() & ALL_READ == 0;

@@ -13,7 +13,7 @@ use crate::setup::draft::{ConfigDraft, RoleArgs, UNIT_VARIABLES, shell_quote};
 
 /// Refuses a file that the configuration `after` newly names, if the unit could not read it. `init` doesn't copy such a
 /// file, because a copy of a certificate would miss each renewal.
-pub(super) fn refuse_files(
+pub(super) fn check_new_files(
     user: &GateUser,
     before: Option<&GateConfig>,
     after: &GateConfig,
@@ -21,11 +21,11 @@ pub(super) fn refuse_files(
     let is_new = |path: &&Path| before.into_iter().flat_map(named_files).all(|old| old != *path);
     named_files(after)
         .filter(is_new)
-        .try_for_each(|path| refuse_file(user, path))
+        .try_for_each(|path| check_readable(user, path))
 }
 
 /// Refuses a `--credential-process` whose program or files the unit could not use.
-pub(super) fn refuse_command(user: &GateUser, role: &RoleArgs) -> Result<(), CliError> {
+pub(super) fn check_credential_process(user: &GateUser, role: &RoleArgs) -> Result<(), CliError> {
     let Some([name, arguments @ ..]) = role.command() else {
         return Ok(());
     };
@@ -39,7 +39,7 @@ pub(super) fn refuse_command(user: &GateUser, role: &RoleArgs) -> Result<(), Cli
     let files = arguments.filter(|path| path.is_absolute() && path.is_file());
     files
         .chain([program])
-        .try_for_each(|path| refuse_file(user, &path))
+        .try_for_each(|path| check_readable(user, &path))
 }
 
 /// Tells the user about environment variables that the unit lacks, and that the configuration can't replace.
@@ -56,7 +56,7 @@ pub(super) fn add_variable_notes(draft: &mut ConfigDraft) {
     }
 }
 
-fn refuse_file(user: &GateUser, path: &Path) -> Result<(), CliError> {
+fn check_readable(user: &GateUser, path: &Path) -> Result<(), CliError> {
     let shown = shell_quote(&path.to_string_lossy());
     let problem = match hidden_folder(path) {
         Some(folder) => format!(

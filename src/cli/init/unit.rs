@@ -76,7 +76,7 @@ impl SystemdUnit {
                  If the job has none, run it in root's shell, after `sudo -i`. Nothing was written"
             ))));
         }
-        sandbox::refuse_command(&self.user, &draft.options.role)?;
+        sandbox::check_credential_process(&self.user, &draft.options.role)?;
         sandbox::add_variable_notes(draft);
         draft
             .steps
@@ -163,7 +163,7 @@ impl SystemdUnit {
         let marks = Path::new(UNIT_MARKS);
         self.as_user(|| {
             match DirBuilder::new().mode(FOLDER_MODE).create(marks) {
-                Ok(()) => files.own_tree(marks),
+                Ok(()) => files.record_created_tree(marks),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 Err(error) => {
                     return Err(CliError::runtime(format!(
@@ -199,11 +199,11 @@ pub(super) fn is_started_by_sudo() -> bool {
 }
 
 fn is_example(text: &str) -> bool {
-    EXAMPLES.contains(&&*hex(digest(&SHA256, text.as_bytes()).as_ref()))
+    EXAMPLE_DIGESTS.contains(&&*hex(digest(&SHA256, text.as_bytes()).as_ref()))
 }
 
 /// The SHA-256 of each text that `packaging/fencegate.yaml` has had in a release.
-const EXAMPLES: [&str; 1] = ["d587ee59a6047042c2d4e28c21ae60ddc3df144dec6c63ca70f5290f930c2e0d"];
+const EXAMPLE_DIGESTS: [&str; 1] = ["d587ee59a6047042c2d4e28c21ae60ddc3df144dec6c63ca70f5290f930c2e0d"];
 const FOLDER_MODE: u32 = 0o750;
 const NOT_ROOT: &str = "init --service writes to /etc/fencegate, so it needs root. Run it in root's shell, or with `sudo -E`, \
     which passes on the variables with the job's passwords";

@@ -60,7 +60,7 @@ fn with_flags<V: JobCommand>(file: &mut JobFile, flags: &[JobSetting]) -> Vec<Jo
 fn read(file: &mut JobFile, key: &'static JobKey, set_later: &[&str]) -> Vec<JobSetting> {
     let name = &key.name;
     let values = match key.shape() {
-        KeyShape::Switch => Vec::from_iter(file.switch(name).map(|at| PlacedValue {
+        KeyShape::Switch => Vec::from_iter(file.enabled_flag(name).map(|at| PlacedValue {
             at,
             value: String::new(),
         })),
@@ -101,7 +101,7 @@ fn overrides(flag: &JobSetting, written: &JobSetting) -> bool {
         // directly.
         true => flag.key.shape() != KeyShape::Pairs || flag.pair_name() == written.pair_name(),
         // A flag removes a key that it conflicts with. But a lock in the file gives way only to another lock.
-        false => flag.conflicts_with(written) && (flag.key.is_service() || !written.key.is_service()),
+        false => flag.conflicts_with(written) && (flag.key.is_lock_url() || !written.key.is_lock_url()),
     }
 }
 
@@ -133,7 +133,7 @@ fn add_defaults(settings: &mut Vec<JobSetting>, file: &JobFile) {
 fn needs_short_ttl(setting: &JobSetting) -> bool {
     let url = setting.text();
     let is_zookeeper = UrlParts::split(url).is_some_and(|parts| parts.family() == "zookeeper");
-    setting.key.is_service() && (is_zookeeper || url.starts_with("exec:"))
+    setting.key.is_lock_url() && (is_zookeeper || url.starts_with("exec:"))
 }
 
 fn has(settings: &[JobSetting], name: &str) -> bool {

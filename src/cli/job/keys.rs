@@ -66,7 +66,7 @@ impl JobKey {
     }
 
     /// The flag without clap's requirements and conflicts, because the job's file may have the other keys.
-    pub(super) fn unrelated_flag(&self) -> Arg {
+    pub(super) fn flag_without_constraints(&self) -> Arg {
         let flag = self.flag.clone().required(false).required_unless_present(Reset);
         flag.requires(Reset).conflicts_with(Reset)
     }
@@ -76,7 +76,7 @@ impl JobKey {
     }
 
     /// Whether the key's value is the URL of a lock, or of a barrier or an election that replaces the lock.
-    pub(super) fn is_service(&self) -> bool {
+    pub(super) fn is_lock_url(&self) -> bool {
         ["lock", "barrier", "follow"].contains(&&*self.name)
     }
 

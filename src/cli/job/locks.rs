@@ -13,8 +13,12 @@ pub(super) enum MisplacedNameError {
 }
 
 pub(super) fn lock_specs(settings: &[JobSetting]) -> Result<Vec<LockSpec>, MisplacedNameError> {
-    let mut all = Vec::from_iter(settings.iter().filter(|one| one.key.is_service() || is_name(one)));
-    if all.iter().filter(|one| one.key.is_service()).count() == 1 {
+    let mut all = Vec::from_iter(
+        settings
+            .iter()
+            .filter(|one| one.key.is_lock_url() || is_name(one)),
+    );
+    if all.iter().filter(|one| one.key.is_lock_url()).count() == 1 {
         // The names of a single URL may also stand before it.
         all.sort_by_key(|one| is_name(one));
     }
@@ -22,7 +26,7 @@ pub(super) fn lock_specs(settings: &[JobSetting]) -> Result<Vec<LockSpec>, Mispl
     for setting in all {
         let value = setting.text().to_owned();
         match locks.last_mut() {
-            _ if setting.key.is_service() => locks.push(LockSpec {
+            _ if setting.key.is_lock_url() => locks.push(LockSpec {
                 url: value,
                 is_in_arguments: setting.at.is_none(),
                 name: None,

@@ -97,7 +97,9 @@ impl<V: JobCommand> Args for JobArgs<V> {
             .value_name("FILE")
             .value_parser(value_parser!(PathBuf))
             .help("The job's file. Its keys are the names of these flags, and a flag overrides its key");
-        command.arg(file).args(keys_of::<V>().map(JobKey::unrelated_flag))
+        command
+            .arg(file)
+            .args(keys_of::<V>().map(JobKey::flag_without_constraints))
     }
 
     fn augment_args_for_update(command: Command) -> Command {

@@ -18,7 +18,7 @@ pub(super) fn check_settings<V: JobCommand>(file: &mut JobFile, settings: &[JobS
     // A key with an invalid value gives no setting, but it must not be reported as missing too.
     let is_given =
         |key: &JobKey| file.place(&key.name).is_some() || settings.iter().any(|one| one.is(&key.name));
-    let lacks_lock = !KEYS.iter().any(|key| key.is_service() && is_given(key));
+    let lacks_lock = !KEYS.iter().any(|key| key.is_lock_url() && is_given(key));
     let lacks_command = V::takes("command") && !is_given(JobKey::named("command"));
     if lacks_lock {
         file.problem(
@@ -102,7 +102,7 @@ fn hold_problem(setting: &JobSetting) -> Option<String> {
 /// Reports a name whose lock is ambiguous. A name belongs to the URL before it, but top-level keys have no order,
 /// neither among themselves nor relative to the flags.
 fn check_names(file: &mut JobFile, settings: &[JobSetting]) {
-    let urls = Vec::from_iter(settings.iter().filter(|one| one.key.is_service()));
+    let urls = Vec::from_iter(settings.iter().filter(|one| one.key.is_lock_url()));
     if let [first, _, ..] = urls[..]
         && let Some(name) = settings
             .iter()

@@ -48,12 +48,12 @@ impl JobSetting {
     }
 
     pub(super) fn conflicts_with(&self, other: &JobSetting) -> bool {
-        self.key.excludes(other.key) || self.acting_key().excludes(other.acting_key())
+        self.key.excludes(other.key) || self.key_for_conflicts().excludes(other.key_for_conflicts())
     }
 
     /// The key whose conflicts apply. `if_busy` with `fail` or `skip` excludes all that `--try` excludes, but clap
     /// can't declare conflicts for single values.
-    fn acting_key(&self) -> &'static JobKey {
+    fn key_for_conflicts(&self) -> &'static JobKey {
         match self.is("if_busy") && self.value != "wait" {
             true => JobKey::named("try"),
             false => self.key,

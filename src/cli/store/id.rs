@@ -23,7 +23,7 @@ pub(super) fn identify(location: &LedgerLocation, configured: Option<&MarksId>) 
     let id = configured.cloned().map_or_else(random, Ok)?;
     let existing = id.assign(&location.metadata_lists()?)?;
     if let LedgerLocation::File(folder) = location {
-        leave_to_owner(folder);
+        chown_to_folder_owner(folder);
     }
     let mut text = format!("{location}: the marks have the id {existing}");
     match configured {
@@ -106,7 +106,7 @@ pub(in crate::cli) fn prepare(folder: &Path, id: &MarksId) -> Result<(), CliErro
 }
 
 /// Gives the files that root has created to the folder's owner. Otherwise the gate's user could not open them.
-fn leave_to_owner(folder: &Path) {
+fn chown_to_folder_owner(folder: &Path) {
     let Some(owner) = fs::metadata(folder).ok().filter(|about| about.uid() != 0) else {
         return;
     };

@@ -27,7 +27,7 @@ pub(super) struct ImportPlan {
     new: usize,
     same: usize,
     resets_added: usize,
-    resets_there: usize,
+    resets_already_present: usize,
 }
 
 impl ImportPlan {
@@ -49,14 +49,18 @@ impl ImportPlan {
         for (name, mark) in &imported.marks {
             progress.advance();
             match existing.marks.get(name) {
-                None => plan.add_mark(name, lifted(name, mark, held_floors).unwrap_or(*mark), None),
+                None => plan.add_mark(
+                    name,
+                    raised_to_floor(name, mark, held_floors).unwrap_or(*mark),
+                    None,
+                ),
                 existing => plan.add_mark(name, *mark, existing),
             }
         }
         for (name, mark) in &existing.marks {
-            let lifted = lifted(name, mark, offered_floors);
-            if let Some(lifted) = lifted.filter(|_| !imported.marks.contains_key(name)) {
-                plan.add_mark(name, lifted, Some(mark));
+            let raised_to_floor = raised_to_floor(name, mark, offered_floors);
+            if let Some(raised_to_floor) = raised_to_floor.filter(|_| !imported.marks.contains_key(name)) {
+                plan.add_mark(name, raised_to_floor, Some(mark));
             }
         }
         let mut floors = held_floors.clone();
@@ -107,7 +111,7 @@ impl ImportPlan {
             };
             if let Some(at) = existing.iter().position(is_same) {
                 existing.remove(at);
-                self.resets_there += 1;
+                self.resets_already_present += 1;
                 continue;
             }
             self.resets_added += 1;
@@ -131,7 +135,7 @@ impl ImportPlan {
         ));
         lines.push(format!(
             "resets   {} added, {} there already",
-            self.resets_added, self.resets_there
+            self.resets_added, self.resets_already_present
         ));
         for floor in self.floors.all() {
             let token = floor.mark.format.show(floor.mark.token);
@@ -148,7 +152,7 @@ impl ImportPlan {
 /// For a resource with a mark on only one side (the ledger or the export): that mark, raised to the other side's
 /// floor. `None` unless that floor is higher. The other side may have forgotten a higher mark of this resource, and a
 /// floor doesn't apply to a resource that has a mark.
-fn lifted(name: &str, mark: &Mark, floors: &Floors) -> Option<Mark> {
+fn raised_to_floor(name: &str, mark: &Mark, floors: &Floors) -> Option<Mark> {
     let token = floors.floor_for(name, mark.format)?.mark.token;
     (token > mark.token).then_some(Mark { token, ..*mark })
 }

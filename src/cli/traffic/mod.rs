@@ -38,7 +38,7 @@ pub(super) fn run(arguments: &TrafficArgs) -> Result<ExitCode, CliError> {
     let clients = arguments.admin.clients()?;
     if arguments.reset {
         for client in &clients {
-            checked(
+            error_for_gate_status(
                 client,
                 client.call("POST", RESET_PATH, Some(json!({})), TIME_LIMIT)?,
             )?;
@@ -48,7 +48,7 @@ pub(super) fn run(arguments: &TrafficArgs) -> Result<ExitCode, CliError> {
     }
     let mut report = TrafficReport::default();
     for client in &clients {
-        let response = checked(client, client.call("GET", PATH, None, TIME_LIMIT)?)?;
+        let response = error_for_gate_status(client, client.call("GET", PATH, None, TIME_LIMIT)?)?;
         report.join(serde_json::from_value(response.value).map_err(|_| not_a_gate_error())?);
     }
     if arguments.suggest {
@@ -67,7 +67,7 @@ pub(super) fn run(arguments: &TrafficArgs) -> Result<ExitCode, CliError> {
 }
 
 /// The response, or an error that names its gate.
-fn checked(client: &AdminClient, response: AdminResponse) -> Result<AdminResponse, CliError> {
+fn error_for_gate_status(client: &AdminClient, response: AdminResponse) -> Result<AdminResponse, CliError> {
     let address = client.address();
     if response.status == 404 && response.value["reason"] == "not-found" {
         return Err(CliError::runtime(format!(

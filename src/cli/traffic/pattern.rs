@@ -87,7 +87,7 @@ pub(super) fn for_path(shape: &str) -> Option<PatternDraft> {
         match piece {
             ShapePiece::Text(text) => {
                 *text = String::from_utf8(decoded(text)?).ok()?;
-                let segments: Vec<String> = text.split('/').map(fixed).collect();
+                let segments: Vec<String> = text.split('/').map(quote_literal).collect();
                 pattern += &segments.join("/");
             }
             ShapePiece::Id(_) | ShapePiece::Rest => pattern += &piece.to_string(),
@@ -101,7 +101,7 @@ pub(super) fn for_path(shape: &str) -> Option<PatternDraft> {
 pub(super) fn for_key(shape: &str) -> Option<PatternDraft> {
     let all = pieces(shape);
     let write = |piece: &ShapePiece| match piece {
-        ShapePiece::Text(text) => fixed(text),
+        ShapePiece::Text(text) => quote_literal(text),
         ShapePiece::Id(_) => piece.to_string(),
         ShapePiece::Rest => "*".into(),
     };
@@ -131,7 +131,7 @@ pub(super) fn is_command(text: &str) -> bool {
 }
 
 /// Quotes a text that could be read as the syntax of a pattern.
-fn fixed(text: &str) -> String {
+fn quote_literal(text: &str) -> String {
     let is_plain = |character: char| character.is_alphanumeric() || "-_.:/".contains(character);
     match text.chars().all(is_plain) && !text.starts_with(':') || text == ":" {
         true => text.into(),

@@ -30,7 +30,7 @@ impl AwsFile {
     }
 
     pub fn at(written: OsString) -> AwsFile {
-        let path = expanded(written);
+        let path = expand_path(written);
         let text = text_of(&path);
         AwsFile {
             ini: text.as_deref().map(IniFile::read).unwrap_or_default(),
@@ -73,7 +73,7 @@ fn text_of(path: &Path) -> io::Result<String> {
 }
 
 /// Expands `$NAME`, `${NAME}` and `~/` in a path. botocore does that too, because cron and systemd don't.
-fn expanded(written: OsString) -> PathBuf {
+fn expand_path(written: OsString) -> PathBuf {
     let path = PathBuf::from(
         written
             .to_str()

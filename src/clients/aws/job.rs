@@ -29,7 +29,7 @@ pub(super) enum FoundKeys {
 }
 
 /// A cache of the last source, its keys, and when to fetch them again. One command signs many requests.
-static LAST: Mutex<Option<(RoleSource, Credentials, Option<SystemTime>)>> = Mutex::new(None);
+static CACHED_ROLE_KEYS: Mutex<Option<(RoleSource, Credentials, Option<SystemTime>)>> = Mutex::new(None);
 
 impl JobAwsEnvironment {
     pub(super) fn of_process() -> JobAwsEnvironment {
@@ -66,11 +66,11 @@ impl JobAwsEnvironment {
             .get("AWS_WEB_IDENTITY_TOKEN_FILE", "web_identity_token_file")
             .is_some();
         let mut sections = self.profile.in_any_form().filter(|_| !has_role);
-        sections.find_map(|values| fixed(|key| values.get(key).cloned()))
+        sections.find_map(|values| static_credentials(|key| values.get(key).cloned()))
     }
 
     fn in_variables(&self) -> Option<Credentials> {
-        fixed(|key| (self.variable)(&key.to_uppercase()))
+        static_credentials(|key| (self.variable)(&key.to_uppercase()))
     }
 
     fn in_profile(&self) -> Result<Option<FoundKeys>, KeysError> {
@@ -87,7 +87,7 @@ impl JobAwsEnvironment {
         }
         self.refuse_key(&["login_session"])?;
         if let Some(line) = profile.get("credential_process") {
-            let words = split_words(&line).ok_or(KeysError::Line)?;
+            let words = split_words(&line).ok_or(KeysError::MalformedProcessLine)?;
             return Ok(Some(FoundKeys::Role(RoleSource::Process(words))));
         }
         Ok(in_section(&profile.config, profile.name(), profile.in_config())?.map(FoundKeys::Fixed))
@@ -181,7 +181,7 @@ impl JobAwsEnvironment {
 
 /// Fetches the source's keys, unless the cached ones are in the first half of their lifetime.
 pub(super) async fn keys_of(source: RoleSource) -> Result<Credentials, KeysError> {
-    if let Some((last, keys, due)) = &*LAST.lock()
+    if let Some((last, keys, due)) = &*CACHED_ROLE_KEYS.lock()
         && *last == source
         && due.is_none_or(|due| SystemTime::now() < due)
     {
@@ -192,7 +192,7 @@ pub(super) async fn keys_of(source: RoleSource) -> Result<Credentials, KeysError
     let due = keys
         .expiry()
         .map(|end| now + end.duration_since(now).unwrap_or_default() / 2);
-    *LAST.lock() = Some((source, keys.clone(), due));
+    *CACHED_ROLE_KEYS.lock() = Some((source, keys.clone(), due));
     Ok(keys)
 }
 
@@ -206,7 +206,8 @@ fn in_section(
         return Ok(None);
     };
     let place = format!("the profile {name:?} of {}", file.path.display());
-    let Some(keys) = fixed(|key| values.get(key).filter(|value| !value.is_empty()).cloned()) else {
+    let Some(keys) = static_credentials(|key| values.get(key).filter(|value| !value.is_empty()).cloned())
+    else {
         return Err(ProfileError::HalfPair { place });
     };
     // Only the access key is checked for quotes and comments. A secret may contain any character, and the store
@@ -232,7 +233,7 @@ fn in_section(
     Ok(Some(keys))
 }
 
-fn fixed(get: impl Fn(&str) -> Option<String>) -> Option<Credentials> {
+fn static_credentials(get: impl Fn(&str) -> Option<String>) -> Option<Credentials> {
     let token = get("aws_security_token").or_else(|| get("aws_session_token"));
     Some(Credentials::new(
         get(ACCESS_KEY)?,

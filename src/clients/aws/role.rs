@@ -92,7 +92,7 @@ impl AwsRole {
     }
 
     /// The time of the next attempt. After a failure, `retry` is the next pause of [`AwsRole::retry`].
-    pub fn due(&self, retry: Option<Duration>) -> RenewalDeadline {
+    pub fn next_renewal(&self, retry: Option<Duration>) -> RenewalDeadline {
         let pause = pause(self.remaining_lifetime(), retry);
         RenewalDeadline(SystemTime::now() + pause, Instant::now() + pause)
     }

@@ -31,7 +31,7 @@ pub(crate) enum KeysError {
     #[error("the job's address of STS can't be used: {0}; correct AWS_ENDPOINT_URL_STS")]
     StsUrl(&'static str),
     #[error("credential_process in the job's profile is empty, or has a quote or a backslash without an end")]
-    Line,
+    MalformedProcessLine,
     #[error(transparent)]
     Profile(Box<ProfileError>),
 }

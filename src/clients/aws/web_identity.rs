@@ -184,12 +184,12 @@ fn without_token(text: &str, token: &str) -> String {
     let text = text.replace(token, HIDDEN).replace(&encoded(token), HIDDEN);
     let printable = text.chars().map(|c| if c.is_ascii_graphic() { c } else { ' ' });
     let mut line: String = printable.take(SHOWN_MAX).collect();
-    let is_piece = |at: &usize| token.contains(&line[*at..][..PIECE]);
-    let pieces: Vec<_> = (0..line.len().saturating_sub(PIECE - 1))
+    let is_piece = |at: &usize| token.contains(&line[*at..][..MASKED_RUN_LEN]);
+    let pieces: Vec<_> = (0..line.len().saturating_sub(MASKED_RUN_LEN - 1))
         .filter(is_piece)
         .collect();
     for at in pieces {
-        line.replace_range(at..at + PIECE, &"*".repeat(PIECE));
+        line.replace_range(at..at + MASKED_RUN_LEN, &"*".repeat(MASKED_RUN_LEN));
     }
     line
 }
@@ -199,7 +199,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const BYTES_MAX: usize = 64 << 10;
 const SHOWN_MAX: usize = 200;
 /// A run of this many characters is masked if it also occurs in the token.
-const PIECE: usize = 8;
+const MASKED_RUN_LEN: usize = 8;
 const HIDDEN: &str = "(the token)";
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ impl MemberDialer {
         let stream = match &self.tls {
             Some(tls) => {
                 let tls = tls.load().map_err(io::Error::other)?.for_host(&self.address.0);
-                let mut stream = tls.connect(socket).await.map_err(of_handshake)?;
+                let mut stream = tls.connect(socket).await.map_err(with_handshake_hint)?;
                 *self.failure.lock() = stream.failure_slot();
                 stream
             }
@@ -115,11 +115,11 @@ impl MemberDialer {
 }
 
 /// Adds a hint to a failed handshake. A member without TLS closes the connection without a response.
-fn of_handshake(error: io::Error) -> io::Error {
+fn with_handshake_hint(error: io::Error) -> io::Error {
     let hint = "if this member has no TLS, write etcd:// for a lock, and http:// for the marks";
     match error.kind() {
         kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
-            io::Error::new(kind, ContextError::hinted(error, format!(" ({hint})")))
+            io::Error::new(kind, ContextError::hint_only(error, format!(" ({hint})")))
         }
         _ => error,
     }

@@ -38,9 +38,9 @@ struct EtcdLoginState {
     /// There is no valid login, so requests wait for the next one.
     is_expired: bool,
     /// No request has succeeded since the latest login.
-    is_unproven: bool,
+    awaits_first_success: bool,
     /// When the oldest request since the last response was sent. Only requests whose token etcd checks count.
-    silent_since: Option<Instant>,
+    unanswered_since: Option<Instant>,
     /// The running attempt. A failed attempt stays here until its backoff is over.
     attempt: Option<LoginAttempt>,
     pause: Backoff,
@@ -54,8 +54,8 @@ impl EtcdLogin {
             token: None,
             count: 0,
             is_expired: true,
-            is_unproven: false,
-            silent_since: None,
+            awaits_first_success: false,
+            unanswered_since: None,
             attempt: None,
             pause: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         };
@@ -102,9 +102,11 @@ impl EtcdLogin {
         credentials: &CredentialsProvider,
     ) -> Option<LoginAttempt> {
         let mut state = self.state.lock();
-        let is_doubtful = state.silent_since.is_some_and(|at| at.elapsed() > SILENCE_MAX);
+        let is_doubtful = state
+            .unanswered_since
+            .is_some_and(|at| at.elapsed() > SILENCE_MAX);
         if state.attempt.is_none() && (state.is_expired || is_doubtful) {
-            let delay = match std::mem::take(&mut state.is_unproven) {
+            let delay = match std::mem::take(&mut state.awaits_first_success) {
                 true => state.pause.next(),
                 false => Duration::ZERO,
             };
@@ -143,7 +145,7 @@ impl EtcdLogin {
         }
         let mut state = self.state.lock();
         state.attempt = None;
-        state.silent_since = None;
+        state.unanswered_since = None;
     }
 
     /// Wraps a channel so that it adds the auth token to each request.
@@ -159,7 +161,7 @@ impl EtcdLogin {
             async move {
                 let response = response.await;
                 if is_checked && response.is_ok() {
-                    state.lock().silent_since = None;
+                    state.lock().unanswered_since = None;
                 }
                 response
             }
@@ -178,7 +180,7 @@ impl EtcdLoginState {
         };
         request.headers_mut().insert("token", token);
         if is_checked {
-            self.silent_since.get_or_insert_with(Instant::now);
+            self.unanswered_since.get_or_insert_with(Instant::now);
         }
         is_checked
     }
@@ -187,7 +189,7 @@ impl EtcdLoginState {
         self.token = token;
         self.count += 1;
         self.is_expired = false;
-        self.is_unproven = true;
+        self.awaits_first_success = true;
     }
 
     /// Records the result of a request that was sent after `count` logins. A result from an older login is ignored.
@@ -196,7 +198,7 @@ impl EtcdLoginState {
             _ if count != self.count => {}
             Some(error) => self.is_expired |= needs_login(error),
             None => {
-                self.is_unproven = false;
+                self.awaits_first_success = false;
                 self.pause.reset();
             }
         }

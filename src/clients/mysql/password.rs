@@ -15,7 +15,7 @@ pub(crate) fn encrypt(pem: &[u8], secret: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// XORs the password with the server's nonce, which is the step before the encryption.
-pub(crate) fn mixed(bytes: &[u8], nonce: &[u8]) -> Vec<u8> {
+pub(crate) fn xor_with_nonce(bytes: &[u8], nonce: &[u8]) -> Vec<u8> {
     let pairs = bytes.iter().zip(nonce.iter().cycle());
     pairs.map(|(byte, other)| byte ^ other).collect()
 }

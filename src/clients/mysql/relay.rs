@@ -11,15 +11,15 @@ use mysql_async::{Conn, DriverError, Error, Opts, OptsBuilder, ServerError, SslO
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener};
 
-use super::password::{encrypt, mixed};
+use super::password::{encrypt, xor_with_nonce};
 use super::{LOGIN_DENIED, TlsRequirement, UnknownPluginError};
 use crate::base::ByteBuf;
 use crate::clients::ConnectionEnd;
 use crate::net::{AsyncIoAdapter, CertRules, CertVerifier, ClientTls, FileContents, NetStream, VerifyLevel};
 use crate::wire::conversation::SqlConversation;
 use crate::wire::mysql::{
-    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, ERR, HEADER, LOGIN_MAX, MORE_DATA, MysqlConversation, MysqlGreeting, OK,
-    SWITCH, header, packet, switched_nonce,
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, AUTH_SWITCH, ERR, HEADER, LOGIN_MAX, MORE_DATA, MysqlConversation,
+    MysqlGreeting, OK, header, packet, switched_nonce,
 };
 
 /// Logs in over a new connection to the server.
@@ -94,7 +94,7 @@ async fn relay(
     library.write(0, &payload).await?;
     let (_, mut login) = library.read().await?;
     let check = PasswordCheck {
-        shift: u8::from(tls.is_some()),
+        sequence_offset: u8::from(tls.is_some()),
         nonce: greeting.nonce().to_vec(),
         takes_clear_text: tls.is_some() || options.socket().is_some(),
         has_switched: false,
@@ -105,7 +105,7 @@ async fn relay(
         server.write(1, request).await?;
         server = RelaySide::of(tls.upgrade(server.stream).await?);
     }
-    server.write(1 + check.shift, &login).await?;
+    server.write(1 + check.sequence_offset, &login).await?;
     if !check.run(&mut library, &mut server).await? {
         return Ok(None);
     }
@@ -117,7 +117,7 @@ async fn relay(
 /// Relays the authentication packets between the client's login and the server's OK or error.
 struct PasswordCheck {
     /// How many sequence numbers the relay has used for its own packets, which the library doesn't see.
-    shift: u8,
+    sequence_offset: u8,
     nonce: Vec<u8>,
     /// The connection to the server has TLS or is a Unix socket, so the password needs no encryption.
     takes_clear_text: bool,
@@ -132,15 +132,17 @@ impl PasswordCheck {
             let (sequence, mut payload) = tokio::select! {
                 read = library.read() => {
                     let (sequence, payload) = read?;
-                    server.write(sequence.wrapping_add(self.shift), &payload).await?;
+                    server.write(sequence.wrapping_add(self.sequence_offset), &payload).await?;
                     continue;
                 }
                 read = server.read() => read?,
             };
-            if payload.first() == Some(&SWITCH) {
+            if payload.first() == Some(&AUTH_SWITCH) {
                 self.switch(&mut payload)?;
             }
-            library.write(sequence.wrapping_sub(self.shift), &payload).await?;
+            library
+                .write(sequence.wrapping_sub(self.sequence_offset), &payload)
+                .await?;
             match payload.first() {
                 Some(&kind @ (OK | ERR)) => return Ok(kind == OK),
                 _ if payload.starts_with(&ASKS_FOR_PASSWORD) && !self.takes_clear_text => {
@@ -183,9 +185,9 @@ impl PasswordCheck {
         server.write(sequence.wrapping_add(1), &ASKS_FOR_KEY).await?;
         let (sequence, response) = server.read().await?;
         let key = response.strip_prefix(&[MORE_DATA]);
-        let encrypted = key.and_then(|key| encrypt(key, &mixed(password, &self.nonce)));
+        let encrypted = key.and_then(|key| encrypt(key, &xor_with_nonce(password, &self.nonce)));
         let encrypted = encrypted.ok_or_else(|| io::Error::other(NEEDS_TLS))?;
-        self.shift = self.shift.wrapping_add(2);
+        self.sequence_offset = self.sequence_offset.wrapping_add(2);
         server.write(sequence.wrapping_add(1), &encrypted).await
     }
 }

@@ -88,7 +88,7 @@ impl JobFile {
     }
 
     /// Reads a flag. Returns the key's position if the flag is `true`.
-    pub(crate) fn switch(&mut self, key: &str) -> Option<FilePosition> {
+    pub(crate) fn enabled_flag(&mut self, key: &str) -> Option<FilePosition> {
         self.read(key, |reader, item| Flag::read(reader, item)?.then_some(item.at))
     }
 
@@ -208,7 +208,7 @@ fn top_entries(
             reader.problem(entry.at, message);
             return None;
         }
-        respell_keys(reader, Arc::make_mut(entries), names);
+        normalize_keys(reader, Arc::make_mut(entries), names);
     }
     let keys = names
         .iter()
@@ -222,7 +222,7 @@ fn top_entries(
 }
 
 /// Replaces `-` by `_` in the known keys, and reports a key that the file has in two spellings.
-fn respell_keys(reader: &mut ConfigReader, entries: &mut [YamlEntry], names: &[&str]) {
+fn normalize_keys(reader: &mut ConfigReader, entries: &mut [YamlEntry], names: &[&str]) {
     for name in names {
         let mut spellings = entries
             .iter_mut()

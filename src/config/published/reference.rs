@@ -84,7 +84,7 @@ impl ReferenceTables {
     /// The rows for these keys. For each key with a nested map, this also adds that map's table.
     fn rows(&mut self, path: &str, protocol: Option<&str>, keys: &[KeyDefinition]) -> Vec<ReferenceRow> {
         let row = |key: &KeyDefinition| {
-            let mut value = in_words(&key.shape);
+            let mut value = describe_shape(&key.shape);
             if let Some((_, inner)) = nested_section(&key.shape) {
                 value = link(&value, &self.add_map(key_path(path, key.name), protocol, &inner));
             }
@@ -157,7 +157,7 @@ fn default(key: &KeyDefinition) -> String {
     }
 }
 
-fn in_words(of: &ValueShape) -> String {
+fn describe_shape(of: &ValueShape) -> String {
     match of {
         ValueShape::Scalar(what, ..) => (*what).to_owned(),
         ValueShape::Words(words) => listed(words),
@@ -165,10 +165,10 @@ fn in_words(of: &ValueShape) -> String {
             ValueShape::Scalar(_, several, _) => format!("a list of {several}"),
             _ => "a list of maps".to_owned(),
         },
-        ValueShape::OneOrMore(inner) => format!("{}, or a list", in_words(inner)),
+        ValueShape::OneOrMore(inner) => format!("{}, or a list", describe_shape(inner)),
         ValueShape::Pairs => "names and their values".to_owned(),
         ValueShape::Section(..) => "a map".to_owned(),
-        ValueShape::Either(value, _) => format!("{}, or a map", in_words(value)),
+        ValueShape::Either(value, _) => format!("{}, or a map", describe_shape(value)),
         ValueShape::Listeners => "a list of maps".to_owned(),
     }
 }

@@ -94,7 +94,7 @@ pub struct FenceCore {
     /// An operator's reset that is not durable yet.
     reset: Option<Token>,
     /// The *doubts*: for each flight in doubt, the moment at which it counts as settled. The earliest comes first.
-    doubts: SmallVec<[Moment; 2]>,
+    doubt_deadlines: SmallVec<[Moment; 2]>,
 }
 
 /// How long the fence waits after the ledger has failed, before it asks the ledger again.
@@ -110,14 +110,14 @@ impl FenceCore {
             highest: mark,
             step: FenceStep::Open,
             reset: None,
-            doubts: SmallVec::new(),
+            doubt_deadlines: SmallVec::new(),
         }
     }
 
     /// Whether [`FenceCore::at_rest`] would rebuild the same core, so that this one can be dropped.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
-        self.step == FenceStep::Open && self.doubts.is_empty()
+        self.step == FenceStep::Open && self.doubt_deadlines.is_empty()
     }
 
     /// The highest token seen.
@@ -141,7 +141,7 @@ impl FenceCore {
     /// How many flights are in doubt at `now`.
     #[must_use]
     pub fn in_doubt(&self, now: Moment) -> usize {
-        self.doubts.len() - self.doubts.partition_point(|until| *until <= now)
+        self.doubt_deadlines.len() - self.doubt_deadlines.partition_point(|until| *until <= now)
     }
 
     /// Compares a claim with the highest token seen. Changes nothing (S1, S3, S15).
@@ -228,8 +228,8 @@ impl FenceCore {
     /// expired.
     pub fn advance(&mut self, fast_path: &FastPath, now: Moment, not_before: Moment) -> FenceEffects {
         // The doubts are sorted by their end, so this stays cheap when a lost connection leaves thousands of them.
-        let ended = self.doubts.partition_point(|until| *until <= now);
-        self.doubts.drain(..ended);
+        let ended = self.doubt_deadlines.partition_point(|until| *until <= now);
+        self.doubt_deadlines.drain(..ended);
         let effects = match self.step {
             FenceStep::Open | FenceStep::Committing(_) => FenceEffects::default(),
             FenceStep::Unstored { retry_at } if now < retry_at => FenceEffects::timer(retry_at),
@@ -245,7 +245,12 @@ impl FenceCore {
         if fast_path.committed() > 0 {
             return FenceEffects::default(); // the last of them calls `advance` again
         }
-        let wait_until = self.doubts.last().copied().unwrap_or_default().max(not_before);
+        let wait_until = self
+            .doubt_deadlines
+            .last()
+            .copied()
+            .unwrap_or_default()
+            .max(not_before);
         if now < wait_until {
             return FenceEffects::timer(wait_until);
         }
@@ -349,8 +354,8 @@ impl FenceCore {
         now: Moment,
         not_before: Moment,
     ) -> FenceEffects {
-        if let Some(at) = self.doubts.iter().rposition(|other| *other == until) {
-            self.doubts.remove(at);
+        if let Some(at) = self.doubt_deadlines.iter().rposition(|other| *other == until) {
+            self.doubt_deadlines.remove(at);
         }
         self.advance(fast_path, now, not_before)
     }
@@ -364,8 +369,8 @@ impl FenceCore {
         now: Moment,
         not_before: Moment,
     ) -> FenceEffects {
-        let at = self.doubts.partition_point(|other| *other <= until);
-        self.doubts.insert(at, until);
+        let at = self.doubt_deadlines.partition_point(|other| *other <= until);
+        self.doubt_deadlines.insert(at, until);
         let _last = fast_path.settle(); // `advance` below looks at the count itself
         let effects = self.advance(fast_path, now, not_before);
         // Set a timer even if no raise is waiting, so that the doubt is removed when it ends.
@@ -397,7 +402,7 @@ impl FenceCore {
             FenceStep::Committing(_) => assert!(
                 fast_path.is_shut()
                     && fast_path.committed() == 0
-                    && self.doubts.iter().all(|until| *until <= now),
+                    && self.doubt_deadlines.iter().all(|until| *until <= now),
                 "F4: all older flights have settled before the mark is stored: {self:?} {fast_path:?}"
             ),
         }

@@ -283,7 +283,7 @@ impl FastPath {
     }
 
     /// Keeps the requests that were admitted so far from committing. The mark stays. The caller must hold the core's lock.
-    pub(crate) fn interrupt(&self) {
+    pub(crate) fn advance_generation(&self) {
         let next =
             |word: u64| Some(word & !GENERATION_MASK | word.wrapping_add(GENERATION) & GENERATION_MASK);
         let _never_fails = self.word.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);

@@ -2,7 +2,7 @@
 //! still be the one that the reset was ordered for.
 //!
 //! A reset first waits for older writes. If all gates are active, another gate can change the mark meanwhile. The
-//! reset must not undo that change, so [`ResetPrecondition::after`] checks each new view of the resource in etcd.
+//! reset must not undo that change, so [`ResetPrecondition::checked_against`] checks each new view of the resource in etcd.
 
 use super::ResourceView;
 use crate::base::Token;
@@ -20,7 +20,7 @@ pub(super) enum ResetPrecondition {
 }
 
 impl ResetPrecondition {
-    pub(super) fn after(self, view: &ResourceView) -> ResetPrecondition {
+    pub(super) fn checked_against(self, view: &ResourceView) -> ResetPrecondition {
         let revision = view.mark.map_or(Revision(0), |(_, revision)| revision);
         let is_same = match self {
             ResetPrecondition::Token(token) => token == view.mark.map(|(level, _)| level.token),
@@ -34,7 +34,7 @@ impl ResetPrecondition {
     }
 
     /// Whether the latest view has the expected mark.
-    pub(super) fn is_present(self) -> bool {
+    pub(super) fn has_expected_mark(self) -> bool {
         matches!(self, ResetPrecondition::Revision(_))
     }
 }

@@ -152,7 +152,7 @@ impl Membership {
         if !self.is_pending {
             self.reset_precondition = self
                 .reset_precondition
-                .map(|precondition| precondition.after(&self.view));
+                .map(|precondition| precondition.checked_against(&self.view));
         }
     }
 
@@ -281,7 +281,10 @@ impl Membership {
             )]);
         }
         let settled = others.iter().copied().filter(|gate| (context.is_settled)(*gate));
-        let cleared: Vec<PlannedOp> = settled.take(CLEARED_MAX).map(PlannedOp::Clear).collect();
+        let cleared: Vec<PlannedOp> = settled
+            .take(RECORDS_DELETED_PER_TXN_MAX)
+            .map(PlannedOp::Clear)
+            .collect();
         let publish = self.publish_op(context);
         let has_to_write = publish.is_some() || self.is_view_outdated || self.view.is_user;
         let otherwise: Vec<PlannedOp> = [self.wait_op()].into_iter().chain(publish).collect();
@@ -309,7 +312,7 @@ impl Membership {
                     PlannedOp::Unuse,
                 ]
             }),
-            _ if self.has_reset_to_come() && !self.is_pending => None,
+            _ if self.has_undropped_reset() && !self.is_pending => None,
             Some(PendingChange::Raise(level)) => {
                 // If this gate's higher token was pending before and is not now, a reset has dropped it.
                 let leads =
@@ -330,7 +333,11 @@ impl Membership {
             self.view.want.map(|pending| pending.0),
         ) {
             (_, Some(PendingChange::Reset(..))) => return None,
-            (LocalChange::Reset(_), _) if self.reset_precondition.is_some_and(|mark| !mark.is_present()) => {
+            (LocalChange::Reset(_), _)
+                if self
+                    .reset_precondition
+                    .is_some_and(|mark| !mark.has_expected_mark()) =>
+            {
                 return None;
             }
             (LocalChange::Reset(level), _) => PendingChange::Reset(level, context.me),
@@ -347,7 +354,7 @@ impl Membership {
     }
 
     /// Whether this gate has a reset of its own that was not dropped.
-    fn has_reset_to_come(&self) -> bool {
+    fn has_undropped_reset(&self) -> bool {
         matches!(self.own, Some(LocalChange::Reset(_))) && !self.has_dropped_reset()
     }
 
@@ -400,7 +407,7 @@ impl Membership {
             (None, _) | (_, None) => false,
         };
         self.check_reset_precondition();
-        let is_to_come = self.has_reset_to_come() || self.own_raise(context).is_some();
+        let is_to_come = self.has_undropped_reset() || self.own_raise(context).is_some();
         let highest = mark.map(|mark| mark.token).or(context.floor);
         let is_joined = match self.goal {
             MembershipGoal::Unjoined | MembershipGoal::Joined => return None,
@@ -457,4 +464,4 @@ impl Membership {
 }
 
 /// How many usage records of ended gates one plan deletes at most. A transaction has room for few operations.
-const CLEARED_MAX: usize = 8;
+const RECORDS_DELETED_PER_TXN_MAX: usize = 8;

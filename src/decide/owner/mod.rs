@@ -30,7 +30,7 @@ pub use crate::released::names::decide::owner::*;
 pub(crate) const ALIVE_TTL_MAX: Duration = Duration::from_secs(5);
 /// The holder leaves the last tenth of a lease unused, because two clocks may run at different speeds. A real
 /// clock drifts by far less.
-const MARGIN_PART: u32 = 10;
+const MARGIN_DIVISOR: u32 = 10;
 /// The longest unused part of a lease. For a lease of one minute, this still allows for clocks that differ by 1.6 %.
 const MARGIN_MAX: Duration = Duration::from_secs(1);
 
@@ -48,7 +48,7 @@ pub fn valid_until(sent_at: Moment, ttl: Duration) -> Moment {
 /// The part of a lease of `ttl` that the holder leaves unused.
 #[must_use]
 pub fn margin(ttl: Duration) -> Duration {
-    (ttl / MARGIN_PART).min(MARGIN_MAX)
+    (ttl / MARGIN_DIVISOR).min(MARGIN_MAX)
 }
 
 /// For how long this instance is sure to be the owner.

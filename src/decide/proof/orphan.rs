@@ -69,7 +69,7 @@ impl ProbeFinding {
     }
 
     /// Replaces this finding with one from another server, if that says more.
-    pub(crate) fn improve(&mut self, other: ProbeFinding) {
+    pub(crate) fn replace_if_more_informative(&mut self, other: ProbeFinding) {
         if matches!(self, ProbeFinding::Unprovable(NoProofReason::Elsewhere(_)))
             || self.is_inconclusive() && !other.is_inconclusive()
         {
@@ -202,7 +202,7 @@ impl OrphanedSession {
             _ if timed == RaiseWait::Over && registry.client_probers.have_yet_to_probe(self) => {
                 RaiseWait::Proof
             }
-            _ if now > state.until + UNCHECKED_MAX => RaiseWait::Over,
+            _ if now > state.until + UNPROVEN_RETENTION => RaiseWait::Over,
             // Another login, or a later probe, may still see the session.
             Some(ProbeFinding::Unprovable(_)) | None => timed.max(RaiseWait::Unchecked),
         }
@@ -224,7 +224,7 @@ impl OrphanedSession {
 // ---- where to probe
 
 impl OrphanedSession {
-    pub(crate) fn is_at_home(&self, upstream: &str) -> bool {
+    pub(crate) fn has_home_at(&self, upstream: &str) -> bool {
         self.state.lock().search.is_home(upstream)
     }
 
@@ -240,7 +240,7 @@ impl OrphanedSession {
     }
 
     /// Whether this prover should probe for the session. Other upstreams are only tried after the session's homes.
-    pub(crate) fn is_sought_at(&self, prover: &str) -> bool {
+    pub(crate) fn should_probe_at(&self, prover: &str) -> bool {
         let state = self.state.lock();
         let upstreams = self.upstreams.lock();
         let search = &state.search;
@@ -252,7 +252,7 @@ impl OrphanedSession {
     }
 
     /// Whether this prover has not probed for the session yet.
-    pub(crate) fn is_new_at(&self, prover: &str) -> bool {
+    pub(crate) fn is_unprobed_at(&self, prover: &str) -> bool {
         let state = self.state.lock();
         state.search.is_unprobed(prover) || state.search.is_home(prover) && state.finding.is_none()
     }
@@ -261,14 +261,14 @@ impl OrphanedSession {
     pub(crate) fn has_prover(&self) -> bool {
         let state = self.state.lock();
         let upstreams = self.upstreams.lock();
-        state.search.has_home_among(&upstreams.provers) || state.search.is_pending(&upstreams)
+        state.search.has_home_among(&upstreams.provers) || state.search.awaits_first_probes(&upstreams)
     }
 
     /// Why the session was not found, if it is stray and each prover has probed for it.
     pub(crate) fn why_not_found(&self) -> Option<String> {
         let state = self.state.lock();
         let upstreams = self.upstreams.lock();
-        let is_given_up = state.search.is_stray(&upstreams) && !state.search.is_pending(&upstreams);
+        let is_given_up = state.search.is_stray(&upstreams) && !state.search.awaits_first_probes(&upstreams);
         is_given_up.then(|| state.search.why_not_found(&upstreams))
     }
 
@@ -325,7 +325,7 @@ impl OrphanState {
     fn awaits_probe(&self, upstreams: &ProofUpstreams) -> bool {
         self.finding.is_none() && self.search.has_home_among(&upstreams.provers)
             || !self.probes_requested.is_disjoint(&upstreams.provers)
-            || self.search.is_pending(upstreams)
+            || self.search.awaits_first_probes(upstreams)
     }
 }
 
@@ -336,7 +336,7 @@ pub(crate) struct OrphanRegistry {
     upstreams: Arc<Mutex<ProofUpstreams>>,
     pub(crate) client_probers: ClientProbers,
     /// Wakes the tasks that probe when there is a new orphan.
-    pub(crate) opened: Notify,
+    pub(crate) orphan_added: Notify,
     count: AtomicU64,
 }
 
@@ -391,7 +391,7 @@ impl OrphanRegistry {
 
     /// Makes raises wait for one more probe at this upstream, because a new lock holder has come. It applies to stray
     /// orphans and to those with a home there, but only if their timed wait is over or could end before that probe. The
-    /// caller has to notify [`OrphanRegistry::opened`].
+    /// caller has to notify [`OrphanRegistry::orphan_added`].
     pub(crate) fn request_probe(&self, upstream: &str) {
         let soon = Instant::now() + PROBE_DELAY_USUAL;
         for orphan in self.unresolved() {
@@ -403,7 +403,7 @@ impl OrphanRegistry {
                 // Regular probes skip an upstream that has led to another server. But its DNS name or its primary may
                 // have changed since, so wake the probing tasks.
                 if state.search.is_ruled_out(upstream) {
-                    self.opened.notify_waiters();
+                    self.orphan_added.notify_waiters();
                 }
             }
         }
@@ -425,4 +425,4 @@ impl OrphanRegistry {
 /// A probe usually follows the arrival of a new holder within this time.
 const PROBE_DELAY_USUAL: Duration = Duration::from_millis(500);
 /// How long an orphan without proof is kept after its wait is over.
-const UNCHECKED_MAX: Duration = Duration::from_secs(3600);
+const UNPROVEN_RETENTION: Duration = Duration::from_secs(3600);

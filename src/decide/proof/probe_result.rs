@@ -53,7 +53,7 @@ impl ProbeSync {
     /// The next step. When it is done, or if there is none, call [`ProbeSync::record`].
     pub(crate) fn next(&self, local: LocalProbeState, stored: StoredProbeResult) -> Option<ProbeSyncStep> {
         let is_alive_here = local.times_alive > self.times_alive
-            || local.latest == Some(ProbeResult::Alive) && !self.has_to_take(stored);
+            || local.latest == Some(ProbeResult::Alive) && !self.has_newer_stored_result(stored);
         match (local.latest, stored.probe_result) {
             _ if stored.revision < self.revision => None,
             (Some(ProbeResult::Gone), Some(ProbeResult::Gone)) => None,
@@ -62,7 +62,9 @@ impl ProbeSync {
             (_, None | Some(ProbeResult::OutOfSight)) if is_alive_here => {
                 Some(ProbeSyncStep::Write(ProbeResult::Alive))
             }
-            (_, Some(probe_result)) if self.has_to_take(stored) => Some(ProbeSyncStep::Take(probe_result)),
+            (_, Some(probe_result)) if self.has_newer_stored_result(stored) => {
+                Some(ProbeSyncStep::Take(probe_result))
+            }
             (Some(ProbeResult::OutOfSight), Some(ProbeResult::Alive)) => {
                 Some(ProbeSyncStep::Write(ProbeResult::OutOfSight))
             }
@@ -79,7 +81,7 @@ impl ProbeSync {
     }
 
     /// Whether the key has a newer result than the orphan. The orphan must not time out before it has that result.
-    pub(crate) fn has_to_take(&self, stored: StoredProbeResult) -> bool {
+    pub(crate) fn has_newer_stored_result(&self, stored: StoredProbeResult) -> bool {
         stored.probe_result.is_some() && stored.revision > self.revision
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct SettledParts {
 }
 
 impl SettledParts {
-    pub(crate) fn is_all(&self) -> bool {
+    pub(crate) fn is_all_settled(&self) -> bool {
         self.unrecorded && !self.sessions.contains(&false)
     }
 }
@@ -95,7 +95,7 @@ impl UncleanRun {
             is_complete: left.is_complete,
             until,
         };
-        registry.opened.notify_waiters();
+        registry.orphan_added.notify_waiters();
         unclean_run
     }
 

@@ -280,19 +280,19 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
             self.notify(ResourceNotification::RaiseBegun(origin));
         }
         if self.fast_path.is_vacant() {
-            self.occupy(origin());
+            self.record_known_holder(origin());
         }
         self.push_effects(effects);
     }
 
     /// Records that the highest token has a known holder now. So far it had none: the fence was *vacant*.
-    fn occupy(&mut self, origin: O) {
+    fn record_known_holder(&mut self, origin: O) {
         let machine = &mut *self.machine;
         self.fast_path.set_vacant(false);
         machine.raised_by = Some(origin.clone());
         let step = machine.core.step();
         if matches!(step, FenceStep::Committing(persist) if Some(persist.token) == machine.core.highest()) {
-            machine.storing_for = Some(origin.clone());
+            machine.persisting_origin = Some(origin.clone());
         }
         let mark = machine.core.mark().filter(|_| step == FenceStep::Open);
         self.notify(ResourceNotification::Occupied { mark, origin });

@@ -124,7 +124,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
     }
 
     fn persist(&mut self, persist: PersistRequest) {
-        self.machine.storing_for.clone_from(&self.machine.raised_by);
+        self.machine.persisting_origin.clone_from(&self.machine.raised_by);
         let level = self.level(persist.token);
         let own = match persist.reset {
             true => self
@@ -174,14 +174,14 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         let not_before = self.pending_change_not_before(now);
         let effects = match response {
             LedgerResponse::Failed => self.machine.core.durable(self.fast_path, false, now, not_before),
-            LedgerResponse::Done => self.conclude(persist, &self.reply_to(persist), now, not_before),
+            LedgerResponse::Done => self.conclude(persist, &self.implied_reply(persist), now, not_before),
             LedgerResponse::Shared(reply) => self.conclude(persist, &reply, now, not_before),
         };
         self.push_effects(effects);
     }
 
     /// The reply that a single gate's ledger implies: it has stored the mark as requested, and recorded the gate's use.
-    fn reply_to(&self, persist: PersistRequest) -> ChangeReply {
+    fn implied_reply(&self, persist: PersistRequest) -> ChangeReply {
         let mark = MarkLevel {
             is_vacant: false,
             ..self.level(persist.token)
@@ -206,7 +206,7 @@ impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
         let join_result = &reply.join_result;
         let before = self.machine.core.mark();
         let mark = join_result.mark.map(|mark| mark.token);
-        let raised_by = self.machine.storing_for.take().filter(|_| !persist.reset);
+        let raised_by = self.machine.persisting_origin.take().filter(|_| !persist.reset);
         self.apply_join_result(join_result, raised_by.is_some());
         let core = &mut self.machine.core;
         let effects = core.conclude(self.fast_path, mark, join_result.is_joined, now, not_before);

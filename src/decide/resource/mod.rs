@@ -49,7 +49,7 @@ pub(crate) struct ResourceMachine<O> {
     /// The origin of the highest token. `None` if it came to another gate.
     raised_by: Option<O>,
     /// The origin of the token that is on its way to the ledger. `None` if it came to another gate.
-    storing_for: Option<O>,
+    persisting_origin: Option<O>,
     /// The pending reset, if an operator has ordered it at this gate.
     own_reset: Option<OwnReset>,
     /// When the pending change began.
@@ -80,7 +80,7 @@ impl<O> ResourceMachine<O> {
             cached_mark: None,
             is_joined_without_mark: false,
             raised_by: None,
-            storing_for: None,
+            persisting_origin: None,
             own_reset: None,
             draining_since: None,
         }

@@ -68,7 +68,7 @@ impl<'a> ClientLocks<'a> {
     /// Checks the form of the name and of the list, for a protocol that can refuse them before any request.
     pub(super) fn check(&self) -> Result<(), &'static str> {
         if let RawFieldValue::Once(name) = self.name {
-            checked(name)?;
+            validate_lock_name(name)?;
         }
         self.listed(None).map(drop)
     }
@@ -85,10 +85,10 @@ impl<'a> ClientLocks<'a> {
     pub(super) fn has_no_choice(&self) -> bool {
         !self.has_list()
             && (self.guards.is_empty()
-                || self.name == RawFieldValue::Nothing && !self.guards.requires_names())
+                || self.name == RawFieldValue::Nothing && !self.guards.requires_lock_names())
     }
 
-    pub(super) fn names_none(&self) -> bool {
+    pub(super) fn names_no_lock(&self) -> bool {
         !self.has_list() && self.name == RawFieldValue::Nothing
     }
 
@@ -132,7 +132,7 @@ impl<'a> ClientLocks<'a> {
         };
         let is_own = match self.name {
             RawFieldValue::Nothing => false,
-            RawFieldValue::Once(name) => is_name_of(checked(name)?, &guard),
+            RawFieldValue::Once(name) => is_name_of(validate_lock_name(name)?, &guard),
             RawFieldValue::Twice => return Err("the lock's name was sent twice"),
         };
         let Some(text) = listed else {
@@ -159,8 +159,8 @@ impl<'a> ClientLocks<'a> {
         };
         let mut found = None;
         for (index, entry) in entries(list).enumerate() {
-            let (name, token) = entry.ok_or(NO_LIST)?;
-            let name = checked(name)?;
+            let (name, token) = entry.ok_or(MALFORMED_LIST)?;
+            let name = validate_lock_name(name)?;
             if index == LOCKS_MAX {
                 return Err(TOO_LONG);
             }
@@ -226,18 +226,18 @@ fn entries(list: &[u8]) -> impl Iterator<Item = Option<(&[u8], &[u8])>> {
 }
 
 /// Returns the name if it is a valid, percent-encoded name of a lock.
-fn checked(name: &[u8]) -> Result<&[u8], &'static str> {
+fn validate_lock_name(name: &[u8]) -> Result<&[u8], &'static str> {
     let mut length = name.len();
     for at in memchr::memchr2_iter(b'%', b',', name) {
         match name[at..] {
             [b'%', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => length -= 2,
-            _ => return Err(NO_NAME),
+            _ => return Err(MALFORMED_NAME),
         }
     }
     (1..=NAME_BYTES_MAX)
         .contains(&length)
         .then_some(name)
-        .ok_or(NO_NAME)
+        .ok_or(MALFORMED_NAME)
 }
 
 #[inline]
@@ -258,8 +258,9 @@ pub(crate) const LIST_BYTES_MAX: usize = 8192;
 /// The most lock names in one message.
 const SHOWN_MAX: usize = 4;
 const TOO_LONG: &str = "the list of tokens has more than 64 locks or 8192 bytes";
-const NO_LIST: &str = "the tokens of several locks must be written as NAME=TOKEN,NAME=TOKEN";
-const NO_NAME: &str = "a lock's name must be one name of 1 to 1024 bytes, with %25 for % and %2C for a comma";
+const MALFORMED_LIST: &str = "the tokens of several locks must be written as NAME=TOKEN,NAME=TOKEN";
+const MALFORMED_NAME: &str =
+    "a lock's name must be one name of 1 to 1024 bytes, with %25 for % and %2C for a comma";
 
 #[cfg(test)]
 mod tests {

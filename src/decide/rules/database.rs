@@ -131,7 +131,7 @@ impl DatabaseRules {
     }
 
     /// A few rules that stand for the whole list: for each mode, they read all parts of a login that the list reads.
-    pub(crate) fn samples(&self) -> impl Iterator<Item = &DatabaseRule> {
+    pub(crate) fn representative_rules(&self) -> impl Iterator<Item = &DatabaseRule> {
         self.former.shortcuts.samples(&self.rules)
     }
 
@@ -208,7 +208,7 @@ impl DatabaseRules {
         };
         // A lock holder that logs in without a database could still write to `database.table`.
         if login.database.is_empty() && self.finds_token(login) {
-            claims.object(RuleObjection::new(
+            claims.add_objection(RuleObjection::new(
                 ObjectionKind::Uncertain(Reason::UnmatchedWrite, detail),
                 None,
             ));
@@ -227,7 +227,7 @@ impl DatabaseRules {
     fn finds_token(&self, login: &DatabaseLogin) -> bool {
         let enforces =
             |rule: &&DatabaseRule| rule.mode == super::RuleMode::Enforce || self.former.only_observes;
-        let mut enforcing = self.samples().filter(enforces);
+        let mut enforcing = self.representative_rules().filter(enforces);
         enforcing.any(|rule| {
             login.label_value(LoginLabel::Tokens, Some(rule)) != RawFieldValue::Nothing
                 || rule.tokens(login).any(|token| token != RawToken::Nothing)
@@ -294,12 +294,12 @@ impl DatabaseRule {
     }
 
     /// The value of [`DatabaseRule::database`] for these patterns.
-    pub(crate) fn any_of(patterns: &[String]) -> String {
+    pub(crate) fn join_patterns(patterns: &[String]) -> String {
         patterns.join("\0")
     }
 
     /// Whether a value of [`DatabaseRule::database`] has more than one pattern.
-    pub(crate) fn has_several(database: &str) -> bool {
+    pub(crate) fn has_several_patterns(database: &str) -> bool {
         patterns_in(database).nth(1).is_some()
     }
 
@@ -340,7 +340,11 @@ impl DatabaseRule {
         claims: &mut RequestClaims,
     ) {
         for (index, (fence, sent)) in self.fences.iter().zip(self.tokens(login)).enumerate() {
-            if skips_unnamed && sent == RawToken::Nothing && !locks.has_list() && fence.lacks_name(login) {
+            if skips_unnamed
+                && sent == RawToken::Nothing
+                && !locks.has_list()
+                && fence.lacks_resource_name(login)
+            {
                 continue;
             }
             let claim = ExtractedClaim {

@@ -57,7 +57,7 @@ impl ForeignPattern {
         while let Some(next) = text[at..].chars().next() {
             // No foreign construct starts with a letter or a digit.
             let own = next.is_ascii_alphanumeric().then_some(1);
-            let own = own.or_else(|| own_syntax(&text[at..], syntax));
+            let own = own.or_else(|| native_syntax_len(&text[at..], syntax));
             let found = own.is_none().then(|| read.translate(text, at)).flatten();
             at += found.unwrap_or_else(|| read.keep(&text[at..at + own.unwrap_or(next.len_utf8())]));
         }
@@ -216,7 +216,7 @@ pub(crate) fn warning_about_placeholder(text: &str) -> Option<String> {
 }
 
 /// The length of the capture, the quoted text or the doubled brace at the start of `rest`.
-fn own_syntax(rest: &str, syntax: PatternKind) -> Option<usize> {
+fn native_syntax_len(rest: &str, syntax: PatternKind) -> Option<usize> {
     if matches!(syntax, Value | Name) {
         return None;
     }
@@ -229,7 +229,7 @@ fn own_syntax(rest: &str, syntax: PatternKind) -> Option<usize> {
     let (inside, _) = rest.strip_prefix('{')?.split_once('}')?;
     let typed = inside
         .split_once(':')
-        .filter(|(_, word)| IdType::meant_by(word.trim()).is_some());
+        .filter(|(_, word)| IdType::from_alias(word.trim()).is_some());
     let name = typed
         .map(|(name, _)| name)
         .or(inside.strip_prefix('*'))
@@ -338,7 +338,7 @@ const fn construct(
 }
 
 const ALL: &[PatternKind] = &[Path, Key, Value, Name];
-const NO_VALUE: &[PatternKind] = &[Path, Key, Name];
+const ALL_BUT_VALUE: &[PatternKind] = &[Path, Key, Name];
 
 const REGEX: &str = "a part of a regular expression";
 const GLOB: &str = "a wildcard";
@@ -394,19 +394,19 @@ const CONSTRUCTS: &[ForeignConstruct] = {
         construct(("*", r"\*+"), &[Key], GLOB, Rest, |_| true),
         construct(("*", r"\*"), &[Path], GLOB, Part, |_| true),
         construct((".", r"\.\.\."), &[Path], GLOB, Rest, |at| at.is_last_segment()),
-        construct(("?", r"\?+"), NO_VALUE, GLOB, Part, |at| !at.after.contains('=') && (at.after != "*" || !at.follows_word())),
+        construct(("?", r"\?+"), ALL_BUT_VALUE, GLOB, Part, |at| !at.after.contains('=') && (at.after != "*" || !at.follows_word())),
         construct(("?", r"\?+"), &[Value], GLOB, Part, |at| !at.before.is_empty() && at.after.is_empty()),
         construct(("[", r"\[\[?\.\.\.(ID)\]\]?"), &[Path], CAPTURE, Rest, |_| true),
-        construct(("[", r#"\[[^\[\]:"]+\]TIMES|\[\^:\]TIMES"#), NO_VALUE, "a set of characters", Part, |_| true),
+        construct(("[", r#"\[[^\[\]:"]+\]TIMES|\[\^:\]TIMES"#), ALL_BUT_VALUE, "a set of characters", Part, |_| true),
         construct(("[", r"\[\^?(?:[A-Za-z0-9]-[A-Za-z0-9])+[_-]*\]TIMES"), &[Value], "a set of characters", Part, |_| true),
         // Express, Rails, Flask, Rocket, shells.
         construct((":", r":(ID)[*+]"), &[Path], CAPTURE, Rest, |at| at.starts_segment()),
         construct((":", r":(ID)(?:\([^()]*\))?\??"), &[Path], CAPTURE, Part, |at| at.before.ends_with(['/', '.', '-', '='])),
-        construct(("<", r"<path:(ID)>|<(ID)\.\.>"), NO_VALUE, CAPTURE, Rest, |_| true),
-        construct(("<", r"<(?:[a-z]+:)?(ID(?:-ID)*)>"), NO_VALUE, CAPTURE, Part, |_| true),
-        construct(("$", r"\$(?:(ID)|[0-9])"), NO_VALUE, CAPTURE, Part, |at| at.is_variable()),
+        construct(("<", r"<path:(ID)>|<(ID)\.\.>"), ALL_BUT_VALUE, CAPTURE, Rest, |_| true),
+        construct(("<", r"<(?:[a-z]+:)?(ID(?:-ID)*)>"), ALL_BUT_VALUE, CAPTURE, Part, |_| true),
+        construct(("$", r"\$(?:(ID)|[0-9])"), ALL_BUT_VALUE, CAPTURE, Part, |at| at.is_variable()),
         // printf and SQL.
-        construct(("%", "%[sd]"), NO_VALUE, CAPTURE, Part, |at| at.ends_word()),
+        construct(("%", "%[sd]"), ALL_BUT_VALUE, CAPTURE, Part, |at| at.ends_word()),
         construct(("%", "%"), &[Name], GLOB, Rest, |_| true),
         construct(("%", "%"), &[Path, Key], GLOB, Rest, |at| !at.is_percent_encoding()),
         construct(("%", "%"), &[Value], GLOB, Rest, |at| !at.is_percent_encoding() && !at.before.ends_with(|c: char| c.is_ascii_digit())),

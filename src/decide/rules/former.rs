@@ -31,7 +31,7 @@ pub struct FormerRules<R> {
     /// The listener has `mode: observe`.
     pub(crate) only_observes: bool,
     /// For each rule of a database listener, the additional statements that need no token.
-    pub(crate) harmless: Box<[Vec<String>]>,
+    pub(crate) harmless_statements: Box<[Vec<String>]>,
     /// The domains of an HTTP listener with the key `s3`.
     pub(crate) s3: Option<S3Domains>,
     pub(crate) http: HttpRuleOptions,
@@ -65,7 +65,7 @@ impl<R> FormerRules<R> {
             guards,
             scopes: Box::default(),
             only_observes: false,
-            harmless: Box::default(),
+            harmless_statements: Box::default(),
             s3: None,
             http: HttpRuleOptions::default(),
             spellings: RwLock::default(),
@@ -164,14 +164,14 @@ impl<R: RuleList> FormerRules<R> {
     /// read, the rules see other paths, and that counts as a rename.
     pub(crate) fn renaming(rules: &R, before: &R) -> RenameEffect {
         let enforces = |rules: &R| rules.terms().any(RuleTerms::enforces);
-        match !rules.former().reads_like(before.former()) && enforces(rules) && enforces(before) {
+        match !rules.former().sees_same_paths(before.former()) && enforces(rules) && enforces(before) {
             true => RenameEffect::Renamed,
             false => rules.renaming(before),
         }
     }
 
     /// Whether both rule lists see the same path in every request that both accept.
-    pub(super) fn reads_like(&self, other: &FormerRules<R>) -> bool {
+    pub(super) fn sees_same_paths(&self, other: &FormerRules<R>) -> bool {
         match (&self.s3, &other.s3) {
             (Some(one), Some(other)) => one.agree_with(other),
             (one, other) => one == other,

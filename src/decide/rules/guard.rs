@@ -64,7 +64,7 @@ impl LockMappings {
     }
 
     /// Whether some entry has `required: true`.
-    pub(crate) fn requires_names(&self) -> bool {
+    pub(crate) fn requires_lock_names(&self) -> bool {
         self.required().next().is_some()
     }
 

@@ -20,7 +20,7 @@ impl IdType {
     }
 
     /// The type that another tool's word stands for.
-    pub(super) fn meant_by(word: &str) -> Option<IdType> {
+    pub(super) fn from_alias(word: &str) -> Option<IdType> {
         match &*word.to_ascii_lowercase() {
             "integer" | "long" | "number" => Some(IdType::Int),
             "guid" => Some(IdType::Uuid),

@@ -70,7 +70,7 @@ pub(crate) use self::list_options::HttpRuleOptions;
 pub(crate) use self::name_pattern::NamePattern;
 pub(crate) use self::near_miss::NearMiss;
 pub use self::overlap::RenameEffect;
-pub(crate) use self::overlap::{covered, earlier_overlaps};
+pub(crate) use self::overlap::{covered_rules, earlier_overlaps};
 pub use self::raw_token::{RawToken, TokenPattern};
 pub(crate) use self::rename::FenceRename;
 pub use self::scope::TokenScope;
@@ -274,6 +274,6 @@ pub enum ReadPolicy {
 }
 
 /// Whether these methods or commands include all `others`. `None` means all that there are.
-fn include(these: Option<&[Box<str>]>, others: Option<&[Box<str>]>) -> bool {
+fn includes_all(these: Option<&[Box<str>]>, others: Option<&[Box<str>]>) -> bool {
     these.is_none_or(|these| others.is_some_and(|others| others.iter().all(|other| these.contains(other))))
 }

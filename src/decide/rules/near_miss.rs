@@ -36,7 +36,7 @@ impl NearMiss {
     }
 
     /// For a rule that matches the write, but doesn't find its token.
-    pub(super) fn unread(subject: String, rule: &RuleTerms) -> NearMiss {
+    pub(super) fn token_not_read(subject: String, rule: &RuleTerms) -> NearMiss {
         let why =
             "matches, but looks for the token in another place, and its key missing lets the write pass";
         NearMiss::near(subject, rule, 0, why.into())

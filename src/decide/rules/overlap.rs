@@ -47,10 +47,10 @@ struct ComparisonSide<'r, R> {
 }
 
 /// Up to this many rules, a linear search is faster than the index.
-const NEAR_MAX: usize = 64;
+const LINEAR_CANDIDATES_MAX: usize = 64;
 
 /// Each rule that can never match, with the earlier rule that matches all of its requests.
-pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
+pub(crate) fn covered_rules<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
     let list = IndexedRules::new(rules);
     let found = rules.iter().enumerate().filter_map(|(at, rule)| {
         let covers = |first: usize| first < at && rules[first].covers(rule);
@@ -95,7 +95,7 @@ pub(super) fn renamed_fences<R: AnyRule>(after: &[R], before: &[R]) -> Vec<Fence
     let [after, before] = sides(after, before);
     let renames = RefCell::new(Vec::new());
     for (at, old) in before.rules().filter(|(_, old)| enforces(*old)) {
-        before.shares_with(at, &after, |new| {
+        before.shares_request_with(at, &after, |new| {
             if enforces(new) && new.naming() != old.naming() {
                 renames.borrow_mut().extend(FenceRename::between(old, new));
             }
@@ -117,10 +117,10 @@ fn sides<'r, R: AnyRule>(after: &'r [R], before: &'r [R]) -> [ComparisonSide<'r,
 fn renaming<R: AnyRule>(after: &ComparisonSide<'_, R>, before: &ComparisonSide<'_, R>) -> RenameEffect {
     let mut found = RenameEffect::Same;
     for (at, old) in before.rules().filter(|(_, old)| enforces(*old)) {
-        if before.shares_with(at, after, |new| enforces(new) && new.naming() != old.naming()) {
+        if before.shares_request_with(at, after, |new| enforces(new) && new.naming() != old.naming()) {
             return RenameEffect::Renamed;
         }
-        if before.covers[at].is_none() || before.shares_with(at, after, |new| !enforces(new)) {
+        if before.covers[at].is_none() || before.shares_request_with(at, after, |new| !enforces(new)) {
             found = RenameEffect::Fewer;
         }
     }
@@ -136,7 +136,9 @@ fn is_stricter<R: AnyRule>(
     let mut enforcing = after.0.rules().filter(|(_, new)| may_refuse(*new));
     let enforces_more = enforcing.any(|(at, new)| {
         before.1 == UnmatchedPolicy::Pass && after.0.covers[at].is_none()
-            || after.0.shares_with(at, before.0, |old| !is_as_strict(old, new))
+            || after
+                .0
+                .shares_request_with(at, before.0, |old| !is_as_strict(old, new))
     });
     let passes_uncovered = |(at, old): (usize, &R)| !denies(old) && before.0.covers[at].is_none();
     enforces_more
@@ -185,7 +187,7 @@ impl<'r, R: AnyRule> ComparisonSide<'r, R> {
     }
 
     /// Whether the rule at position `own` could share a request with a rule of `other` that `wanted` accepts.
-    fn shares_with(&self, own: usize, other: &Self, wanted: impl Fn(&R) -> bool) -> bool {
+    fn shares_request_with(&self, own: usize, other: &Self, wanted: impl Fn(&R) -> bool) -> bool {
         let rule = &self.list.rules[own];
         let constraints = &self.list.constraints[own];
         let shares = |at: usize| {
@@ -198,7 +200,7 @@ impl<'r, R: AnyRule> ComparisonSide<'r, R> {
         // If both lists have most rules in the same order, the first two conditions of `shares` leave few candidates.
         let start = other.highest.partition_point(|highest| *highest < Some(own));
         let near = start..self.covers[own].map_or(other.covers.len(), |last| last + 1);
-        match near.len() + other.uncovered.len() <= NEAR_MAX {
+        match near.len() + other.uncovered.len() <= LINEAR_CANDIDATES_MAX {
             true => near.chain(other.uncovered.iter().copied()).any(shares),
             false => other.list.index.first_overlapping(constraints, shares).is_some(),
         }

@@ -46,7 +46,7 @@ impl RawToken<'_> {
     }
 
     /// Whether this looks like a token of any format. A word such as `cafe` doesn't.
-    pub(super) fn is_some_token(&self) -> bool {
+    pub(super) fn looks_like_token(&self) -> bool {
         let mut formats = [TokenFormat::Integer, TokenFormat::Hex, TokenFormat::Pair].into_iter();
         matches!(self, RawToken::One(text) if text.iter().any(u8::is_ascii_digit))
             && formats.any(|format| self.token(format).is_some())
@@ -66,7 +66,7 @@ pub(super) fn malformed(format: TokenFormat) -> &'static str {
 }
 
 /// The only one of these values, as a token's text. More than one value is an error.
-pub(super) fn only<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> RawToken<'a> {
+pub(super) fn single_token<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> RawToken<'a> {
     match (values.next(), values.next()) {
         (None, _) => RawToken::Nothing,
         (Some(value), None) => RawToken::One(value.into()),

@@ -38,7 +38,7 @@ impl FenceRename {
         let before = names(old);
         let after = names(new);
         let changes = |names: &&FenceNames| {
-            let means_the_same = has_same_captures || names.fixed().is_some();
+            let means_the_same = has_same_captures || names.fixed_name().is_some();
             !(means_the_same && before.contains(names) && after.contains(names))
         };
         let mut renames = Vec::new();
@@ -54,7 +54,7 @@ impl FenceRename {
 
     /// The new name for this old one. `None` if the old name is not enough to determine it.
     pub(crate) fn new_name(&self, old: &str) -> Option<String> {
-        if let Some(name) = self.to.fixed() {
+        if let Some(name) = self.to.fixed_name() {
             return Some(name.to_owned());
         }
         let has_lost_case = self.from.fold_case && !self.to.fold_case;
@@ -120,7 +120,7 @@ impl FenceNames {
     }
 
     /// The name, if there is only one.
-    fn fixed(&self) -> Option<&str> {
+    fn fixed_name(&self) -> Option<&str> {
         let is_text = |part: &ShapePart| matches!(part, ShapePart::Text(_));
         self.parts.iter().all(is_text).then(|| self.pattern.prefix())
     }

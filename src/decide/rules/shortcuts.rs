@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 
-use super::index::{FEW, IndexField, IndexValue, RuleIndex};
+use super::index::{IndexField, IndexValue, LINEAR_SEARCH_MAX, RuleIndex};
 use super::overlap::{self, RulesComparison};
 use super::{AnyRule, UnmatchedPolicy};
 
@@ -30,7 +30,7 @@ struct PrecomputedRules {
 impl RuleShortcuts {
     /// Computes the shortcuts. Of all rules with an equal `kind`, the first becomes a sample.
     pub(super) fn make<'r, R: AnyRule, K: Hash + Eq>(&self, rules: &'r [R], kind: impl Fn(&'r R) -> K) {
-        if rules.len() <= FEW {
+        if rules.len() <= LINEAR_SEARCH_MAX {
             return;
         }
         self.precomputed.get_or_init(|| {

@@ -211,8 +211,8 @@ impl TcpRule {
             .tlvs
             .iter()
             .filter(|(kind, _)| *kind >= 0xE0 && !names_resource(*kind));
-        let (kind, _) = unread.find(|(_, value)| RawToken::One((*value).into()).is_some_token())?;
-        Some(NearMiss::unread(
+        let (kind, _) = unread.find(|(_, value)| RawToken::One((*value).into()).looks_like_token())?;
+        Some(NearMiss::token_not_read(
             format!("a session with a token in the TLV {kind:#04X}"),
             self,
         ))

@@ -38,18 +38,18 @@ impl TokenKinds {
     /// The first fence that could name this resource and has tokens of another kind than `format`.
     #[must_use]
     pub fn other(&self, resource: &str, format: TokenFormat) -> Option<&FenceSummary> {
-        self.unlike(format).first_naming(resource)
+        self.fences_of_other_kind(format).first_naming(resource)
     }
 
     /// The first fence that could name a resource of `fence`, and has tokens of another kind.
     pub(crate) fn conflicting_fence(&self, fence: &FenceSummary) -> Option<&FenceSummary> {
-        self.unlike(fence.format)
+        self.fences_of_other_kind(fence.format)
             .first_overlapping(fence)
             .map(|(_, rival)| rival)
     }
 
     /// The fences whose tokens are of the other kind than `format`.
-    fn unlike(&self, format: TokenFormat) -> &FenceIndex {
+    fn fences_of_other_kind(&self, format: TokenFormat) -> &FenceIndex {
         match format.same_kind(TokenFormat::Pair) {
             true => &self.numbers,
             false => &self.pairs,

@@ -54,7 +54,7 @@ pub async fn connect(
     })
     .await;
     match outcome {
-        Ok(connected) => connected.map_err(|why| no_connection(pool, &why, raised.is_some())),
+        Ok(connected) => connected.map_err(|why| no_connection_refusal(pool, &why, raised.is_some())),
         Err(cut) => Err(Refusal::cut(cut, &resource_claims_of(&scratch.claims), keeper)),
     }
 }
@@ -65,12 +65,12 @@ pub async fn connect(
 /// There is no connection.
 pub async fn connect_early(pool: &UpstreamPool, purpose: ConnPurpose) -> Result<UpstreamConn, Refusal> {
     let connected = pool.connect(purpose, pool.upstream().connect_timeout).await;
-    connected.map_err(|why| no_connection(pool, &why, false))
+    connected.map_err(|why| no_connection_refusal(pool, &why, false))
 }
 
 /// The refusal for a client that got no backend connection. `raised` says that its token has become the highest one
 /// of a resource.
-pub(crate) fn no_connection(pool: &UpstreamPool, why: &PoolError, raised: bool) -> Refusal {
+pub(crate) fn no_connection_refusal(pool: &UpstreamPool, why: &PoolError, raised: bool) -> Refusal {
     match why {
         PoolError::Full => {
             // `overloaded` would tell the client that its token has not become the highest one.

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
-pub(crate) use self::connect::no_connection;
+pub(crate) use self::connect::no_connection_refusal;
 pub use self::connect::{connect, connect_early};
 pub use self::refusal::Refusal;
 pub(crate) use self::refusal::report;

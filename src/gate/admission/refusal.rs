@@ -7,7 +7,7 @@
 
 use std::net::IpAddr;
 
-use crate::base::reason::WENT_BACK;
+use crate::base::reason::TOKENS_WENT_BACK_DETAIL;
 use crate::base::{Reason, Token};
 use crate::decide::fence::Claim;
 use crate::decide::rules::InvalidClaims;
@@ -17,7 +17,7 @@ use crate::observe::statement::{EventRemarks, RawStatement};
 use crate::observe::{Metrics, events};
 
 /// The end of the text of each refusal by a floor.
-const FORGOTTEN: &str = "has no mark, but may have had one that was forgotten (forget_after)";
+const FORGOTTEN_MARK_SUFFIX: &str = "has no mark, but may have had one that was forgotten (forget_after)";
 
 /// A refused request: the reason, and the resource and tokens as far as they are known.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -99,11 +99,11 @@ impl Refusal {
     ) -> Refusal {
         match refused {
             AdmissionError::Stale { index, highest } => {
-                Refusal::compared(Reason::StaleToken, resource_claims, index, highest)
+                Refusal::out_of_range_token(Reason::StaleToken, resource_claims, index, highest)
             }
             AdmissionError::Missing { index } => Refusal::missing(resource_claims, index),
             AdmissionError::StepTooLarge { index, highest } => {
-                Refusal::compared(Reason::StepTooLarge, resource_claims, index, highest)
+                Refusal::out_of_range_token(Reason::StepTooLarge, resource_claims, index, highest)
             }
             AdmissionError::Unknown { index } => {
                 let detail = format!(
@@ -136,7 +136,7 @@ impl Refusal {
     pub fn cut(cut: FlightCut, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
         match cut {
             FlightCut::Stale { index, highest } => {
-                Refusal::compared(Reason::StaleToken, resource_claims, index, highest)
+                Refusal::out_of_range_token(Reason::StaleToken, resource_claims, index, highest)
             }
             FlightCut::Fenced { index } => Refusal::missing(resource_claims, index),
             FlightCut::Reset => Refusal::new(
@@ -243,13 +243,13 @@ impl Refusal {
 
     /// Whether `highest` is a floor, and not a mark.
     pub(crate) fn is_by_floor(&self) -> bool {
-        self.detail.ends_with(FORGOTTEN)
+        self.detail.ends_with(FORGOTTEN_MARK_SUFFIX)
     }
 
     /// Whether `highest` is above the tokens that the resource's lock service issues now. That can happen after the
     /// service was restored from a backup.
     pub(crate) fn is_by_token_regression(&self) -> bool {
-        self.detail.starts_with(WENT_BACK)
+        self.detail.starts_with(TOKENS_WENT_BACK_DETAIL)
     }
 
     /// Names the lock service in the text, if its tokens have gone backwards.
@@ -264,7 +264,7 @@ impl Refusal {
             && let (Claim::Token(token), Some(issuers)) = (resource_claim.claim, keeper.issuers())
             && let Some(service) = issuers.note_stale(resource_claim.name, token, highest)
         {
-            self.detail = format!("{WENT_BACK} {service}: {}", self.detail);
+            self.detail = format!("{TOKENS_WENT_BACK_DETAIL} {service}: {}", self.detail);
         }
         self
     }
@@ -274,7 +274,10 @@ impl Refusal {
         let Some(resource_claim) = self.index.and_then(|index| resource_claims.get(index)) else {
             return self;
         };
-        let Some(floor) = keeper.fences.floor_of(resource_claim.name, resource_claim.format) else {
+        let Some(floor) = keeper
+            .fences
+            .floor_if_unseen(resource_claim.name, resource_claim.format)
+        else {
             return self;
         };
         let resource = resource_claim.name;
@@ -287,7 +290,7 @@ impl Refusal {
             }
             _ => format!("the client sent no token, and {pattern} has a floor"),
         };
-        self.detail = format!("{what}: {resource} {FORGOTTEN}");
+        self.detail = format!("{what}: {resource} {FORGOTTEN_MARK_SUFFIX}");
         self
     }
 
@@ -300,7 +303,12 @@ impl Refusal {
     }
 
     /// The refusal for a token that is lower than the highest one seen, or too far above it.
-    fn compared(reason: Reason, resource_claims: &[FenceClaim<'_>], index: usize, highest: Token) -> Refusal {
+    fn out_of_range_token(
+        reason: Reason,
+        resource_claims: &[FenceClaim<'_>],
+        index: usize,
+        highest: Token,
+    ) -> Refusal {
         let resource_claim = resource_claims.get(index);
         let mut refusal = Refusal::new(reason, "").about(resource_claims, index);
         refusal.highest =

@@ -28,7 +28,7 @@ pub(crate) struct SessionProber<'a> {
     pub(crate) route: Option<&'a Arc<UpstreamRoute>>,
     pub(crate) deadline: Instant,
     /// The reason to report if the server doesn't answer in time.
-    pub(crate) silent: &'static str,
+    pub(crate) timeout_reason: &'static str,
 }
 
 /// The address that a session's connection had.
@@ -36,7 +36,7 @@ pub(crate) struct SessionProber<'a> {
 pub(crate) struct RecordedAddress {
     pub(crate) address: IpAddr,
     /// The record has the same host name for the server as [`SessionProber::server`].
-    pub(crate) is_of_this_name: bool,
+    pub(crate) has_same_host_name: bool,
 }
 
 /// One address to probe, and the sessions to probe for there.
@@ -118,13 +118,16 @@ impl SessionProber<'_> {
                 findings[index] = Some(finding);
             }
         }
-        let silent = || ProbeFinding::Unprovable(self.silent.into());
-        findings.into_iter().map(|it| it.unwrap_or_else(silent)).collect()
+        let timeout_reason = || ProbeFinding::Unprovable(self.timeout_reason.into());
+        findings
+            .into_iter()
+            .map(|it| it.unwrap_or_else(timeout_reason))
+            .collect()
     }
 
     /// One target for each recorded address, with its deadline.
     fn targets(&self, recorded: &[Option<IpAddr>], present: &[IpAddr]) -> Vec<(ProbeTarget, Instant)> {
-        let Some((_, port)) = name_in(&self.server.url) else {
+        let Some((_, port)) = host_name_and_port(&self.server.url) else {
             return Vec::new();
         };
         let mut addresses: Vec<IpAddr> = recorded.iter().flatten().copied().collect();
@@ -158,7 +161,7 @@ impl SessionProber<'_> {
     fn may_use(&self, recorded: RecordedAddress, present: &[IpAddr]) -> bool {
         let address = recorded.address;
         let was_reached = |route: &Arc<UpstreamRoute>| route.has_reached(&self.server.url, address);
-        recorded.is_of_this_name && self.server.tls.is_some()
+        recorded.has_same_host_name && self.server.tls.is_some()
             || present.contains(&address)
             || self.route.is_some_and(was_reached)
     }
@@ -174,7 +177,10 @@ impl SessionProber<'_> {
             return Vec::new();
         }
         let mut found = timeout_at(deadline, query(target)).await.unwrap_or_default();
-        found.resize(indexes.len(), ProbeFinding::Unprovable(self.silent.into()));
+        found.resize(
+            indexes.len(),
+            ProbeFinding::Unprovable(self.timeout_reason.into()),
+        );
         indexes.into_iter().zip(found).collect()
     }
 }
@@ -192,7 +198,7 @@ pub(super) fn at_address(server: &UpstreamConfig, address: SocketAddr) -> Upstre
 }
 
 /// The URL's host name and port. `None` if the host is an IP address, or for a Unix socket.
-pub(super) fn name_in(url: &UpstreamUrl) -> Option<(&str, u16)> {
+pub(super) fn host_name_and_port(url: &UpstreamUrl) -> Option<(&str, u16)> {
     match &url.target {
         UpstreamTarget::Tcp { host, port } if host.parse::<IpAddr>().is_err() => Some((host, *port)),
         UpstreamTarget::Tcp { .. } | UpstreamTarget::Unix { .. } => None,
@@ -201,7 +207,7 @@ pub(super) fn name_in(url: &UpstreamUrl) -> Option<(&str, u16)> {
 
 /// Resolves the URL's host name, in the resolver's order. Empty if the URL has no name, or if the lookup fails.
 pub(super) async fn addresses_of(url: &UpstreamUrl) -> Vec<IpAddr> {
-    let Some(name) = name_in(url) else {
+    let Some(name) = host_name_and_port(url) else {
         return Vec::new();
     };
     match timeout(LOOKUP_MAX, lookup_host(name)).await {

@@ -61,7 +61,7 @@ pub(super) fn resetting_socket(address: SocketAddr) -> io::Result<Socket> {
 
 /// Whether a new connection leads to the same server, with the same certificate, for as long as the
 /// configuration stays.
-pub(super) fn is_fixed(upstream: &UpstreamConfig) -> bool {
+pub(super) fn has_fixed_endpoint(upstream: &UpstreamConfig) -> bool {
     upstream.tls.is_none()
         && match &upstream.url.target {
             UpstreamTarget::Tcp { host, .. } => host.parse::<IpAddr>().is_ok(),

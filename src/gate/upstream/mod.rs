@@ -8,7 +8,7 @@
 //!
 //! A backend may pause reading for any time. `silence.rs` gives up on a backend that acknowledges nothing. A paused
 //! gate can't reset its connections. So if another instance could take over, committed bytes must not wait in the
-//! kernel: see [`NetStream::keep_to_window`].
+//! kernel: see [`NetStream::limit_to_receive_window`].
 //!
 //! A backend can be several servers. `primary.rs` finds their primary, and `route.rs` resets the connections to an
 //! old one. `address.rs` finds a session's server again after its host name has moved to another address.
@@ -237,8 +237,8 @@ impl UpstreamConn {
         // If `sent` is 0, a new request begins. The earlier one was answered, so its commit no longer matters.
         self.has_leased_write = commits_leased_write || self.has_leased_write && self.sent > 0;
         match self.has_leased_write {
-            true => self.stream.keep_to_window(self.ack_timeout),
-            false => self.stream.leave_full_window(),
+            true => self.stream.limit_to_receive_window(self.ack_timeout),
+            false => self.stream.drop_window_limit_if_full(),
         }
     }
 
@@ -334,7 +334,7 @@ impl UpstreamConn {
     /// Prepares a bound connection for its client's next request. Returns false if it can't be used any more.
     pub fn again(&mut self) -> bool {
         self.sent = 0;
-        self.is_fresh(Duration::MAX)
+        self.is_reusable(Duration::MAX)
     }
 
     /// Binds the connection to one client. This is needed if the backend has authenticated the connection, and not the
@@ -356,7 +356,7 @@ impl UpstreamConn {
     }
 
     /// Whether an idle connection can still be used: the backend neither closed it nor sent anything.
-    fn is_fresh(&mut self, idle_max: Duration) -> bool {
+    fn is_reusable(&mut self, idle_max: Duration) -> bool {
         if !self.inbox.is_empty() {
             return false;
         }
@@ -412,8 +412,8 @@ impl UpstreamConn {
     /// Makes the kernel abort the connection if the backend pauses reading. This is for a connection that stays open
     /// after its flight ends. Otherwise bytes in the kernel's send buffer could reach the backend after the gate has
     /// stopped waiting for that write.
-    pub(crate) fn allow_no_pause(&self) {
-        self.stream.give_up_after(self.ack_timeout);
+    pub(crate) fn abort_if_backend_pauses(&self) {
+        self.stream.set_user_timeout(self.ack_timeout);
         // The kernel checks that limit only with its next window probe. After a long pause, that would be too late.
         let is_paused = |info: TcpInfo| info.unsent > 0 && info.since_sent >= self.ack_timeout / 2;
         if let Some(socket) = self.stream.tcp_socket()
@@ -439,7 +439,7 @@ impl UpstreamConn {
     pub fn close(mut self) {
         self.silence = None;
         self.registration = None;
-        self.stream.give_up_after(self.ack_timeout);
+        self.stream.set_user_timeout(self.ack_timeout);
         self.stream.forgive();
         self.stream.close();
     }

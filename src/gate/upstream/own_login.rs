@@ -28,7 +28,7 @@ impl OwnLoginStatus {
     }
 
     /// The result for a user that has logged in, and lacks these rights. The list may be empty.
-    pub(crate) fn lacking(rights: &[String]) -> OwnLoginStatus {
+    pub(crate) fn from_missing_rights(rights: &[String]) -> OwnLoginStatus {
         match rights {
             [] => OwnLoginStatus::Works,
             _ => OwnLoginStatus::Fails(format!(

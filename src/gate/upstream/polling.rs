@@ -167,7 +167,7 @@ async fn poll<M: PolledServer>(
             Err(_given_up) => silent(),
         };
         let pause = match response {
-            Err(PollError::Refused(_)) => Backoff::jittered(times.pause * REFUSED_PAUSES),
+            Err(PollError::Refused(_)) => Backoff::jittered(times.pause * REFUSED_PAUSE_FACTOR),
             // No backoff here, because this server may be the next primary.
             Err(PollError::Down | PollError::UserLimit(_) | PollError::NoResponse(_)) => {
                 Backoff::jittered(times.pause)
@@ -244,4 +244,4 @@ impl From<io::Error> for PollError {
 /// After so long without a response, a new connection is tried.
 const RECONNECT_AFTER: Duration = Duration::from_secs(15);
 /// Each refused login adds to the server's log, so the pause after it is this many times longer.
-const REFUSED_PAUSES: u32 = 8;
+const REFUSED_PAUSE_FACTOR: u32 = 8;

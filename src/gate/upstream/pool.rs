@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::address::{at_address, name_in};
-use super::connect::{connect, is_fixed};
+use super::address::{at_address, host_name_and_port};
+use super::connect::{connect, has_fixed_endpoint};
 use super::demand::SlotDemand;
 use super::idle::{IdleConns, SharedIdleConns};
 use super::route::{ConnDestination, RouteRegistration, UpstreamRoute};
@@ -108,12 +108,12 @@ impl UpstreamPool {
         })
     }
 
-    /// Like [`UpstreamPool::take`], but a lock holder first gets the connections that [`UpstreamPool::keep_for`] has reserved.
+    /// Like [`UpstreamPool::take`], but a lock holder first gets the connections that [`UpstreamPool::put_for`] has reserved.
     pub(crate) fn take_for(&self, priority: ReservePriority) -> Option<UpstreamConn> {
         let may_be_reserved = self.slots.lends_reserve_to(priority);
         let mut idle = self.idle.lock();
         while let Some(mut conn) = idle.pop_newest(may_be_reserved) {
-            if conn.is_fresh(IDLE_MAX) {
+            if conn.is_reusable(IDLE_MAX) {
                 conn.sent = 0;
                 return Some(conn);
             }
@@ -147,7 +147,7 @@ impl UpstreamPool {
             reused: false,
             is_bound: false,
             idle_since: now,
-            retires_at: (!is_fixed(&self.upstream)).then(|| now + AGE_MAX),
+            retires_at: (!has_fixed_endpoint(&self.upstream)).then(|| now + AGE_MAX),
             slot,
         };
         conn.registration
@@ -174,7 +174,7 @@ impl UpstreamPool {
             }
         }
         let stream = connect(&server).await?;
-        if name_in(&registration.to.server).is_some() {
+        if host_name_and_port(&registration.to.server).is_some() {
             registration.to.address = Some(stream.peer_address().ok_or(io::ErrorKind::ConnectionReset)?);
         }
         Ok((stream, Some(Box::new(registration))))
@@ -218,12 +218,12 @@ impl UpstreamPool {
     }
 
     /// Takes a slot to which a spare connection can move, if one is free now.
-    pub(crate) fn free_slot(&self, purpose: ConnPurpose) -> Option<ConnSlot> {
+    pub(crate) fn try_take_slot(&self, purpose: ConnPurpose) -> Option<ConnSlot> {
         self.slots.try_take(purpose)
     }
 
-    /// Like [`UpstreamPool::free_slot`], but waits up to `connect_timeout`.
-    pub(crate) async fn next_slot(&self, purpose: ConnPurpose) -> Option<ConnSlot> {
+    /// Like [`UpstreamPool::try_take_slot`], but waits up to `connect_timeout`.
+    pub(crate) async fn wait_for_slot(&self, purpose: ConnPurpose) -> Option<ConnSlot> {
         self.slots.take(purpose, self.upstream.connect_timeout).await
     }
 
@@ -244,7 +244,7 @@ impl UpstreamPool {
 
     /// Like [`UpstreamPool::put`]. If there is room, a connection that a lock holder has used is reserved for holders.
     #[inline]
-    pub(crate) fn keep_for(&self, priority: ReservePriority, mut conn: UpstreamConn, now: Instant) {
+    pub(crate) fn put_for(&self, priority: ReservePriority, mut conn: UpstreamConn, now: Instant) {
         conn.slot.reserve_for(priority);
         self.put(conn, now);
     }

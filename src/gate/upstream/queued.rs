@@ -114,7 +114,7 @@ impl SendSocket for ConnSocket<'_> {
     }
 
     fn exact_len(&self, len: usize) -> usize {
-        self.0.stream.exact_len(len)
+        self.0.stream.limit_to_one_record(len)
     }
 
     #[inline]

@@ -24,7 +24,7 @@ pub struct UpstreamRoute {
     follows_primary: bool,
     /// Whether a switch also resets the connections of the listener's earlier routes. False if a reload goes from one
     /// fixed server to another: a session then stays with its own server.
-    ends_earlier: bool,
+    resets_earlier_routes: bool,
     state: Mutex<UpstreamRouteState>,
     /// Wakes the connections that wait for a server.
     found: Notify,
@@ -71,7 +71,8 @@ impl UpstreamRoute {
         earlier.retain(|route| route.strong_count() > 0);
         let route = UpstreamRoute {
             follows_primary: url.has_several_servers(),
-            ends_earlier: url.has_several_servers() || before.is_some_and(|before| before.follows_primary),
+            resets_earlier_routes: url.has_several_servers()
+                || before.is_some_and(|before| before.follows_primary),
             state: Mutex::new(UpstreamRouteState {
                 earlier,
                 ..UpstreamRouteState::default()
@@ -119,7 +120,7 @@ impl UpstreamRoute {
             state.server = server.cloned();
         }
         let earlier = state.earlier.iter().filter_map(Weak::upgrade);
-        for route in earlier.filter(|_| self.ends_earlier) {
+        for route in earlier.filter(|_| self.resets_earlier_routes) {
             let mut earlier = route.state.lock();
             if earlier.server.as_ref() != server {
                 closed += earlier.leave();

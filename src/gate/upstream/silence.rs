@@ -41,7 +41,7 @@ struct SilenceEntry {
 struct WatchedSocket {
     socket: RawFd,
     silence: SilenceTimer,
-    /// [`probe_every`] was called for this socket.
+    /// [`limit_window_probe_interval`] was called for this socket.
     probes_often: bool,
 }
 
@@ -139,7 +139,7 @@ impl WatchedSocket {
         if self.silence.is_too_long(&info, Instant::now()) {
             reset(socket);
         } else if info.unsent > 0 && !std::mem::replace(&mut self.probes_often, true) {
-            probe_every(socket, self.silence.timeout / 6);
+            limit_window_probe_interval(socket, self.silence.timeout / 6);
         }
         info.has_queue()
     }
@@ -186,7 +186,7 @@ fn reset(socket: BorrowedFd<'_>) {
 }
 
 /// Limits the time between two window probes, which otherwise doubles up to two minutes. It needs Linux 6.15.
-fn probe_every(socket: BorrowedFd<'_>, pause: Duration) {
+fn limit_window_probe_interval(socket: BorrowedFd<'_>, pause: Duration) {
     const TCP_RTO_MAX_MS: libc::c_int = 44;
     let millis = pause.as_millis().clamp(1000, 120_000) as libc::c_int;
     let value = (&raw const millis).cast();

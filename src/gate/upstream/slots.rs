@@ -121,7 +121,7 @@ impl SlotCounter {
 }
 
 /// The connections to all backends.
-static ALL: SlotCounter = SlotCounter::new(usize::MAX);
+static ALL_BACKENDS: SlotCounter = SlotCounter::new(usize::MAX);
 /// The idle connections to all backends.
 static ALL_IDLE: Mutex<Vec<Weak<SharedIdleConns>>> = Mutex::new(Vec::new());
 /// Tells requests that wait for a slot that one is free.
@@ -129,7 +129,7 @@ static FREED: Notify = Notify::const_new();
 
 /// Limits the connections to all backends together.
 pub fn limit_connections(open_max: usize) {
-    ALL.open_max.store(open_max, Ordering::Relaxed);
+    ALL_BACKENDS.open_max.store(open_max, Ordering::Relaxed);
 }
 
 /// The permit for one open connection. Dropping it frees the slot.
@@ -151,7 +151,7 @@ impl ConnSlots {
         let Some((_, slots)) = before.filter(|(before, _)| before.url == upstream.url) else {
             return ConnSlots::new(open_max);
         };
-        let reserved = reserved_of(open_max);
+        let reserved = reserve_size(open_max);
         slots
             .common
             .open_max
@@ -164,7 +164,7 @@ impl ConnSlots {
     /// Creates the slots for at most `open_max` connections.
     #[must_use]
     pub fn new(open_max: usize) -> Arc<ConnSlots> {
-        let reserved = reserved_of(open_max);
+        let reserved = reserve_size(open_max);
         Arc::new(ConnSlots {
             common: SlotCounter::new(open_max - reserved),
             reserved: SlotCounter::new(reserved),
@@ -189,7 +189,7 @@ impl ConnSlots {
             is_reachable: self.reachability.is_reachable(),
             common: self.common.occupancy(idle_common),
             reserved: self.reserved.occupancy(idle_reserved),
-            files_max: ALL.open_max.load(Ordering::Relaxed),
+            files_max: ALL_BACKENDS.open_max.load(Ordering::Relaxed),
         }
     }
 
@@ -230,12 +230,12 @@ impl ConnSlots {
 
     pub(super) fn try_take(self: &Arc<Self>, purpose: ConnPurpose) -> Option<ConnSlot> {
         loop {
-            let Some(is_reserved) = self.try_count(purpose) else {
+            let Some(is_reserved) = self.try_acquire_counter(purpose) else {
                 // Closing an idle connection frees its slot.
                 pop_idle(&self.idle, purpose == ConnPurpose::FencedWrite)?.close();
                 continue;
             };
-            if ALL.try_acquire() {
+            if ALL_BACKENDS.try_acquire() {
                 let slots = Arc::clone(self);
                 return Some(ConnSlot { slots, is_reserved });
             }
@@ -251,7 +251,7 @@ impl ConnSlots {
     }
 
     /// Counts one more connection, if there is room. Returns whether it got a reserved slot.
-    fn try_count(&self, purpose: ConnPurpose) -> Option<bool> {
+    fn try_acquire_counter(&self, purpose: ConnPurpose) -> Option<bool> {
         if self.common.try_acquire() {
             return Some(false);
         }
@@ -288,7 +288,7 @@ impl ConnSlots {
 
     /// Tells the requests that wait for a slot that a connection has become idle.
     pub(super) fn announce_idle(&self) {
-        if self.common.is_full() || ALL.is_full() {
+        if self.common.is_full() || ALL_BACKENDS.is_full() {
             FREED.notify_waiters();
         }
     }
@@ -296,7 +296,7 @@ impl ConnSlots {
 
 /// How many of `open_max` connections are reserved for fenced writes: at least one, unless there is only one
 /// in all.
-fn reserved_of(open_max: usize) -> usize {
+fn reserve_size(open_max: usize) -> usize {
     open_max.div_ceil(RESERVED_ONE_IN).min(open_max - 1)
 }
 
@@ -332,7 +332,7 @@ impl ConnSlot {
 
 impl Drop for ConnSlot {
     fn drop(&mut self) {
-        let was_full = ALL.release();
+        let was_full = ALL_BACKENDS.release();
         self.slots.release(self.is_reserved);
         if was_full {
             FREED.notify_waiters();

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use super::servers::ResolvedAddresses;
 use super::table::CatchTable;
-use super::{CatchError, items};
+use super::{CatchError, split_addresses};
 use crate::base::addresses::AddressSet;
 use crate::hold::say::say;
 
@@ -34,7 +34,7 @@ pub(super) struct UnlistedAddressError {
 impl DirectAddresses {
     /// Parses the values of all `--direct` options. `None` if there is none.
     pub(in crate::hold) fn read(lists: &[String]) -> Result<Option<DirectAddresses>, CatchError> {
-        let all = lists.iter().flat_map(|list| items(list));
+        let all = lists.iter().flat_map(|list| split_addresses(list));
         let (nones, others): (Vec<_>, Vec<_>) = all.partition(|item| *item == "none");
         let addresses: Option<Vec<_>> = others.into_iter().map(AddressSet::read).collect();
         let addresses = addresses.ok_or(CatchError::DirectForm)?;

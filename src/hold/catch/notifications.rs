@@ -16,7 +16,7 @@ use libc::c_long;
 
 use super::error::CatchError;
 use super::filter;
-use crate::hold::processes::inspect;
+use crate::hold::processes::with_owner_fallback;
 
 /// The descriptor that receives the filter's notifications. After it is closed, all intercepted calls fail.
 #[derive(Clone)]
@@ -142,7 +142,8 @@ impl SuspendedCall {
         let given = &mut bytes[..len];
         read_memory(thread, at as usize, given).or_else(|error| match error.kind() {
             io::ErrorKind::PermissionDenied => {
-                inspect(thread, || File::open(format!("/proc/{thread}/mem")))?.read_exact_at(given, at)
+                with_owner_fallback(thread, || File::open(format!("/proc/{thread}/mem")))?
+                    .read_exact_at(given, at)
             }
             _ => Err(error),
         })?;

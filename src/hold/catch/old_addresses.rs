@@ -63,13 +63,13 @@ impl OldAddressChecker {
         }
     }
 
-    /// Blocks until the last connections are checked, for at most [`FINISH_MAX`].
+    /// Blocks until the last connections are checked, for at most [`FINISH_TIMEOUT`].
     pub(super) fn finish(&self) {
         let mut queue = self.queue.lock();
         queue.has_job_ended = true;
         self.changed.notify_all();
         self.changed
-            .wait_while_for(&mut queue, |queue| queue.unchecked().is_some(), FINISH_MAX);
+            .wait_while_for(&mut queue, |queue| queue.unchecked().is_some(), FINISH_TIMEOUT);
         if let Some(used) = queue.unchecked() {
             used.warn_of_failure(&io::ErrorKind::TimedOut.into());
         }
@@ -137,4 +137,4 @@ impl UsedAddress {
 /// The rate limit for DNS: after [`BURST`] rounds of lookups in a row, there is one round in each interval.
 const INTERVAL: Duration = Duration::from_secs(1);
 const BURST: u32 = 20;
-const FINISH_MAX: Duration = Duration::from_secs(3);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(3);

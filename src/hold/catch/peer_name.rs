@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 
 use super::notifications::{SuspendedCall, SyscallReply};
 use super::sockets;
-use crate::hold::processes::inspect;
+use crate::hold::processes::with_owner_fallback;
 use crate::hold::via::CaughtPorts;
 
 /// Handles one `getpeername`. After an error, the caller lets the kernel execute the call.
@@ -24,7 +24,7 @@ pub(super) fn emulate(call: &SuspendedCall, ports: &CaughtPorts) -> io::Result<S
         _ => as_sockaddr(peer),
     };
     let path = format!("/proc/{}/mem", call.thread());
-    let memory = inspect(call.thread(), || {
+    let memory = with_owner_fallback(call.thread(), || {
         File::options().read(true).write(true).open(&path)
     })?;
     // Check after the `open` that the thread id was not reused, so the file is this thread's memory. The thread stays

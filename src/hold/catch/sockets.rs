@@ -19,8 +19,8 @@ use socket2::Socket;
 
 use super::notifications::{SuspendedCall, SyscallReply, read_memory};
 use crate::base::context::ContextError;
-use crate::hold::processes::inspect;
-use crate::hold::system_calls::is_fatal;
+use crate::hold::processes::with_owner_fallback;
+use crate::hold::system_calls::is_fatal_syscall;
 
 pub(super) struct JobSockets {
     /// `hold` creates the job's TCP sockets, because it can't rely on `pidfd_getfd`.
@@ -40,7 +40,8 @@ struct CreatedSocket {
 impl JobSockets {
     /// Finds out what this system allows, by trying the needed calls on a child process.
     pub(super) fn new() -> io::Result<JobSockets> {
-        let may_try_copy = !is_fatal(libc::SYS_pidfd_open)? && !is_fatal(libc::SYS_pidfd_getfd)?;
+        let may_try_copy =
+            !is_fatal_syscall(libc::SYS_pidfd_open)? && !is_fatal_syscall(libc::SYS_pidfd_getfd)?;
         let (reader, writer) = rustix::pipe::pipe()?;
         // SAFETY: the child makes only system calls. It ends with this process at the latest.
         let child = match unsafe { libc::fork() } {
@@ -54,7 +55,8 @@ impl JobSockets {
             child => child,
         };
         let read = read_memory(child, (&raw const reader).addr(), &mut [0]);
-        let can_copy = may_try_copy && copy(child, std::os::fd::AsRawFd::as_raw_fd(&reader)).is_ok();
+        let can_copy =
+            may_try_copy && duplicate_descriptor(child, std::os::fd::AsRawFd::as_raw_fd(&reader)).is_ok();
         let _has_ended = process::kill_process(pid(child)?, Signal::KILL);
         let _is_reaped = process::waitpid(Some(pid(child)?), WaitOptions::empty());
         read.map_err(|error| {
@@ -109,7 +111,7 @@ impl JobSockets {
     /// A duplicate of the socket that is this call's first argument.
     pub(super) fn take(&mut self, call: &SuspendedCall) -> io::Result<Socket> {
         if !self.are_created_here {
-            return Ok(copy(process_of(call.thread())?, call.argument(0))?.into());
+            return Ok(duplicate_descriptor(process_of(call.thread())?, call.argument(0))?.into());
         }
         self.release(call).ok_or_else(|| {
             io::Error::other(
@@ -157,7 +159,7 @@ pub(super) fn is_ipv6(call: &SuspendedCall) -> io::Result<bool> {
 fn protocol_of(call: &SuspendedCall) -> io::Result<String> {
     let mut name = [0_u8; 32];
     let socket = path(call.thread(), call.argument(0));
-    let len = inspect(call.thread(), || {
+    let len = with_owner_fallback(call.thread(), || {
         Ok(rustix::fs::getxattr(&socket, "system.sockprotoname", &mut name)?)
     })?;
     Ok(String::from_utf8_lossy(&name[..len]).into_owned())
@@ -165,7 +167,7 @@ fn protocol_of(call: &SuspendedCall) -> io::Result<String> {
 
 /// Whether the calling thread is in the network namespace of `hold`, and so can reach the local ports.
 pub(super) fn shares_network(call: &SuspendedCall) -> io::Result<bool> {
-    let network = inspect(call.thread(), || {
+    let network = with_owner_fallback(call.thread(), || {
         fs::read_link(format!("/proc/{}/ns/net", call.thread()))
     })?;
     Ok(network == fs::read_link("/proc/self/ns/net")?)
@@ -177,14 +179,14 @@ pub(super) fn inode(call: &SuspendedCall) -> io::Result<u64> {
 }
 
 fn inode_of(thread: i32, descriptor: RawFd) -> io::Result<u64> {
-    Ok(inspect(thread, || fs::metadata(path(thread, descriptor)))?.ino())
+    Ok(with_owner_fallback(thread, || fs::metadata(path(thread, descriptor)))?.ino())
 }
 
 fn path(thread: i32, descriptor: RawFd) -> String {
     format!("/proc/{thread}/fd/{descriptor}")
 }
 
-fn copy(process: i32, descriptor: RawFd) -> io::Result<OwnedFd> {
+fn duplicate_descriptor(process: i32, descriptor: RawFd) -> io::Result<OwnedFd> {
     let process = process::pidfd_open(pid(process)?, PidfdFlags::empty())?;
     Ok(process::pidfd_getfd(
         process,

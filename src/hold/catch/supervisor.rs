@@ -93,7 +93,7 @@ impl SeccompSupervisor {
             && !sockets::is_for_datagrams(call)?
         {
             if let Some(caught) = self.table.find(address) {
-                if let Some(used) = self.table.by_name(address) {
+                if let Some(used) = self.table.address_to_recheck(address) {
                     self.findings.old_addresses.check_soon(used);
                 }
                 return self.redirect(call, caught);

@@ -102,7 +102,7 @@ impl CatchTable {
             fallback: other_family
                 .map(|ip| SocketAddr::new(*ip, address.port()))
                 .filter(|_| entry.servers.resolved.len() == 2),
-            lasting_port: self.lasting_port(entry, address),
+            liveness_port: self.lasting_port(entry, address),
         })
     }
 
@@ -128,7 +128,7 @@ impl CatchTable {
     }
 
     /// The details for the check in `old_addresses.rs`. `None` unless this address is caught because of a host name.
-    pub(super) fn by_name(&self, address: SocketAddr) -> Option<UsedAddress> {
+    pub(super) fn address_to_recheck(&self, address: SocketAddr) -> Option<UsedAddress> {
         let entry = self.entry(address)?;
         let name = &entry.servers.given;
         let others = self

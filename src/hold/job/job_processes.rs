@@ -72,7 +72,7 @@ impl JobProcesses {
     }
 
     fn running(&self) -> Vec<ProcessInfo> {
-        self.of_job(processes::descendants())
+        self.filter_job_processes(processes::descendants())
     }
 
     pub(super) fn daemon(&self) -> Option<i32> {
@@ -100,7 +100,7 @@ impl JobProcesses {
         if signal.may_terminate() {
             self.adopt(&all);
         }
-        let running = self.of_job(all);
+        let running = self.filter_job_processes(all);
         let (own, others): (Vec<&ProcessInfo>, _) =
             running.iter().partition(|process| process.group == self.group);
         if self.has_own_group && !own.is_empty() {
@@ -193,7 +193,7 @@ impl JobProcesses {
         sessions
     }
 
-    fn of_job(&self, mut running: Vec<ProcessInfo>) -> Vec<ProcessInfo> {
+    fn filter_job_processes(&self, mut running: Vec<ProcessInfo>) -> Vec<ProcessInfo> {
         running.retain(|process| self.has(process));
         running
     }

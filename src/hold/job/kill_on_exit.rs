@@ -39,7 +39,7 @@ impl KillOnExit {
     /// Returns a function that the command's process calls between fork and exec. Its arguments are the parent's
     /// id, and whether the process leads a group of its own.
     pub(super) fn pre_exec_hook(&self) -> impl Fn(Pid, bool) -> io::Result<()> + use<> {
-        let ends = self.of_command.as_ref().map(KillPipe::numbers);
+        let ends = self.of_command.as_ref().map(KillPipe::raw_fds);
         move |parent, leads_group| {
             let own = getpid().as_raw_pid();
             if let Some(ends) = ends {
@@ -50,7 +50,7 @@ impl KillOnExit {
     }
 
     /// Arms a pipe for each of these processes, and disarms all others. The command's own pipe always stays armed.
-    pub(super) fn cover<'p>(&mut self, running: impl Iterator<Item = &'p ProcessInfo>) {
+    pub(super) fn arm_for_processes<'p>(&mut self, running: impl Iterator<Item = &'p ProcessInfo>) {
         let shared = own_group();
         let owner_of = |process: &ProcessInfo| match process.group == shared {
             true => process.id,
@@ -66,7 +66,7 @@ impl KillOnExit {
                 && !self.of_others.contains_key(&owner)
                 && let Ok(pipe) = KillPipe::new()
             {
-                arm(pipe.numbers(), owner);
+                arm(pipe.raw_fds(), owner);
                 self.of_others.insert(owner, pipe);
             }
         }
@@ -83,12 +83,12 @@ impl KillPipe {
         Ok(KillPipe(pipe_with(PipeFlags::CLOEXEC)?.into()))
     }
 
-    fn numbers(&self) -> [RawFd; 2] {
+    fn raw_fds(&self) -> [RawFd; 2] {
         self.0.each_ref().map(AsRawFd::as_raw_fd)
     }
 
     fn disarm(&self) {
-        for end in self.numbers() {
+        for end in self.raw_fds() {
             // SAFETY: no memory is involved.
             unsafe { libc::fcntl(end, libc::F_SETFL, 0) };
         }

@@ -24,7 +24,7 @@ use crate::hold::processes;
 use crate::locks;
 
 pub(super) enum Reaper {
-    Hold,
+    ThisProcess,
     Separate {
         /// The reaper's process id, once it runs. It is not reaped while the job is in use, so that this id can't
         /// be reused.
@@ -50,7 +50,7 @@ impl Reaper {
         let is_inherited = |id: u32| !locks::is_helper(id) && processes::find(id.cast_signed()).is_some();
         if !processes::own_children().into_iter().any(is_inherited) {
             let _since_linux_3_4 = set_child_subreaper(Some(getpid()));
-            return Ok(Reaper::Hold);
+            return Ok(Reaper::ThisProcess);
         }
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
         Ok(Reaper::Separate {
@@ -66,7 +66,7 @@ impl Reaper {
     pub(super) fn pre_exec_hook(&self) -> impl Fn() -> io::Result<Pid> + use<> {
         let hold = getpid();
         let reports = match self {
-            Reaper::Hold => None,
+            Reaper::ThisProcess => None,
             Reaper::Separate { writer, .. } => Some(writer.as_raw_fd()),
         };
         move || reports.map_or(Ok(hold), |reports| become_reaper(hold, reports))
@@ -87,7 +87,7 @@ impl Reaper {
     pub(super) fn reap(&self, command: i32) -> ReapResult {
         let mut reaped = ReapResult {
             status: None,
-            children: processes::top_level(),
+            children: processes::reaper_children(),
             has_lost_track: false,
         };
         let separate = self.separate();
@@ -114,18 +114,21 @@ impl Reaper {
     }
 
     /// Whether the reaper has no other children than these, which an earlier [`Reaper::reap`] has returned.
-    pub(super) fn has_only(&self, children: &[u32]) -> bool {
+    pub(super) fn has_no_children_but(&self, children: &[u32]) -> bool {
         if self.separate().is_some() && children.is_empty() {
             // A separate reaper may reap a child while `hold` lists its children, so an empty list proves nothing. But
             // that reaper exits with its last child.
             return self.has_ended();
         }
-        processes::can_list() && processes::top_level().iter().all(|id| children.contains(id))
+        processes::can_list()
+            && processes::reaper_children()
+                .iter()
+                .all(|id| children.contains(id))
     }
 
     fn separate(&self) -> Option<Pid> {
         match self {
-            Reaper::Hold => None,
+            Reaper::ThisProcess => None,
             Reaper::Separate { id, .. } => *id,
         }
     }

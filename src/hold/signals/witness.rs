@@ -28,7 +28,7 @@ impl GroupSignalWitness {
     }
 
     /// Whether the signal that `hold` has just read went to the whole group.
-    pub(super) fn has_got(&mut self, number: i32) -> bool {
+    pub(super) fn was_sent_to_group(&mut self, number: i32) -> bool {
         self.collect();
         self.unread.remove(number)
     }
@@ -59,7 +59,7 @@ impl GroupSignalWitness {
         if let Some(mut child) = self.process.take() {
             let _may_have_ended = child.kill();
             let _is_reaped = child.wait();
-            processes::leave_out(None);
+            processes::set_excluded_child(None);
         }
     }
 }
@@ -76,6 +76,6 @@ fn spawn() -> Option<Child> {
     command.stdin(Stdio::piped());
     command.stdout(Stdio::null()).stderr(Stdio::null());
     let child = command.spawn().ok()?;
-    processes::leave_out(Some(child.id()));
+    processes::set_excluded_child(Some(child.id()));
     Some(child)
 }

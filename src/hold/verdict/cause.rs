@@ -153,7 +153,7 @@ impl VerdictCause {
         let count: usize = all.iter().map(|(_, rejection)| rejection.count).sum();
         let (route, first) = all
             .into_iter()
-            .min_by_key(|(_, one)| (!one.is_certain(), one.at, &one.what))?;
+            .min_by_key(|(_, one)| (!one.is_known_lost(), one.at, &one.what))?;
         Some(VerdictCause::Rejected {
             route: route.to_owned(),
             first: first.clone(),
@@ -173,7 +173,7 @@ impl RejectedWrites {
     }
 
     /// Whether the write is known not to have reached the store.
-    fn is_certain(&self) -> bool {
+    fn is_known_lost(&self) -> bool {
         matches!(self.kind, RejectionKind::Refused { .. } | RejectionKind::Dropped)
     }
 

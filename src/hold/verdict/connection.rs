@@ -26,7 +26,7 @@ pub(in crate::hold) struct ConnectionTracker {
     waiting: VecDeque<SentRequest>,
     /// Pipelined requests that follow those in `waiting`, and are not parsed yet. The oldest request is never
     /// among them.
-    unread: VecDeque<UnparsedRequests>,
+    unparsed_requests: VecDeque<UnparsedRequests>,
     /// The connection is a plain byte stream, without requests and responses. The gate can tell that such a stream is
     /// incomplete only if it is reset.
     is_opaque: bool,
@@ -50,7 +50,7 @@ impl ConnectionTracker {
     pub(super) fn new(port: u16) -> ConnectionTracker {
         ConnectionTracker {
             waiting: VecDeque::new(),
-            unread: VecDeque::new(),
+            unparsed_requests: VecDeque::new(),
             is_opaque: false,
             has_client_ended: false,
             is_closed: false,
@@ -70,40 +70,41 @@ impl ConnectionTracker {
             ConnectionEvent::Finished(outcome) => outcome.failure_kind().is_none(),
             other => matches!(other, ConnectionEvent::Command(_)),
         };
-        while !keeps_pipeline_unparsed && !self.unread.is_empty() {
-            self.read_next(usize::MAX, context);
+        while !keeps_pipeline_unparsed && !self.unparsed_requests.is_empty() {
+            self.parse_next(usize::MAX, context);
         }
         let warning = self.apply(event, context);
-        self.read_oldest(context);
+        self.parse_oldest(context);
         warning
     }
 
     pub(super) fn record_series(&mut self, series: RequestSeries, context: &mut EventContext<'_>) {
-        self.unread.push_back(UnparsedRequests::new(series, context.now));
-        self.read_oldest(context);
+        self.unparsed_requests
+            .push_back(UnparsedRequests::new(series, context.now));
+        self.parse_oldest(context);
     }
 
     /// Removes up to `count` unparsed requests that directly follow the oldest one. Call this when they have succeeded.
     pub(super) fn skip_behind_oldest(&mut self, count: usize) -> Option<(UnparsedRequests, CommandLineHash)> {
         (count > 0 && self.waiting.len() == 1).then_some(())?;
-        Some((self.take_unread(count)?, self.transaction.command))
+        Some((self.take_unparsed(count)?, self.transaction.command))
     }
 
-    fn take_unread(&mut self, count: usize) -> Option<UnparsedRequests> {
-        let taken = self.unread.front_mut()?.take(count);
-        self.unread.pop_front_if(|rest| rest.len() == 0);
+    fn take_unparsed(&mut self, count: usize) -> Option<UnparsedRequests> {
+        let taken = self.unparsed_requests.front_mut()?.take(count);
+        self.unparsed_requests.pop_front_if(|rest| rest.len() == 0);
         Some(taken)
     }
 
-    fn read_oldest(&mut self, context: &mut EventContext<'_>) {
+    fn parse_oldest(&mut self, context: &mut EventContext<'_>) {
         if self.waiting.is_empty() {
-            self.read_next(1, context);
+            self.parse_next(1, context);
         }
     }
 
     /// Parses and records up to `count` requests of a pipeline, with the time at which they were sent.
-    fn read_next(&mut self, count: usize, context: &mut EventContext<'_>) {
-        let Some(requests) = self.take_unread(count) else {
+    fn parse_next(&mut self, count: usize, context: &mut EventContext<'_>) {
+        let Some(requests) = self.take_unparsed(count) else {
             return;
         };
         let now = std::mem::replace(&mut context.now, requests.at);
@@ -120,8 +121,9 @@ impl ConnectionTracker {
     fn apply(&mut self, event: ConnectionEvent, context: &mut EventContext<'_>) -> Option<JobWarning> {
         let now = context.now;
         match event {
-            ConnectionEvent::Opened => context
-                .if_strict(|evidence| self.transaction.may_wait = !evidence.waiting_commands.is_empty()),
+            ConnectionEvent::Opened => context.if_strict(|evidence| {
+                self.transaction.may_be_waiting_command = !evidence.waiting_commands.is_empty()
+            }),
             ConnectionEvent::Delayed(delay) => self.transaction.delay = delay,
             ConnectionEvent::Command(command) => self.transaction.command = Some(command),
             ConnectionEvent::LogsIn { database, effect } => self.log_in(database, effect),
@@ -197,7 +199,11 @@ impl ConnectionTracker {
         };
         match self.is_opaque {
             true => self.has_client_ended,
-            false => !self.has_client_ended || !self.unread.is_empty() || self.waiting.iter().any(matters),
+            false => {
+                !self.has_client_ended
+                    || !self.unparsed_requests.is_empty()
+                    || self.waiting.iter().any(matters)
+            }
         }
     }
 
@@ -341,7 +347,7 @@ impl ConnectionTracker {
     fn end_client(&mut self, context: &mut EventContext<'_>) {
         let now = context.now;
         if let Some(last) = self.waiting.back() {
-            context.if_strict(|evidence| self.transaction.give_up(last, evidence, now));
+            context.if_strict(|evidence| self.transaction.record_client_left(last, evidence, now));
         }
         self.has_client_ended = true;
         self.transaction.has_left = true;
@@ -393,7 +399,7 @@ impl EventContext<'_> {
             repetitions: self.evidence.as_mut()?.repetitions.as_mut()?,
             command: transaction.command,
             database: transaction.database.as_ref(),
-            has_left: transaction.has_left,
+            has_client_left: transaction.has_left,
             last_failure: transaction.last_failure.as_ref(),
             now: self.now,
         })

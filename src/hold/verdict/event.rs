@@ -103,13 +103,13 @@ pub(in crate::hold) enum RequestOutcome {
     /// The request has succeeded inside a transaction. It takes effect with a later [`RequestOutcome::Done`].
     Uncommitted,
     /// The store has answered with an error of its own. Handling that is left to the job.
-    Declined,
+    StoreError,
     /// The store has answered with an error, but may not have processed the request. So this request doesn't count as
     /// the repetition of a failed write.
     Unavailable,
     /// The store has refused a login. Handling that is left to the job, and it is no evidence that the store was
     /// reached.
-    NoSession,
+    StoreRefusedLogin,
     /// The response is neither the store's nor a gate's refusal with a reason. It comes from a proxy, or from a
     /// login check.
     Intercepted(RequestFailure),
@@ -187,9 +187,9 @@ impl RequestOutcome {
         match self {
             RequestOutcome::Done
             | RequestOutcome::Uncommitted
-            | RequestOutcome::Declined
+            | RequestOutcome::StoreError
             | RequestOutcome::Unavailable
-            | RequestOutcome::NoSession => None,
+            | RequestOutcome::StoreRefusedLogin => None,
             RequestOutcome::Intercepted(failure) | RequestOutcome::Failed(failure) => Some(failure.kind),
             RequestOutcome::WrongLogin(_) => Some(RefusalKind::Final),
             RequestOutcome::Refused(refused) => Some(refused.refusal.kind()),

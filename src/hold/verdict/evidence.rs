@@ -26,7 +26,7 @@ pub(super) struct StrictEvidence {
     /// Paths that are known to exist at the store, without a trailing slash.
     folders: HashSet<String>,
     /// The local ports whose latest session was served. Each port leads to one gate, or to one node of the store.
-    alive: HashSet<u16>,
+    live_ports: HashSet<u16>,
     /// The hashes of the command lines of those client processes that found the store down, and have had no session
     /// since.
     pub(super) waiting_commands: HashSet<WriteFingerprint>,
@@ -41,7 +41,7 @@ pub(super) struct WriteRecord {
     /// The write only creates a folder or a bucket. It is not missing if that exists.
     pub(super) is_new_folder: bool,
     /// Whether it is certainly a write. Otherwise it may be a read.
-    pub(super) is_certain: bool,
+    pub(super) is_known_write: bool,
     pub(super) sent_at: Moment,
 }
 
@@ -113,7 +113,7 @@ impl StrictEvidence {
 
     /// Records that this local port has served a session. Setup requests that failed at other ports no longer count.
     pub(super) fn record_alive(&mut self, node: u16) {
-        if self.alive.insert(node) {
+        if self.live_ports.insert(node) {
             self.missing
                 .retain(|_, missing| missing.node.is_none_or(|failed| failed == node));
         }
@@ -122,8 +122,8 @@ impl StrictEvidence {
     /// Records that a node is down, and returns whether another one still answers. Clients also try nodes that are
     /// down.
     pub(super) fn record_down(&mut self, node: u16) -> bool {
-        self.alive.remove(&node);
-        !self.alive.is_empty()
+        self.live_ports.remove(&node);
+        !self.live_ports.is_empty()
     }
 
     pub(super) fn record_missing(&mut self, missing: MissingWrite) {
@@ -159,7 +159,7 @@ impl StrictEvidence {
 
     pub(super) fn record_written(&mut self, write: WriteRecord) {
         self.record_answered(write.fingerprint, write.sent_at);
-        if !write.is_certain {
+        if !write.is_known_write {
             return;
         }
         self.last_write = self.last_write.max(Some(write.sent_at));

@@ -30,7 +30,7 @@ pub(in crate::hold) struct GateTracker {
     /// The writes that got a connection reset and no response, and were not repeated with success.
     reset: HashMap<String, Moment>,
     /// A TCP session under `--catch` that could not begin. A later session that does begin clears it.
-    unopened: Option<RejectedWrites>,
+    unopened_session: Option<RejectedWrites>,
     has_opened: bool,
     pub(super) logins: RefusedLogins,
 }
@@ -61,7 +61,7 @@ impl GateTracker {
 
     /// Whether the gate has neither confirmed, refused nor reset a request.
     pub(super) fn is_silent(&self) -> bool {
-        self.is_unknown() && !self.has_refusal && self.unopened.is_none() && self.reset.is_empty()
+        self.is_unknown() && !self.has_refusal && self.unopened_session.is_none() && self.reset.is_empty()
     }
 
     pub(super) fn record_unreachable(&mut self, why: &str) {
@@ -93,7 +93,7 @@ impl GateTracker {
             Some(FencingStatus::Unread) if !has_token => return None,
             Some(fencing) => ProtectionGap::Unfenced {
                 what,
-                why: fencing.gap()?,
+                why: fencing.problem_and_fix()?,
             },
             None => ProtectionGap::NoGate,
         };
@@ -111,14 +111,14 @@ impl GateTracker {
     ) -> Option<JobWarning> {
         match outcome {
             RequestOutcome::Refused(refused) => {
-                let counts_for_reads = refused.counts_for_reads && !refused.refusal.is_for_host();
+                let counts_for_reads = refused.counts_for_reads && !refused.refusal.is_host_not_allowed();
                 let counts = counts_for_reads || sent.is_some_and(|sent| sent.request.is_write);
                 // The gate checks the login first, so this refusal shows that the login was right.
                 sent.inspect(|sent| self.logins.record_accepted(&sent.request));
                 let write = sent.filter(|_| counts).map(|sent| &*sent.request.what);
                 return Some(self.record_refusal(write, refused, now));
             }
-            RequestOutcome::Failed(_) | RequestOutcome::NoSession => {}
+            RequestOutcome::Failed(_) | RequestOutcome::StoreRefusedLogin => {}
             RequestOutcome::Intercepted(_) => self.record_response(sent?),
             RequestOutcome::WrongLogin(detail) => {
                 self.record_response(sent?);
@@ -126,7 +126,7 @@ impl GateTracker {
             }
             RequestOutcome::Done
             | RequestOutcome::Uncommitted
-            | RequestOutcome::Declined
+            | RequestOutcome::StoreError
             | RequestOutcome::Unavailable => {
                 self.record_response(sent?);
                 self.logins.record_accepted(&sent?.request);
@@ -160,7 +160,7 @@ impl GateTracker {
             NodeEvent::Late => self.record_waiting(what, FailureSource::Gate, now),
             NodeEvent::Opened => {
                 self.has_opened = true;
-                self.unopened = None;
+                self.unopened_session = None;
             }
             NodeEvent::Refused(refused) if refused.refusal.is_for_token() => {
                 return Some(self.record_refusal(Some(what), &refused, now));
@@ -177,7 +177,11 @@ impl GateTracker {
     pub(super) fn rejections(&self) -> impl Iterator<Item = RejectedWrites> {
         let resets = self.reset.iter();
         let resets = resets.map(|(what, at)| RejectedWrites::new(what, RejectionKind::Reset, *at));
-        self.refused.iter().chain(&self.unopened).cloned().chain(resets)
+        self.refused
+            .iter()
+            .chain(&self.unopened_session)
+            .cloned()
+            .chain(resets)
     }
 
     /// Records a refusal. `write` describes the request; it is `None` for a read, which doesn't count against the job.
@@ -189,7 +193,7 @@ impl GateTracker {
         let warning = JobWarning::of_refusal(&refusal, &why, write);
         // Count the write, because curl and redis-cli exit with 0 after a refusal. A write from a refused host is
         // never a harmless probe.
-        if let Some(what) = write.filter(|_| refusal.is_for_token() || refusal.is_for_host()) {
+        if let Some(what) = write.filter(|_| refusal.is_for_token() || refusal.is_host_not_allowed()) {
             self.count(what, RejectionKind::Refused { why }, now);
         }
         warning
@@ -198,8 +202,8 @@ impl GateTracker {
     /// Records that a session waits for the gate. That counts as a failure if the command exits before the session
     /// begins.
     fn record_waiting(&mut self, what: &str, failure_source: FailureSource, now: Moment) {
-        if self.counts(failure_source) && self.unopened.is_none() {
-            self.unopened = Some(RejectedWrites::new(what, RejectionKind::SessionWaits, now));
+        if self.counts(failure_source) && self.unopened_session.is_none() {
+            self.unopened_session = Some(RejectedWrites::new(what, RejectionKind::SessionWaits, now));
         }
     }
 
@@ -213,7 +217,7 @@ impl GateTracker {
         let why = printable(why);
         let warning = JobWarning::failed_session(what, &why);
         if self.counts(failure_source) {
-            self.unopened = Some(RejectedWrites::new(
+            self.unopened_session = Some(RejectedWrites::new(
                 what,
                 RejectionKind::SessionFailed { why },
                 now,

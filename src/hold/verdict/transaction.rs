@@ -26,7 +26,7 @@ pub(super) struct TransactionTracker {
     pub(super) has_left: bool,
     pub(super) command: CommandLineHash,
     /// The client's command line may be in `waiting_commands`, which lists the clients that found the store down.
-    pub(super) may_wait: bool,
+    pub(super) may_be_waiting_command: bool,
     /// How long `hold` took to reach the gate. Until the first response, the client has waited that much longer than
     /// the times of its requests show.
     pub(super) delay: Duration,
@@ -35,7 +35,7 @@ pub(super) struct TransactionTracker {
     uncommitted: Vec<WriteRecord>,
     /// The further writes of an SQL transaction, each with its time of sending. They can be the repetition of
     /// statements that were pipelined and got no response.
-    further: Vec<(WriteFingerprint, Moment)>,
+    further_writes: Vec<(WriteFingerprint, Moment)>,
     /// A failed setup request. It counts when the connection ends, unless the client goes on with other requests.
     failed_setup_request: Option<MissingWrite>,
     pub(super) last_failure: Option<RequestFailure>,
@@ -62,12 +62,12 @@ impl TransactionTracker {
                 self.record_response(sent, evidence);
                 self.keep(sent);
             }
-            RequestOutcome::Declined => {
+            RequestOutcome::StoreError => {
                 self.record_response(sent, evidence);
                 self.record_repetition(sent, evidence);
             }
             RequestOutcome::Unavailable => self.record_response(sent, evidence),
-            RequestOutcome::NoSession => {}
+            RequestOutcome::StoreRefusedLogin => {}
             RequestOutcome::Intercepted(failure) | RequestOutcome::Failed(failure) => {
                 self.fail(sent, failure, evidence, now)
             }
@@ -92,7 +92,7 @@ impl TransactionTracker {
     pub(super) fn commit(&mut self, sent: &SentRequest, evidence: &mut StrictEvidence) {
         self.record_response(sent, evidence);
         self.last_failure = None;
-        if std::mem::take(&mut self.may_wait)
+        if std::mem::take(&mut self.may_be_waiting_command)
             && let Some(command) = self.command
         {
             evidence.waiting_commands.remove(&command);
@@ -101,7 +101,7 @@ impl TransactionTracker {
         for write in self.uncommitted.drain(..).chain(own) {
             evidence.record_written(write);
         }
-        for (write, sent_at) in std::mem::take(&mut self.further) {
+        for (write, sent_at) in std::mem::take(&mut self.further_writes) {
             evidence.record_answered(write, sent_at);
         }
     }
@@ -135,12 +135,17 @@ impl TransactionTracker {
 
     pub(super) fn roll_back(&mut self) {
         self.uncommitted.clear();
-        self.further.clear();
+        self.further_writes.clear();
     }
 
     /// Records that the client has left after the request `sent`. If that is a setup request and the client seems
     /// to have timed out, it may have given up a write. A late response doesn't change that.
-    pub(super) fn give_up(&mut self, sent: &SentRequest, evidence: &mut StrictEvidence, now: Moment) {
+    pub(super) fn record_client_left(
+        &mut self,
+        sent: &SentRequest,
+        evidence: &mut StrictEvidence,
+        now: Moment,
+    ) {
         if sent.request.effect == RequestEffect::SetupRequest
             && now.since(sent.at) + self.delay >= TIMEOUT_MIN
         {
@@ -205,7 +210,7 @@ impl TransactionTracker {
         };
         // A client that has not waited for the refusal may have begun its next try.
         let has_waited = !self.has_left && failure.kind != RefusalKind::InDoubt;
-        self.further.clear();
+        self.further_writes.clear();
         for write in self.uncommitted.drain(..) {
             evidence.record_missing(MissingWrite {
                 since: if has_waited { now } else { write.sent_at },
@@ -233,9 +238,9 @@ impl TransactionTracker {
         };
         match &mut self.uncommitted[..] {
             [first] if self.database.is_some() => {
-                first.is_certain |= write.is_certain;
-                if self.further.len() < KEPT_MAX {
-                    self.further.push((write.fingerprint, write.sent_at));
+                first.is_known_write |= write.is_known_write;
+                if self.further_writes.len() < KEPT_MAX {
+                    self.further_writes.push((write.fingerprint, write.sent_at));
                 }
             }
             all if all.len() < KEPT_MAX => self.uncommitted.push(write),
@@ -257,7 +262,7 @@ impl TransactionTracker {
             fingerprint: WriteFingerprint::of((fingerprint, &self.database)),
             target: self.database.as_ref().or(request.target.as_ref()).cloned(),
             is_new_folder: matches!(request.effect, RequestEffect::NewFolder(_)),
-            is_certain: !matches!(request.effect, RequestEffect::Unknown(_)) && !request.is_exempt,
+            is_known_write: !matches!(request.effect, RequestEffect::Unknown(_)) && !request.is_exempt,
             sent_at: *at,
         }
     }
@@ -276,7 +281,7 @@ impl TransactionTracker {
         let waits = failure.kind == RefusalKind::Unreachable && waiting.len() < KEPT_MAX;
         let command = self.command.filter(|_| waits);
         waiting.extend(command);
-        self.may_wait |= waits;
+        self.may_be_waiting_command |= waits;
         MissingWrite {
             write: self.to_write_record(sent, WriteFingerprint::of((node, command))),
             failure: failure.clone(),

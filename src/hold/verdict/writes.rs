@@ -26,7 +26,7 @@ pub(super) struct WriteTracker {
     /// The number of the latest request that has ended.
     ended: u64,
     /// The latest request with a write that was not kept, because the queue was full.
-    forgotten: Option<u64>,
+    latest_untracked_request: Option<u64>,
     last_write_at: Option<Moment>,
     /// The store has answered a request on this connection.
     has_session: bool,
@@ -56,7 +56,7 @@ pub(super) struct WriteContext<'c> {
     pub(super) command: CommandLineHash,
     pub(super) database: Option<&'c JobRequestTarget>,
     /// Whether the client has closed the connection.
-    pub(super) has_left: bool,
+    pub(super) has_client_left: bool,
     /// Why a request has failed, if one has since the last commit.
     pub(super) last_failure: Option<&'c RequestFailure>,
     pub(super) now: Moment,
@@ -111,9 +111,9 @@ impl WriteTracker {
             RequestOutcome::Uncommitted => {
                 context.record_all(&mut self.prepared, &own, &WriteResult::Arrived)
             }
-            RequestOutcome::Declined => self.settle(own, &WriteResult::Arrived, context),
+            RequestOutcome::StoreError => self.settle(own, &WriteResult::Arrived, context),
             RequestOutcome::Unavailable => self.settle(own, &WriteResult::GivenUp, context),
-            RequestOutcome::NoSession => return self.settle(own, &WriteResult::GivenUp, context),
+            RequestOutcome::StoreRefusedLogin => return self.settle(own, &WriteResult::GivenUp, context),
             RequestOutcome::Intercepted(_)
             | RequestOutcome::WrongLogin(_)
             | RequestOutcome::Refused(_)
@@ -142,7 +142,8 @@ impl WriteTracker {
         };
         // A client that has not waited for the refusal may have begun its next try. While a write's data is still
         // unread, `hold` can't see whether the client has left.
-        let has_waited = !context.has_left && failure.kind != RefusalKind::InDoubt && self.open.is_none();
+        let has_waited =
+            !context.has_client_left && failure.kind != RefusalKind::InDoubt && self.open.is_none();
         let since = self.last_write_at.filter(|_| !has_waited).unwrap_or(context.now);
         self.settle(
             0..self.ended + 1,
@@ -165,7 +166,7 @@ impl WriteTracker {
                 self.settle(self.ended..self.ended + 1, &WriteResult::Arrived, context);
             }
         }
-        self.is_cut |= !context.has_left;
+        self.is_cut |= !context.has_client_left;
         if !self.is_cut && unanswered.is_empty() {
             return self.roll_back(context);
         }
@@ -183,7 +184,7 @@ impl WriteTracker {
         match open.result {
             Some(result) => context.record(open.attempt, result),
             None if self.unsettled.len() < KEPT_MAX => self.unsettled.push_back((open.request, open.attempt)),
-            None => self.forgotten = Some(open.request),
+            None => self.latest_untracked_request = Some(open.request),
         }
     }
 
@@ -232,8 +233,8 @@ impl WriteTracker {
             open.result.get_or_insert_with(|| result.clone());
         }
         context.repetitions.has_overflowed |=
-            self.forgotten.is_some() && matches!(result, WriteResult::Lost(..));
-        self.forgotten
+            self.latest_untracked_request.is_some() && matches!(result, WriteResult::Lost(..));
+        self.latest_untracked_request
             .take_if(|latest| requests.start == 0 && *latest < requests.end);
     }
 }
@@ -250,7 +251,7 @@ pub(super) fn record_arrived(
         repetitions,
         command,
         database: None,
-        has_left: false,
+        has_client_left: false,
         last_failure: None,
         now: sent.at,
     };

@@ -80,7 +80,7 @@ mod tests {
     /// A port whose command has sent two writes, and has left before either was accepted.
     fn with_two_queued_writes() -> LocalPorts {
         let via = ViaSpec::read("V=http://127.0.0.1:1").unwrap();
-        let term = Arc::new(HolderTerm::awaited("job".as_ref()));
+        let term = Arc::new(HolderTerm::not_yet_begun("job".as_ref()));
         let ports = LocalPorts::open(
             &[via],
             Vec::new(),

@@ -38,8 +38,8 @@ pub(super) struct SideHealth {
     is_broken: AtomicBool,
     is_reset: AtomicBool,
     /// This side gets no more bytes, although the other side is still read.
-    is_dismissed: AtomicBool,
-    dismissal: Notify,
+    is_output_closed: AtomicBool,
+    output_closed: Notify,
 }
 
 /// The side whose connection broke.
@@ -104,7 +104,7 @@ impl RelayDirection {
         let len = tokio::select! {
             biased;
             len = self.from.read_buf(&mut self.received) => len,
-            () = self.receiver.dismissal.notified() => {
+            () = self.receiver.output_closed.notified() => {
                 let _has_left = self.to.shutdown().await;
                 self.from.read_buf(&mut self.received).await
             }
@@ -204,7 +204,7 @@ impl RelayDirection {
         if bytes.is_empty() || self.outlives_receiver && self.receiver.is_broken() {
             return Ok(());
         }
-        if self.receiver.is_dismissed.load(Relaxed) {
+        if self.receiver.is_output_closed.load(Relaxed) {
             return Err(BrokenSide::Receiver);
         }
         let sent = async {
@@ -225,9 +225,9 @@ impl RelayDirection {
 
 impl SideHealth {
     /// Shuts down the direction towards this side. Sending more bytes to it fails.
-    pub(super) fn dismiss(&self) {
-        self.is_dismissed.store(true, Relaxed);
-        self.dismissal.notify_one();
+    pub(super) fn close_output(&self) {
+        self.is_output_closed.store(true, Relaxed);
+        self.output_closed.notify_one();
     }
 
     pub(super) fn is_broken(&self) -> bool {

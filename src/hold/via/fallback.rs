@@ -33,7 +33,7 @@ pub(super) struct TlsAttempt<'p> {
     port: &'p LocalPort,
     client: ClientProcess,
     peer: Option<SocketAddr>,
-    has_come_again: oneshot::Receiver<()>,
+    reconnected_without_tls: oneshot::Receiver<()>,
 }
 
 /// The client's process id. All clients whose process `hold` can't find count as one.
@@ -43,7 +43,7 @@ impl<'p> TlsAttempt<'p> {
     /// Registers the attempt. Call this before the client gets a response, because it may reconnect at once.
     pub(super) async fn begin(socket: &RelaySocket, port: &'p LocalPort) -> TlsAttempt<'p> {
         let client = peer::process_of(socket, port).await;
-        let (sender, has_come_again) = oneshot::channel();
+        let (sender, reconnected_without_tls) = oneshot::channel();
         let mut awaited = port.fallbacks.awaited.lock();
         awaited.retain(|(_, sender)| !sender.is_closed());
         awaited.push((client, sender));
@@ -51,7 +51,7 @@ impl<'p> TlsAttempt<'p> {
             port,
             client,
             peer: socket.stream.peer_address(),
-            has_come_again,
+            reconnected_without_tls,
         }
     }
 
@@ -70,7 +70,7 @@ impl<'p> TlsAttempt<'p> {
         let mut finishing = self.port.nodes.finishing.clone();
         tokio::select! {
             biased;
-            _ = self.has_come_again => {}
+            _ = self.reconnected_without_tls => {}
             _ = finishing.wait_for(|finishing| *finishing) => {}
             () = sleep(FALLBACK_WITHIN) => {}
         }
@@ -81,7 +81,7 @@ impl<'p> TlsAttempt<'p> {
     /// counts as failed, and the user gets `seen` as a warning.
     pub(super) async fn end<N>(self, seen: &str, session: &RelaySession<'_, N>) {
         if self.falls_back().await {
-            session.finish(RequestOutcome::NoSession);
+            session.finish(RequestOutcome::StoreRefusedLogin);
             return session.close(None);
         }
         session.port.warn_of_tls(seen);

@@ -20,12 +20,12 @@ impl FinishLimit {
     /// Waits for [`FINISH_MAX`], and then for as long as a gate reads.
     pub(super) async fn reached(&self) {
         sleep(FINISH_MAX).await;
-        while let Some(until) = self.extended() {
+        while let Some(until) = self.extended_deadline() {
             sleep_until(until.into()).await;
         }
     }
 
-    fn extended(&self) -> Option<Instant> {
+    fn extended_deadline(&self) -> Option<Instant> {
         self.0.lock().filter(|until| *until > Instant::now())
     }
 
@@ -41,7 +41,7 @@ impl FinishLimit {
             sleep(POLL_INTERVAL).await;
             let info = gate.and_then(|socket| TcpInfo::of(socket).ok());
             // `SlowReader` is made for clients, but fits here too: a gate has large buffers, as a client has.
-            if reader.client_reads(info, FINISH_MAX) {
+            if reader.client_still_reads(info, FINISH_MAX) {
                 let mut until = self.0.lock();
                 *until = (*until).max(Some(reader.deadline(Instant::now())));
             }

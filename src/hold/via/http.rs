@@ -74,7 +74,7 @@ pub(super) async fn serve(mut client: RelaySocket, port: &LocalPort) {
             if port.is_strict
                 && let Some(failure) = why.failure(port)
             {
-                expect_unsent(&mut client, &session).await;
+                report_first_request(&mut client, &session).await;
                 session.fail_all(&failure);
             } else {
                 session.close(None);
@@ -86,7 +86,7 @@ pub(super) async fn serve(mut client: RelaySocket, port: &LocalPort) {
 }
 
 /// Reads and reports the first request of a client whose gate can't be reached, so that it can count as failed.
-async fn expect_unsent(client: &mut RelaySocket, session: &RelaySession<'_, HttpRequestMeta>) {
+async fn report_first_request(client: &mut RelaySocket, session: &RelaySession<'_, HttpRequestMeta>) {
     let bytes = client.first_bytes().await.unwrap_or_default();
     let (bytes, body) = bytes.split_at(find_head_end(bytes, 0).unwrap_or(bytes.len()));
     let head = RawHttpHead::read(bytes);
@@ -116,7 +116,7 @@ fn request(head: &RawHttpHead, is_write: bool) -> JobRequest {
 
 /// Describes the first request of a client that has left, if that is a write.
 pub(super) async fn unread_write(client: &mut RelaySocket) -> Option<String> {
-    let bytes = client.remains().await;
+    let bytes = client.bytes_before_close().await;
     let (what, is_write) = RawHttpHead::read(&bytes[..find_head_end(bytes, 0)?]).describe();
     is_write.then_some(what)
 }
@@ -167,7 +167,9 @@ impl RelayProtocol for HttpRelay {
         // The client has ended its side, the gate will refuse the request, or the protocol has changed. No other
         // request can begin after that.
         requests.resolve_token_on_receive(term);
-        session.until_outdated(has_token, requests.pass_all()).await
+        session
+            .forward_until_token_needed(has_token, requests.pass_all())
+            .await
     }
 
     async fn relay_responses(

@@ -34,8 +34,8 @@ use crate::hold::verdict::{
 use crate::report::{GateRefusal, RefusalKind};
 use crate::wire::MalformedError;
 use crate::wire::mysql::{
-    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, ERR, HEADER, LOGIN_MAX, LoginPacket, MysqlGreeting, OK,
-    SWITCH, error, header, packet,
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, AUTH_SWITCH, COM_CHANGE_USER, ERR, HEADER, LOGIN_MAX, LoginPacket,
+    MysqlGreeting, OK, error, header, packet,
 };
 use crate::wire::report::{FENCING, FENCING_PARAMETER, FencingStatus, QUESTION_ATTRIBUTE};
 
@@ -88,7 +88,7 @@ impl RelayProtocol for MysqlRelay {
     ) -> Result<(), BrokenSide> {
         commands.resolve_token_on_receive(&session.port.term);
         session
-            .until_outdated(self.has_token, self.pass_commands(commands, session))
+            .forward_until_token_needed(self.has_token, self.pass_commands(commands, session))
             .await
     }
 
@@ -128,7 +128,7 @@ async fn pass_responses(
             packets
                 .send(&packet(
                     whole[HEADER - 1],
-                    without_fencing(&whole[HEADER..], session.port),
+                    strip_fencing_status(&whole[HEADER..], session.port),
                 ))
                 .await?;
             continue;
@@ -136,7 +136,7 @@ async fn pass_responses(
         if let Some(why) = refusal(&packets.received[HEADER..len.min(packets.received.len())])
             // A port for `hold`'s own clients reports nothing. So it needn't wait to see whether the error is
             // the gate's.
-            && (session.port.warnings.is_silent() || is_of_gate(&why, packets, len).await)
+            && (session.port.warnings.is_silent() || is_sent_by_gate(&why, packets, len).await)
         {
             responses::report_refusal(why, session);
         } else {
@@ -149,7 +149,7 @@ async fn pass_responses(
 
 /// Whether an error packet of `len` bytes really comes from the gate. SQL's `SIGNAL` can imitate a refusal for the
 /// token, but only the gate closes the session right after it.
-async fn is_of_gate(refusal: &GateRefusal, packets: &mut RelayDirection, len: usize) -> bool {
+async fn is_sent_by_gate(refusal: &GateRefusal, packets: &mut RelayDirection, len: usize) -> bool {
     !refusal.cause_first().is_for_token()
         || packets.received.len() <= len
             && matches!(
@@ -159,7 +159,7 @@ async fn is_of_gate(refusal: &GateRefusal, packets: &mut RelayDirection, len: us
 }
 
 /// Reports the fencing status that the gate has appended to the OK of a login, and returns the payload without it.
-fn without_fencing<'p>(success: &'p [u8], port: &LocalPort) -> &'p [u8] {
+fn strip_fencing_status<'p>(success: &'p [u8], port: &LocalPort) -> &'p [u8] {
     let at = memchr::memmem::rfind(success, FENCING_PARAMETER);
     port.report_fencing(
         "a session",
@@ -222,7 +222,7 @@ impl MysqlRelay {
         let database = JobRequestTarget::named(&login.database);
         session.report(ConnectionEvent::LogsIn {
             database: database.clone(),
-            effect: if is_of_dump(&login) {
+            effect: if is_dump_program(&login) {
                 RequestEffect::None
             } else {
                 RequestEffect::SetupRequest
@@ -233,11 +233,11 @@ impl MysqlRelay {
             gate = RelaySocket::new(place.start_tls(gate.stream).await?);
         }
         self.send_gate(&mut gate, &login.to_payload(self.has_tls)).await?;
-        let switch = switch_to_key(&login)
+        let switch = sha256_plugin_switch(&login)
             .filter(|_| place.tls_mode != DatabaseTlsMode::Disable && !self.has_client_tls);
         self.login = Some(login);
         let checking = self.relay_password_check((client, &mut gate), session, switch);
-        waits::during(port, LOGIN, database, checking).await?;
+        waits::run_and_explain_delay(port, LOGIN, database, checking).await?;
         Ok(gate)
     }
 
@@ -251,7 +251,7 @@ impl MysqlRelay {
             .as_ref()
             .map(MysqlCommandTracker::new)
             .unwrap_or_default();
-        let whole_max = sql::start_max(session.port.is_strict).max(LOGIN_MAX);
+        let whole_max = sql::parsed_bytes_max(session.port.is_strict).max(LOGIN_MAX);
         let mut wraps = false;
         if self.may_refuse_certificate && ends_without_command(commands).await? {
             self.report_refused_certificate(session);
@@ -289,9 +289,9 @@ impl MysqlRelay {
     }
 
     fn report_refused_certificate(&self, session: &RelaySession<'_, MysqlCommandMeta>) {
-        let advice = TlsOffer::Made.advice();
+        let advice = TlsOffer::Offered.advice();
         session.port.warnings.once(LEFT_AFTER_LOGIN, advice);
-        if !self.login.as_ref().is_some_and(is_of_dump) {
+        if !self.login.as_ref().is_some_and(is_dump_program) {
             session.begin_request(
                 JobRequest::setup_request(LOGIN),
                 MysqlCommandMeta::new(MysqlCommandKind::Login, &[]),
@@ -320,12 +320,12 @@ impl MysqlRelay {
         greeting: &MysqlGreeting,
         offer: TlsOffer,
     ) -> Result<LoginPacket, RelayOpenError> {
-        self.send_client(client, &greeting.to_payload(offer == TlsOffer::Made))
+        self.send_client(client, &greeting.to_payload(offer == TlsOffer::Offered))
             .await?;
         let mut payload = self.read_client(client).await?;
         if LoginPacket::asks_for_tls(&payload) {
             // This client wants a session, and doesn't only check the port. So a failure counts against the job.
-            if offer != TlsOffer::Made || local_tls::accept(client).await.is_err() {
+            if offer != TlsOffer::Offered || local_tls::accept(client).await.is_err() {
                 return Err(MalformedError(offer.advice()).into());
             }
             self.has_client_tls = true;
@@ -360,7 +360,7 @@ impl MysqlRelay {
                         has_switched = true;
                     }
                     if payload.first() == Some(&OK) {
-                        payload = without_fencing(&payload, port).to_vec();
+                        payload = strip_fencing_status(&payload, port).to_vec();
                         self.may_refuse_certificate =
                             self.has_client_tls && self.login.as_ref().is_some_and(checks_after_login);
                     }
@@ -408,7 +408,7 @@ impl MysqlRelay {
 }
 
 /// Whether the client is `mysqldump` or `mariadb-dump`.
-fn is_of_dump(login: &LoginPacket) -> bool {
+fn is_dump_program(login: &LoginPacket) -> bool {
     login
         .attributes
         .iter()
@@ -455,12 +455,12 @@ fn add_token(login: &mut LoginPacket, port: &LocalPort) {
 /// That library would normally use TLS, which the local port lacks. Without TLS, `caching_sha2_password` sends a
 /// password only with `--get-server-public-key`. `sha256_password` always asks for the key, and encrypts in the same
 /// way. Versions after 9 may lack that plugin.
-fn switch_to_key(login: &LoginPacket) -> Option<Vec<u8>> {
+fn sha256_plugin_switch(login: &LoginPacket) -> Option<Vec<u8>> {
     let said = |name: &[u8]| login.attributes.iter().find(|(other, _)| other == name);
     let name = &said(b"_client_name")?.1;
     let version = &said(b"_client_version")?.1;
     let has_plugin = name == b"libmysql" && matches!(version[..], [b'8' | b'9', b'.', ..]);
-    has_plugin.then(|| [&[SWITCH][..], b"sha256_password\0", login.nonce(), &[0]].concat())
+    has_plugin.then(|| [&[AUTH_SWITCH][..], b"sha256_password\0", login.nonce(), &[0]].concat())
 }
 
 const LEFT_EARLY: &str = "a client has left before its login, perhaps because it insists on TLS: ";

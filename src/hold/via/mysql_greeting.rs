@@ -7,7 +7,7 @@ use std::io;
 
 use tokio::time::timeout;
 
-use super::opening::{HOST_MAX, RelaySocket};
+use super::opening::{PER_HOST_TIMEOUT, RelaySocket};
 use crate::endpoint::{Endpoint, EndpointHost};
 use crate::net::NetStream;
 use crate::wire::conversation::SqlConversation;
@@ -28,7 +28,7 @@ pub(super) async fn connect<'p, F: Future<Output = io::Result<NetStream>>>(
             let mut gate = RelaySocket::new(open(place).await.ok()?);
             (gate.peek(HEADER + 1).await.ok()?[HEADER] != ERR).then_some(gate)
         };
-        if let Ok(Some(gate)) = timeout(HOST_MAX, greeted).await {
+        if let Ok(Some(gate)) = timeout(PER_HOST_TIMEOUT, greeted).await {
             return Ok((gate, place));
         }
     }

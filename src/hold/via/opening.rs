@@ -53,7 +53,7 @@ impl RelayOpenError {
 
     /// Whether to close without an error reply. Redis and MySQL libraries reconnect after a lost connection, not
     /// after an error.
-    fn is_shown_as_lost(&self, port: &LocalPort) -> bool {
+    fn closes_without_reply(&self, port: &LocalPort) -> bool {
         matches!(self, RelayOpenError::Unreachable(error) if outage::is_unavailable(error) || TlsFailure::is_denial(error))
             && matches!(port.gate.protocol, UrlProtocol::Redis | UrlProtocol::Mysql)
             && !port.is_own()
@@ -98,17 +98,17 @@ impl RelaySocket {
     }
 
     /// The start of what a client has sent before it has closed its connection.
-    pub(super) async fn remains(&mut self) -> &[u8] {
+    pub(super) async fn bytes_before_close(&mut self) -> &[u8] {
         let _has_ended = self.peek(MESSAGE_MAX).await;
         self.inbox.filled()
     }
 
     /// The bytes that a client sends right after connecting. `None` if it leaves without a byte.
     pub(super) async fn first_bytes(&mut self) -> Option<&[u8]> {
-        if let Ok(Err(_has_left)) = timeout(FIRST_BYTE_MAX, self.peek(1)).await {
+        if let Ok(Err(_has_left)) = timeout(FIRST_BYTE_TIMEOUT, self.peek(1)).await {
             return None;
         }
-        let _sends_no_more = timeout(FURTHER_BYTES_MAX, self.peek(MESSAGE_MAX)).await;
+        let _sends_no_more = timeout(FURTHER_BYTES_TIMEOUT, self.peek(MESSAGE_MAX)).await;
         Some(self.inbox.filled())
     }
 
@@ -120,7 +120,7 @@ impl RelaySocket {
         port: &LocalPort,
         response: impl FnOnce(Reason, &str) -> Vec<u8>,
     ) {
-        let is_shown_as_lost = why.is_shown_as_lost(port);
+        let closes_without_reply = why.closes_without_reply(port);
         let (reason, message) = match why {
             RelayOpenError::ClientLeft => return,
             RelayOpenError::Malformed(malformed) => (Reason::BadRequest, malformed.to_string()),
@@ -143,7 +143,7 @@ impl RelaySocket {
         if response.is_empty() {
             return;
         }
-        if !is_shown_as_lost {
+        if !closes_without_reply {
             let _client_has_left = self.send(&response).await;
         }
         close(self.stream).await;
@@ -172,9 +172,9 @@ pub(super) async fn close(client: NetStream) {
 }
 
 /// How long a gate may take for its first response, if the URL has another host to try.
-pub(super) const HOST_MAX: Duration = Duration::from_secs(5);
+pub(super) const PER_HOST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most bytes that [`RelaySocket::peek`] buffers.
 const MESSAGE_MAX: usize = 256 * 1024;
 /// How long [`RelaySocket::first_bytes`] waits for the first byte, and then for more.
-const FIRST_BYTE_MAX: Duration = Duration::from_secs(1);
-const FURTHER_BYTES_MAX: Duration = Duration::from_millis(20);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(1);
+const FURTHER_BYTES_TIMEOUT: Duration = Duration::from_millis(20);

@@ -103,12 +103,12 @@ pub(super) fn is_closed(error: &io::Error) -> bool {
 /// The message for a connection that could not begin.
 pub(super) fn explain(gate: &Endpoint, error: &io::Error) -> String {
     match is_closed(error) {
-        true => gate.unreachable(format_args!("{error}. {CLOSES}")),
+        true => gate.unreachable(format_args!("{error}. {WHY_A_GATE_CLOSES}")),
         false => gate.unreachable(error),
     }
 }
 
-const CLOSES: &str = "A gate closes a connection if its store is down, if it stops or stands by, or if its allow lacks \
+const WHY_A_GATE_CLOSES: &str = "A gate closes a connection if its store is down, if it stops or stands by, or if its allow lacks \
     this host; its log has the cause";
 /// How long connections are retried in one outage.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);

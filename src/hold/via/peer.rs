@@ -22,8 +22,8 @@ use super::LocalPort;
 use super::opening::RelaySocket;
 use crate::decide::rules::BY_LOCK;
 use crate::hold::presented::VARIABLES;
-use crate::hold::processes::{descendants, entries, inspect};
-use crate::hold::term::FOLLOWER;
+use crate::hold::processes::{descendants, entries, with_owner_fallback};
+use crate::hold::term::FOLLOWER_VARIABLE;
 
 /// The client's end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,7 +80,10 @@ impl ClientFilter {
         let socket = find(peer, port).map_err(|error| ClientDeniedError::Unchecked(error.to_string()))?;
         let socket = socket.ok_or(ClientDeniedError::Closed)?;
         if socket.user != rustix::process::geteuid().as_raw() {
-            return match descendants().iter().any(|process| may_have(process.id, socket)) {
+            return match descendants()
+                .iter()
+                .any(|process| may_own_socket(process.id, socket))
+            {
                 true => Ok(()),
                 false if is_open(peer, port) => Err(ClientDeniedError::OtherUser),
                 false => Err(ClientDeniedError::Closed),
@@ -125,34 +128,34 @@ pub(super) fn is_open(peer: SocketAddr, port: u16) -> bool {
 pub(super) async fn process_of(client: &RelaySocket, port: &LocalPort) -> Option<i32> {
     let peer = client.stream.peer_address()?;
     let port = port.id.number;
-    spawn_blocking(move || process_of_job(peer, port)).await.ok()?
+    spawn_blocking(move || find_job_process(peer, port)).await.ok()?
 }
 
 /// Opens the executable of a process.
 pub(super) fn program(id: i32) -> Option<fs::File> {
-    inspect(id, || fs::File::open(format!("/proc/{id}/exe"))).ok()
+    with_owner_fallback(id, || fs::File::open(format!("/proc/{id}/exe"))).ok()
 }
 
 /// Opens the executable and the libraries of a process whose paths have one of these words.
 pub(super) fn mapped_code(id: i32, words: &[&str]) -> Option<Vec<fs::File>> {
-    let maps = inspect(id, || fs::read(format!("/proc/{id}/maps"))).ok()?;
+    let maps = with_owner_fallback(id, || fs::read(format!("/proc/{id}/maps"))).ok()?;
     let maps = String::from_utf8_lossy(&maps);
     let code = maps.lines().filter(|line| line.contains(" r-xp "));
     // After a package upgrade the mapped file is deleted, so the new file at its path is used.
     let paths = code.filter_map(|line| Some(line.split_once('/')?.1.trim_end_matches(" (deleted)")));
     let wanted = paths.filter(|path| words.iter().any(|word| path.contains(word)));
-    let open = |path| inspect(id, || fs::File::open(format!("/proc/{id}/root/{path}"))).ok();
+    let open = |path| with_owner_fallback(id, || fs::File::open(format!("/proc/{id}/root/{path}"))).ok();
     Some(wanted.filter_map(open).collect())
 }
 
 /// The client's command line, if the client is a process of the job.
 pub(super) fn command_line(peer: SocketAddr, port: u16) -> Option<Vec<u8>> {
-    let line = fs::read(format!("/proc/{}/cmdline", process_of_job(peer, port)?));
+    let line = fs::read(format!("/proc/{}/cmdline", find_job_process(peer, port)?));
     // The file is empty if the process has just ended.
     line.ok().filter(|line| !line.is_empty())
 }
 
-pub(super) fn process_of_job(peer: SocketAddr, port: u16) -> Option<i32> {
+pub(super) fn find_job_process(peer: SocketAddr, port: u16) -> Option<i32> {
     static USED: UsedDescriptors = UsedDescriptors::new();
     let inode = find(peer, port).ok()??.inode;
     USED.find_owner(inode, || descendants().iter().map(|process| process.id).collect())
@@ -224,7 +227,7 @@ fn query_sock_diag(peer: SocketAddrV4, port: u16) -> io::Result<Option<ClientSoc
 
 /// Whether the process has this socket open. A process that has changed its user without an exec may hide its files.
 /// Then only the users of the process and the socket are compared.
-fn may_have(pid: i32, socket: ClientSocket) -> bool {
+fn may_own_socket(pid: i32, socket: ClientSocket) -> bool {
     match find_in_job(pid, socket.inode) {
         Ok(descriptor) => descriptor.is_some(),
         Err(_hidden) => {
@@ -241,7 +244,7 @@ fn token_of(pid: i32) -> Option<Vec<u8>> {
         variables.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
     };
     let [token, _, list] = VARIABLES;
-    let token = value_of(token).or_else(|| value_of(FOLLOWER))?;
+    let token = value_of(token).or_else(|| value_of(FOLLOWER_VARIABLE))?;
     let list = value_of(list).filter(|_| token == BY_LOCK.as_bytes());
     Some(list.unwrap_or(token).to_vec())
 }

@@ -21,7 +21,7 @@ use self::batches::PostgresRequestTracker;
 use self::encryption::{NegotiatedClient, hide_channel_binding, negotiate, refusal_of_binding};
 use super::direction::{BrokenSide, RelayDirection, START_BYTES};
 use super::fallback::TlsAttempt;
-use super::opening::{HOST_MAX, RelayOpenError, RelaySocket, client_left, close};
+use super::opening::{PER_HOST_TIMEOUT, RelayOpenError, RelaySocket, client_left, close};
 use super::relay::{RelayProtocol, relay};
 use super::session::RelaySession;
 use super::{LocalPort, login, sql};
@@ -104,7 +104,7 @@ async fn end_tls_attempt(
         Some(refusal) if !tls.falls_back().await => {
             RequestOutcome::Refused(session.port.refused(refusal, true))
         }
-        _ => RequestOutcome::NoSession,
+        _ => RequestOutcome::StoreRefusedLogin,
     };
     session.finish(outcome);
     session.close(None);
@@ -143,7 +143,7 @@ impl RelayProtocol for PostgresRelay {
         // If psql sees the close together with a response, it silently drops the rest of its script. So wait for
         // its next statement, which then counts as failed.
         if self.is_psql && session.port.is_strict && !self.awaits_ready.load(Relaxed) {
-            let _is_idle = timeout(NEXT_STATEMENT_TIMEOUT, session.client_goes_on()).await;
+            let _is_idle = timeout(NEXT_STATEMENT_TIMEOUT, session.next_request_or_close()).await;
         }
         ended
     }
@@ -220,7 +220,7 @@ impl PostgresRelay {
         session: &RelaySession<'_, OwnQueryResult>,
     ) -> Result<(), BrokenSide> {
         if self.is_in_transaction.load(Relaxed) || !session.is_idle() {
-            return Err(session.outdated("it is in a transaction"));
+            return Err(session.reset_for_missing_token("it is in a transaction"));
         }
         // No escaping is needed: the name has no double quote, and the values have no single quote.
         let lock = own.name().map(|name| format!("SET fencegate.lock = '{name}'; "));
@@ -235,7 +235,7 @@ impl PostgresRelay {
         messages.send(&message(b'Q', query.as_bytes())).await?;
         match succeeded.await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(session.outdated("it can't take a token")),
+            Ok(false) => Err(session.reset_for_missing_token("it can't take a token")),
             // The gate ends the session, and the client gets its error.
             Err(_) => Err(BrokenSide::Receiver),
         }
@@ -250,7 +250,7 @@ async fn pass_requests(
     session: &RelaySession<'_, OwnQueryResult>,
     stops: impl Fn(u8) -> bool,
 ) -> Result<bool, BrokenSide> {
-    let start_max = sql::start_max(session.port.is_strict);
+    let start_max = sql::parsed_bytes_max(session.port.is_strict);
     loop {
         let mut is_long = false;
         let report = |start: &[u8]| {
@@ -277,7 +277,7 @@ fn report_ready(status: u8, is_undone: bool, session: &RelaySession<'_, OwnQuery
         return;
     }
     let outcome = match status {
-        _ if is_undone => RequestOutcome::Declined,
+        _ if is_undone => RequestOutcome::StoreError,
         b'I' => RequestOutcome::Done,
         _ => RequestOutcome::Uncommitted,
     };
@@ -297,7 +297,7 @@ fn outcome_of_login(error: &[u8]) -> RequestOutcome {
             RefusalKind::Unreachable,
             "the store starts or stops",
         )),
-        false => RequestOutcome::NoSession,
+        false => RequestOutcome::StoreRefusedLogin,
     }
 }
 
@@ -347,7 +347,7 @@ async fn cancel(packet: &[u8], port: &LocalPort) -> Result<RelaySocket, RelayOpe
     let (last, others) = port.gate.hosts.split_last().expect("a URL has a host");
     for place in others {
         let cancel = async { connect(place, packet).await?.take(1).await };
-        let _closed = timeout(HOST_MAX, cancel).await;
+        let _closed = timeout(PER_HOST_TIMEOUT, cancel).await;
     }
     match connect(last, packet).await {
         Err(_) if !others.is_empty() => Err(RelayOpenError::ClientLeft),
@@ -380,7 +380,7 @@ async fn log_in(
         .contains(&(b"application_name".into(), b"psql".into()));
     let startup = startup.to_bytes();
     let (last, others) = port.gate.hosts.split_last().expect("a URL has a host");
-    let attempt = || first_that_serves(others, last, &startup);
+    let attempt = || connect_to_first_available(others, last, &startup);
     let mut gate = port.connect_with_retries(|| client.has_left(), attempt).await?;
     let uses_sasl = hide_channel_binding(client, &mut gate).await?;
     let protocol = PostgresRelay {
@@ -409,7 +409,7 @@ fn effect_of_login(startup: &StartupMessage) -> RequestEffect {
 }
 
 /// Tries the gates in their order. Like libpq, it skips one that can't accept a session now.
-async fn first_that_serves(
+async fn connect_to_first_available(
     others: &[EndpointHost],
     last: &EndpointHost,
     startup: &[u8],
@@ -421,7 +421,7 @@ async fn first_that_serves(
             let message = gate.peek(len).await.ok()?;
             (kind != b'E' || !is_unavailable(message)).then_some(gate)
         };
-        if let Ok(Some(gate)) = timeout(HOST_MAX, served).await {
+        if let Ok(Some(gate)) = timeout(PER_HOST_TIMEOUT, served).await {
             return Ok(gate);
         }
     }

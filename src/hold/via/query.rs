@@ -18,7 +18,7 @@ use crate::hold::term::HolderTerm;
 use crate::hold::verdict::{JobRequestTarget, NO_GATE, Strictness};
 use crate::net::{NetStream, dial};
 use crate::report::{GateRefusal, GateReport, LoginKind};
-use crate::wire::report::{LOGIN_FIELD, QUESTION_FIELD, QUESTION_OPTION, REPORT_FIELD, WRITE};
+use crate::wire::report::{LOGIN_FIELD, QUESTION_FIELD, QUESTION_OPTION, QUESTION_WRITE, REPORT_FIELD};
 
 /// Describes the write that the gate is asked about.
 #[derive(Clone, Copy)]
@@ -86,7 +86,7 @@ impl InternalPort {
 
     /// Opens a port that adds no token.
     pub(crate) fn without_token(gate: &Endpoint) -> io::Result<InternalPort> {
-        let term = HolderTerm::awaited("fencegate".as_ref());
+        let term = HolderTerm::not_yet_begun("fencegate".as_ref());
         // Record "not the leader" as the answer to all future election checks, so that no request waits for one.
         term.record_not_leading(u64::MAX - 1);
         InternalPort::open(gate, &Arc::new(term), DEFAULT_HEADER)
@@ -96,7 +96,7 @@ impl InternalPort {
     /// tokens when it ends.
     pub(crate) fn with_made_up_token(gate: &Endpoint, lock: Option<&str>) -> io::Result<InternalPort> {
         let program = "fencegate-init".as_ref();
-        let term = HolderTerm::of(PresentedTokens::made_up(lock, program), program);
+        let term = HolderTerm::of(PresentedTokens::with_dummy_token(lock, program), program);
         InternalPort::open(gate, &Arc::new(term), DEFAULT_HEADER)
     }
 
@@ -242,7 +242,7 @@ impl<'q> ReportQuery<'q> {
         config
             .user(login.user.as_deref().unwrap_or(NOBODY))
             .dbname(self.name)
-            .options(format!("{} -c {QUESTION_OPTION}={WRITE}", login.options));
+            .options(format!("{} -c {QUESTION_OPTION}={QUESTION_WRITE}", login.options));
         match postgres::log_in(&config, port.connect().await?).await {
             Ok(_) => Ok(Err(ReportQueryError::NoGate)),
             Err(error) => report_in(port.cause_of(error.into())),
@@ -256,7 +256,7 @@ impl<'q> ReportQuery<'q> {
         } else {
             self.name
         };
-        let query = format!("{WRITE}{}", login.user.unwrap_or_default());
+        let query = format!("{QUESTION_WRITE}{}", login.user.unwrap_or_default());
         // Use a random user, whose login fails at a real server. With a fixed name, MySQL's plugin
         // `connection_control` would delay the login longer after each failure.
         let user = format!("{NOBODY}_{:08x}", getrandom::u32().unwrap_or_default());

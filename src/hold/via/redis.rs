@@ -33,7 +33,7 @@ use super::{LocalPort, PortPurpose, TLS_HANDSHAKE};
 use crate::hold::presented::PresentedTokens;
 use crate::hold::verdict::{ConnectionEvent, JobRequest, WritePart};
 use crate::wire::resp::{CommandParser, CommandStatus};
-use crate::wire::steps::WHOLE_MAX;
+use crate::wire::steps::BUFFERED_MESSAGE_MAX;
 
 struct RedisRelay<'p> {
     /// The token that was sent to the gate when the connection opened.
@@ -57,7 +57,7 @@ pub(super) async fn serve(mut client: RelaySocket, port: &LocalPort) {
                 && let Some(failure) = why.failure(port)
                 && let Some(bytes) = client.first_bytes().await
             {
-                expect_unsent(bytes, &session);
+                report_unsent_commands(bytes, &session);
                 session.fail_all(&failure);
             } else {
                 session.close(None);
@@ -90,7 +90,7 @@ async fn open(port: &LocalPort, presented: Option<&PresentedTokens>) -> io::Resu
 }
 
 /// Reports the first commands of a connection that has not reached the gate.
-fn expect_unsent(mut bytes: &[u8], session: &RelaySession<'_, RedisCommandMeta>) {
+fn report_unsent_commands(mut bytes: &[u8], session: &RelaySession<'_, RedisCommandMeta>) {
     let mut requests = CommandParser::default();
     let mut commands = RedisCommandTracker::default();
     session.begin_request(
@@ -119,7 +119,7 @@ fn expect_unsent(mut bytes: &[u8], session: &RelaySession<'_, RedisCommandMeta>)
 
 /// Describes the first write among the commands of a client that has left.
 pub(super) async fn unread_write(client: &mut RelaySocket) -> Option<String> {
-    let mut bytes = client.remains().await;
+    let mut bytes = client.bytes_before_close().await;
     let mut requests = CommandParser::default();
     while !bytes.is_empty() {
         let Ok(CommandStatus::Command(len) | CommandStatus::Nothing(len)) = requests.read(bytes) else {
@@ -143,7 +143,7 @@ impl RelayProtocol for RedisRelay<'_> {
         session: &RelaySession<'_, RedisCommandMeta>,
     ) -> Result<(), BrokenSide> {
         let mut requests = CommandParser::default();
-        let mut commands = RedisCommandTracker::after(self.presented);
+        let mut commands = RedisCommandTracker::with_sent_token(self.presented);
         let mut finder = SeriesFinder::default();
         let mut out = Vec::new();
         client.resolve_token_on_receive(&session.port.term);
@@ -239,7 +239,7 @@ fn take_command(
         }
         // A large command is forwarded in parts, so that it needs no large buffer.
         Ok(CommandStatus::More)
-            if received.len() > kept_max(requests, received) && requests.known().is_some() =>
+            if received.len() > buffered_bytes_max(requests, received) && requests.known().is_some() =>
         {
             requests.pass(received).ok().map(|passed| passed.len)
         }
@@ -257,7 +257,7 @@ fn take_command(
         .filter(|_| commands.lacks_token(&command.words))
     {
         if commands.is_in_transaction() {
-            return Err(session.outdated("it is in a transaction"));
+            return Err(session.reset_for_missing_token("it is in a transaction"));
         }
         commands.present(presented, out);
     }
@@ -267,14 +267,14 @@ fn take_command(
 
 /// How much of a command is buffered before its start is forwarded. A script must be complete, because its hash
 /// identifies it.
-fn kept_max(requests: &CommandParser, received: &[u8]) -> usize {
+fn buffered_bytes_max(requests: &CommandParser, received: &[u8]) -> usize {
     let is_eval = requests
         .word(received, 0)
         .is_some_and(|name| name.eq_ignore_ascii_case(b"EVAL"));
     match requests.word(received, 1) {
         _ if !is_eval => BUF_BYTES,
         Some(script) => script.len() + BUF_BYTES,
-        None => WHOLE_MAX,
+        None => BUFFERED_MESSAGE_MAX,
     }
 }
 

@@ -44,7 +44,7 @@ pub(super) trait RelayProtocol: Sync {
 
 /// How both connections are closed after the relay.
 enum CloseMode {
-    InOrder,
+    Graceful,
     Reset,
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn relay<D: RelayProtocol>(
         never = nodes.finish_limit.extend_while_reading(socket, nodes.finishing.clone()) => match never {},
     };
     session.close(Some(end));
-    if matches!(closing, CloseMode::InOrder) {
+    if matches!(closing, CloseMode::Graceful) {
         let (client, gate) = RelayDirection::unpair(requests, responses);
         // The client gets everything that the gate has sent, even if the client is still sending.
         close(client).await;
@@ -108,7 +108,7 @@ async fn forward<D: RelayProtocol>(
         // An idle client may notice the end only at its next request. Keep reading, so that this request counts as
         // failed.
         responses.end().await;
-        gate.dismiss();
+        gate.close_output();
         let mut finishing = session.port.nodes.finishing.clone();
         tokio::select! {
             biased;
@@ -116,7 +116,7 @@ async fn forward<D: RelayProtocol>(
             _ = finishing.wait_for(|finishing| *finishing) => {}
         }
     }
-    (end, CloseMode::InOrder)
+    (end, CloseMode::Graceful)
 }
 
 async fn forward_requests<D: RelayProtocol>(
@@ -143,7 +143,7 @@ async fn forward_requests<D: RelayProtocol>(
         // The gate may have sent a response before it ended the connection.
         Err(BrokenSide::Receiver) => {}
     }
-    CloseMode::InOrder
+    CloseMode::Graceful
 }
 
 /// Whether the client has left, and the remaining responses can't change the job's exit code.

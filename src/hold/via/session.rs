@@ -164,7 +164,7 @@ impl<'p, N> RelaySession<'p, N> {
 
     /// Waits until the client sends a request or leaves. This needs no waker, because the same task reads the
     /// requests first.
-    pub(super) async fn client_goes_on(&self) {
+    pub(super) async fn next_request_or_close(&self) {
         poll_fn(|_| {
             match self.is_idle() && self.with_tracker(ConnectionTracker::has_client_ended) == Some(false) {
                 true => Poll::Pending,
@@ -186,20 +186,20 @@ impl<'p, N> RelaySession<'p, N> {
 
     /// Runs `forwarding` for a protocol that takes a token only at a connection's start. Under `--follow`, the job gets
     /// its token only when it wins its election. A connection that began without a token is reset at that moment.
-    pub(super) async fn until_outdated(
+    pub(super) async fn forward_until_token_needed(
         &self,
         has_token: bool,
         forwarding: impl Future<Output = Result<(), BrokenSide>>,
     ) -> Result<(), BrokenSide> {
         tokio::select! {
             biased;
-            () = self.port.term.begun(), if !has_token => Err(self.outdated("its protocol takes a token only at the start")),
+            () = self.port.term.until_begun(), if !has_token => Err(self.reset_for_missing_token("its protocol takes a token only at the start")),
             ended = forwarding => ended,
         }
     }
 
     /// Warns that a connection from before the job had its token is reset, and returns the error that resets it.
-    pub(super) fn outdated(&self, why: &str) -> BrokenSide {
+    pub(super) fn reset_for_missing_token(&self, why: &str) -> BrokenSide {
         self.port.warnings.once(
             "a connection from before the command's term is reset",
             &format!(", because {why}. A new one has the token"),

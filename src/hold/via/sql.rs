@@ -10,7 +10,7 @@ use super::direction::START_BYTES;
 use super::session::RelaySession;
 use crate::hold::verdict::{JobRequest, RequestEffect, StreamHasher, WriteFingerprint, WritePart};
 use crate::wire::intent::{SqlIntent, SqlText};
-use crate::wire::steps::WHOLE_MAX;
+use crate::wire::steps::BUFFERED_MESSAGE_MAX;
 
 #[derive(Clone)]
 pub(super) struct StatementInfo {
@@ -193,8 +193,12 @@ impl PreparedStatementMap {
 }
 
 /// How much of a client's message is read before it is forwarded. Of a longer statement, only this start is parsed.
-pub(super) fn start_max(is_strict: bool) -> usize {
-    if is_strict { WHOLE_MAX } else { START_BYTES }
+pub(super) fn parsed_bytes_max(is_strict: bool) -> usize {
+    if is_strict {
+        BUFFERED_MESSAGE_MAX
+    } else {
+        START_BYTES
+    }
 }
 
 /// How many bytes of the bound values go into the fingerprint. A repetition must begin with the same ones.

@@ -15,7 +15,7 @@ use super::session::RelaySession;
 use super::tcp_greeting::{query, refusal_of_host};
 use super::tcp_stream::{self, EXIT_DELAY, session_name};
 use crate::endpoint::Endpoint;
-use crate::hold::SILENT_MAX;
+use crate::hold::WAIT_NOTICE_DELAY;
 use crate::hold::presented::PresentedTokens;
 use crate::hold::verdict::{JobRequest, JobRequestTarget, RequestEffect, RequestOutcome};
 use crate::report::GateReport;
@@ -55,7 +55,7 @@ pub(super) async fn serve(client: RelaySocket, port: &LocalPort) {
 
 async fn query_fencing(port: &LocalPort) {
     if port.is_gate_unknown()
-        && let Ok(Ok(response)) = timeout(SILENT_MAX, query_with_retry(&port.gate)).await
+        && let Ok(Ok(response)) = timeout(WAIT_NOTICE_DELAY, query_with_retry(&port.gate)).await
     {
         if let Some(refusal) = refusal_of_host(&response) {
             let refused = RequestOutcome::Refused(port.refused(refusal, false));
@@ -98,7 +98,7 @@ impl RelayProtocol for TcpRelay<'_> {
         bytes.received = (line + "\n").into_bytes();
         bytes.resolve_token_on_receive(&session.port.term);
         session
-            .until_outdated(
+            .forward_until_token_needed(
                 self.presented.is_some(),
                 tcp_stream::pass_requests(bytes, session),
             )

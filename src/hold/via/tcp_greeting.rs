@@ -55,7 +55,7 @@ async fn greet_and_warn(
     to: PrefaceDestination,
 ) -> io::Result<(RelaySocket, PrefaceResponse)> {
     let mut greeting = pin!(greet(&port.gate, presented, to));
-    if let Ok(greeted) = timeout(SILENT_MAX, &mut greeting).await {
+    if let Ok(greeted) = timeout(WARN_AFTER, &mut greeting).await {
         return greeted;
     }
     let why = "; it waits for older sessions, or the URL names no gate. With --claim URL, hold waits before the command starts";
@@ -97,7 +97,9 @@ pub(super) async fn query(url: &Endpoint) -> io::Result<String> {
 /// The refusal in the response to a query, if the gate doesn't allow this host.
 pub(super) fn refusal_of_host(line: &str) -> Option<GateRefusal> {
     match PrefaceResponse::read(format!("{line}\n").as_bytes())? {
-        PrefaceResponse::Refused(why) => Some(GateRefusal::read(&why)).filter(GateRefusal::is_for_host),
+        PrefaceResponse::Refused(why) => {
+            Some(GateRefusal::read(&why)).filter(GateRefusal::is_host_not_allowed)
+        }
         PrefaceResponse::Connected | PrefaceResponse::Elsewhere | PrefaceResponse::Observed => None,
     }
 }
@@ -137,4 +139,4 @@ async fn read_response(gate: &mut RelaySocket) -> Option<PrefaceResponse> {
 }
 
 /// How long `hold` waits for the gate's answer before it prints a warning.
-const SILENT_MAX: Duration = Duration::from_secs(5);
+const WARN_AFTER: Duration = Duration::from_secs(5);

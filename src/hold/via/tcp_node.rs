@@ -39,7 +39,7 @@ struct CaughtTcpRelay {
 type OpenedNodeSession<'p> = (RelaySocket, Option<&'p PresentedTokens>);
 
 /// Opens the session while the job's `connect` waits. That call fails if the session can't begin. If the gate takes
-/// longer than [`CONNECT_MAX`], the call succeeds, and the session goes on waiting.
+/// longer than [`CONNECT_WAIT_MAX`], the call succeeds, and the session goes on waiting.
 pub(super) async fn serve_if_reached(
     handshake: DelayedHandshake,
     port: Arc<LocalPort>,
@@ -48,9 +48,10 @@ pub(super) async fn serve_if_reached(
     let began = Instant::now();
     let client = handshake.peer;
     // `hold` has a duplicate of the socket, so only the job's open files show whether its `connect` still waits.
-    let gives_up = || began.elapsed() >= OUTAGE_MAX || peer::process_of_job(client, port.id.number).is_none();
+    let gives_up =
+        || began.elapsed() >= OUTAGE_MAX || peer::find_job_process(client, port.id.number).is_none();
     let mut beginning = pin!(begin(&port, caught, gives_up));
-    let early = timeout(CONNECT_MAX, &mut beginning).await;
+    let early = timeout(CONNECT_WAIT_MAX, &mut beginning).await;
     if matches!(early, Ok(None)) {
         return;
     }
@@ -93,7 +94,7 @@ async fn begin(
         .inspect_err(|error| report(port, caught, NodeEvent::Failed(error.to_string())))
         .ok()?;
     let opening = port.connect_with_retries(gives_up, || open(port, presented, caught));
-    let opened = waits::during(port, &what, JobRequestTarget::default(), opening).await;
+    let opened = waits::run_and_explain_delay(port, &what, JobRequestTarget::default(), opening).await;
     let start =
         JobRequest::setup_request(&what).with(RequestEffect::SetupRequest, Some(JobRequestTarget::default()));
     port.report_ended(start, outcome_of_start(&opened, port));
@@ -197,7 +198,7 @@ impl RelayProtocol for CaughtTcpRelay {
     ) -> Result<(), BrokenSide> {
         bytes.resolve_token_on_receive(&session.port.term);
         session
-            .until_outdated(self.has_token, tcp_stream::pass_requests(bytes, session))
+            .forward_until_token_needed(self.has_token, tcp_stream::pass_requests(bytes, session))
             .await
     }
 
@@ -211,7 +212,7 @@ impl RelayProtocol for CaughtTcpRelay {
 }
 
 /// How long the job's `connect` waits for the gate. It is more than the default of the gate's `connect_timeout`.
-const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// How long an unreachable gate is retried. It is less than [`CONNECT_MAX`], so that `connect` fails if the gate
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How long an unreachable gate is retried. It is less than [`CONNECT_WAIT_MAX`], so that `connect` fails if the gate
 /// stays down.
 const OUTAGE_MAX: Duration = Duration::from_millis(2500);

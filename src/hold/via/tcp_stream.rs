@@ -64,11 +64,11 @@ pub(super) fn session_name(port: &LocalPort) -> String {
 async fn is_alive(port: &LocalPort) -> bool {
     let node = match port.purpose {
         PortPurpose::Caught(mut caught) => {
-            caught.destination.address.set_port(caught.lasting_port);
+            caught.destination.address.set_port(caught.liveness_port);
             caught
                 .fallback
                 .iter_mut()
-                .for_each(|other| other.set_port(caught.lasting_port));
+                .for_each(|other| other.set_port(caught.liveness_port));
             caught
         }
         PortPurpose::Given | PortPurpose::FromReply => CaughtAddress {
@@ -79,7 +79,7 @@ async fn is_alive(port: &LocalPort) -> bool {
                 is_only: true,
             },
             fallback: None,
-            lasting_port: 1,
+            liveness_port: 1,
         },
     };
     sleep(EXIT_DELAY).await;

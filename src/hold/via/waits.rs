@@ -12,7 +12,7 @@ use super::{LocalPort, ReportQuery};
 use crate::base::Moment;
 use crate::hold::printable::printable;
 use crate::hold::verdict::{JobRequestTarget, SentRequest};
-use crate::hold::{RETRY, SILENT_MAX};
+use crate::hold::{RETRY_INTERVAL, WAIT_NOTICE_DELAY};
 use crate::report::ReportedWait;
 
 /// An unanswered request that the gate may be holding back.
@@ -34,7 +34,7 @@ impl DelayedRequest {
 }
 
 /// Runs `starting`, the start of a session, and explains the wait if it takes long.
-pub(super) async fn during<T>(
+pub(super) async fn run_and_explain_delay<T>(
     port: &LocalPort,
     what: &str,
     target: JobRequestTarget,
@@ -55,9 +55,9 @@ pub(super) async fn during<T>(
 pub(super) async fn watch(port: &LocalPort, oldest: impl Fn() -> Option<DelayedRequest>) {
     let mut explained = None;
     loop {
-        sleep(RETRY).await;
+        sleep(RETRY_INTERVAL).await;
         if let Some(waiting) = oldest()
-            && port.reporter.now().since(waiting.since) >= SILENT_MAX
+            && port.reporter.now().since(waiting.since) >= WAIT_NOTICE_DELAY
             && explained != Some(waiting.since)
             && may_ask(port)
         {
@@ -74,7 +74,7 @@ fn may_ask(port: &LocalPort) -> bool {
     let mut asked_at = port.asked_at.lock();
     if port.warnings.is_silent()
         || port.reporter.judge().gate(port.id).has_gap()
-        || asked_at.is_some_and(|at| now.since(at) < RETRY)
+        || asked_at.is_some_and(|at| now.since(at) < RETRY_INTERVAL)
     {
         return false;
     }
@@ -97,7 +97,7 @@ fn explain(port: &LocalPort, waiting: DelayedRequest) -> BoxFuture<'_, ()> {
         if let Some(wait) = responses.iter().flatten().find_map(|report| report.wait) {
             port.warnings
                 .once(&format!("waiting {}", cause(wait)), &format!(": {what}"));
-        } else if port.reporter.now().since(waiting.since) > 5 * SILENT_MAX
+        } else if port.reporter.now().since(waiting.since) > 5 * WAIT_NOTICE_DELAY
             && responses.iter().all(Result::is_err)
         {
             port.warnings.once(

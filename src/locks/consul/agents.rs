@@ -86,7 +86,7 @@ impl ConsulAgents {
 
     /// A blocking query: reads `path` once Consul has a newer index than `index`, or after `most`. It goes only to the
     /// agent that answered last.
-    pub(super) async fn read_after(
+    pub(super) async fn blocking_query(
         &self,
         path: &str,
         index: u64,
@@ -112,9 +112,9 @@ impl ConsulAgent {
         if let Some(idle) = self.idle.take()
             && let Ok(response) = self.send(idle, request.clone()).await
         {
-            return self.checked(response);
+            return self.check_status(response);
         }
-        self.checked(self.send(self.connect().await?, request).await?)
+        self.check_status(self.send(self.connect().await?, request).await?)
     }
 
     fn request(&self, method: &str, path: &str, body: &str) -> Result<Request<Full<Bytes>>, LockError> {
@@ -157,7 +157,7 @@ impl ConsulAgent {
         Ok(response)
     }
 
-    fn checked(&self, response: ConsulResponse) -> Result<ConsulResponse, LockError> {
+    fn check_status(&self, response: ConsulResponse) -> Result<ConsulResponse, LockError> {
         let status = response.status();
         if matches!(status, StatusCode::OK | StatusCode::NOT_FOUND) {
             return Ok(response);

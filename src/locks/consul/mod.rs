@@ -222,7 +222,13 @@ impl ConsulLock {
         let path = self.read_path();
         // A blocking query can't be used for the end of a lock delay, which changes no key, nor with index 0.
         let can_wait = *index > 0 && !entry.session.is_empty();
-        if !can_wait || self.agents.read_after(&path, *index, self.ttl / 4).await.is_err() {
+        if !can_wait
+            || self
+                .agents
+                .blocking_query(&path, *index, self.ttl / 4)
+                .await
+                .is_err()
+        {
             sleep(REQUEST_TIMEOUT / 4).await;
         }
     }

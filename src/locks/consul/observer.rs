@@ -94,7 +94,7 @@ impl ConsulObserver {
     async fn list_after(&self, prefix: &str, index: u64) -> Result<ConsulResponse, LockError> {
         let path = path_of(prefix) + "?recurse&consistent";
         if index > 0
-            && let Ok(response) = self.agents.read_after(&path, index, 5 * QUIET_MAX).await
+            && let Ok(response) = self.agents.blocking_query(&path, index, 5 * QUIET_MAX).await
         {
             return Ok(response);
         }

@@ -40,7 +40,7 @@ pub(super) struct EtcdLockCluster {
     connections: Cell<u64>,
     last_connection: Cell<u64>,
     /// The check for old versions and alarms has been started, at the first member that answered.
-    is_checked: Cell<bool>,
+    has_checked_risks: Cell<bool>,
 }
 
 /// The connection and the login that all requests to one member share.
@@ -83,7 +83,7 @@ impl EtcdLockCluster {
             _ => return Err(EtcdUrlError::Scheme),
         };
         let warnings = match &files {
-            Some(files) => unused_variables::with_tls(files),
+            Some(files) => unused_variables::warnings_with_tls(files),
             None => Vec::from_iter(unused_variables::without_tls()),
         };
         let credentials =
@@ -103,7 +103,7 @@ impl EtcdLockCluster {
             warnings,
             connections: Cell::new(0),
             last_connection: Cell::new(0),
-            is_checked: Cell::new(false),
+            has_checked_risks: Cell::new(false),
         })
     }
 
@@ -238,9 +238,9 @@ impl EtcdLockCluster {
             let connection = self.connection(endpoint, member).await?;
             let slot = &member.connection;
             let response = member.login.call(&connection.client, &request).await;
-            if response.is_ok() && !self.is_checked.replace(true) {
+            if response.is_ok() && !self.has_checked_risks.replace(true) {
                 let checking = risks::check(connection.client.clone(), endpoint.to_owned());
-                tokio::spawn(timeout(CHECK_MAX, checking));
+                tokio::spawn(timeout(RISK_CHECK_TIMEOUT, checking));
             }
             if response.as_ref().err().is_none_or(|error| etcd_says(error, "")) {
                 self.last_connection.set(connection.id);
@@ -326,7 +326,7 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Clie
     }
     let pair = file(certificate, "cert")?.zip(file(key, "key")?);
     if pair.is_none() && certificate.or(key).is_some() {
-        return Err(EtcdUrlError::HalfPair);
+        return Err(EtcdUrlError::IncompleteKeyPair);
     }
     Ok(ClientTlsFiles {
         ca: authority,
@@ -336,4 +336,4 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Clie
 }
 
 /// The timeout of the check for old versions and alarms.
-const CHECK_MAX: Duration = Duration::from_secs(30);
+const RISK_CHECK_TIMEOUT: Duration = Duration::from_secs(30);

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::cluster::EtcdLockCluster;
 use super::url_error::EtcdUrlError;
-use super::{PAUSE, single_key};
+use super::{WATCH_RETRY_PAUSE, single_key};
 use crate::base::backoff::Backoff;
 use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
@@ -30,7 +30,7 @@ pub(super) struct EtcdElection {
     /// All relevant changes up to this revision have been applied to `queue`.
     revision: i64,
     /// The revision of the last read.
-    read_at: i64,
+    last_read_revision: i64,
     watch: ElectionWatch,
     /// True until it is known whether the application locks a single key in place of a queue. That needs a warning.
     may_be_one_key: bool,
@@ -59,7 +59,7 @@ impl ElectionFollower for EtcdElection {
             let now = self.read().await?;
             self.cluster_id = now.cluster_id;
             self.revision = now.revision;
-            self.read_at = now.revision;
+            self.last_read_revision = now.revision;
             self.queue.begin(self.entries_of(&now));
             self.open_watch().await
         })
@@ -69,7 +69,7 @@ impl ElectionFollower for EtcdElection {
         Box::pin(async {
             if !matches!(self.queue.candidacy(), Candidacy::Ended(_)) {
                 let now = self.read().await?;
-                match self.has_gone_back(&now) {
+                match self.was_rolled_back(&now) {
                     true => self.queue.record_rollback(),
                     false => self.advance_to(&now).await?,
                 }
@@ -86,11 +86,11 @@ impl ElectionFollower for EtcdElection {
                 }
                 self.receive().await;
                 if !matches!(self.watch, ElectionWatch::Open(..)) {
-                    sleep(Backoff::jittered(PAUSE)).await;
+                    sleep(Backoff::jittered(WATCH_RETRY_PAUSE)).await;
                 }
             };
             if timeout(QUIET_MAX, next_event).await.is_err() {
-                let _only_a_precaution = within(REQUEST_TIMEOUT, self.pass_empty_revisions()).await;
+                let _only_a_precaution = within(REQUEST_TIMEOUT, self.skip_empty_revisions()).await;
                 let _only_a_warning = within(REQUEST_TIMEOUT, self.warn_of_one_key()).await;
             }
             Ok(())
@@ -106,7 +106,7 @@ impl EtcdElection {
             queue: ElectionQueue::new(identity),
             cluster_id: 0,
             revision: 0,
-            read_at: 0,
+            last_read_revision: 0,
             watch: ElectionWatch::Broken,
             may_be_one_key: true,
         })
@@ -126,7 +126,7 @@ impl EtcdElection {
 
     /// Whether the cluster was restored or replaced. The keys are compared too, because a restored cluster may have
     /// the old id, and may have reached the old revision again.
-    fn has_gone_back(&self, now: &QueueSnapshot) -> bool {
+    fn was_rolled_back(&self, now: &QueueSnapshot) -> bool {
         let is_known = |key: &KeyValue| {
             self.queue
                 .entries()
@@ -134,12 +134,12 @@ impl EtcdElection {
         };
         let mut old = (now.keys.iter()).filter(|key| key.create_revision() <= self.revision);
         now.cluster_id != self.cluster_id
-            || now.revision < self.revision.max(self.read_at)
+            || now.revision < self.revision.max(self.last_read_revision)
             || !old.all(is_known)
     }
 
     async fn advance_to(&mut self, now: &QueueSnapshot) -> Result<(), LockError> {
-        self.read_at = now.revision;
+        self.last_read_revision = now.revision;
         if matches!(self.watch, ElectionWatch::Broken) {
             self.watch = ElectionWatch::Due;
         }
@@ -153,7 +153,7 @@ impl EtcdElection {
             (self.queue).update(self.entries_of(now), unseen.map(i64::unsigned_abs));
             self.revision = now.revision;
         }
-        if is_compacted || self.is_watch_elsewhere() && self.revision >= now.revision {
+        if is_compacted || self.is_watch_on_other_connection() && self.revision >= now.revision {
             self.watch = ElectionWatch::Due;
         }
         Ok(())
@@ -173,8 +173,8 @@ impl EtcdElection {
             match self.watch {
                 ElectionWatch::Compacted => break,
                 ElectionWatch::Open(..) => {
-                    let limit = if self.is_watch_elsewhere() {
-                        PAUSE
+                    let limit = if self.is_watch_on_other_connection() {
+                        WATCH_RETRY_PAUSE
                     } else {
                         2 * REQUEST_TIMEOUT
                     };
@@ -244,8 +244,8 @@ impl EtcdElection {
 
     /// Advances `revision` by reading past revisions and finding the queue empty in each. If the watch breaks later,
     /// a compaction of these revisions then leaves no gap.
-    async fn pass_empty_revisions(&mut self) -> Result<(), LockError> {
-        let revisions = self.revision + 1..=self.read_at.min(self.revision + GETS_MAX);
+    async fn skip_empty_revisions(&mut self) -> Result<(), LockError> {
+        let revisions = self.revision + 1..=self.last_read_revision.min(self.revision + GETS_MAX);
         if revisions.is_empty() || self.queue.entries().next().is_some() {
             return Ok(());
         }
@@ -289,7 +289,7 @@ impl EtcdElection {
     }
 
     /// Whether the watch uses another connection than the last response. It may then hang at a member that has failed.
-    fn is_watch_elsewhere(&self) -> bool {
+    fn is_watch_on_other_connection(&self) -> bool {
         matches!(self.watch, ElectionWatch::Open(_, connection) if connection != self.etcd.last_connection())
     }
 

@@ -214,7 +214,7 @@ impl EtcdLock {
         match self.cluster.revoke(lease).await {
             Err(LockError::Lost(_)) if !is_known_to_exist => {
                 // The request that creates the lease may still be on its way.
-                sleep(PAUSE).await;
+                sleep(WATCH_RETRY_PAUSE).await;
                 self.cluster.revoke(lease).await.ok();
                 Ok(())
             }
@@ -237,7 +237,7 @@ impl EtcdLock {
                     }
                 }
             }
-            sleep(Backoff::jittered(PAUSE)).await;
+            sleep(Backoff::jittered(WATCH_RETRY_PAUSE)).await;
         };
         // On a slow network, the renewal can be due again as soon as it has ended.
         let _or_it_is_time_to_renew = timeout(self.until_renewal().max(self.ttl / 20), change).await;
@@ -334,4 +334,4 @@ fn created(found: &[KeyValue]) -> Option<i64> {
 }
 
 /// The pause after a watch that broke.
-const PAUSE: Duration = Duration::from_millis(300);
+const WATCH_RETRY_PAUSE: Duration = Duration::from_millis(300);

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::super::observer::{LockChanges, LockObserver, LockState, QUIET_MAX};
 use super::super::{BoxFuture, LockError, LockToken};
 use super::cluster::EtcdLockCluster;
-use super::{PAUSE, created, oldest, single_key};
+use super::{WATCH_RETRY_PAUSE, created, oldest, single_key};
 use crate::base::Token;
 use crate::base::backoff::Backoff;
 use crate::clients::warnings::warn;
@@ -86,7 +86,7 @@ impl LockObserver for EtcdObserver {
                 WatchOutcome::Gap => {
                     self.revision = None;
                     self.watch = None;
-                    sleep(Backoff::jittered(PAUSE)).await;
+                    sleep(Backoff::jittered(WATCH_RETRY_PAUSE)).await;
                     self.list(prefix).await
                 }
             }
@@ -142,7 +142,7 @@ impl EtcdObserver {
     async fn list(&mut self, prefix: &str) -> Result<LockChanges, LockError> {
         self.queues.clear();
         self.leased.clear();
-        let end = end_of(prefix);
+        let end = prefix_range_end(prefix);
         let mut after = prefix.as_bytes().to_vec();
         let mut revision = self.list_only_lock(prefix).await?;
         loop {
@@ -150,7 +150,7 @@ impl EtcdObserver {
             let options = GetOptions::new()
                 .with_range(&*end)
                 .with_keys_only()
-                .with_limit(PAGE)
+                .with_limit(PAGE_KEYS_MAX)
                 .with_revision(revision);
             let page = self.etcd.get(&after, Some(options)).await?;
             if revision == 0 {
@@ -178,7 +178,9 @@ impl EtcdObserver {
         let Some(lock) = self.only_lock.clone() else {
             return Ok(0);
         };
-        let whole = GetOptions::new().with_range(end_of(prefix)).with_count_only();
+        let whole = GetOptions::new()
+            .with_range(prefix_range_end(prefix))
+            .with_count_only();
         let txn = Txn::new().and_then([TxnOp::get(&*lock, None), TxnOp::get(&*lock, Some(whole))]);
         let response = self.etcd.txn_if_allowed(&txn).await?;
         self.watches_lock_key = response.is_some();
@@ -215,7 +217,7 @@ impl EtcdObserver {
                     self.watch = Some((watch, connection));
                     return Ok(WatchOutcome::Response(response));
                 }
-                Ok(_broken) => sleep(Backoff::jittered(PAUSE)).await,
+                Ok(_broken) => sleep(Backoff::jittered(WATCH_RETRY_PAUSE)).await,
                 Err(_quiet) => quiet = Some((watch, connection)),
             }
         }
@@ -229,7 +231,7 @@ impl EtcdObserver {
         if self.watch.is_none() {
             let options = WatchOptions::new().with_start_revision(revision + 1);
             let (start, options) = match self.only_lock.as_deref().filter(|_| self.watches_lock_key) {
-                Some(lock) => (lock, options.with_range(end_of(prefix))),
+                Some(lock) => (lock, options.with_range(prefix_range_end(prefix))),
                 None => (prefix, options.with_prefix()),
             };
             let watch = self.etcd.watch(start.as_bytes(), options).await?;
@@ -338,7 +340,7 @@ fn belongs_to_lock(lock: &str, key: &KeyValue) -> bool {
 }
 
 /// The end of the range of all texts with this prefix. No UTF-8 text has the byte 0xFF.
-fn end_of(prefix: &str) -> Vec<u8> {
+fn prefix_range_end(prefix: &str) -> Vec<u8> {
     [prefix.as_bytes(), &[0xFF]].concat()
 }
 
@@ -346,7 +348,7 @@ fn token_of(revision: i64) -> LockToken {
     LockToken::of(revision.unsigned_abs())
 }
 
-const PAGE: i64 = 5000;
+const PAGE_KEYS_MAX: i64 = 5000;
 const NO_LEASE: &str = "a key in etcd has the name of a lock, but no lease, so it counts as no holder; if it is the lock, \
     make it with a lease";
 const REWRITTEN: &str = "a key in etcd has the name of a lock, but was written again after it was made, so its holder is \

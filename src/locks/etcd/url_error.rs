@@ -19,7 +19,7 @@ pub(crate) enum EtcdUrlError {
     #[error("the options cacert, cert and key are for TLS; write etcds://")]
     FilesWithoutTls,
     #[error("the options cert and key need each other; give both")]
-    HalfPair,
+    IncompleteKeyPair,
     #[error("{setting}: {path}: {error}")]
     TlsFile {
         setting: String,

@@ -67,7 +67,7 @@ impl<M> HedgedMembers<M> {
                 open.0.push(((member, Instant::now()), response));
                 asked += 1;
             }
-            let next = end.min(Instant::now() + self.head_start());
+            let next = end.min(Instant::now() + self.hedge_delay());
             while let Some(((member, began), response)) = open.next_ended(Some(next)).await {
                 let Err(LockError::Away(what)) = response else {
                     self.first.set(member);
@@ -94,7 +94,7 @@ impl<M> HedgedMembers<M> {
 
     /// How long a member may be silent before the next member is tried too. This is a small part of the ttl, so that a
     /// renewal can try several members. A renewal has more than a quarter of the ttl for all its attempts.
-    fn head_start(&self) -> Duration {
+    fn hedge_delay(&self) -> Duration {
         let least = (self.ttl / 30).min(REQUEST_TIMEOUT / 4);
         let most = (self.ttl / 10).min(REQUEST_TIMEOUT);
         (self.last_latency.get().unwrap_or_default() * 2).clamp(least, most)

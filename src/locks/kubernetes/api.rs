@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::connection::{ApiConnection, ApiRequestContext, cause_of};
 use super::credentials::KubeconfigSource;
-use super::record::{LeaseItem, LeaseRecord, UnreadableLeaseError, is_name, is_namespace, version_of};
+use super::record::{LeaseItem, LeaseRecord, UnreadableLeaseError, is_lease_name, is_namespace, version_of};
 use super::response::{ApiResponse, ApiVerb, RESPONSE_BYTES_MAX, message_of};
 use super::url_error::KubernetesUrlError;
 use crate::endpoint::lock_url::LockUrl;
@@ -106,7 +106,7 @@ impl LeaseApi {
         if !url.database.is_empty() {
             return Err(KubernetesUrlError::Path);
         }
-        if !url.name.is_empty() && !is_name(&url.name) {
+        if !url.name.is_empty() && !is_lease_name(&url.name) {
             return Err(KubernetesUrlError::Name);
         }
         let source = KubeconfigSource::Options {
@@ -133,7 +133,7 @@ impl LeaseApi {
             .await?;
         match response.is_missing("leases") {
             true => Ok(None),
-            false => LeaseRecord::read(response.success()?).map(Some),
+            false => LeaseRecord::read(response.into_success_json()?).map(Some),
         }
     }
 
@@ -142,7 +142,7 @@ impl LeaseApi {
         let response = self.call(ApiVerb::Create, "", Some(lease)).await?;
         match response.status {
             StatusCode::CONFLICT => Ok(None),
-            _ => Ok(Some(LeaseRecord::read(response.success()?)??)),
+            _ => Ok(Some(LeaseRecord::read(response.into_success_json()?)??)),
         }
     }
 
@@ -154,7 +154,7 @@ impl LeaseApi {
             .await?;
         match response.status == StatusCode::CONFLICT || response.is_missing("leases") {
             true => Ok(None),
-            false => Ok(Some(LeaseRecord::read(response.success()?)??)),
+            false => Ok(Some(LeaseRecord::read(response.into_success_json()?)??)),
         }
     }
 
@@ -170,9 +170,9 @@ impl LeaseApi {
         let mut records = Vec::new();
         let mut unreadable = Vec::new();
         loop {
-            let query = format!("?limit={PAGE}{}{page_query}", selector(name));
+            let query = format!("?limit={PAGE_SIZE}{}{page_query}", selector(name));
             let response = self.call(ApiVerb::List, &query, None).await?;
-            let mut page = unless_compacted(response)?.success()?;
+            let mut page = unless_compacted(response)?.into_success_json()?;
             let version = version_of(&page)?;
             let items = match page.get_mut("items").map(Value::take) {
                 Some(Value::Array(items)) => items,
@@ -212,7 +212,7 @@ impl LeaseApi {
             body,
             _connection,
             unread: Vec::new(),
-            ends_at: Instant::now() + WATCH_TIME + CALL_MIN,
+            ends_at: Instant::now() + WATCH_TIME + CALL_TIMEOUT_MIN,
         })
     }
 
@@ -222,7 +222,7 @@ impl LeaseApi {
         // Load the credentials before the timeout starts, because a credential plugin has a separate, longer timeout.
         let target = self.connection.lock().await.request_context().await;
         if let Err(error) = target {
-            return Err(self.failed(verb, error).await);
+            return Err(self.record_failure(verb, error).await);
         }
         let mut attempts: FuturesUnordered<_> = (0..ATTEMPTS)
             .map(|earlier| async move {
@@ -234,7 +234,7 @@ impl LeaseApi {
             })
             .collect();
         let first = async { attempts.next().await.expect("there are attempts") };
-        within((self.hedge_delay * (ATTEMPTS + 1)).max(CALL_MIN), first).await
+        within((self.hedge_delay * (ATTEMPTS + 1)).max(CALL_TIMEOUT_MIN), first).await
     }
 
     async fn attempt(
@@ -266,12 +266,12 @@ impl LeaseApi {
                 }
                 Ok(response)
             }
-            Err(error) => Err(self.failed(verb, error).await),
+            Err(error) => Err(self.record_failure(verb, error).await),
         }
     }
 
     /// Resets the connection after a request without a response, and returns the error for the caller.
-    async fn failed(&self, verb: ApiVerb, error: LockError) -> LockError {
+    async fn record_failure(&self, verb: ApiVerb, error: LockError) -> LockError {
         self.connection.lock().await.reset();
         let permission = &self.permissions[verb as usize];
         match error {
@@ -294,8 +294,8 @@ impl LeaseApi {
             .elapsed();
         self.permissions[verb as usize].set(permission);
         let grace = match permission.may_be_restart {
-            true => RESTART_MAX,
-            false => START_MAX,
+            true => RESTART_REFUSAL_GRACE,
+            false => REFUSAL_GRACE,
         };
         match lasts < grace {
             true => LockError::Away(text),
@@ -421,7 +421,7 @@ fn encoded(text: &str) -> String {
 
 const ATTEMPTS: u32 = 4;
 /// The least timeout of a call, for all its attempts together.
-const CALL_MIN: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// The state after a response that was no refusal, and after an outage.
 const NOT_REFUSED: VerbPermission = VerbPermission {
     may_be_restart: true,
@@ -429,10 +429,10 @@ const NOT_REFUSED: VerbPermission = VerbPermission {
 };
 const UNAUTHORIZED: &str =
     "the API server doesn't accept the credentials (401); renew the token or the certificate";
-/// How long a refusal counts as temporary. [`RESTART_MAX`] applies instead if [`VerbPermission::may_be_restart`] is set.
-const START_MAX: Duration = Duration::from_secs(2);
-const RESTART_MAX: Duration = Duration::from_secs(60);
+/// How long a refusal counts as temporary. [`RESTART_REFUSAL_GRACE`] applies instead if [`VerbPermission::may_be_restart`] is set.
+const REFUSAL_GRACE: Duration = Duration::from_secs(2);
+const RESTART_REFUSAL_GRACE: Duration = Duration::from_secs(60);
 /// The time after which the server is asked to end a watch.
 const WATCH_TIME: Duration = Duration::from_secs(60);
 /// The number of Leases on one page of a list.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;

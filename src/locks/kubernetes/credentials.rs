@@ -90,9 +90,9 @@ impl KubeconfigSource {
                 *self = find(kubeconfig.as_deref(), context.as_deref())?;
                 self.load()
             }
-            KubeconfigSource::Files { files, context } => of_context(Kubeconfig::read(files)?, context),
+            KubeconfigSource::Files { files, context } => load_context(Kubeconfig::read(files)?, context),
             KubeconfigSource::ServiceAccount => {
-                of_pod().map_err(|error| CredentialsError::ServiceAccount { error })
+                load_service_account().map_err(|error| CredentialsError::ServiceAccount { error })
             }
         }
     }
@@ -122,7 +122,7 @@ fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<KubeconfigSo
     }
 }
 
-fn of_context(all: Kubeconfig, name: &str) -> Result<ContextConfig, CredentialsError> {
+fn load_context(all: Kubeconfig, name: &str) -> Result<ContextConfig, CredentialsError> {
     let find = |list: Vec<KubeconfigEntry>, name: &str| list.into_iter().find(|named| named.name == name);
     let Some(KubeconfigEntry { context, .. }) = find(all.contexts, name) else {
         return Err(CredentialsError::UnknownContext {
@@ -147,7 +147,7 @@ fn of_context(all: Kubeconfig, name: &str) -> Result<ContextConfig, CredentialsE
     Ok(config)
 }
 
-fn of_pod() -> Result<ContextConfig, ContextError> {
+fn load_service_account() -> Result<ContextConfig, ContextError> {
     let file = |name: &str| format!("/var/run/secrets/kubernetes.io/serviceaccount/{name}");
     let set = |name: &'static str| variable(name).ok_or(ContextError::UnsetVariable(name));
     let host = set("KUBERNETES_SERVICE_HOST")?;

@@ -57,7 +57,7 @@ impl ElectionFollower for LeaseElection {
 
     fn candidacy(&mut self) -> BoxFuture<'_, Candidacy> {
         Box::pin(async {
-            if !self.terms.is_over() {
+            if !self.terms.has_end_reason() {
                 let now = self.api.get(&self.name).await?;
                 let has_caught_up = timeout(HEDGE_DELAY, self.watch_until(now.as_ref())).await;
                 if !matches!(has_caught_up, Ok(Ok(()))) {

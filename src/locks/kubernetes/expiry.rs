@@ -40,7 +40,7 @@ impl ExpiryTracker {
         let mut has_live_holder = false;
         if let Some((before, _)) = self
             .held
-            .take_if(|(before, _)| found.is_none_or(|found| !found.is_unrenewed(before)))
+            .take_if(|(before, _)| found.is_none_or(|found| !found.has_same_uid_and_spec(before)))
         {
             has_live_holder = found.is_some_and(|found| found.uid == before.uid);
             if !has_live_holder {
@@ -70,18 +70,18 @@ impl ExpiryTracker {
 pub(super) fn seems_renewed(record: &LeaseRecord, now: SystemTime, usual: Duration) -> bool {
     let duration = record
         .duration()
-        .unwrap_or_else(|| usual.max(default_of_elector(record)));
+        .unwrap_or_else(|| usual.max(implicit_duration(record)));
     record.holder().is_some() && age(record, now).is_some_and(|age| age < duration)
 }
 
 /// How long a client with this ttl waits for a holder that names no duration.
 pub(super) fn fallback_duration(record: &LeaseRecord, now: SystemTime, ttl: Duration) -> Duration {
-    let left = default_of_elector(record).saturating_sub(age(record, now).unwrap_or_default());
+    let left = implicit_duration(record).saturating_sub(age(record, now).unwrap_or_default());
     left.max(ttl)
 }
 
 /// The lease duration that the holder's election library uses but doesn't write into the Lease. Zero if it is unknown.
-fn default_of_elector(record: &LeaseRecord) -> Duration {
+fn implicit_duration(record: &LeaseRecord) -> Duration {
     if record.has_only_acquire_time() {
         PEKKO_TIMEOUT
     } else {

@@ -22,7 +22,7 @@ use crate::base::clock::boot_now;
 use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::hedging::REQUEST_TIMEOUT;
-use crate::locks::holder::{HolderProcess, HolderSince, LockHolder, host_and_pid, milliseconds};
+use crate::locks::holder::{HolderProcess, HolderSince, LockHolder, host_and_pid, parse_rfc3339_ms};
 use crate::locks::wait_reason::{AcquireProgress, WaitReason};
 use crate::locks::{Grant, LockClient, LockError, LockToken, POLL_INTERVAL, random_id};
 
@@ -171,15 +171,15 @@ impl LeaseLock {
     /// Writes the token into an annotation before the user's command starts, so that a gate can confirm exactly this
     /// token.
     async fn publish_token(&mut self) -> Result<Grant, LockError> {
-        let mut grant = self.rewrite(false).await?;
+        let mut grant = self.update_in_term(false).await?;
         if boot_now().since(grant.asked_at) > self.ttl / 3 {
-            grant = self.rewrite(true).await?;
+            grant = self.update_in_term(true).await?;
         }
         Ok(grant)
     }
 
     /// Writes the Lease again within the term, with the token's annotation. With `renews`, the write is also a renewal.
-    async fn rewrite(&mut self, renews: bool) -> Result<Grant, LockError> {
+    async fn update_in_term(&mut self, renews: bool) -> Result<Grant, LockError> {
         let seconds = self.seconds();
         let LeaseLockState::Held(term) = &mut self.state else {
             return Err(LockError::Lost("the Lease is not held".into()));
@@ -248,7 +248,7 @@ impl LockClient for LeaseLock {
     }
 
     async fn renew(&mut self) -> Result<Moment, LockError> {
-        Ok(self.rewrite(true).await?.asked_at)
+        Ok(self.update_in_term(true).await?.asked_at)
     }
 
     async fn release(&mut self) -> Result<(), LockError> {
@@ -289,7 +289,7 @@ impl LockClient for LeaseLock {
             Some(LockHolder {
                 token: record.published_token().map(LockToken::of),
                 process: process_of(identity),
-                start: milliseconds(&record.spec.acquire_time).map(HolderSince::Acquired),
+                start: parse_rfc3339_ms(&record.spec.acquire_time).map(HolderSince::Acquired),
                 label: Some(identity.to_owned()),
                 seems_abandoned: !seems_renewed(&record, SystemTime::now(), self.ttl),
             })

@@ -51,7 +51,7 @@ impl ServiceUrl {
         let fixed: Vec<&str> = pattern.split(['{', '}']).step_by(2).collect();
         let is_kubernetes =
             service_of(&self.text).is_ok_and(|service| service.form == LockUrlForm::Namespace);
-        match is_kubernetes && !record::is_name(&fixed.join("a")) {
+        match is_kubernetes && !record::is_lease_name(&fixed.join("a")) {
             true => Err(KubernetesUrlError::Pattern),
             false => Ok(()),
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::api::{LeaseApi, LeaseEvent, LeaseList, LeaseWatch, LeaseWatchError};
-use super::record::{LeaseItem, UnreadableLeaseError, is_name};
+use super::record::{LeaseItem, UnreadableLeaseError, is_lease_name};
 use super::term::{LeaseTerm, free_at, state_of};
 use super::url_error::KubernetesUrlError;
 use crate::base::Token;
@@ -23,7 +23,7 @@ pub(super) struct LeaseObserver {
     /// The Leases that the watch has seen.
     terms: HashMap<String, LeaseTerm>,
     /// The Leases for which a token was checked. They are kept apart from `terms`, because they can be ahead of the watch.
-    judged: HashMap<String, LeaseTerm>,
+    checked_terms: HashMap<String, LeaseTerm>,
     /// The state of the watch. `None` before the first list, and after an error.
     watch_state: Option<NamespaceWatch>,
 }
@@ -33,7 +33,7 @@ struct NamespaceWatch {
     version: u64,
     watch: Option<LeaseWatch>,
     /// When the watch began, or sent its last event.
-    heard_at: Instant,
+    last_event_at: Instant,
     /// When the server last answered in any way.
     answered_at: Instant,
     /// When [`LeaseObserver::refresh_one`] is due.
@@ -50,7 +50,7 @@ impl LockObserver for LeaseObserver {
             };
             Ok(vec![match self.get(lock).await? {
                 Some(Ok(record)) => state_of(&record),
-                Some(Err(lease)) => unclear(&lease),
+                Some(Err(lease)) => report_unreadable(&lease),
                 None => LockState::Free(None),
             }])
         })
@@ -104,11 +104,11 @@ impl LockObserver for LeaseObserver {
                 }
                 None => return Ok(vec![false; tokens.len()]),
             };
-            let term = LeaseTerm::new(record, self.judged.remove(lock), false, boot_now());
-            if self.judged.len() >= JUDGED_MAX {
-                self.judged.clear();
+            let term = LeaseTerm::new(record, self.checked_terms.remove(lock), false, boot_now());
+            if self.checked_terms.len() >= CHECKED_TERMS_MAX {
+                self.checked_terms.clear();
             }
-            let term = self.judged.entry(lock.into()).or_insert(term);
+            let term = self.checked_terms.entry(lock.into()).or_insert(term);
             let mut verdicts = Vec::new();
             for token in tokens {
                 verdicts.push(match u64::try_from(token.0) {
@@ -126,14 +126,14 @@ impl LeaseObserver {
         Ok(LeaseObserver {
             api: LeaseApi::new(url, HEDGE_DELAY)?,
             terms: HashMap::new(),
-            judged: HashMap::new(),
+            checked_terms: HashMap::new(),
             watch_state: None,
         })
     }
 
     /// Reads a Lease. The name comes from a client's request, and counts as missing if no Lease can have it.
     async fn get(&self, lock: &str) -> Result<Option<LeaseItem>, LockError> {
-        match is_name(lock) {
+        match is_lease_name(lock) {
             true => self.api.get_item(lock).await,
             false => Ok(None),
         }
@@ -162,7 +162,7 @@ impl LeaseObserver {
         }
         for lease in unreadable.iter().filter(|lease| lease.name.starts_with(prefix)) {
             known.remove(&lease.name);
-            updates.push((lease.name.clone(), unclear(lease)));
+            updates.push((lease.name.clone(), report_unreadable(lease)));
         }
         // Only Leases that were seen before are reported as deleted. Otherwise a wrong name or namespace would make the
         // gate raise its mark (the lowest token that it accepts), and shut the true holder out.
@@ -170,7 +170,7 @@ impl LeaseObserver {
         self.watch_state = Some(NamespaceWatch {
             version,
             watch: None,
-            heard_at: now,
+            last_event_at: now,
             answered_at: now,
             next_refresh: now,
         });
@@ -206,9 +206,9 @@ impl LeaseObserver {
         }
         // Replace a silent watch. Only a new watch can tell a quiet namespace from a dead connection.
         let watch = match watch_state.watch.take() {
-            Some(watch) if watch_state.heard_at.elapsed() < SILENT_MAX => watch,
+            Some(watch) if watch_state.last_event_at.elapsed() < WATCH_IDLE_MAX => watch,
             _ => {
-                watch_state.heard_at = Instant::now();
+                watch_state.last_event_at = Instant::now();
                 self.api.watch(None, watch_state.version).await?
             }
         };
@@ -219,10 +219,10 @@ impl LeaseObserver {
         let Some(event) = event? else {
             watch_state.watch = None;
             // A proxy may end each watch at once. The pause avoids a busy loop.
-            tokio::time::sleep_until(watch_state.heard_at + TICK).await;
+            tokio::time::sleep_until(watch_state.last_event_at + TICK).await;
             return Ok(Vec::new());
         };
-        watch_state.heard_at = Instant::now();
+        watch_state.last_event_at = Instant::now();
         watch_state.answered_at = Instant::now();
         watch_state.version = match &event {
             LeaseEvent::Written(record) | LeaseEvent::Deleted(record) => record.version,
@@ -240,7 +240,7 @@ impl LeaseObserver {
             }
             LeaseEvent::Unreadable(lease) if lease.name.starts_with(prefix) => {
                 self.terms.remove(&lease.name);
-                vec![(lease.name.clone(), unclear(&lease))]
+                vec![(lease.name.clone(), report_unreadable(&lease))]
             }
             _ => Vec::new(),
         })
@@ -267,7 +267,7 @@ impl LeaseObserver {
 }
 
 /// Warns of a Lease that can't be parsed, and returns its state.
-fn unclear(lease: &UnreadableLeaseError) -> LockState {
+fn report_unreadable(lease: &UnreadableLeaseError) -> LockState {
     warn(&lease.to_string());
     LockState::Unclear
 }
@@ -276,6 +276,6 @@ const HEDGE_DELAY: Duration = Duration::from_secs(1);
 /// The pause after a refresh that found nothing to do, and the least time between two watches.
 const TICK: Duration = Duration::from_millis(250);
 /// A watch without an event for this long is replaced.
-const SILENT_MAX: Duration = Duration::from_secs(10);
-/// The most entries of `judged`. At this size it is cleared.
-const JUDGED_MAX: usize = 10_000;
+const WATCH_IDLE_MAX: Duration = Duration::from_secs(10);
+/// The most entries of `checked_terms`. At this size it is cleared.
+const CHECKED_TERMS_MAX: usize = 10_000;

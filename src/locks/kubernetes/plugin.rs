@@ -39,7 +39,7 @@ pub(super) struct CredentialPlugin {
 /// Why a plugin has failed. The message is shown after the plugin's name. No variant shows its arguments or output.
 #[derive(Debug, thiserror::Error)]
 enum PluginError {
-    #[error("did not end within {RUN_MAX:?}; it must not wait for a person")]
+    #[error("did not end within {RUN_TIMEOUT:?}; it must not wait for a person")]
     TimedOut,
     #[error("can't be run: {error}; install it, or give its whole path")]
     NotRun { error: io::Error },
@@ -141,7 +141,7 @@ fn command(exec: &ExecConfig, config: &ContextConfig) -> Command {
 }
 
 async fn run(command: Command) -> Result<ExecCredential, PluginError> {
-    let (status, output) = timeout(RUN_MAX, output_of(command, OUTPUT_BYTES_MAX))
+    let (status, output) = timeout(RUN_TIMEOUT, output_of(command, OUTPUT_BYTES_MAX))
         .await
         .map_err(|_late| PluginError::TimedOut)?
         .map_err(|error| PluginError::NotRun { error })?;
@@ -155,7 +155,7 @@ async fn run(command: Command) -> Result<ExecCredential, PluginError> {
         .ok_or(PluginError::NoCredential)
 }
 
-const RUN_MAX: Duration = Duration::from_secs(30);
+const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The least pause before the plugin is run again to renew credentials.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;

@@ -91,7 +91,7 @@ impl LeaseRecord {
     }
 
     /// Whether both records have the same uid and `spec`, so that no elector has written between them.
-    pub(super) fn is_unrenewed(&self, other: &LeaseRecord) -> bool {
+    pub(super) fn has_same_uid_and_spec(&self, other: &LeaseRecord) -> bool {
         self.uid == other.uid && self.spec == other.spec
     }
 
@@ -137,7 +137,7 @@ pub(super) fn version_of(object: &Value) -> Result<u64, LockError> {
 }
 
 /// Whether Kubernetes allows this name for a Lease.
-pub(super) fn is_name(text: &str) -> bool {
+pub(super) fn is_lease_name(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(is_label)
 }
 

@@ -66,7 +66,7 @@ impl ApiResponse {
         self.status == StatusCode::NOT_FOUND && details["kind"] == kind && details["name"].is_string()
     }
 
-    pub(super) fn success(self) -> Result<Value, LockError> {
+    pub(super) fn into_success_json(self) -> Result<Value, LockError> {
         match self.status.is_success() {
             true => Ok(self.json),
             false => Err(self.to_error()),

@@ -8,7 +8,7 @@
 
 pub(super) mod rule;
 
-use self::rule::{ElectorStyle, has_ended};
+use self::rule::{ElectorStyle, has_term_ended};
 use super::api::{LeaseApi, LeaseWatchError};
 use super::record::LeaseRecord;
 use crate::base::Moment;
@@ -34,7 +34,7 @@ impl LeaseTerm {
     pub(super) fn new(record: LeaseRecord, last: Option<LeaseTerm>, is_next: bool, now: Moment) -> LeaseTerm {
         // After a restore of etcd, the versions start lower.
         match last.filter(|last| last.record.version <= record.version) {
-            Some(last) if !has_ended(&last.record, &record) => last.continue_with(record, is_next, now),
+            Some(last) if !has_term_ended(&last.record, &record) => last.continue_with(record, is_next, now),
             last => LeaseTerm {
                 style: last.as_ref().map_or(ElectorStyle::Usual, |last| {
                     ElectorStyle::of_acquisition(&last.record, &record)
@@ -60,7 +60,7 @@ impl LeaseTerm {
         {
             self.searched_to = record.version;
         }
-        if !self.record.is_unrenewed(&record) {
+        if !self.record.has_same_uid_and_spec(&record) {
             self.renewed_at = now;
             self.has_expired = false;
         }
@@ -142,7 +142,7 @@ impl LeaseTerm {
     /// Marks the term as expired if `found` shows no renewal, and returns whether it did. The read of `found` must have
     /// begun when the term was overdue.
     pub(super) fn confirm_expiry(&mut self, found: Option<&LeaseRecord>) -> bool {
-        self.has_expired = found.is_some_and(|found| found.is_unrenewed(&self.record));
+        self.has_expired = found.is_some_and(|found| found.has_same_uid_and_spec(&self.record));
         self.has_expired
     }
 
@@ -177,7 +177,7 @@ impl LeaseTerm {
         match api.list(Some(&later.name), Some(version)).await {
             Ok(mut listing) if listing.version == version => Ok(match listing.records.pop() {
                 Some(record) if record.version > version => PastState::Unknown,
-                Some(record) if has_ended(&record, later) => {
+                Some(record) if has_term_ended(&record, later) => {
                     PastState::BeforeTerm(ElectorStyle::of_acquisition(&record, later))
                 }
                 Some(record) => PastState::SameHolder(Box::new(record)),

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use mysql_async::{DriverError, Error, IoError};
 
 use super::SERVICE;
-use crate::clients::mysql::{UnknownPluginError, is_of_tls};
+use crate::clients::mysql::{UnknownPluginError, is_tls_error};
 use crate::locks::LockError;
 use crate::locks::sql::login::SqlLoginError;
 use crate::locks::sql::session_lost;
@@ -15,10 +15,12 @@ use crate::locks::sql::statements::StatementError;
 impl From<Error> for LockError {
     fn from(error: Error) -> LockError {
         let Error::Server(error) = error else {
-            return LockError::Away(described(&error));
+            return LockError::Away(error_text(&error));
         };
         match error.code {
-            code if ENDED.contains(&code) || TRANSIENT.contains(&code) => LockError::Away(error.message),
+            code if CONNECTION_ENDED.contains(&code) || TRANSIENT.contains(&code) => {
+                LockError::Away(error.message)
+            }
             code if DENIED.contains(&code) => refused(
                 &error.message,
                 "the user needs SELECT, INSERT and UPDATE on fencegate_locks",
@@ -42,7 +44,7 @@ impl From<Error> for StatementError {
 }
 
 /// Classifies the error of a login, and says whether an attempt with another TLS mode may succeed.
-pub(super) fn at_login(error: Error, with_tls: bool) -> SqlLoginError {
+pub(super) fn login_error(error: Error, with_tls: bool) -> SqlLoginError {
     let lock_error = match &error {
         Error::Driver(DriverError::NoClientSslFlagFromServer) => return SqlLoginError::TlsNotOffered,
         Error::Other(cause) if cause.is::<UnknownPluginError>() => {
@@ -58,11 +60,11 @@ pub(super) fn at_login(error: Error, with_tls: bool) -> SqlLoginError {
         }
         Error::Server(error) if error.code == 3159 => refused(&error.message, "allow TLS in the lock's URL"),
         Error::Io(IoError::Io(cause))
-            if is_of_tls(&error) && !cause.to_string().contains("peer certificate") =>
+            if is_tls_error(&error) && !cause.to_string().contains("peer certificate") =>
         {
             LockError::Refused(format!("TLS fails: {cause}"))
         }
-        Error::Io(IoError::Io(cause)) if is_of_tls(&error) => LockError::Refused(format!(
+        Error::Io(IoError::Io(cause)) if is_tls_error(&error) => LockError::Refused(format!(
             "TLS fails: {cause}; name the server's authority with ssl-ca=FILE, and its host as its certificate \
             does. With --name, ssl-mode=REQUIRED takes any certificate"
         )),
@@ -74,15 +76,15 @@ pub(super) fn at_login(error: Error, with_tls: bool) -> SqlLoginError {
 }
 
 /// Classifies the error of a renewal. If only the statement has failed or was killed, the session keeps its lock.
-pub(super) fn at_renewal(error: Error) -> LockError {
+pub(super) fn renewal_error(error: Error) -> LockError {
     match error {
-        Error::Server(error) if !ENDED.contains(&error.code) => LockError::Away(error.message),
-        error => session_lost(&described(&error)),
+        Error::Server(error) if !CONNECTION_ENDED.contains(&error.code) => LockError::Away(error.message),
+        error => session_lost(&error_text(&error)),
     }
 }
 
 /// The server's message, if the user lacks a privilege on a table.
-pub(super) fn denial<T>(result: &Result<T, Error>) -> Option<String> {
+pub(super) fn denial_message<T>(result: &Result<T, Error>) -> Option<String> {
     match result {
         Err(Error::Server(error)) if DENIED.contains(&error.code) => {
             Some(format!("MySQL refuses: {}", error.message))
@@ -101,7 +103,7 @@ pub(super) fn is_blocked<T>(result: &Result<T, Error>) -> bool {
 }
 
 /// The error's text. The library would put "Input/output error" twice before an error of the system.
-fn described(error: &Error) -> String {
+fn error_text(error: &Error) -> String {
     match error {
         Error::Io(IoError::Io(cause)) => cause.to_string(),
         error => error.to_string(),
@@ -118,7 +120,7 @@ const BLOCKED: u16 = 1205;
 /// The user lacks a privilege on a table or a column.
 const DENIED: [u16; 2] = [1142, 1143];
 /// The codes with which the server ends the connection: a shutdown, a network error, a killed or idle session.
-const ENDED: [u16; 12] = [
+const CONNECTION_ENDED: [u16; 12] = [
     1053, 1152, 1154, 1156, 1158, 1159, 1160, 1161, 1184, 1927, 3169, 4031,
 ];
 /// The codes after which a retry can succeed.
@@ -140,7 +142,7 @@ mod tests {
         let refused = || Error::from(std::io::Error::from(ErrorKind::ConnectionRefused));
         assert!(matches!(LockError::from(refused()), LockError::Away(why) if why == "connection refused"));
         assert!(
-            matches!(at_renewal(refused()), LockError::Lost(why) if why.ends_with("ended: connection refused"))
+            matches!(renewal_error(refused()), LockError::Lost(why) if why.ends_with("ended: connection refused"))
         );
     }
 }

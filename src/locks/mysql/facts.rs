@@ -49,7 +49,7 @@ impl MysqlFacts {
     }
 
     /// The earliest time at which the server can have started, in microseconds. 0 if that is unknown.
-    pub(super) fn started(&self) -> u64 {
+    pub(super) fn earliest_start_us(&self) -> u64 {
         let seconds = self.number("timestamp").zip(self.number("uptime"));
         let seconds = seconds.and_then(|(now, uptime)| now.checked_sub(uptime));
         seconds.unwrap_or_default().saturating_mul(1_000_000)
@@ -57,7 +57,7 @@ impl MysqlFacts {
 
     /// The SQL that completes `CONVERT(CONVERT(X'…'`. It gives the bytes the character set and the collation that a text
     /// from this client would have.
-    pub(super) fn conversion(&self) -> String {
+    pub(super) fn charset_conversion_sql(&self) -> String {
         let word = |name, usual| {
             let is_word = |text: &&str| {
                 !text.is_empty()
@@ -99,13 +99,13 @@ impl MysqlFacts {
             let setting = format!("the server has innodb_flush_log_at_trx_commit={flush}");
             warnings.push(token_loss_warning(&setting, "set it to 1"));
         }
-        warnings.extend(ttl.and_then(|ttl| self.short_keepalive(ttl)));
+        warnings.extend(ttl.and_then(|ttl| self.keepalive_warning(ttl)));
         warnings
     }
 
     /// Warns if MariaDB's TCP keepalive ends the session of an unreachable holder before its ttl. A session can't change
     /// these settings. The value 0 stands for the system's default.
-    fn short_keepalive(&self, ttl: Duration) -> Option<String> {
+    fn keepalive_warning(&self, ttl: Duration) -> Option<String> {
         let set = |name| self.number(name).filter(|value| *value > 0);
         let time = set("tcp_keepalive_time")?;
         let probing = set("tcp_keepalive_interval")

@@ -20,7 +20,7 @@ use crate::net::{CertRules, ClientTlsFiles};
 pub(super) struct MysqlConnector {
     pub(super) address: MysqlAddress,
     /// The library's options, without TLS.
-    plain: Opts,
+    options_without_tls: Opts,
     tls: DatabaseTls,
     /// All versions of fencegate accept this URL, so its certificate checks must not change. See `settings/mod.rs`.
     is_legacy_url: bool,
@@ -49,7 +49,7 @@ impl MysqlConnector {
         };
         MysqlConnector {
             address: address.clone(),
-            plain: options.into(),
+            options_without_tls: options.into(),
             tls,
             is_legacy_url: settings.is_legacy_url,
             login_max: settings.login_max,
@@ -58,7 +58,7 @@ impl MysqlConnector {
 
     /// The library's options for one new connection.
     pub(super) fn options(&self, with_tls: bool) -> Opts {
-        OptsBuilder::from_opts(self.plain.clone())
+        OptsBuilder::from_opts(self.options_without_tls.clone())
             .ssl_opts(with_tls.then(|| self.tls_options()))
             .into()
     }
@@ -66,7 +66,7 @@ impl MysqlConnector {
     fn tls_options(&self) -> SslOpts {
         let checks = self.tls.mode >= DatabaseTlsMode::VerifyCa;
         let files = ClientTlsFiles {
-            ca: self.tls.authorities.clone().filter(|_| checks),
+            ca: self.tls.ca_file.clone().filter(|_| checks),
             pair: self.tls.pair.clone(),
             alpn: None,
         };
@@ -98,7 +98,7 @@ impl MysqlConnector {
             _ => TlsRequirement::Required,
         };
         let logged_in = mysql::log_in_with(self.options(with_tls), need, Some(REQUEST_TIMEOUT)).await;
-        logged_in.map_err(|error| errors::at_login(error, with_tls))
+        logged_in.map_err(|error| errors::login_error(error, with_tls))
     }
 }
 

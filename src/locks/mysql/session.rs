@@ -40,7 +40,7 @@ pub(super) struct MysqlHost {
     login: MysqlConnector,
     ttl: Duration,
     /// The URL has no other host.
-    is_alone: bool,
+    is_only_host: bool,
     /// All versions of fencegate accept this URL, so all must choose the same server for it. See `settings/mod.rs`.
     is_legacy_url: bool,
 }
@@ -52,7 +52,7 @@ pub(super) struct MysqlLockSession {
     /// The name of the lock.
     name: String,
     ttl: Duration,
-    is_alone: bool,
+    is_only_host: bool,
     /// The server is read-only, but not for this account.
     overrides_read_only: bool,
 }
@@ -70,7 +70,7 @@ impl MysqlHost {
         MysqlHost {
             login: MysqlConnector::new(settings, address, ttl),
             ttl,
-            is_alone: settings.addresses.len() == 1,
+            is_only_host: settings.addresses.len() == 1,
             is_legacy_url: settings.is_legacy_url,
         }
     }
@@ -109,7 +109,7 @@ impl MysqlHost {
         warn_if_old(ServerVersion::of_mysql(facts.text("version")), self.shown());
         let mut server_info = SqlServerInfo {
             identity: facts.identity(),
-            role: facts.role(!self.is_alone && !self.is_legacy_url),
+            role: facts.role(!self.is_only_host && !self.is_legacy_url),
             round_trip,
             warnings: facts.warnings((purpose == SessionPurpose::SessionLock).then_some(self.ttl)),
         };
@@ -119,7 +119,7 @@ impl MysqlHost {
             is_legacy_lock && server_info.role != SqlServerRole::Primary && runner.may_write().await?;
         if overrides_read_only {
             server_info.role = SqlServerRole::Primary;
-            server_info.warnings.push(OVERRIDES.into());
+            server_info.warnings.push(READ_ONLY_WARNING.into());
         }
         Ok(MysqlLockSession {
             runner,
@@ -127,7 +127,7 @@ impl MysqlHost {
             facts,
             name: name.to_owned(),
             ttl: self.ttl,
-            is_alone: self.is_alone,
+            is_only_host: self.is_only_host,
             overrides_read_only,
         })
     }
@@ -164,7 +164,7 @@ impl sql::SqlLockSession for MysqlLockSession {
                 {lease:?} at most, or raise maximum-wait-timeout"
             )));
         }
-        if !self.get_lock_and_count(wait, progress).await? {
+        if !self.get_lock_and_store_token(wait, progress).await? {
             return Ok(None);
         }
         let asked_at = boot_now();
@@ -187,9 +187,9 @@ impl sql::SqlLockSession for MysqlLockSession {
     async fn renew(&mut self) -> Result<Moment, LockError> {
         let asked_at = boot_now();
         let renewed = self.runner.rows(self.fill_for_lock(RENEW)).await;
-        match renewed.map_err(errors::at_renewal)?.pop() {
+        match renewed.map_err(errors::renewal_error)?.pop() {
             Some((true, true)) => Ok(asked_at),
-            Some((true, false)) if self.is_alone => {
+            Some((true, false)) if self.is_only_host => {
                 warn(
                     "the lock's server has become read-only; if another one replaces it, the lock is free there",
                 );
@@ -234,7 +234,7 @@ impl sql::SqlLockSession for MysqlLockSession {
         for (at, last, is_held, is_of_lease) in rows {
             if let Some(state) = at.and_then(|at| states.get_mut(at)) {
                 // After a restart, connection ids repeat. So a token from before the restart has no holder.
-                let is_held = is_held && last >= self.facts.started();
+                let is_held = is_held && last >= self.facts.earliest_start_us();
                 *state = match is_of_lease {
                     true => CounterState::OfLease(last),
                     false => CounterState::Known(LockState::of(Some(LockToken::of(last)), is_held)),
@@ -280,7 +280,7 @@ impl sql::SqlLockSession for MysqlLockSession {
 
 impl MysqlLockSession {
     /// Gets the named lock, and commits a new token. Returns false if the lock is busy and `wait` is false.
-    async fn get_lock_and_count(
+    async fn get_lock_and_store_token(
         &mut self,
         wait: bool,
         progress: &AcquireProgress,
@@ -291,11 +291,11 @@ impl MysqlLockSession {
             has_lock = true;
             progress.record(WaitReason::Commit);
             match self
-                .write(&COUNT.replace("{ended_lease}", &ended_lease.to_string()))
+                .write(&STORE_NEXT_TOKEN.replace("{ended_lease}", &ended_lease.to_string()))
                 .await?
             {
                 Some(1..) => return Ok(true),
-                Some(0) => match sql::after_lease(self, wait, progress).await? {
+                Some(0) => match sql::wait_for_lease_end(self, wait, progress).await? {
                     Some(token) => ended_lease = token,
                     None => return sql::SqlLockSession::release(self).await.map(|()| false),
                 },
@@ -322,7 +322,7 @@ impl MysqlLockSession {
         if is_blocked(&written) {
             return Ok(None);
         }
-        if let Some(what) = errors::denial(&written) {
+        if let Some(what) = errors::denial_message(&written) {
             return Err(LockError::Refused(format!(
                 "{what}; {}",
                 sql::grant_hint(self, StatementAccess::Write).await
@@ -334,7 +334,7 @@ impl MysqlLockSession {
 
     /// Creates `fencegate_locks`. Returns false if another session blocks that.
     async fn make_table(&mut self) -> Result<bool, LockError> {
-        let made = self.runner.query(TABLE.into()).await;
+        let made = self.runner.query(CREATE_LOCKS_TABLE.into()).await;
         if is_blocked(&made) {
             return Ok(false);
         }
@@ -357,7 +357,7 @@ impl MysqlLockSession {
         let name = format!(
             "CONVERT(CONVERT(X'{}' {}",
             hex(lock.as_bytes()),
-            self.facts.conversion()
+            self.facts.charset_conversion_sql()
         );
         let statement = PLACEHOLDERS
             .iter()
@@ -433,7 +433,7 @@ const PLACEHOLDERS: [(&str, &str); 15] = [
     ("{unless_there}", "ON DUPLICATE KEY UPDATE name = name"),
     ("{engine}", " ENGINE=InnoDB"),
     ("{own_user}", OWN_USER),
-    ("{create_locks}", TABLE),
+    ("{create_locks}", CREATE_LOCKS_TABLE),
     ("{open_schema}", ""),
 ];
 /// The session's account as a `GRANT` names it. It is split at the last `@`, because a user's name may contain one.
@@ -444,11 +444,11 @@ const IS_WRITABLE: &str = "@@read_only IN ('0', 'OFF')";
 const RENEW: &str = "SELECT IS_USED_LOCK({name}) <=> CONNECTION_ID(), {is_writable}";
 const RELEASE: &str = "DO RELEASE_LOCK({name})";
 
-const TABLE: &str = "CREATE TABLE IF NOT EXISTS fencegate_locks \
+const CREATE_LOCKS_TABLE: &str = "CREATE TABLE IF NOT EXISTS fencegate_locks \
     (name VARBINARY(255) PRIMARY KEY, epoch BIGINT UNSIGNED NOT NULL, connection BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB";
 /// Stores the next token and this connection's id. It changes nothing if the last token belongs to a lease
 /// (`connection = 0`), unless that lease is `{ended_lease}`. The second assignment sees the result of the first.
-const COUNT: &str = "INSERT INTO fencegate_locks VALUES ({key}, {clock}, CONNECTION_ID()) \
+const STORE_NEXT_TOKEN: &str = "INSERT INTO fencegate_locks VALUES ({key}, {clock}, CONNECTION_ID()) \
     ON DUPLICATE KEY UPDATE connection = IF(connection <> 0 OR epoch = {ended_lease}, CONNECTION_ID(), 0), \
     epoch = IF(connection <> 0, GREATEST(epoch + 1, {clock}), epoch)";
 /// Reads the token that this connection has stored, the clock, and the table's engine. A connection that has lost the
@@ -463,7 +463,7 @@ const STATE: &str =
 
 const WRITE_NOTHING: &str = "UPDATE fencegate_locks SET epoch = 0 WHERE FALSE";
 
-const OVERRIDES: &str = "the lock is on a server with read_only, because this account may write there; it \
+const READ_ONLY_WARNING: &str = "the lock is on a server with read_only, because this account may write there; it \
     excludes no holder on the primary. Use an account without that right, or --name, for all holders at once";
 const NON_DURABLE_ENGINES: [&str; 2] = ["MEMORY", "MYISAM"];
 const OTHER_CONNECTION: &str = "a different connection answered, or the server has become read-only; behind a proxy, use --lease on all hosts of the job";

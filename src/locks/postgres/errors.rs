@@ -8,7 +8,7 @@ use super::SERVICE;
 use crate::clients::postgres::{has_class, text_of};
 use crate::locks::LockError;
 use crate::locks::sql::login::SqlLoginError;
-use crate::locks::sql::{NO_POOLER, session_lost};
+use crate::locks::sql::{POOLER_HINT, session_lost};
 
 impl From<Error> for LockError {
     fn from(error: Error) -> LockError {
@@ -33,7 +33,7 @@ impl From<Error> for LockError {
 }
 
 /// Classifies the error of a login, and says whether an attempt with another TLS mode may succeed.
-pub(super) fn at_login(error: Error) -> SqlLoginError {
+pub(super) fn login_error(error: Error) -> SqlLoginError {
     let text = text_of(&error);
     let check = format!(
         "check the user, and the password in {} or in a gate's password_file",
@@ -49,7 +49,7 @@ pub(super) fn at_login(error: Error) -> SqlLoginError {
         Some("08P01") if text.contains("startup parameter") => {
             return refused(
                 &text,
-                &format!("this is a pooler, so {NO_POOLER}. With --lease, the URL must have no `options`"),
+                &format!("this is a pooler, so {POOLER_HINT}. With --lease, the URL must have no `options`"),
             )
             .into();
         }
@@ -74,7 +74,7 @@ pub(super) fn at_login(error: Error) -> SqlLoginError {
 }
 
 /// Classifies the error of a renewal. If only the statement has failed or was cancelled, the session keeps its lock.
-pub(super) fn at_renewal(error: &Error) -> LockError {
+pub(super) fn renewal_error(error: &Error) -> LockError {
     match error.as_db_error().and_then(|error| error.parsed_severity()) {
         Some(Severity::Error) => LockError::Away(text_of(error)),
         _ => session_lost(&text_of(error)),

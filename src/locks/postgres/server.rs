@@ -85,7 +85,7 @@ impl PostgresConnector {
         let stream = stream.map_err(|error| self.unreachable(&error, with_tls))?;
         let has_tls = stream.secured().is_some();
         let logged_in = postgres::log_in(&self.config, stream).await;
-        logged_in.map_err(|error| match errors::at_login(error) {
+        logged_in.map_err(|error| match errors::login_error(error) {
             error if has_tls == with_tls => error,
             error => SqlLoginError::Other(error.into_lock_error()),
         })
@@ -95,7 +95,7 @@ impl PostgresConnector {
         match error.kind() {
             ErrorKind::Unsupported => SqlLoginError::TlsNotOffered,
             ErrorKind::InvalidData if self.tls.mode >= DatabaseTlsMode::VerifyCa => {
-                let more = if self.is_legacy_url { AS_LIBPQ } else { "" };
+                let more = if self.is_legacy_url { LIBPQ_COMPAT_HINT } else { "" };
                 let hint =
                     "name the server's authority with sslrootcert=FILE, and its host as its certificate does";
                 LockError::Refused(format!("TLS fails: {error}; {hint}{more}")).into()
@@ -144,5 +144,5 @@ impl PostgresConnector {
     }
 }
 
-const AS_LIBPQ: &str =
+const LIBPQ_COMPAT_HINT: &str =
     ". With uselibpqcompat=true or --name, require and verify-ca check only what libpq checks";

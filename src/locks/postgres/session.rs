@@ -26,8 +26,8 @@ use crate::locks::hedging::{REQUEST_TIMEOUT, within};
 use crate::locks::observer::{LockState, replica_error};
 use crate::locks::sql::statements::{StatementAccess, StatementError, StatementOutput};
 use crate::locks::sql::{
-    self, CounterState, LOGIN_MAX, NO_POOLER, SessionPurpose, SqlHost, SqlServerInfo, SqlServerRole, TRY_MAX,
-    session_lost, token_loss_warning,
+    self, CounterState, LOGIN_MAX, NO_WAIT_TIMEOUT, POOLER_HINT, SessionPurpose, SqlHost, SqlServerInfo,
+    SqlServerRole, session_lost, token_loss_warning,
 };
 use crate::locks::wait_reason::{AcquireProgress, WaitReason};
 use crate::locks::{Grant, LockError, LockToken};
@@ -44,7 +44,7 @@ pub(super) struct PostgresHost {
     /// The application's schema.
     schema: Option<String>,
     /// The URL has no other host.
-    is_alone: bool,
+    is_only_host: bool,
 }
 
 pub(super) struct PostgresLockSession {
@@ -94,7 +94,7 @@ impl PostgresHost {
             for_session_lock,
             ttl,
             schema: settings.schema.clone(),
-            is_alone: settings.servers.len() == 1,
+            is_only_host: settings.servers.len() == 1,
         })
     }
 
@@ -136,7 +136,7 @@ impl PostgresHost {
         match (facts.get("is_standby"), facts.get("is_read_only")) {
             (true, _) => SqlServerRole::Replica("it is in recovery"),
             (false, false) => SqlServerRole::Primary,
-            (false, true) if self.is_alone || is_for_all => SqlServerRole::ReadOnlyByDefault,
+            (false, true) if self.is_only_host || is_for_all => SqlServerRole::ReadOnlyByDefault,
             (false, true) => SqlServerRole::Replica("default_transaction_read_only is on"),
         }
     }
@@ -182,8 +182,8 @@ impl sql::SqlLockSession for PostgresLockSession {
         }
         // The table may have been locked during the wait. After this timeout, a waiter gives the lock up and retries.
         let limit = match wait {
-            true => COUNT_MAX + (commit_time + self.server_info.round_trip) * 4,
-            false => TRY_MAX,
+            true => TOKEN_COMMIT_MAX + (commit_time + self.server_info.round_trip) * 4,
+            false => NO_WAIT_TIMEOUT,
         };
         let mut ended_lease = 0;
         let (number, mut asked_at) = loop {
@@ -193,7 +193,7 @@ impl sql::SqlLockSession for PostgresLockSession {
             if let Some(number) = counting.await.map_err(|_late| progress.to_error())?? {
                 break (number, asked_at);
             }
-            match sql::after_lease(self, wait, progress).await? {
+            match sql::wait_for_lease_end(self, wait, progress).await? {
                 Some(token) => ended_lease = token,
                 None => return self.release().await.map(|()| None),
             }
@@ -208,10 +208,10 @@ impl sql::SqlLockSession for PostgresLockSession {
     async fn renew(&mut self) -> Result<Moment, LockError> {
         let asked_at = boot_now();
         let renewed = self.query_for_lock(RENEW).await;
-        match renewed.map_err(|error| errors::at_renewal(&error))?.get(0) {
+        match renewed.map_err(|error| errors::renewal_error(&error))?.get(0) {
             true => Ok(asked_at),
             false => Err(session_lost(&format!(
-                "a different session answered; behind a pooler, {NO_POOLER}"
+                "a different session answered; behind a pooler, {POOLER_HINT}"
             ))),
         }
     }
@@ -265,7 +265,7 @@ impl sql::SqlLockSession for PostgresLockSession {
         statement: &str,
         access: StatementAccess,
     ) -> Result<StatementOutput, StatementError> {
-        self.run_beside_table(statement, access).await
+        self.run_in_table_schema(statement, access).await
     }
 
     async fn prepare_for_lease(&mut self) -> Result<(), StatementError> {
@@ -283,14 +283,14 @@ impl PostgresLockSession {
     async fn prepare_for_session_lock(&self) -> Result<(), LockError> {
         let limit = REQUEST_TIMEOUT + self.server_info.round_trip * 3;
         let checking = pooler::shares_sessions(self.client(), &self.host.for_session_lock, limit);
-        if self.settings != SessionOptionsState::FromLogin && within(TRY_MAX, checking).await? {
+        if self.settings != SessionOptionsState::FromLogin && within(NO_WAIT_TIMEOUT, checking).await? {
             return Err(LockError::Refused(format!(
-                "a pooler shares the server's sessions between its clients, so no session can keep the lock; {NO_POOLER}"
+                "a pooler shares the server's sessions between its clients, so no session can keep the lock; {POOLER_HINT}"
             )));
         }
         if self.settings == SessionOptionsState::OtherTimeout {
             warn(&format!(
-                "the session's idle_session_timeout is not the ttl, so two jobs may get the lock, or none; {NO_POOLER}"
+                "the session's idle_session_timeout is not the ttl, so two jobs may get the lock, or none; {POOLER_HINT}"
             ));
         }
         let settings = [
@@ -302,7 +302,7 @@ impl PostgresLockSession {
             ),
         ];
         for (_, statement) in settings.iter().filter(|(is_needed, _)| *is_needed) {
-            within(TRY_MAX, self.client().batch_execute(statement)).await?;
+            within(NO_WAIT_TIMEOUT, self.client().batch_execute(statement)).await?;
         }
         Ok(())
     }
@@ -338,7 +338,7 @@ impl PostgresLockSession {
         while !queue::is_held(self.client(), self.key).await? {
             sql::record_write_start(progress);
             let began = Instant::now();
-            if timeout(TRY_MAX, self.test_write())
+            if timeout(NO_WAIT_TIMEOUT, self.test_write())
                 .await
                 .map_err(|_late| progress.to_error())??
             {
@@ -358,7 +358,7 @@ impl PostgresLockSession {
         let mut tried = self.client().batch_execute(&statements(self.counting(0))).await;
         if has_error_code(&tried, &[SqlState::UNDEFINED_TABLE]) {
             self.client().batch_execute("ROLLBACK").await?;
-            self.provide_table().await?;
+            self.find_or_create_table().await?;
             tried = self.client().batch_execute(&statements(self.counting(0))).await;
         }
         if has_error_code(&tried, &[SqlState::LOCK_NOT_AVAILABLE]) {
@@ -375,7 +375,7 @@ impl PostgresLockSession {
         // This uses the simple query protocol. After an INSERT in the extended one, pgpool can leave a transaction open.
         let mut counted = self.send(&self.counting(ended_lease)).await;
         if has_error_code(&counted, &[SqlState::UNDEFINED_TABLE]) {
-            self.provide_table().await?;
+            self.find_or_create_table().await?;
             counted = self.send(&self.counting(ended_lease)).await;
         }
         let counted = counted?;
@@ -386,10 +386,10 @@ impl PostgresLockSession {
         Ok(token)
     }
 
-    /// The statement [`COUNT`] for this session's lock.
+    /// The statement [`STORE_NEXT_TOKEN`] for this session's lock.
     fn counting(&self, ended_lease: u64) -> String {
         self.fill_placeholders(
-            &COUNT.replace("{ended_lease}", &ended_lease.to_string()),
+            &STORE_NEXT_TOKEN.replace("{ended_lease}", &ended_lease.to_string()),
             &self.name,
         )
     }
@@ -421,7 +421,7 @@ fn has_error_code<T>(result: &Result<T, Error>, codes: &[SqlState]) -> bool {
 }
 
 /// How long a waiter may hold the lock before its token is committed, if the server is near and fast.
-const COUNT_MAX: Duration = Duration::from_secs(5);
+const TOKEN_COMMIT_MAX: Duration = Duration::from_secs(5);
 
 /// The startup options of a session that holds a lock.
 const OPTIONS: &str = "-c synchronous_commit=on -c statement_timeout=0 -c lock_timeout=0 -c tcp_user_timeout=0 \
@@ -449,7 +449,7 @@ const RENEW: &str =
 const RELEASE: &str = "SELECT pg_advisory_unlock_all()";
 
 /// Stores the next token and this session's process id. Returns the token and the server's clock.
-const COUNT: &str = "INSERT INTO {locks} AS last (lock, epoch, pid)
+const STORE_NEXT_TOKEN: &str = "INSERT INTO {locks} AS last (lock, epoch, pid)
     VALUES ({key}, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint, pg_backend_pid())
     ON CONFLICT (lock) DO UPDATE SET epoch = greatest(last.epoch + 1, excluded.epoch), pid = excluded.pid
     WHERE last.pid <> 0 OR last.epoch = {ended_lease}

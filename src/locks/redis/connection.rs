@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::errors::{check, meaning};
+use super::errors::{check, classify_error};
 use super::target::{RedisConnectConfig, RedisLockLogin};
 use crate::clients::redis::replies::info_fields;
 use crate::clients::redis::{NoReplyError, RedisClientConnection};
@@ -43,7 +43,9 @@ impl RedisLockConnection {
         let socket = with_step_timeout(address, dial(address), "", "").await?;
         let _only_faster = socket.set_nodelay(true);
         let stream = match tls {
-            Some(tls) => with_step_timeout(address, tls.connect(socket), LACKS_TLS, LACKS_TLS).await?,
+            Some(tls) => {
+                with_step_timeout(address, tls.connect(socket), PLAIN_SERVER_HINT, PLAIN_SERVER_HINT).await?
+            }
             None => NetStream::tcp(socket),
         };
         let mut connection = RedisLockConnection {
@@ -98,7 +100,7 @@ impl RedisLockConnection {
             .chain(select)
             .chain([command(&["INFO"])])
             .collect();
-        let hint = if config.tls.is_none() { NEEDS_TLS } else { "" };
+        let hint = if config.tls.is_none() { TLS_SERVER_HINT } else { "" };
         let began = Instant::now();
         let replies = self.exchange(&commands, hint).await;
         self.round_trip = began.elapsed();
@@ -124,14 +126,14 @@ impl RedisLockConnection {
     }
 
     fn greeting_refused(&self, code: &str, text: &str) -> LockError {
-        match (code, meaning(&self.address, code, text)) {
+        match (code, classify_error(&self.address, code, text)) {
             ("NOAUTH" | "WRONGPASS", why) => self.login_refused(why),
             (_, error) => error,
         }
     }
 
     fn login_refused(&self, why: impl Display) -> LockError {
-        let hint = if self.is_sentinel { OWN_LOGIN } else { "" };
+        let hint = if self.is_sentinel { SENTINEL_LOGIN_HINT } else { "" };
         LockError::Refused(format!("{why}{hint}"))
     }
 
@@ -168,7 +170,7 @@ impl RedisLockConnection {
             Some((code, text)) if text.starts_with("max number of clients") => (code, text),
             _ => return outcome.map(|()| replies),
         };
-        Err(meaning(&self.address, code, text))
+        Err(classify_error(&self.address, code, text))
     }
 }
 
@@ -184,7 +186,7 @@ async fn with_step_timeout<T, E: Into<NoReplyError>>(
     let outcome = timeout(STEP_TIMEOUT, step).await.map_err(late)?;
     outcome.map_err(|error| match error.into() {
         NoReplyError::Io(error) if TlsFailure::is_about_certificate(&error) => {
-            LockError::Refused(format!("{address}: TLS fails: {error}; {TLS_HINT}"))
+            LockError::Refused(format!("{address}: TLS fails: {error}; {CERTIFICATE_HINT}"))
         }
         error => LockError::Away(format!("{address}: {error}{broken_hint}")),
     })
@@ -226,11 +228,11 @@ pub(super) fn text(reply: &RespValue) -> Option<String> {
 
 /// How long a client waits for one round trip.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(3);
-const LACKS_TLS: &str = " (a server without TLS needs redis://)";
-const NEEDS_TLS: &str = " (a server with TLS needs rediss://)";
-const TLS_HINT: &str = "name the server's authority with ssl_ca_certs=FILE or SSL_CERT_FILE, use a host name that \
+const PLAIN_SERVER_HINT: &str = " (a server without TLS needs redis://)";
+const TLS_SERVER_HINT: &str = " (a server with TLS needs rediss://)";
+const CERTIFICATE_HINT: &str = "name the server's authority with ssl_ca_certs=FILE or SSL_CERT_FILE, use a host name that \
     its certificate has, and give a client certificate with ssl_certfile=FILE&ssl_keyfile=FILE";
 const IS_SENTINEL: &str = "this is a sentinel, which keeps no locks; write --lock \
     redis+sentinel://HOST:PORT,HOST:PORT/MASTER_NAME --name NAME";
-const OWN_LOGIN: &str = ". If the sentinels have a login of their own, give it in REDIS_SENTINEL_PASSWORD, or with the \
+const SENTINEL_LOGIN_HINT: &str = ". If the sentinels have a login of their own, give it in REDIS_SENTINEL_PASSWORD, or with the \
     options sentinel_username and sentinel_password";

@@ -8,13 +8,13 @@ use crate::wire::resp::RespValue;
 pub(super) fn check(address: &str, reply: &RespValue) -> Result<(), LockError> {
     reply
         .error()
-        .map_or(Ok(()), |(code, text)| Err(meaning(address, code, text)))
+        .map_or(Ok(()), |(code, text)| Err(classify_error(address, code, text)))
 }
 
 /// The lock's error for an error reply with this code and text.
-pub(super) fn meaning(address: &str, code: &str, text: &str) -> LockError {
-    let text = short(text);
-    let code = code_inside(code, text);
+pub(super) fn classify_error(address: &str, code: &str, text: &str) -> LockError {
+    let text = shortened_text(text);
+    let code = underlying_code(code, text);
     let refused = |hint: &str| LockError::Refused(format!("{address}: Redis refuses ({code}): {hint}"));
     match code {
         "NOAUTH" => refused(
@@ -23,7 +23,7 @@ pub(super) fn meaning(address: &str, code: &str, text: &str) -> LockError {
         "WRONGPASS" => refused(
             "the user or the password is wrong, or the user is turned off; check the URL and REDISCLI_AUTH",
         ),
-        "NOPERM" => refused(&format!("{text}; {RIGHTS}")),
+        "NOPERM" => refused(&format!("{text}; {ACL_HINT}")),
         "DENIED" => refused("it runs in protected mode; give it a password, or set protected-mode no"),
         "BADNUMBER" => refused(&format!(
             "the key {text} must have the lock's last token; set it to that, or use another lock"
@@ -32,7 +32,7 @@ pub(super) fn meaning(address: &str, code: &str, text: &str) -> LockError {
         "ERR" if text.starts_with("unknown command") => refused(&format!(
             "{text}; the lock needs a server on which this command is not renamed or turned off"
         )),
-        _ => LockError::Away(match STATES.iter().find(|(known, _)| *known == code) {
+        _ => LockError::Away(match TEMPORARY_STATES.iter().find(|(known, _)| *known == code) {
             Some((_, state)) => format!("{address}: Redis {state} ({code})"),
             None => format!("{address}: Redis answers {code} {text}"),
         }),
@@ -40,7 +40,7 @@ pub(super) fn meaning(address: &str, code: &str, text: &str) -> LockError {
 }
 
 /// The error's text without the command's arguments, and without the position in a script.
-fn short(text: &str) -> &str {
+fn shortened_text(text: &str) -> &str {
     match text.rsplit_once(" script: ") {
         Some((before, place)) if place.contains(", on @user_script") => before,
         _ => text.split(", with args beginning").next().unwrap_or(text),
@@ -48,11 +48,11 @@ fn short(text: &str) -> &str {
 }
 
 /// The true code of an error. An error in a script can have the code `ERR`, and its cause only in the text.
-fn code_inside<'a>(code: &'a str, text: &str) -> &'a str {
+fn underlying_code<'a>(code: &'a str, text: &str) -> &'a str {
     let is_denied = ["user executing the script", "ACL failure"]
         .iter()
         .any(|words| text.contains(words));
-    let mut states = STATES.iter().map(|(code, _)| *code);
+    let mut states = TEMPORARY_STATES.iter().map(|(code, _)| *code);
     match code {
         // In Redis 6, a script's permission error has no code of its own.
         "ERR" | "@user_script:" if is_denied => "NOPERM",
@@ -63,12 +63,12 @@ fn code_inside<'a>(code: &'a str, text: &str) -> &'a str {
     }
 }
 
-const RIGHTS: &str = "with ACL SETUSER, give the user the keys NAME and {NAME}:fencing-token, and for hold +eval +get \
+const ACL_HINT: &str = "with ACL SETUSER, give the user the keys NAME and {NAME}:fencing-token, and for hold +eval +get \
     +set +pexpire +del +time +mget +exists +info +select +wait, for the gate +mget +exists +info +select; \
     redisson=true also needs +hget +hset +publish +spublish &redisson_lock__channel:* and the key redisson_lock_token:{NAME}";
 
 /// The codes of the server's temporary states, each with its description.
-const STATES: [(&str, &str); 9] = [
+const TEMPORARY_STATES: [(&str, &str); 9] = [
     ("LOADING", "is still loading its data"),
     (
         "READONLY",
@@ -88,16 +88,18 @@ const STATES: [(&str, &str); 9] = [
 
 #[cfg(test)]
 mod tests {
-    use super::meaning;
+    use super::classify_error;
     use crate::locks::LockError;
 
     #[test]
     fn the_cause_of_an_error_in_a_script_is_found() {
         let wrapped =
             "Error running script (call to f_1): @user_script:9: @user_script: 9: -READONLY You can't";
-        assert!(matches!(meaning("h", "ERR", wrapped), LockError::Away(said) if said.contains("replica")));
+        assert!(
+            matches!(classify_error("h", "ERR", wrapped), LockError::Away(said) if said.contains("replica"))
+        );
         let denied = "ACL failure in script: No permissions to access a key script: 1a, on @user_script:9.";
-        let said = meaning("h", "ERR", denied);
+        let said = classify_error("h", "ERR", denied);
         assert!(matches!(said, LockError::Refused(said) if said.contains("access a key; with ACL SETUSER")));
     }
 }

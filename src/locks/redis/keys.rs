@@ -26,7 +26,7 @@ pub(super) enum LockScript {
     Acquire,
     Renew(u64),
     /// For Redlock: renews the lock, stores its token, and sets the key on a server where it is missing.
-    Spread(u64),
+    RenewOrSet(u64),
     Release,
 }
 
@@ -37,8 +37,8 @@ pub(super) enum ScriptReply {
     Yes(u64),
     /// This client holds the lock, but the Redlock server was restarted recently and may have forgotten another holder.
     Restarted(u64),
-    /// The key was missing, and [`LockScript::Spread`] has set it.
-    Joined,
+    /// The key was missing, and [`LockScript::RenewOrSet`] has set it.
+    KeyWasSet,
     No(OwnerHash),
 }
 
@@ -71,7 +71,7 @@ impl RedisLocker {
         let (text, counters, argument) = match script {
             LockScript::Acquire => (ACQUIRE, self.counters(is_cluster), u64::from(is_redlock)),
             LockScript::Renew(token) => (RENEW, Vec::new(), token),
-            LockScript::Spread(token) => (SPREAD, self.counters(is_cluster), token),
+            LockScript::RenewOrSet(token) => (RENEW_OR_SET, self.counters(is_cluster), token),
             LockScript::Release => (RELEASE, Vec::new(), 0),
         };
         let (layout, more) = match self.layout {
@@ -110,7 +110,7 @@ impl ScriptReply {
         match word(0)? {
             "yes" => token().map(ScriptReply::Yes),
             "forgetful" => token().map(ScriptReply::Restarted),
-            "joined" => Some(ScriptReply::Joined),
+            "joined" => Some(ScriptReply::KeyWasSet),
             "no" => Some(ScriptReply::No(OwnerHash::of(reply.list().get(1)))),
             _ => None,
         }
@@ -247,7 +247,7 @@ if value ~= ARGV[1] .. ARGV[3] then return {'no'} end
 redis.call('PEXPIRE', KEYS[1], ARGV[2])
 return {'yes', ARGV[3]}";
 
-const SPREAD: &str = "
+const RENEW_OR_SET: &str = "
 redis.call('PEXPIRE', KEYS[1], ARGV[2])
 if value ~= ARGV[1] .. ARGV[3] then put(ARGV[1] .. ARGV[3]) end
 for at = 2, #KEYS do

@@ -139,7 +139,7 @@ impl RedisLock {
                     (ScriptReply::Yes(token) | ScriptReply::Restarted(token), sent_at) => {
                         RedisAttempt::Acquired(token, sent_at)
                     }
-                    (ScriptReply::No(_) | ScriptReply::Joined, _) => RedisAttempt::Busy,
+                    (ScriptReply::No(_) | ScriptReply::KeyWasSet, _) => RedisAttempt::Busy,
                 })
             }
         }

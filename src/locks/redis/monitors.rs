@@ -102,7 +102,7 @@ fn consensus(views: &[MonitorView]) -> Option<MonitorConsensus> {
     let view = views.iter().max_by_key(|view| view.epoch)?.clone();
     let confirming = views
         .iter()
-        .filter(|other| other.confirms && other.primary_id == view.primary_id);
+        .filter(|other| other.confirms_primary && other.primary_id == view.primary_id);
     let confirming: HashSet<&str> = confirming.map(|view| &*view.monitor).collect();
     let voters = views.iter().map(|view| view.voters).max()?;
     let is_certain = confirming.len() >= voters.div_ceil(2);

@@ -31,7 +31,7 @@ use crate::wire::resp::RespValue;
 
 pub(super) struct RedisObserver {
     servers: LockServers,
-    /// A hash of the URL. In [`is_first_with`], it keeps this service's locks apart from those of other services.
+    /// A hash of the URL. In [`is_first_value_for_token`], it keeps this service's locks apart from those of other services.
     service: u64,
 }
 
@@ -62,7 +62,8 @@ impl RedisObserver {
 
     fn state(&self, lock: &str, snapshot: &LockKeysSnapshot) -> LockState {
         let proven = snapshot.proven_token();
-        let is_first = |token, value| is_first_with(HASHER.hash_one((self.service, lock)), token, value);
+        let is_first =
+            |token, value| is_first_value_for_token(HASHER.hash_one((self.service, lock)), token, value);
         match (&snapshot.key, snapshot.last) {
             (LockKeyValue::Missing, None) => LockState::Free(None),
             (LockKeyValue::Missing, Some(last)) => {
@@ -134,7 +135,7 @@ async fn read_on_primary(
         if outcomes
             .iter()
             .flatten()
-            .any(|(_, response)| primary.learns_of_slots(&response.replies[0]))
+            .any(|(_, response)| primary.record_cross_slot_error(&response.replies[0]))
         {
             continue;
         }
@@ -264,13 +265,13 @@ async fn read_on_majority(
     }
     let of_lock = |at: usize| all.iter().filter_map(|snapshot| snapshot[at].clone()).collect();
     Ok((0..locks.len())
-        .map(|at| agreed(of_lock(at), redlock.majority()))
+        .map(|at| majority_snapshot(of_lock(at), redlock.majority()))
         .collect())
 }
 
 /// The key's value on which a majority agrees, with the highest token that a majority has reached. A holder writes its
 /// token to a majority. Only a server that answered too late to be counted can have a higher token.
-fn agreed(mut snapshot: Vec<LockKeysSnapshot>, majority: usize) -> Option<LockKeysSnapshot> {
+fn majority_snapshot(mut snapshot: Vec<LockKeysSnapshot>, majority: usize) -> Option<LockKeysSnapshot> {
     snapshot.sort_unstable();
     let most = snapshot
         .chunk_by(|a, b| a.key == b.key)
@@ -280,7 +281,7 @@ fn agreed(mut snapshot: Vec<LockKeysSnapshot>, majority: usize) -> Option<LockKe
 
 /// Remembers the first value that a lock had while `last` was its last token, and returns whether `value` is that one.
 /// If the token was seen with another value or with a free lock, the present holder has come without getting a token.
-fn is_first_with(lock: u64, last: u64, value: Option<&Vec<u8>>) -> bool {
+fn is_first_value_for_token(lock: u64, last: u64, value: Option<&Vec<u8>>) -> bool {
     /// For each lock, its last token and a hash of the first value. All observers of this process share this map.
     static FIRST: LazyLock<Mutex<HashMap<u64, (u64, u64)>>> = LazyLock::new(Mutex::default);
     let mut first = FIRST.lock();
@@ -310,7 +311,7 @@ fn is_of_redis_py(value: &[u8]) -> bool {
 }
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-/// The most locks that [`is_first_with`] remembers. At this number it forgets them all.
+/// The most locks that [`is_first_value_for_token`] remembers. At this number it forgets them all.
 const REMEMBERED_MAX: usize = 200_000;
 /// The seconds from the start of a UUID's time, in 1582, to 1970.
 const UUID_EPOCH: u64 = 12_219_292_800;
@@ -321,7 +322,7 @@ const NEEDS_HGET: &str = "refuses HGET, so the token of a holder with redisson=t
 
 #[cfg(test)]
 mod tests {
-    use super::{LockKeyValue, LockKeysSnapshot, agreed};
+    use super::{LockKeyValue, LockKeysSnapshot, majority_snapshot};
 
     fn parse_snapshot(is_held: bool, last: u64) -> LockKeysSnapshot {
         let key = if is_held {
@@ -342,13 +343,13 @@ mod tests {
             parse_snapshot(true, 105),
             parse_snapshot(true, 100),
         ];
-        assert_eq!(agreed(all, 2), Some(parse_snapshot(true, 101)));
+        assert_eq!(majority_snapshot(all, 2), Some(parse_snapshot(true, 101)));
     }
 
     #[test]
     fn a_lock_is_free_only_if_most_servers_say_so() {
         assert_eq!(
-            agreed(vec![parse_snapshot(true, 7), parse_snapshot(false, 7)], 2),
+            majority_snapshot(vec![parse_snapshot(true, 7), parse_snapshot(false, 7)], 2),
             None
         );
         let all = vec![
@@ -356,6 +357,6 @@ mod tests {
             parse_snapshot(false, 8),
             parse_snapshot(false, 7),
         ];
-        assert_eq!(agreed(all, 2), Some(parse_snapshot(false, 7)));
+        assert_eq!(majority_snapshot(all, 2), Some(parse_snapshot(false, 7)));
     }
 }

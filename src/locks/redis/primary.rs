@@ -18,14 +18,14 @@ use super::monitors::{FailoverMonitors, MonitorConsensus};
 use super::node::{NODES, RedisNode, TimedReplies};
 use super::settings::{self, RiskScope};
 use super::target::{LockTopology, RedisConnectConfig, RedisTarget};
-use super::views::{MonitorView, named_by};
+use super::views::{MonitorView, resolve_address};
 use crate::base::Moment;
 use crate::locks::LockError;
 use crate::wire::resp::RespValue;
 
 pub(super) struct PrimaryRouter {
     /// This primary is one of Redlock's servers.
-    is_voter: bool,
+    is_redlock_server: bool,
     config: Arc<RedisConnectConfig>,
     monitors: FailoverMonitors,
     nodes: HashMap<String, Arc<RedisNode>>,
@@ -67,7 +67,7 @@ impl PrimaryRouter {
         };
         let default_node = default_node.map(|address| RedisNode::new(address, &target.config));
         PrimaryRouter {
-            is_voter: matches!(target.topology, LockTopology::Redlock),
+            is_redlock_server: matches!(target.topology, LockTopology::Redlock),
             config: Arc::clone(&target.config),
             monitors,
             nodes: default_node
@@ -114,7 +114,7 @@ impl PrimaryRouter {
         let commands = self.commands(script, locker, awaited);
         let (node, TimedReplies { replies, sent_at }) =
             self.request(&[SlotRequest { slot, commands }]).await.remove(0)?;
-        if self.learns_of_slots(&replies[0]) {
+        if self.record_cross_slot_error(&replies[0]) {
             return Ok(None);
         }
         check(&node.address, &replies[0])?;
@@ -139,7 +139,7 @@ impl PrimaryRouter {
     }
 
     fn commands(&self, script: LockScript, locker: &RedisLocker, awaited: usize) -> Vec<CommandWords> {
-        let mut commands = vec![locker.command(script, self.needs_one_slot, self.is_voter)];
+        let mut commands = vec![locker.command(script, self.needs_one_slot, self.is_redlock_server)];
         if awaited > 0 {
             let wait_ms = self.config.hedge_delay.as_millis().to_string();
             commands.push(command(&["WAIT", &awaited.to_string(), &wait_ms]));
@@ -154,7 +154,7 @@ impl PrimaryRouter {
     /// it. The wait then only gives the replicas a moment to receive the lock before it is used.
     fn replicas_to_await(&self, script: LockScript) -> usize {
         match script {
-            LockScript::Acquire if !self.is_voter => self.replicas,
+            LockScript::Acquire if !self.is_redlock_server => self.replicas,
             LockScript::Renew(_) if self.monitors.exist() => self.replicas,
             _ => 0,
         }
@@ -165,7 +165,7 @@ impl PrimaryRouter {
     }
 
     /// Whether the reply shows for the first time that both keys of a lock must lie in one slot.
-    pub(super) fn learns_of_slots(&mut self, reply: &RespValue) -> bool {
+    pub(super) fn record_cross_slot_error(&mut self, reply: &RespValue) -> bool {
         reply.has_code("CROSSSLOT") && !std::mem::replace(&mut self.needs_one_slot, true)
     }
 
@@ -183,7 +183,9 @@ impl PrimaryRouter {
             return Ok(false);
         }
         // The primary's id is empty if the user may not run `CLUSTER NODES`. There are no monitors to ask then.
-        if consensus.is_certain && is_named(node, &consensus.view) || consensus.view.primary_id.is_empty() {
+        if consensus.is_certain && is_primary_in_view(node, &consensus.view)
+            || consensus.view.primary_id.is_empty()
+        {
             self.replicas = consensus.view.replicas;
             return Ok(true);
         }
@@ -261,7 +263,7 @@ impl PrimaryRouter {
             let skipped = usize::from(one.asking.is_some());
             let replies: Vec<RespValue> = commands.iter().filter_map(|_| replies.nth(skipped)).collect();
             must_pause |= replies[0].has_code("TRYAGAIN");
-            again.extend(self.redirected(one.at, node, *slot, &replies[0]));
+            again.extend(self.follow_redirection(one.at, node, *slot, &replies[0]));
             outcomes[one.at] = Ok((Arc::clone(node), TimedReplies { replies, sent_at }));
         }
         if must_pause {
@@ -271,7 +273,7 @@ impl PrimaryRouter {
     }
 
     /// Returns the request for another attempt, if the reply is `MOVED`, `ASK` or `TRYAGAIN`.
-    fn redirected(
+    fn follow_redirection(
         &mut self,
         at: usize,
         node: &RedisNode,
@@ -279,7 +281,7 @@ impl PrimaryRouter {
         reply: &RespValue,
     ) -> Option<PendingSlotRequest> {
         let (code, text) = reply.error()?;
-        let target = || named_by(&node.address, text.split(' ').nth(1)?);
+        let target = || resolve_address(&node.address, text.split(' ').nth(1)?);
         let asking = match code {
             "TRYAGAIN" => None,
             "ASK" => Some(self.node(&target()?)),
@@ -324,9 +326,9 @@ impl PrimaryRouter {
         let first = &response.replies[0];
         let is_elsewhere = ["MOVED", "ASK"].iter().any(|code| first.has_code(code));
         let is_replica = first.has_code("READONLY") || info.is("slave_read_only", "1");
-        if self.is_voter && (is_elsewhere || is_replica) {
+        if self.is_redlock_server && (is_elsewhere || is_replica) {
             node.disconnect();
-            return Err(LockError::Refused(format!("{}: {NO_VOTER}", node.address)));
+            return Err(LockError::Refused(format!("{}: {NOT_FOR_REDLOCK}", node.address)));
         }
         if ["READONLY", "MASTERDOWN", "CLUSTERDOWN"]
             .iter()
@@ -350,7 +352,7 @@ impl PrimaryRouter {
 
     fn learn_from(&mut self, node: &RedisNode, slot: u16, info: &RedisInfo) {
         self.record_replicas(info);
-        let nodes = info.get(NODES).filter(|_| !self.is_voter);
+        let nodes = info.get(NODES).filter(|_| !self.is_redlock_server);
         if let Some(view) = nodes.and_then(|nodes| MonitorView::of_cluster(&node.address, nodes, slot)) {
             self.replicas = self.replicas.max(view.replicas);
             self.monitors.learn(&view.monitors);
@@ -382,7 +384,7 @@ impl PrimaryRouter {
         let is_unreached = self.last.as_ref().is_none_or(|last| !Arc::ptr_eq(last, node));
         let is_believed =
             *is_certain || view.epoch > self.epoch || view.primary_id.is_empty() && is_unreached;
-        if is_named(node, view) || !is_believed {
+        if is_primary_in_view(node, view) || !is_believed {
             return false;
         }
         self.owners.retain(|_, owner| !Arc::ptr_eq(owner, node));
@@ -437,7 +439,7 @@ impl PendingSlotRequest {
 }
 
 /// Whether the view names this server as the primary.
-fn is_named(node: &RedisNode, view: &MonitorView) -> bool {
+fn is_primary_in_view(node: &RedisNode, view: &MonitorView) -> bool {
     node.address == view.primary || node.id() == Some(&view.primary_id)
 }
 
@@ -445,6 +447,6 @@ fn is_named(node: &RedisNode, view: &MonitorView) -> bool {
 const HOPS_MAX: usize = 8;
 /// The pause while one key of a lock has moved to another node, and the other has not.
 const SLOT_PAUSE: Duration = Duration::from_millis(50);
-const NO_VOTER: &str = "this server is a replica or part of a Cluster, but several hosts after redis:// mean Redlock, \
+const NOT_FOR_REDLOCK: &str = "this server is a replica or part of a Cluster, but several hosts after redis:// mean Redlock, \
     which needs independent primaries; write redis+cluster://HOST,HOST or redis+sentinel://HOST,HOST/MASTER_NAME, \
     with --name NAME, or name only the primary";

@@ -78,7 +78,7 @@ impl Redlock {
             )));
         }
         match votes.yes.len() + votes.no >= self.majority() {
-            true if votes.of_one_owner() >= self.majority() => Ok(RedisAttempt::Busy),
+            true if votes.most_votes_of_other_owner() >= self.majority() => Ok(RedisAttempt::Busy),
             true => Ok(RedisAttempt::NoMajority),
             false => Err(self.no_majority_error(votes.errors)),
         }
@@ -86,12 +86,12 @@ impl Redlock {
 
     /// Renews the lock on a majority. Returns the start of the new lease, or `None` if the lock is lost.
     pub(super) async fn renew(&self, locker: &RedisLocker, token: u64) -> Result<Option<Moment>, LockError> {
-        let mut votes = self.vote(LockScript::Spread(token), locker).await;
+        let mut votes = self.vote(LockScript::RenewOrSet(token), locker).await;
         if votes.yes.len() < self.majority() && (1..=self.servers.len() - self.majority()).contains(&votes.no)
         {
             // A server that has just got the key counts only in a second vote. The last lease still runs, so no
             // other holder can have had a majority in between.
-            votes = self.vote(LockScript::Spread(token), locker).await;
+            votes = self.vote(LockScript::RenewOrSet(token), locker).await;
         }
         match votes.yes.len() >= self.majority() {
             true => Ok(votes.yes.iter().map(|(_, sent_at)| *sent_at).min()),
@@ -127,7 +127,7 @@ impl Redlock {
         while let Some(result) = pending.next().await {
             votes.add(result);
             let against = match script {
-                LockScript::Acquire => votes.of_one_owner(),
+                LockScript::Acquire => votes.most_votes_of_other_owner(),
                 _ => votes.no,
             };
             if votes.yes.len() - votes.restarted >= self.majority() || against >= self.majority() {
@@ -154,7 +154,9 @@ impl Redlock {
     ) -> FanOut<Result<(ScriptReply, Moment), LockError>> {
         let policy = match script {
             LockScript::Acquire => QueuedRequestPolicy::Dropped,
-            LockScript::Renew(_) | LockScript::Spread(_) | LockScript::Release => QueuedRequestPolicy::Sent,
+            LockScript::Renew(_) | LockScript::RenewOrSet(_) | LockScript::Release => {
+                QueuedRequestPolicy::Sent
+            }
         };
         let locker = locker.clone();
         fan_out(&self.servers, policy, move |mut server| async move {
@@ -192,14 +194,14 @@ impl RedlockVotes {
                 self.no += 1;
                 self.owners.push(owner);
             }
-            Ok((ScriptReply::Joined, _)) => self.no += 1,
+            Ok((ScriptReply::KeyWasSet, _)) => self.no += 1,
             Err(error) => self.errors.push(error),
         }
     }
 
     /// The largest number of servers at which the same other client has the key. That client holds the lock only if
     /// these servers are a majority.
-    fn of_one_owner(&self) -> usize {
+    fn most_votes_of_other_owner(&self) -> usize {
         let count = |owner: &OwnerHash| self.owners.iter().filter(|other| *other == owner).count();
         self.owners.iter().map(count).max().unwrap_or(0)
     }

@@ -16,15 +16,19 @@ pub(super) enum RiskScope {
 pub(super) fn warn_of(node: &RedisNode, risks: RiskScope) {
     let info = node.info();
     let restart = restart(&info).filter(|_| risks == RiskScope::All);
-    for what in [eviction(&info), replication(&info).map(str::to_owned), restart]
-        .into_iter()
-        .flatten()
+    for what in [
+        eviction_warning(&info),
+        replication_warning(&info).map(str::to_owned),
+        restart,
+    ]
+    .into_iter()
+    .flatten()
     {
         warn(&format!("Redis at {} {what}", node.address));
     }
 }
 
-fn eviction(info: &RedisInfo) -> Option<String> {
+fn eviction_warning(info: &RedisInfo) -> Option<String> {
     let policy = info.get("maxmemory_policy").or(info.get("maxmemory-policy"))?;
     if policy == "noeviction" || info.is("maxmemory", "0") {
         return None;
@@ -39,7 +43,7 @@ fn eviction(info: &RedisInfo) -> Option<String> {
     ))
 }
 
-fn replication(info: &RedisInfo) -> Option<&'static str> {
+fn replication_warning(info: &RedisInfo) -> Option<&'static str> {
     if info.is("slave_read_only", "0") {
         return Some(
             "is a replica with replica-read-only no, and its primary doesn't know its locks; use the primary",

@@ -79,11 +79,14 @@ impl RedisTarget {
         let own_login = login_in_options(&mut options, "username user", "password")?;
         let topology = match master {
             Some(master) => {
-                let sentinels = config.share_logins(url, &scheme, own_login, &mut options)?;
+                let sentinels = config.assign_logins(url, &scheme, own_login, &mut options)?;
                 LockTopology::Sentinel(master, Arc::new(sentinels))
             }
             None => {
-                config.login = login(either((url.user.clone(), url.password()), own_login), PASSWORD);
+                config.login = login(
+                    merge_logins((url.user.clone(), url.password()), own_login),
+                    PASSWORD,
+                );
                 topology_of(&hosts, scheme.is_cluster || hosts.len() > url.hosts.len())?
             }
         };
@@ -265,7 +268,7 @@ fn login_in_options(
 }
 
 /// The user and the password of the first pair. `other` supplies those that are missing.
-fn either((user, password): UserAndPassword, other: UserAndPassword) -> UserAndPassword {
+fn merge_logins((user, password): UserAndPassword, other: UserAndPassword) -> UserAndPassword {
     (user.or(other.0), password.or(other.1))
 }
 
@@ -282,7 +285,7 @@ impl RedisConnectConfig {
     ///
     /// The `USER:PASSWORD@` of the URL is the primary's login, except in the URLs of go-redis, where it is the
     /// Sentinels'. If the URL has no login for a Sentinel that requires one, the primary's login is tried there.
-    fn share_logins(
+    fn assign_logins(
         &mut self,
         url: &LockUrl,
         scheme: &RedisScheme,
@@ -292,8 +295,8 @@ impl RedisConnectConfig {
         let in_url = (url.user.clone(), url.password());
         let of_sentinels = login_in_options(options, "sentinelusername sentineluser", "sentinelpassword")?;
         let (of_primary, of_sentinels) = match scheme.is_sentinel || own.1.is_none() {
-            true => (either(in_url, own), of_sentinels),
-            false => (own, either(of_sentinels, in_url)),
+            true => (merge_logins(in_url, own), of_sentinels),
+            false => (own, merge_logins(of_sentinels, in_url)),
         };
         let of_primary = login(of_primary, PASSWORD);
         match scheme.is_sentinel {
@@ -344,7 +347,7 @@ impl RedisConnectConfig {
 fn refuse_unknown_options(options: &UrlOptions, url: &LockUrl) -> Result<(), RedisUrlError> {
     let is_harmless = |name: &str| {
         let name = name.strip_prefix("sentinel").unwrap_or(name);
-        HARMLESS.split(' ').any(|known| known == name)
+        IGNORED_OPTIONS.split(' ').any(|known| known == name)
     };
     let unknown = options.0.iter().find(|one| !is_harmless(&one.name));
     let Some(name) = unknown.map(|one| &one.written_name) else {
@@ -361,7 +364,7 @@ fn refuse_unknown_options(options: &UrlOptions, url: &LockUrl) -> Result<(), Red
 const PASSWORD: &str = "REDISCLI_AUTH";
 /// Options about an application's own pools, timeouts, retries, encodings and reads from replicas. None changes
 /// the key of a lock, or its server.
-const HARMLESS: &str = "timeout sockettimeout socketconnecttimeout socketkeepalive socketreadsize connecttimeout \
+const IGNORED_OPTIONS: &str = "timeout sockettimeout socketconnecttimeout socketkeepalive socketreadsize connecttimeout \
     commandtimeout dialtimeout readtimeout writetimeout contexttimeoutenabled keepalive nodelay family \
     healthcheckinterval retryontimeout retryonerror maxretries maxretriesperrequest minretrybackoff \
     maxretrybackoff dialerretries dialerretrytimeout maxredirects maxconnections poolsize poolfifo pooltimeout \

@@ -23,7 +23,7 @@ pub(super) struct MonitorView {
     /// How many servers could replace the primary.
     pub(super) replicas: usize,
     /// The monitor is a voter, and has just heard from the primary.
-    pub(super) confirms: bool,
+    pub(super) confirms_primary: bool,
 }
 
 impl MonitorView {
@@ -48,7 +48,7 @@ impl MonitorView {
             primary,
             epoch: about.epoch.unwrap_or(0),
             replicas: about.replicas,
-            confirms: has_promoted || !is_down && about.unanswered_ms <= UNANSWERED_MAX_MS,
+            confirms_primary: has_promoted || !is_down && about.unanswered_ms <= UNANSWERED_MAX_MS,
         })
     }
 
@@ -63,7 +63,9 @@ impl MonitorView {
         // A host name is preferred to an IP address, because certificates are for names.
         let address_of = |line: &NodeLine<'_>| match line.address {
             _ if line.is("myself") => Some(address.to_owned()),
-            (name, port) => named_by(address, &format!("{name}:{port}")).filter(|_| !line.is("noaddr")),
+            (name, port) => {
+                resolve_address(address, &format!("{name}:{port}")).filter(|_| !line.is("noaddr"))
+            }
         };
         // A slot in brackets is on its way from one node to another.
         let is_voter = |line: &NodeLine<'_>| line.slots().iter().any(|slots| !slots.starts_with('['));
@@ -75,7 +77,7 @@ impl MonitorView {
             primary_id: primary.id.to_owned(),
             epoch: primary.epoch?,
             replicas: lines.iter().filter(|line| line.is_replica_of(primary.id)).count(),
-            confirms: is_voter(own) && !is_silent && !primary.is("fail") && !primary.is("fail?"),
+            confirms_primary: is_voter(own) && !is_silent && !primary.is("fail") && !primary.is("fail?"),
         })
     }
 }
@@ -92,7 +94,7 @@ pub(super) fn own_id(nodes: &str) -> Option<&str> {
 }
 
 /// The address that the node at `asked` means by `NAME:PORT`. Without a name, the node means its own host.
-pub(super) fn named_by(asked: &str, target: &str) -> Option<String> {
+pub(super) fn resolve_address(asked: &str, target: &str) -> Option<String> {
     match target.rsplit_once(':')? {
         ("" | "?", port) => address(&UrlHost::read(asked)?.name, port),
         (name, port) => address(name.trim_matches(['[', ']']), port),
@@ -104,7 +106,7 @@ const UNANSWERED_MAX_MS: u64 = 500;
 
 #[cfg(test)]
 mod tests {
-    use super::{MonitorView, named_by};
+    use super::{MonitorView, resolve_address};
 
     const NODES: &str = "\
         a :1@11 myself,master - 0 9000 1 connected 0-99 [7->-b]\n\
@@ -114,11 +116,14 @@ mod tests {
     #[test]
     fn a_node_does_not_vouch_for_a_primary_that_leaves_its_ping_unanswered() {
         let own = MonitorView::of_cluster("seed:1", NODES, 7).unwrap();
-        assert_eq!((&*own.primary, own.replicas, own.confirms), ("seed:1", 0, true));
+        assert_eq!(
+            (&*own.primary, own.replicas, own.confirms_primary),
+            ("seed:1", 0, true)
+        );
         assert_eq!(own.monitors, ["seed:1", "[::1]:2", "c.example:3"]);
         let silent = MonitorView::of_cluster("seed:1", NODES, 100).unwrap();
         assert_eq!(
-            (&*silent.primary, silent.replicas, silent.confirms),
+            (&*silent.primary, silent.replicas, silent.confirms_primary),
             ("[::1]:2", 1, false)
         );
         assert!(MonitorView::of_cluster("seed:1", NODES, 101).is_none());
@@ -126,6 +131,6 @@ mod tests {
 
     #[test]
     fn a_redirection_without_a_host_stays_on_the_host() {
-        assert_eq!(named_by("[::1]:1", ":2").as_deref(), Some("[::1]:2"));
+        assert_eq!(resolve_address("[::1]:1", ":2").as_deref(), Some("[::1]:2"));
     }
 }

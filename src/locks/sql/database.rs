@@ -17,7 +17,7 @@ pub(in crate::locks) struct LockDatabase<M: SqlHost> {
     pub(super) name: String,
     pub(super) session: Option<M::Session>,
     /// The last login took longer than `fencegate hold` is willing to wait to learn another holder's token.
-    pub(super) is_slow: bool,
+    pub(super) was_login_slow: bool,
 }
 
 impl<M: SqlHost> LockDatabase<M> {
@@ -26,14 +26,14 @@ impl<M: SqlHost> LockDatabase<M> {
             hosts,
             name: name.to_owned(),
             session: None,
-            is_slow: false,
+            was_login_slow: false,
         }
     }
 
     pub(super) async fn connect(&mut self, purpose: SessionPurpose) -> Result<M::Session, LockError> {
         let began = Instant::now();
         let session = self.hosts.primary(&self.name, purpose).await?;
-        self.is_slow = began.elapsed() > REQUEST_TIMEOUT / 2;
+        self.was_login_slow = began.elapsed() > REQUEST_TIMEOUT / 2;
         session.server_info().warnings.iter().for_each(|text| warn(text));
         Ok(session)
     }

@@ -13,8 +13,8 @@ use super::database::{self, LockDatabase};
 use super::lease_row::{self, LeaseRow};
 use super::statements::{StatementAccess, StatementError, clock};
 use super::{
-    SessionPurpose, SqlHost, SqlLockSession, TRY_MAX, read_timeout, record_write_start, runs, wait_for_table,
-    warn_if_ahead,
+    NO_WAIT_TIMEOUT, SessionPurpose, SqlHost, SqlLockSession, read_timeout, record_write_start, runs,
+    wait_for_table, warn_if_ahead,
 };
 use crate::base::Moment;
 use crate::base::clock::boot_now;
@@ -63,7 +63,11 @@ impl<M: SqlHost> SqlLease<M> {
     }
 
     /// Tries to acquire the lease. `last` is the lock's last token, whose holder is gone.
-    async fn try_after(&mut self, last: u64, progress: &AcquireProgress) -> Result<LeaseAttempt, LockError> {
+    async fn try_acquire_after(
+        &mut self,
+        last: u64,
+        progress: &AcquireProgress,
+    ) -> Result<LeaseAttempt, LockError> {
         let row = LeaseRow {
             holder: &self.holder,
             ttl: self.database.hosts.ttl,
@@ -76,7 +80,7 @@ impl<M: SqlHost> SqlLease<M> {
                 outcome => outcome.map_err(LockError::from),
             }
         });
-        timeout(TRY_MAX, trying)
+        timeout(NO_WAIT_TIMEOUT, trying)
             .await
             .map_err(|_late| progress.to_error())?
     }
@@ -101,7 +105,7 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
         // An earlier call may have acquired the lease and lost the response.
         self.release().await?;
         let mut has_waited = false;
-        while wait || began.elapsed() < TRY_MAX {
+        while wait || began.elapsed() < NO_WAIT_TIMEOUT {
             let LockState::Free(last) = self.state().await? else {
                 if !wait {
                     return Ok(None);
@@ -117,7 +121,7 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
                 continue;
             }
             let last = last.and_then(LockToken::as_integer).unwrap_or(0);
-            match self.try_after(last, progress).await? {
+            match self.try_acquire_after(last, progress).await? {
                 LeaseAttempt::Acquired(token, asked_at) => match self.begin(token, asked_at).await? {
                     Some(grant) => return Ok(Some(grant)),
                     None => self.release().await?,
@@ -149,7 +153,7 @@ impl<M: SqlHost> LockClient for SqlLease<M> {
                 Some(session) => session,
                 None => hosts.primary(name, SessionPurpose::Statements).await?,
             };
-            let asked_at = within(RENEWAL_MAX, renew_row(&mut session, &row, self.token)).await?;
+            let asked_at = within(RENEWAL_TIMEOUT, renew_row(&mut session, &row, self.token)).await?;
             Ok((session, asked_at))
         };
         let attempts = [open, None, None].map(attempt);
@@ -240,6 +244,6 @@ async fn renew_row(
 }
 
 /// After this time without a response, a renewal gives up its connection.
-const RENEWAL_MAX: Duration = Duration::from_secs(8);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(8);
 const BLOCKED: &str = "another session blocks the table fencegate_leases, as a dump that locks tables does; dump \
     with --single-transaction, or keep the lease in another database";

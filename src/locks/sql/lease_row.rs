@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::statements::{StatementAccess, StatementError, update_or_insert};
 use super::tables::{LEASES, with_grant_hint};
-use super::{SqlLockSession, TRY_MAX};
+use super::{NO_WAIT_TIMEOUT, SqlLockSession};
 use crate::clients::warnings::warn;
 use crate::locks::hedging::within;
 use crate::locks::observer::LockState;
@@ -107,13 +107,13 @@ pub(super) async fn count(
 
 /// For a session lock whose last token belongs to a lease: waits until that lease has ended, and returns its token.
 /// Returns `None` if the lease is held and `wait` is false.
-pub(in crate::locks) async fn after_lease(
+pub(in crate::locks) async fn wait_for_lease_end(
     session: &mut impl SqlLockSession,
     wait: bool,
     progress: &AcquireProgress,
 ) -> Result<Option<u64>, LockError> {
     loop {
-        match within(TRY_MAX, token_of_ended_lease(session)).await? {
+        match within(NO_WAIT_TIMEOUT, token_of_ended_lease(session)).await? {
             None if wait => progress.record(WaitReason::Holder),
             ended => return Ok(ended),
         }
@@ -126,7 +126,7 @@ async fn token_of_ended_lease(session: &mut impl SqlLockSession) -> Result<Optio
     let response = session.run(LAST_TOKEN, StatementAccess::Read).await?;
     let last = response.value(0).unwrap_or_default();
     let lock = session.lock().to_owned();
-    if !are_held(session, &[(&lock, last)]).await?.is_empty() {
+    if !held_indexes(session, &[(&lock, last)]).await?.is_empty() {
         return Ok(None);
     }
     // A read misses an uncommitted renewal, but a write waits for its commit. So claim the row, with a ttl of zero.
@@ -156,7 +156,7 @@ pub(super) async fn states(
     }
     for batch in leases.chunks(BATCH_MAX) {
         let asked: Vec<_> = batch.iter().map(|(_, lease)| *lease).collect();
-        let held = match are_held(session, &asked).await {
+        let held = match held_indexes(session, &asked).await {
             // A missing privilege on the leases must not keep the session locks from being read.
             Err(StatementError::Denied(why)) => {
                 warn(&format!("a lock is a lease, whose holder is unknown: {why}"));
@@ -172,7 +172,7 @@ pub(super) async fn states(
 }
 
 /// Returns the indexes of those `leases` that are held with the given token.
-async fn are_held(
+async fn held_indexes(
     session: &mut impl SqlLockSession,
     leases: &[(&str, u64)],
 ) -> Result<Vec<usize>, StatementError> {

@@ -46,12 +46,12 @@ pub(in crate::locks) async fn log_in<T>(
     let second = timeout(limit, attempt(!with_tls)).await.unwrap_or_else(late);
     second.map_err(|second| match (first, second) {
         (SqlLoginError::TlsNotOffered, one) | (one, SqlLoginError::TlsNotOffered) => one.into_lock_error(),
-        (first, second) => both(with_tls, first.into_lock_error(), second.into_lock_error()),
+        (first, second) => combine_errors(with_tls, first.into_lock_error(), second.into_lock_error()),
     })
 }
 
 /// Combines the errors of the two attempts.
-fn both(began_with_tls: bool, first: LockError, second: LockError) -> LockError {
+fn combine_errors(began_with_tls: bool, first: LockError, second: LockError) -> LockError {
     let other_mode = if began_with_tls { "without" } else { "with" };
     let text = format!("{first}. And {other_mode} TLS: {second}");
     match (&first, &second) {

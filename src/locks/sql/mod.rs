@@ -23,7 +23,7 @@ use tokio::time::sleep;
 
 pub(super) use self::database::LockDatabase;
 pub(super) use self::lease::SqlLease;
-pub(super) use self::lease_row::{CounterState, after_lease};
+pub(super) use self::lease_row::{CounterState, wait_for_lease_end};
 pub(super) use self::primary::SqlHosts;
 pub(super) use self::session_lock::SessionLock;
 use self::statements::{StatementAccess, StatementError, StatementOutput};
@@ -172,10 +172,10 @@ pub(super) fn keepalive(ttl: Duration) -> Duration {
 }
 
 /// The hint for the user if a session lock can't work.
-pub(super) const NO_POOLER: &str = "use --lease on all hosts of the job, or connect to the server itself";
+pub(super) const POOLER_HINT: &str = "use --lease on all hosts of the job, or connect to the server itself";
 /// The timeout for a login, which needs up to ten round trips.
 pub(super) const LOGIN_MAX: Duration = Duration::from_secs(15);
 /// How long a client waits for the server if it doesn't wait for a busy lock.
-pub(super) const TRY_MAX: Duration = Duration::from_secs(30);
+pub(super) const NO_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How far a token may be ahead of the server's clock without a warning: a minute, in microseconds.
 const AHEAD_MAX: u64 = 60_000_000;

@@ -10,7 +10,7 @@ use std::future::pending;
 use tokio::time::sleep;
 
 use super::database::{self, LockDatabase};
-use super::{SessionPurpose, SqlHost, SqlLockSession, TRY_MAX, runs, session_lost};
+use super::{NO_WAIT_TIMEOUT, SessionPurpose, SqlHost, SqlLockSession, runs, session_lost};
 use crate::base::Moment;
 use crate::locks::holder::LockHolder;
 use crate::locks::runs::StoredRuns;
@@ -77,8 +77,8 @@ impl<M: SqlHost> LockClient for SessionLock<M> {
             biased;
             grant = session.acquire(wait, progress) => grant,
             error = self.database.hosts.until_primary_changes(&identity, &self.database.name), if wait => Err(error),
-            () = sleep(TRY_MAX), if !wait => Err(match progress.wait_reason() {
-                WaitReason::NoResponse => LockError::Away(format!("no answer within {TRY_MAX:?}")),
+            () = sleep(NO_WAIT_TIMEOUT), if !wait => Err(match progress.wait_reason() {
+                WaitReason::NoResponse => LockError::Away(format!("no answer within {NO_WAIT_TIMEOUT:?}")),
                 _ => progress.to_error(),
             }),
         };
@@ -131,7 +131,7 @@ impl<M: SqlHost> LockClient for SessionLock<M> {
 
     async fn holder(&mut self) -> Result<Option<LockToken>, LockError> {
         // The wait has already shown that the lock is busy. The holder's token is not worth a slow login.
-        if std::mem::take(&mut self.database.is_slow) && self.state == SessionLockState::GaveUp {
+        if std::mem::take(&mut self.database.was_login_slow) && self.state == SessionLockState::GaveUp {
             return Ok(None);
         }
         self.with_session(database::holder).await

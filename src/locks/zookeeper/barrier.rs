@@ -11,7 +11,7 @@ use std::time::Duration;
 use zookeeper_client::{Client, Error};
 
 use super::connection::ZookeeperConnection;
-use super::queue::{MARKERS, line_of, split};
+use super::queue::{NAME_SUFFIXES, line_of, split_sequence};
 use super::queue_entry::ZookeeperQueueEntry;
 use super::{ZookeeperEnsemble, parent_nodes, to_lock_error};
 use crate::base::Moment;
@@ -39,7 +39,7 @@ impl ZookeeperBarrier {
         let path = format!("{}/{parties}", ensemble.path_of(name));
         ZookeeperBarrier {
             round: format!("{path}-round"),
-            entry: ZookeeperQueueEntry::new(ensemble, path, &MARKERS[..1], ttl),
+            entry: ZookeeperQueueEntry::new(ensemble, path, &NAME_SUFFIXES[..1], ttl),
             lease: None,
         }
     }
@@ -127,7 +127,7 @@ impl BarrierClient for ZookeeperBarrier {
         let mut parties = HashSet::new();
         snapshot
             .entries
-            .retain(|node| parties.insert(split(node).map(|(party, _)| party.to_owned())));
+            .retain(|node| parties.insert(split_sequence(node).map(|(party, _)| party.to_owned())));
         Ok(snapshot)
     }
 

@@ -223,8 +223,8 @@ impl EnsembleLayout {
     pub(super) fn lag(self, timeout: Duration) -> Duration {
         let usual = match self {
             EnsembleLayout::Standalone => return Duration::ZERO,
-            EnsembleLayout::Followers => USUAL_TICK / 2,
-            EnsembleLayout::Observers => USUAL_TICK.min(timeout / 2),
+            EnsembleLayout::Followers => DEFAULT_TICK / 2,
+            EnsembleLayout::Observers => DEFAULT_TICK.min(timeout / 2),
         };
         (timeout / 4).clamp(usual, LAG_MAX)
     }
@@ -270,7 +270,7 @@ impl TouchLog {
 pub(super) const SHORT_SESSION: Duration = Duration::from_secs(8);
 /// The timeout for connecting. A new session takes four round trips.
 const CONNECT_MAX: Duration = REQUEST_TIMEOUT.saturating_mul(3);
-const USUAL_TICK: Duration = Duration::from_secs(2);
+const DEFAULT_TICK: Duration = Duration::from_secs(2);
 const LAG_MAX: Duration = Duration::from_secs(30);
 const ANY_VERSION: i32 = -1;
 

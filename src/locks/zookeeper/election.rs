@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::connection::ZookeeperConnection;
 use super::events::{ContenderEvent, ContenderEvents};
-use super::listing::{ElectionListing, complete};
-use super::queue::split;
+use super::listing::{ElectionListing, read_entry_data};
+use super::queue::split_sequence;
 use super::session::{SessionOpener, SessionTiming, ZookeeperSession};
 use super::{ZookeeperEnsemble, ZookeeperUrlError, is_node_name};
 use crate::locks::election_queue::{ElectionEntry, ElectionQueue};
@@ -40,7 +40,7 @@ impl ElectionFollower for ZookeeperElection {
     fn begin(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let session = self.session().await?;
-            let (events, listing, records) = self.read_all(&session).await.map_err(not_lost)?;
+            let (events, listing, records) = self.read_all(&session).await.map_err(lost_as_temporary)?;
             self.queue.begin(records);
             self.continue_from(events, listing);
             Ok(())
@@ -52,10 +52,10 @@ impl ElectionFollower for ZookeeperElection {
             if !matches!(self.queue.candidacy(), Candidacy::Ended(_)) {
                 match self.refresh().await {
                     // After a pause of this process, the first request only finds that the connection has ended.
-                    Err(_) if self.sessions.drop_if_cut() => self.refresh().await,
+                    Err(_) if self.sessions.drop_if_disconnected() => self.refresh().await,
                     refreshed => refreshed,
                 }
-                .map_err(not_lost)?;
+                .map_err(lost_as_temporary)?;
             }
             Ok(self.queue.candidacy().clone())
         })
@@ -93,7 +93,7 @@ impl ZookeeperElection {
     }
 
     async fn session(&mut self) -> Result<Rc<ZookeeperSession>, LockError> {
-        self.sessions.drop_if_cut();
+        self.sessions.drop_if_disconnected();
         self.sessions.open().await
     }
 
@@ -141,7 +141,7 @@ impl ZookeeperElection {
                 None => return Ok(false),
                 Some(ContenderEvent::Marker(reached)) if reached == marker => break,
                 Some(ContenderEvent::Deleted(name)) => gone.push(name),
-                Some(ContenderEvent::Emptied) => is_emptied = true,
+                Some(ContenderEvent::ElectionDeleted) => is_emptied = true,
                 Some(_) => {}
             }
         }
@@ -183,11 +183,12 @@ impl ZookeeperElection {
             let listing = ElectionListing::read(&connected_at.client, path).await?;
             let records = listing.records.iter().cloned();
             let records =
-                try_join_all(records.map(|record| complete(&connected_at.client, path, record))).await?;
+                try_join_all(records.map(|record| read_entry_data(&connected_at.client, path, record)))
+                    .await?;
             Ok((events, listing, records))
         };
         let (events, listing, records) = session.call(path, read).await?;
-        let records = records.into_iter().map(|record| self.recognize(record));
+        let records = records.into_iter().map(|record| self.fill_kazoo_identity(record));
         Ok((events, listing, records.collect()))
     }
 
@@ -206,7 +207,7 @@ impl ZookeeperElection {
             // The first events of a watch can be older than the first listing.
             Some(ContenderEvent::Created(record)) if record.position >= self.next_position => {
                 self.next_position = record.position + 1;
-                let record = self.recognize(record.clone());
+                let record = self.fill_kazoo_identity(record.clone());
                 self.queue.put(record);
             }
             Some(ContenderEvent::Created(record) | ContenderEvent::Written(record))
@@ -215,15 +216,15 @@ impl ZookeeperElection {
                 self.queue.put(record.clone());
             }
             Some(ContenderEvent::Deleted(name)) => self.queue.remove(name),
-            Some(ContenderEvent::Emptied) => self.next_position = 0,
+            Some(ContenderEvent::ElectionDeleted) => self.next_position = 0,
             Some(_) => {}
         }
         event
     }
 
     /// Remembers the identity of each kazoo `Lock`, and fills it in for a node that was deleted before it could be read.
-    fn recognize(&mut self, mut record: ElectionEntry) -> ElectionEntry {
-        let start = split(&record.name).and_then(|(start, _)| start.strip_suffix("__lock__"));
+    fn fill_kazoo_identity(&mut self, mut record: ElectionEntry) -> ElectionEntry {
+        let start = split_sequence(&record.name).and_then(|(start, _)| start.strip_suffix("__lock__"));
         let is_random =
             |start: &&str| start.len() == 32 && start.bytes().all(|byte| byte.is_ascii_hexdigit());
         if let Some(start) = start.filter(is_random).filter(|_| !record.is_rewritten) {
@@ -242,7 +243,7 @@ impl ZookeeperElection {
 }
 
 /// Turns a lost session into a temporary error. The end of this client's session says nothing about the followed process.
-fn not_lost(error: LockError) -> LockError {
+fn lost_as_temporary(error: LockError) -> LockError {
     match error {
         LockError::Lost(text) => LockError::Away(text),
         other => other,

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use zookeeper_client::{AddWatchMode, Client, Error, EventType, PersistentWatcher, WatchedEvent};
 
 use super::connection::ZookeeperConnection;
-use super::listing::{complete, contender};
+use super::listing::{contender, read_entry_data};
 use crate::base::Moment;
 use crate::locks::election_queue::ElectionEntry;
 
@@ -30,7 +30,7 @@ pub(super) enum ContenderEvent {
     Written(ElectionEntry),
     Deleted(String),
     /// The election's own node was deleted. Sequence numbers begin again.
-    Emptied,
+    ElectionDeleted,
     /// A node that is no contender has changed. It may have used up a sequence number.
     Other,
     /// The marker with this number, from [`ContenderEvents::marker`]. All events from before that call have been
@@ -102,17 +102,17 @@ async fn forward(
                 EventType::Session => return None,
                 EventType::NodeDeleted if event.path == path => {
                     emptied += 1;
-                    open.push_back(ready(Ok(ContenderEvent::Emptied)).boxed());
+                    open.push_back(ready(Ok(ContenderEvent::ElectionDeleted)).boxed());
                 }
                 _ => {
                     let other = || ready(Ok(ContenderEvent::Other)).boxed();
-                    open.push_back(of_contender(client, path, &event).unwrap_or_else(other));
+                    open.push_back(contender_event(client, path, &event).unwrap_or_else(other));
                 }
             },
             Some(event) = open.next() => {
                 let mut event = event.ok()?;
                 match &mut event {
-                    ContenderEvent::Emptied => emptied -= 1,
+                    ContenderEvent::ElectionDeleted => emptied -= 1,
                     // The election's node was deleted later, so the data may be that of a new node with the
                     // same name.
                     ContenderEvent::Created(record) | ContenderEvent::Written(record) if emptied > 0 => *record = contender(&record.name)?,
@@ -130,7 +130,7 @@ async fn forward(
 }
 
 /// Converts a watch event, and reads the node if necessary. `None` if the event is not about a contender.
-fn of_contender<'a>(
+fn contender_event<'a>(
     client: &'a Client,
     path: &'a str,
     event: &WatchedEvent,
@@ -143,7 +143,7 @@ fn of_contender<'a>(
         EventType::NodeChildrenChanged | EventType::Session => return None,
     };
     Some(
-        complete(client, path, record)
+        read_entry_data(client, path, record)
             .map(move |record| record.map(kind))
             .boxed(),
     )

@@ -7,7 +7,7 @@
 use futures_util::future::join_all;
 use zookeeper_client::{Client, Error, Stat};
 
-use super::queue::split;
+use super::queue::split_sequence;
 use super::to_lock_error;
 use crate::clients::warnings::warn;
 use crate::locks::election_queue::ElectionEntry;
@@ -135,7 +135,7 @@ impl PathLevel {
 
 /// Builds a queue entry from a child's name alone. `None` if the child is no contender.
 pub(super) fn contender(name: &str) -> Option<ElectionEntry> {
-    let (start, position) = split(name).filter(|_| !name.contains('/'))?;
+    let (start, position) = split_sequence(name).filter(|_| !name.contains('/'))?;
     Some(ElectionEntry {
         position,
         name: name.to_owned(),
@@ -147,7 +147,7 @@ pub(super) fn contender(name: &str) -> Option<ElectionEntry> {
 }
 
 /// Reads the node, and adds its token and its identity to the entry, unless the node is gone or unreadable.
-pub(super) async fn complete(
+pub(super) async fn read_entry_data(
     client: &Client,
     path: &str,
     mut record: ElectionEntry,

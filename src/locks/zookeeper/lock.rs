@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::ZookeeperEnsemble;
 use super::connection::ZookeeperConnection;
-use super::queue::{ForeignNodeKind, LockQueue, MARKERS, QueuePosition};
+use super::queue::{ForeignNodeKind, LockQueue, NAME_SUFFIXES, QueuePosition};
 use super::queue_entry::ZookeeperQueueEntry;
 use super::session::ZookeeperSession;
 use crate::base::Moment;
@@ -41,7 +41,7 @@ impl ZookeeperLock {
     pub(super) fn new(ensemble: ZookeeperEnsemble, name: &str, ttl: Duration) -> ZookeeperLock {
         let path = ensemble.path_of(name);
         ZookeeperLock {
-            entry: ZookeeperQueueEntry::new(ensemble, path, &MARKERS, ttl),
+            entry: ZookeeperQueueEntry::new(ensemble, path, &NAME_SUFFIXES, ttl),
             stray: None,
             is_busy: false,
         }
@@ -112,7 +112,7 @@ impl LockClient for ZookeeperLock {
                 }
                 Ok(AcquireStep::Yield) => self.entry.leave().await?,
                 Ok(AcquireStep::Again) => {}
-                Err(LockError::Lost(_)) if losses < LOSSES_MAX => {
+                Err(LockError::Lost(_)) if losses < REJOINS_MAX => {
                     losses += 1;
                     self.entry.forget();
                 }
@@ -193,4 +193,4 @@ async fn wait_for(session: &ZookeeperSession, node: &str, longest: Duration) {
 }
 
 /// How often one call joins the queue again because its node or its session is gone.
-const LOSSES_MAX: usize = 3;
+const REJOINS_MAX: usize = 3;

@@ -78,13 +78,13 @@ struct ZookeeperEnsemble {
 /// Why a URL of ZooKeeper is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ZookeeperUrlError {
-    #[error("an election in ZooKeeper is a path, as /app/leader; {PATHS}")]
+    #[error("an election in ZooKeeper is a path, as /app/leader; {PATH_HINT}")]
     ElectionPath,
     #[error("a URL of ZooKeeper begins with zookeeper://; TLS and SASL are not supported")]
     Scheme,
     #[error("{unknown}; a URL of ZooKeeper has no options, so leave it out")]
     Option { unknown: LockUrlError },
-    #[error("the path in ZooKeeper's URL is a chroot, as /app; {PATHS}")]
+    #[error("the path in ZooKeeper's URL is a chroot, as /app; {PATH_HINT}")]
     Chroot,
 }
 
@@ -158,7 +158,7 @@ fn to_lock_error(error: &Error, path: &str) -> LockError {
             "check the login (ZOOKEEPER_AUTH, as name:password) and the ACL of this node, or of its nearest \
              parent if it doesn't exist: hold needs the rights cdr, and the gate and hold --follow need r"
         }
-        Error::BadArguments(_) => PATHS,
+        Error::BadArguments(_) => PATH_HINT,
         Error::NoChildrenForEphemerals => "a node on this path is ephemeral; choose another path",
         Error::QuotaExceeded => "raise the quota with setquota",
         Error::Unimplemented => "this needs ZooKeeper 3.6 or newer",
@@ -170,6 +170,6 @@ fn to_lock_error(error: &Error, path: &str) -> LockError {
     LockError::Refused(format!("ZooKeeper refuses {path:?} ({error}): {hint}"))
 }
 
-const PATHS: &str = "no part of a path may be empty, . or .., or have a control character";
+const PATH_HINT: &str = "no part of a path may be empty, . or .., or have a control character";
 /// An error code that the client library has no name for.
 const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;

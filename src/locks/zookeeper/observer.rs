@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher, Stat};
 
 use super::connection::ZookeeperConnection;
-use super::queue::{ForeignNode, LockQueue, locks_around};
+use super::queue::{ForeignNode, LockQueue, affected_lock_paths};
 use super::session::{SessionOpener, SessionTiming, ZookeeperSession};
 use super::{ZookeeperEnsemble, to_lock_error};
 use crate::base::{Moment, Token};
@@ -61,7 +61,7 @@ impl ZookeeperObserver {
             // A local session (one that only its member knows) can't move to another member, so try once with a new
             // one.
             Err(LockError::Lost(_)) => self.sessions.open().await?.call("/", read).await,
-            Err(LockError::Away(_)) if self.sessions.drop_if_cut() => {
+            Err(LockError::Away(_)) if self.sessions.drop_if_disconnected() => {
                 self.sessions.open().await?.call("/", read).await
             }
             responses => responses,
@@ -105,7 +105,7 @@ impl ZookeeperObserver {
                 _ => {}
             }
             let path = event.path.strip_prefix(&self.sessions.ensemble.root)?;
-            let names = locks_around(path).filter(|path| path.len() > 1);
+            let names = affected_lock_paths(path).filter(|path| path.len() > 1);
             let names = names.map(|path| &path[usize::from(!prefix.starts_with('/'))..]);
             locks.extend(names.filter(|name| name.starts_with(prefix)).map(str::to_owned));
         }
@@ -170,7 +170,7 @@ impl LockObserver for ZookeeperObserver {
                 }
             }
             let begun = self.begin_watch(&session, prefix).await;
-            self.watch = Some(begun.inspect_err(|_| _ = self.sessions.drop_if_cut())?);
+            self.watch = Some(begun.inspect_err(|_| _ = self.sessions.drop_if_disconnected())?);
             Ok(LockChanges::Unknown)
         })
     }

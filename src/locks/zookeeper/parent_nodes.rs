@@ -44,13 +44,13 @@ async fn plan<'a>(
         Ok(_) | Err(Error::NoAuth) => &[],
         Err(error) => return Err(error.clone()),
     };
-    Ok((nodes.split_off(nearest + 1), inherited(above)))
+    Ok((nodes.split_off(nearest + 1), inherited_acl(above)))
 }
 
 /// The ACL for a new node. Users that may create nodes in the parent get all permissions, and everybody may read. If
 /// those users are unknown, everybody gets all permissions. The users can be unknown because ZooKeeper hides an ACL's
 /// digests from a client that may not change the ACL.
-fn inherited(above: &[Acl]) -> Vec<Acl> {
+fn inherited_acl(above: &[Acl]) -> Vec<Acl> {
     let makers = above
         .iter()
         .filter(|acl| acl.permission().has(Permission::CREATE));

@@ -161,9 +161,13 @@ impl LockQueue {
         oldest.filter(|oldest| self.line.is_empty() || oldest.czxid < self.head)
     }
 
-    /// Whether the line begins with the two nodes of one `fencegate hold` process (see [`MARKERS`]).
+    /// Whether the line begins with the two nodes of one `fencegate hold` process (see [`NAME_SUFFIXES`]).
     fn begins_with_hold(&self) -> bool {
-        let id = |at: usize| split(self.line.get(at)?)?.0.strip_suffix(MARKERS[at]);
+        let id = |at: usize| {
+            split_sequence(self.line.get(at)?)?
+                .0
+                .strip_suffix(NAME_SUFFIXES[at])
+        };
         id(0).is_some() && id(0) == id(1)
     }
 }
@@ -172,7 +176,9 @@ impl ForeignNode {
     /// Classifies a node outside the line. `None` if it is the parent of other locks.
     fn of(path: String, stat: Option<&Stat>) -> Option<ForeignNode> {
         let kind = match stat {
-            Some(stat) if stat.ephemeral_owner != 0 && split(&path).is_some() => ForeignNodeKind::Recipe,
+            Some(stat) if stat.ephemeral_owner != 0 && split_sequence(&path).is_some() => {
+                ForeignNodeKind::Recipe
+            }
             Some(stat) if stat.ephemeral_owner != 0 => ForeignNodeKind::Unknown,
             Some(stat) if stat.num_children > 0 || stat.cversion != 0 => return None,
             _ => ForeignNodeKind::Stray,
@@ -205,7 +211,7 @@ pub(super) fn line_of(names: &[String]) -> Vec<String> {
 
 /// The sequence number of a node. `None` if the node doesn't belong in the line.
 pub(super) fn sequence_of(name: &str) -> Option<u64> {
-    let (start, sequence) = split(name)?;
+    let (start, sequence) = split_sequence(name)?;
     let is_in_line = ["lock-", "__lock__", "__rlock__"]
         .iter()
         .any(|end| start.ends_with(end));
@@ -213,14 +219,14 @@ pub(super) fn sequence_of(name: &str) -> Option<u64> {
 }
 
 /// Splits a name into its prefix and the sequence number that ZooKeeper has appended.
-pub(super) fn split(name: &str) -> Option<(&str, u64)> {
+pub(super) fn split_sequence(name: &str) -> Option<(&str, u64)> {
     let (start, digits) = name.split_at_checked(name.len().checked_sub(10)?)?;
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     Some((start, digits.parse().ok().filter(|_| is_number)?))
 }
 
 /// The paths of the locks whose state can change when this node is created or deleted.
-pub(super) fn locks_around(path: &str) -> impl Iterator<Item = &str> {
+pub(super) fn affected_lock_paths(path: &str) -> impl Iterator<Item = &str> {
     let (parent, name) = path.rsplit_once('/').unwrap_or_default();
     let semaphore = parent
         .strip_suffix(LEASES)
@@ -230,7 +236,7 @@ pub(super) fn locks_around(path: &str) -> impl Iterator<Item = &str> {
 }
 
 fn is_lease(name: &str) -> bool {
-    split(name).is_some_and(|(start, _)| start.ends_with("lease-"))
+    split_sequence(name).is_some_and(|(start, _)| start.ends_with("lease-"))
 }
 
 fn is_round(name: &str) -> bool {
@@ -240,7 +246,7 @@ fn is_round(name: &str) -> bool {
 
 /// `fencegate hold` creates two nodes, and these are the texts before their sequence numbers. Curator recognizes only
 /// the first text, and kazoo only the second, so no single name suits both. Each library ignores the other node.
-pub(super) const MARKERS: [&str; 2] = ["-lock-", "__lock__"];
+pub(super) const NAME_SUFFIXES: [&str; 2] = ["-lock-", "__lock__"];
 /// The child in which Curator's semaphores keep their holders.
 const LEASES: &str = "leases";
 

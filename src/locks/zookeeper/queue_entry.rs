@@ -29,7 +29,7 @@ pub(super) struct ZookeeperQueueEntry {
     pub(super) path: String,
     pub(super) ttl: Duration,
     /// The text before the sequence number in the name of each node. The entry has one node for each such text.
-    markers: &'static [&'static str],
+    name_suffixes: &'static [&'static str],
     /// The names of the entry's nodes. Empty if the client is not in the queue.
     nodes: Vec<String>,
     /// How many requests to create the entry have an unknown outcome. Each may have created nodes, or may still do so.
@@ -52,12 +52,12 @@ impl ZookeeperQueueEntry {
     pub(super) fn new(
         ensemble: ZookeeperEnsemble,
         path: String,
-        markers: &'static [&'static str],
+        name_suffixes: &'static [&'static str],
         ttl: Duration,
     ) -> ZookeeperQueueEntry {
         // A renewal has little more than a quarter of the ttl. A move to another member must fit into that.
         let timing = SessionTiming {
-            timeout: ttl + SLACK,
+            timeout: ttl + SESSION_MARGIN,
             heartbeat: (ttl / 24).min(Duration::from_secs(1)),
             silence_max: (ttl / 10).min(Duration::from_millis(1500)),
         };
@@ -65,7 +65,7 @@ impl ZookeeperQueueEntry {
             sessions: SessionOpener::new(ensemble, timing),
             path,
             ttl,
-            markers,
+            name_suffixes,
             nodes: Vec::new(),
             in_doubt: Cell::new(0),
             renewed_at: Moment(0),
@@ -85,11 +85,11 @@ impl ZookeeperQueueEntry {
         let session = self.sessions.open().await?;
         let given = session.connection().timeout;
         // ZooKeeper counts in milliseconds.
-        if self.nodes.is_empty() && given.as_millis() < (self.ttl + SLACK).as_millis() {
+        if self.nodes.is_empty() && given.as_millis() < (self.ttl + SESSION_MARGIN).as_millis() {
             return Err(LockError::Refused(format!(
                 "ZooKeeper ends sessions after {given:?} at the latest: --ttl can be {:?} at most, unless \
                  you raise maxSessionTimeout on the servers",
-                given.saturating_sub(SLACK)
+                given.saturating_sub(SESSION_MARGIN)
             )));
         }
         Ok(session)
@@ -108,7 +108,7 @@ impl ZookeeperQueueEntry {
     pub(super) async fn enter(&mut self, session: &ZookeeperSession) -> Result<Option<String>, LockError> {
         while self.nodes.is_empty() {
             let made = session.call(&self.path, async |connection| {
-                self.find_or_make(session, connection).await
+                self.find_or_create(session, connection).await
             });
             match made.await {
                 Ok(Some(found)) => self.nodes = found,
@@ -129,14 +129,14 @@ impl ZookeeperQueueEntry {
 
     /// Creates the entry's nodes, unless a request with an unknown outcome has done so. `None` if the queue's path has
     /// an ephemeral node.
-    async fn find_or_make(
+    async fn find_or_create(
         &self,
         session: &ZookeeperSession,
         connection: &ZookeeperConnection,
     ) -> Result<Option<Vec<String>>, Error> {
         if self.in_doubt.get() > 0 {
             let own = self.own_nodes(session, connection).await?;
-            let mut candidates = own.windows(self.markers.len());
+            let mut candidates = own.windows(self.name_suffixes.len());
             if let Some(found) = candidates.find(|nodes| self.is_complete_entry(nodes)) {
                 return Ok(Some(found.to_vec()));
             }
@@ -166,7 +166,7 @@ impl ZookeeperQueueEntry {
         };
         let options = CreateMode::EphemeralSequential.with_acls(acls);
         let mut transaction = client.new_multi_writer();
-        for marker in self.markers {
+        for marker in self.name_suffixes {
             let start = format!("{}/{}{marker}", self.path, node_prefix(session));
             transaction.add_create(&start, host_and_pid().as_bytes(), &options)?;
         }
@@ -182,10 +182,10 @@ impl ZookeeperQueueEntry {
         Ok(made?.into_iter().filter_map(name).collect())
     }
 
-    /// Whether these nodes are one complete entry: a node for each of `markers`, with consecutive sequence numbers.
+    /// Whether these nodes are one complete entry: a node for each of `name_suffixes`, with consecutive sequence numbers.
     fn is_complete_entry(&self, nodes: &[String]) -> bool {
         let first = sequence_of(&nodes[0]).unwrap_or_default();
-        let mut expected = nodes.iter().zip(self.markers).zip(first..);
+        let mut expected = nodes.iter().zip(self.name_suffixes).zip(first..);
         expected.all(|((node, marker), sequence)| node.ends_with(&format!("{marker}{sequence:010}")))
     }
 
@@ -353,7 +353,7 @@ fn node_prefix(session: &ZookeeperSession) -> String {
 
 /// How much longer than the lease a session lasts. It covers a part of the time that a touch needs to reach the
 /// leader. The rest of that time makes the next renewal come earlier.
-const SLACK: Duration = Duration::from_secs(1);
+const SESSION_MARGIN: Duration = Duration::from_secs(1);
 /// From this sequence number on, the user is warned.
 const SEQUENCE_HIGH: u64 = 2_000_000_000;
 const SEQUENCE_END: u64 = (1 << 31) - 1;

@@ -63,7 +63,7 @@ struct SessionSupervisor {
     end: watch::Sender<Option<LockError>>,
     timing: SessionTiming,
     /// The round-trip times of the last two heartbeats.
-    trips: Mutex<[Duration; 2]>,
+    round_trips: Mutex<[Duration; 2]>,
 }
 
 impl SessionOpener {
@@ -82,7 +82,7 @@ impl SessionOpener {
 
     /// Drops a session that has lost its connection, and returns whether it did. A restored server would not take
     /// the session back, and the client would keep trying for longer than the session's timeout.
-    pub(super) fn drop_if_cut(&mut self) -> bool {
+    pub(super) fn drop_if_disconnected(&mut self) -> bool {
         let is_cut =
             |session: &mut Rc<ZookeeperSession>| session.has_ended() || !session.connection().is_connected();
         self.last.take_if(is_cut).is_some()
@@ -118,7 +118,7 @@ impl ZookeeperSession {
             connection: watch::Sender::new(Arc::new(connection)),
             end: watch::Sender::new(None),
             timing,
-            trips: Mutex::new([trip; 2]),
+            round_trips: Mutex::new([trip; 2]),
         });
         ZookeeperSession {
             id: random_id(),
@@ -247,8 +247,8 @@ impl SessionSupervisor {
         loop {
             let began = Instant::now();
             if connection.is_connected() && connection.heartbeat().await.is_ok() {
-                let mut trips = self.trips.lock();
-                *trips = [trips[1], began.elapsed()];
+                let mut round_trips = self.round_trips.lock();
+                *round_trips = [round_trips[1], began.elapsed()];
                 return;
             }
             sleep(RETRY_PAUSE).await;
@@ -279,7 +279,7 @@ impl SessionSupervisor {
     /// How long a member may be silent. It grows only if both of the last round trips were slow, because one late response
     /// says nothing about the next.
     fn silence_max(&self) -> Duration {
-        let [before, last] = *self.trips.lock();
+        let [before, last] = *self.round_trips.lock();
         self.timing.silence_max.max(2 * before.min(last))
     }
 }

@@ -42,7 +42,7 @@ async fn read(address: SocketAddr) -> std::io::Result<String> {
 
 fn warnings(settings: &str, layout: EnsembleLayout, timeout: Duration) -> Vec<String> {
     let all = || settings.lines().filter_map(|line| line.split_once('='));
-    let is_temporary = |folder: &str| TEMPORARY.iter().any(|start| folder.starts_with(start));
+    let is_temporary = |folder: &str| TEMPORARY_FOLDERS.iter().any(|start| folder.starts_with(start));
     let folder = all().find(|(name, value)| matches!(*name, "dataDir" | "dataLogDir") && is_temporary(value));
     let folder = folder.map(|(name, value)| {
         format!(
@@ -67,7 +67,7 @@ fn warnings(settings: &str, layout: EnsembleLayout, timeout: Duration) -> Vec<St
     folder.into_iter().chain(tick).collect()
 }
 
-const TEMPORARY: [&str; 4] = ["/tmp/", "/dev/shm/", "/run/", "/var/run/"];
+const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp/", "/dev/shm/", "/run/", "/var/run/"];
 const TEXT_MAX: u64 = 64 * 1024;
 
 #[cfg(test)]

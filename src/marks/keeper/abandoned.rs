@@ -21,13 +21,13 @@ struct AbandonedEntry {
 
 /// A guard that keeps a write in the list until it is dropped.
 #[derive(Debug)]
-pub(crate) struct AbandonedWrite {
+pub(crate) struct AbandonedWriteGuard {
     list: AbandonedWrites,
     number: u64,
 }
 
 impl AbandonedWrites {
-    pub(crate) fn add(&self, resources: Vec<String>, description: String) -> AbandonedWrite {
+    pub(crate) fn add(&self, resources: Vec<String>, description: String) -> AbandonedWriteGuard {
         let mut all = self.0.lock();
         let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
         all.insert(
@@ -37,7 +37,7 @@ impl AbandonedWrites {
                 description,
             },
         );
-        AbandonedWrite {
+        AbandonedWriteGuard {
             list: self.clone(),
             number,
         }
@@ -52,7 +52,7 @@ impl AbandonedWrites {
     }
 }
 
-impl Drop for AbandonedWrite {
+impl Drop for AbandonedWriteGuard {
     fn drop(&mut self) {
         self.list.0.lock().remove(&self.number);
     }

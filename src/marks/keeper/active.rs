@@ -34,11 +34,11 @@ pub struct ActiveFence {
 #[derive(Debug)]
 pub struct PendingReset {
     pub audit: ResetAudit,
-    pub done: oneshot::Sender<ResetEnd>,
+    pub done: oneshot::Sender<ResetCompletion>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ResetEnd {
+pub enum ResetCompletion {
     Done,
     /// The reset was dropped, because another gate has changed the resource's highest token.
     Dropped,
@@ -60,7 +60,7 @@ pub enum WaiterKind {
     /// An admitted request before its commit point, the moment just before its last byte goes to the store.
     Uncommitted,
     /// A flight that has passed its commit point early. The end of a graceful shutdown can still abort it.
-    Exposed,
+    CommittedEarly,
     /// A flight past its commit point.
     Committed,
     /// A session, with or without a flight.
@@ -137,7 +137,7 @@ impl ActiveFence {
     }
 
     /// Tells the operator how the reset has ended, and returns its entry in the audit trail.
-    pub fn finish_reset(&mut self, end: ResetEnd) -> Option<ResetAudit> {
+    pub fn finish_reset(&mut self, end: ResetCompletion) -> Option<ResetAudit> {
         let reset = self.reset.take()?;
         // Sending fails if the operator has disconnected, and then no response is needed.
         let _gone = reset.done.send(end);

@@ -225,7 +225,7 @@ impl<'k> PendingAdmission<'k, '_> {
             return Poll::Ready(Err(refused));
         }
         let ArrivalDecision::Waits { raised } = arrival else {
-            return Poll::Ready(Ok(self.admitted()));
+            return Poll::Ready(Ok(self.finish_admission()));
         };
         self.raised |= raised;
         self.pause = pause_after(self.waits.len());
@@ -274,7 +274,7 @@ impl<'k> PendingAdmission<'k, '_> {
     fn carry_out(&mut self, deferred: SmallVec<[DeferredEffects; 1]>) {
         for (wait, mut deferred) in self.waits.iter().zip(deferred) {
             if deferred.has_raised {
-                self.check_order(&self.claims[wait.index]);
+                self.warn_if_unordered(&self.claims[wait.index]);
             }
             if deferred.has_proposal {
                 deferred.proposal_flag = Some(self.proposal_flag.get_or_insert_default().clone());
@@ -284,25 +284,25 @@ impl<'k> PendingAdmission<'k, '_> {
     }
 
     /// Warns if the token that has just raised a mark is suspiciously low; see [`super::token_order`].
-    fn check_order(&self, fence_claim: &FenceClaim<'_>) {
+    fn warn_if_unordered(&self, fence_claim: &FenceClaim<'_>) {
         if let (Some(warnings), RaiseSource::Client(client), Claim::Token(token)) =
             (self.warnings, self.by, fence_claim.claim)
             && let Some(earlier) = self.keeper.token_order.record_raise(fence_claim)
         {
             let [token, earlier] = [token, earlier].map(|token| fence_claim.format.show(token));
-            warnings.unordered_token(
+            warnings.warn_of_unordered_token(
                 format!("{} with token {token}, after token {earlier}", fence_claim.name),
                 client,
             );
         }
     }
 
-    fn admitted(&mut self) -> AdmittedFlight<'k> {
+    fn finish_admission(&mut self) -> AdmittedFlight<'k> {
         if let [fence_claim] = self.claims
             && !self.raised
             && self.has_join_raised()
         {
-            self.check_order(fence_claim);
+            self.warn_if_unordered(fence_claim);
         }
         self.unregister();
         self.waits.sort_by_key(|wait| wait.index);
@@ -409,7 +409,10 @@ impl LockedFenceWait<'_, '_> {
         // This comes before the request registers itself, so that it doesn't wake itself.
         let deferred = keeper.defer(self.fence, active, effects);
         let is_holder = outcome.has_accepted_tokens() && !self.fence_claim.has_no_token();
-        if deferred.has_raised || deferred.has_occupied || is_holder && self.access != ResourceAccess::Read {
+        if deferred.has_raised
+            || deferred.has_first_holder
+            || is_holder && self.access != ResourceAccess::Read
+        {
             self.fence.set_only_read(self.access == ResourceAccess::Read);
         }
         if outcome.has_to_wait() {

@@ -20,7 +20,7 @@ use crate::marks::ledger::etcd::EtcdHealth;
 #[derive(Debug)]
 pub struct CurrentKeeper {
     keeper: ArcSwap<PerThread<LocalKeeper>>,
-    forgetting: Mutex<Arc<ForgetPolicy>>,
+    forget_policy: Mutex<Arc<ForgetPolicy>>,
     metadata_lists: Arc<MetadataStore>,
     etcd: EtcdHealth,
 }
@@ -47,7 +47,7 @@ impl CurrentKeeper {
     ) -> Arc<CurrentKeeper> {
         Arc::new(CurrentKeeper {
             keeper: ArcSwap::new(for_each_thread(&keeper)),
-            forgetting: Mutex::default(),
+            forget_policy: Mutex::default(),
             metadata_lists,
             etcd,
         })
@@ -83,7 +83,7 @@ impl CurrentKeeper {
 
     /// Sets the rules by which the tokens of unused resources are forgotten, for this keeper and all later ones.
     pub(crate) fn forget_by(&self, rules: ForgetPolicy) {
-        let mut present = self.forgetting.lock();
+        let mut present = self.forget_policy.lock();
         *present = Arc::new(rules);
         let keeper = self.get();
         keeper.sweeper.forget_by(&keeper, &present);
@@ -97,7 +97,7 @@ impl CurrentKeeper {
             .doubts
             .new_names
             .store(self.get().doubts.new_names.load_full());
-        let rules = self.forgetting.lock();
+        let rules = self.forget_policy.lock();
         keeper.sweeper.forget_by(&keeper, &rules);
         self.keeper.swap(for_each_thread(&keeper)).mine().0.retire();
     }

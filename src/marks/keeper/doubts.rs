@@ -36,7 +36,7 @@ pub(crate) struct DoubtTracker {
     lists: Mutex<DoubtLists>,
     /// Whether a lost session may have writes in doubt. It changes only under the mutex. Without such a session and
     /// without an unclean run, a raise needs no lock here.
-    has_lost: AtomicBool,
+    has_lost_sessions: AtomicBool,
     unclean_run: ArcSwapOption<UncleanRun>,
     /// Set if the wait at the start is not due to a crash, but to `fencegate store create`, which replaced lost marks.
     follows_lost_marks: AtomicBool,
@@ -102,7 +102,7 @@ impl DoubtTracker {
                 left,
                 begun,
                 recovery_wait,
-                recovery_wait.max(OUT_OF_SIGHT_MIN),
+                recovery_wait.max(WAIT_AFTER_LAST_SEEN_MIN),
                 &orphans,
             )
         });
@@ -113,7 +113,7 @@ impl DoubtTracker {
             ledger,
             in_use,
             lists: Mutex::default(),
-            has_lost: AtomicBool::new(false),
+            has_lost_sessions: AtomicBool::new(false),
             unclean_run: ArcSwapOption::new(unclean_run.map(Arc::new)),
             follows_lost_marks: AtomicBool::new(false),
             new_names: ArcSwap::default(),
@@ -142,28 +142,28 @@ impl DoubtTracker {
     pub(super) fn add_lost(&self, mut session: LostSession) {
         self.share_if_unproven(&mut session);
         let mut lists = self.lists.lock();
-        self.has_lost
+        self.has_lost_sessions
             .fetch_or(!session.doubts.is_empty(), Ordering::SeqCst);
         lists.lost.push(session);
         drop(lists);
-        self.orphans.opened.notify_waiters();
+        self.orphans.orphan_added.notify_waiters();
     }
 
     /// How long a change of this resource has to wait for lost sessions and for the previous run. If it has to wait,
     /// the next [`DoubtTracker::close_orphans`] returns `key`.
     pub(super) fn wait_of_change(&self, key: ResourceKey, resource: &str, now: Instant) -> RaiseWait {
         let unclean_run = self.unclean_run.load();
-        if unclean_run.is_none() && !self.has_lost.load(Ordering::SeqCst) {
+        if unclean_run.is_none() && !self.has_lost_sessions.load(Ordering::SeqCst) {
             return RaiseWait::Over;
         }
         let mut lists = self.lists.lock();
         // Register the key before reading the findings, so that no later finding is missed.
         lists.blocked.insert(key);
         let for_run = unclean_run.as_ref().map_or(RaiseWait::Over, |run| {
-            run.wait(self.name_before(resource), &self.orphans, now)
+            run.wait(self.name_in_previous_run(resource), &self.orphans, now)
         });
         let for_sessions = lists
-            .lost_at(key)
+            .lost_sessions_at(key)
             .map(|lost| lost.orphan.wait(&self.orphans, now));
         for_sessions.fold(for_run, RaiseWait::max)
     }
@@ -184,7 +184,7 @@ impl DoubtTracker {
     }
 
     /// The resource's name in the previous run. `None` if a rename makes it unknown.
-    pub(super) fn name_before<'r>(&self, resource: &'r str) -> Option<&'r str> {
+    pub(super) fn name_in_previous_run<'r>(&self, resource: &'r str) -> Option<&'r str> {
         let is_new = self.new_names.load().iter().any(|names| names.fits(resource));
         (!is_new).then_some(resource)
     }
@@ -195,12 +195,13 @@ impl DoubtTracker {
     }
 
     pub(super) fn is_blocked_at(&self, key: ResourceKey, now: Instant) -> bool {
-        let outlasts = |lost: &LostSession| self.outlasts(lost, now);
-        self.has_lost.load(Ordering::SeqCst) && self.lists.lock().lost_at(key).any(outlasts)
+        let blocks_raises = |lost: &LostSession| self.blocks_raises(lost, now);
+        self.has_lost_sessions.load(Ordering::SeqCst)
+            && self.lists.lock().lost_sessions_at(key).any(blocks_raises)
     }
 
     /// Whether raises still wait for the session, even after the fixed time for its writes.
-    fn outlasts(&self, lost: &LostSession, now: Instant) -> bool {
+    fn blocks_raises(&self, lost: &LostSession, now: Instant) -> bool {
         lost.orphan.wait(&self.orphans, now) > RaiseWait::Unchecked
     }
 }
@@ -239,8 +240,8 @@ impl DoubtTracker {
         let closed = lists.lost.extract_if(.., is_over).collect();
         // Notify under the lock, so that the ledger gets the latest finding last.
         self.notify_ledger(&mut lists.lost, now);
-        let has_lost = lists.lost.iter().any(|lost| !lost.doubts.is_empty());
-        self.has_lost.store(has_lost, Ordering::SeqCst);
+        let has_lost_sessions = lists.lost.iter().any(|lost| !lost.doubts.is_empty());
+        self.has_lost_sessions.store(has_lost_sessions, Ordering::SeqCst);
         closed
     }
 
@@ -279,7 +280,7 @@ impl DoubtTracker {
     /// says that it uses the resource. Until then, that record makes the other gates wait for these sessions.
     pub(super) fn share_sessions_of(&self, key: ResourceKey) {
         let is_shared = matches!(self.ledger.footprint().usage_tracking, UsageTracking::Shared(_));
-        if !is_shared || !self.has_lost.load(Ordering::SeqCst) {
+        if !is_shared || !self.has_lost_sessions.load(Ordering::SeqCst) {
             return;
         }
         for lost in &mut self.lists.lock().lost {
@@ -332,7 +333,7 @@ impl DoubtTracker {
         let now = Instant::now();
         let mut lists = self.lists.lock();
         lists.ends.retain(|end| *end > now);
-        let outlasting = lists.lost.iter().filter(|lost| self.outlasts(lost, now));
+        let outlasting = lists.lost.iter().filter(|lost| self.blocks_raises(lost, now));
         let late = outlasting.flat_map(|lost| &lost.ends).filter(|end| **end <= now);
         lists.ends.len() + late.count()
     }
@@ -392,23 +393,24 @@ impl DoubtTracker {
     fn why_lost(&self, key: ResourceKey, now: Instant) -> Option<String> {
         let lists = self.lists.lock();
         let lost = lists
-            .lost_at(key)
+            .lost_sessions_at(key)
             .find(|lost| lost.orphan.wait(&self.orphans, now) > RaiseWait::Unchecked)?;
         Some(format!("an answer was lost, and {}", lost.orphan.why()))
     }
 
     fn why_unclean_run(&self, resource: &str, now: Instant) -> Option<String> {
         let unclean_run = self.unclean_run.load_full()?;
-        let why = unclean_run.why(self.name_before(resource), &self.orphans, now);
+        let why = unclean_run.why(self.name_in_previous_run(resource), &self.orphans, now);
         let why = why.unwrap_or_else(|| "its writes may still take effect".to_owned());
-        let waits = unclean_run.wait(self.name_before(resource), &self.orphans, now) > RaiseWait::Unchecked;
+        let waits =
+            unclean_run.wait(self.name_in_previous_run(resource), &self.orphans, now) > RaiseWait::Unchecked;
         waits.then(|| format!("the run before has not stopped cleanly, and {why}"))
     }
 }
 
 impl DoubtLists {
     /// The lost sessions that have a doubt at this fence.
-    fn lost_at(&self, key: ResourceKey) -> impl Iterator<Item = &LostSession> {
+    fn lost_sessions_at(&self, key: ResourceKey) -> impl Iterator<Item = &LostSession> {
         self.lost.iter().filter(move |lost| lost.has_doubt_at(key))
     }
 
@@ -430,4 +432,4 @@ impl LostSession {
 
 /// The minimum time for which a session of an earlier run blocks raises after it was last seen alive. This applies
 /// even after a clean stop.
-const OUT_OF_SIGHT_MIN: Duration = Duration::from_secs(1);
+const WAIT_AFTER_LAST_SEEN_MIN: Duration = Duration::from_secs(1);

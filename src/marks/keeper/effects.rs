@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use super::active::{ActiveFence, ResetEnd, WaiterKind};
+use super::active::{ActiveFence, ResetCompletion, WaiterKind};
 use super::raises::{ProposalFlag, TokenOrigin, report_dropped_reset};
 use super::{Fence, Keeper};
 use crate::base::{Moment, Token, TokenFormat};
@@ -32,7 +32,7 @@ pub(super) struct DeferredEffects {
     /// A request at this gate has brought a higher token.
     pub(super) has_raised: bool,
     /// A holder has presented the highest token, which had no known holder so far.
-    pub(super) has_occupied: bool,
+    pub(super) has_first_holder: bool,
     /// The gate *joins* the resource (records in the ledger that it uses it), and sends a token along. The join sets
     /// `proposal_flag` if that token becomes the highest.
     pub(super) has_proposal: bool,
@@ -69,7 +69,7 @@ impl Keeper {
             audit: None,
             origin: None,
             has_raised: false,
-            has_occupied: false,
+            has_first_holder: false,
             has_proposal: false,
             proposal_flag: None,
         };
@@ -87,10 +87,10 @@ impl Keeper {
                 ResourceEffect::ResetDone(_) => {
                     fence.set_only_read(false);
                     self.raises.forget(fence.key());
-                    deferred.audit = active.finish_reset(ResetEnd::Done).map(Box::new);
+                    deferred.audit = active.finish_reset(ResetCompletion::Done).map(Box::new);
                 }
                 ResourceEffect::ResetDropped(_) => {
-                    deferred.audit = active.finish_reset(ResetEnd::Dropped).map(Box::new);
+                    deferred.audit = active.finish_reset(ResetCompletion::Dropped).map(Box::new);
                 }
                 ResourceEffect::Notify(notification) => {
                     self.record_at_fence(fence, active, notification, &mut deferred);
@@ -149,7 +149,7 @@ impl Keeper {
             ResourceNotification::Occupied { origin, .. } => {
                 fence.set_only_read(origin.raiser.read);
                 self.raises.remember(fence.key(), origin.clone());
-                deferred.has_occupied = true;
+                deferred.has_first_holder = true;
             }
             ResourceNotification::RaisedElsewhere => {
                 fence.set_only_read(false);
@@ -227,17 +227,17 @@ impl Keeper {
         match notification {
             ResourceNotification::RaiseBegun(_) => self.issuers.record_raise(deferred.name()),
             ResourceNotification::RaiseDone(raise) => {
-                raises.report_done(deferred.name(), deferred.format, raise)
+                raises.report_drained_raise(deferred.name(), deferred.format, raise)
             }
             ResourceNotification::RaisedByJoin {
                 level,
                 before,
                 origin,
-            } => raises.report_raise(deferred.name(), *level, *before, origin),
+            } => raises.report_immediate_raise(deferred.name(), *level, *before, origin),
             ResourceNotification::Occupied {
                 mark: Some(mark),
                 origin,
-            } => raises.report_occupied(deferred.name(), *mark, deferred.format, origin),
+            } => raises.report_first_holder(deferred.name(), *mark, deferred.format, origin),
             ResourceNotification::Drained(time) => self.metrics.drain_seconds.observe(*time),
             ResourceNotification::Occupied { mark: None, .. }
             | ResourceNotification::Refused

@@ -65,7 +65,7 @@ impl<'k> FenceRef<'k> {
 
     /// Whether the fence has been removed from the table. The result is exact only under the fence's lock.
     pub fn has_left(&self) -> bool {
-        self.fence.has_left(self.tag)
+        self.fence.is_removed_from_table(self.tag)
     }
 
     /// The commit point at this fence. If this returns false, the request must not go on.
@@ -82,7 +82,7 @@ impl<'k> FenceRef<'k> {
 
     /// Whether the request may take the fast path: it could commit, and the highest token has a known holder.
     #[inline(always)] // a call would need the reference in memory
-    pub fn is_open_at_once(&self) -> bool {
+    pub fn allows_fast_path(&self) -> bool {
         self.is_open() && !self.fence.door.is_vacant()
     }
 }

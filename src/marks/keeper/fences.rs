@@ -66,7 +66,7 @@ impl FenceSet {
         let mut found = FenceRefs::None;
         self.find_into(&mut found, fence_claim);
         match found {
-            FenceRefs::One(only) if only.is_open_at_once() => Some(only),
+            FenceRefs::One(only) if only.allows_fast_path() => Some(only),
             _ => None,
         }
     }
@@ -125,7 +125,7 @@ impl FenceSet {
     }
 
     /// Whether a higher token than the claim's was seen. Unlike [`FenceSet::check_claim`], this counts no refusal.
-    pub(crate) fn has_overtaken(&self, fence_claim: &FenceClaim<'_>) -> bool {
+    pub(crate) fn has_seen_higher_token(&self, fence_claim: &FenceClaim<'_>) -> bool {
         matches!(self.refusal_now(fence_claim), Some(AdmissionError::Stale { .. }))
     }
 
@@ -152,16 +152,16 @@ impl FenceSet {
     /// Why a floor refuses this claim, whose resource has seen no token. The floor refuses every claim that the
     /// forgotten mark would have refused. It never admits one: even a token that equals the floor needs a raise.
     pub(super) fn floor_refusal(&self, fence_claim: &FenceClaim<'_>, index: usize) -> Option<AdmissionError> {
-        fence_claim.refusal(index, self.floor_over(fence_claim.name, fence_claim.format)?)
+        fence_claim.refusal(index, self.floor_token(fence_claim.name, fence_claim.format)?)
     }
 
     /// The token of the floor that counts for a resource without a mark.
-    pub(super) fn floor_over(&self, resource: &str, format: TokenFormat) -> Option<Token> {
+    pub(super) fn floor_token(&self, resource: &str, format: TokenFormat) -> Option<Token> {
         Some(self.floors.load().floor_for(resource, format)?.mark.token)
     }
 
     /// The floor of a resource that has seen no token. It is used to explain a refusal.
-    pub(crate) fn floor_of(&self, resource: &str, format: TokenFormat) -> Option<Floor> {
+    pub(crate) fn floor_if_unseen(&self, resource: &str, format: TokenFormat) -> Option<Floor> {
         let floor = self.floors.load().floor_for(resource, format)?.clone();
         self.highest_seen(resource).is_none().then_some(floor)
     }
@@ -185,7 +185,7 @@ impl FenceSet {
     }
 
     /// Whether other gates may have changed the mark of this fence.
-    pub(super) fn is_unknown(&self, fence: &Fence<'_>, active: &ActiveFence) -> bool {
+    pub(super) fn may_be_outdated(&self, fence: &Fence<'_>, active: &ActiveFence) -> bool {
         self.is_one_of_several && active.core().is_unjoined(&fence.door)
     }
 }

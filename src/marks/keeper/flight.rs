@@ -112,10 +112,10 @@ impl<'k> Flight<'k> {
     ) -> bool {
         debug_assert!(self.keeper.is_none(), "a flight is bound only once");
         match before.and_then(Flight::only_fence_ref) {
-            Some(before) if before.is_open_at_once() => self.fence_refs.set(before.clone_unpinned()),
+            Some(before) if before.allows_fast_path() => self.fence_refs.set(before.clone_unpinned()),
             _ => keeper.fences.find_into(&mut self.fence_refs, fence_claim),
         }
-        let is_open = matches!(&self.fence_refs, FenceRefs::One(only) if only.is_open_at_once());
+        let is_open = matches!(&self.fence_refs, FenceRefs::One(only) if only.allows_fast_path());
         if !(is_open && write) {
             // A read is not registered at any fence.
             self.fence_refs = FenceRefs::None;
@@ -332,18 +332,18 @@ impl<'k> Flight<'k> {
         if let Some(keeper) = self.keeper
             && std::mem::take(&mut self.committed)
         {
-            self.leave_doubt(keeper, Some(lost));
+            self.record_doubt(keeper, Some(lost));
         }
     }
 
     /// Like [`Flight::lose_known`], in a recorded session. Once `session` is dropped, the doubt can end early: when the
     /// store confirms that the session is gone.
-    pub(crate) fn lose_in(mut self, session: &mut RecordedSession, lost: &LostResponse<'_>) {
+    pub(crate) fn lose_in_session(mut self, session: &mut RecordedSession, lost: &LostResponse<'_>) {
         if let Some(keeper) = self.keeper
             && std::mem::take(&mut self.committed)
         {
-            let until = self.leave_doubt(keeper, Some(lost));
-            session.lasts_at_least(Duration::from_nanos(self.settle_after));
+            let until = self.record_doubt(keeper, Some(lost));
+            session.extend_settle_after(Duration::from_nanos(self.settle_after));
             session.add_doubts(
                 keeper,
                 self.fence_refs.iter().map(|fence_ref| fence_ref.fence.key()),
@@ -410,7 +410,7 @@ impl<'k> Flight<'k> {
 
     /// Records at each fence that the flight is in doubt, and returns when that doubt ends.
     #[cold]
-    fn leave_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&LostResponse<'_>>) -> Moment {
+    fn record_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&LostResponse<'_>>) -> Moment {
         let now = keeper.clock.now();
         let until = now.plus(Duration::from_nanos(self.settle_after));
         #[cfg(fence_mistakes)]
@@ -469,7 +469,7 @@ impl Drop for Flight<'_> {
     fn drop(&mut self) {
         let Some(keeper) = self.keeper else { return };
         if std::mem::take(&mut self.committed) {
-            self.leave_doubt(keeper, None);
+            self.record_doubt(keeper, None);
         }
         if let Some(ticket) = self.ticket {
             keeper.work.end(ticket);

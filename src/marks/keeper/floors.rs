@@ -55,7 +55,7 @@ impl FloorWriter {
         idle: &[(Arc<str>, Floor)],
     ) -> Result<Vec<Arc<str>>, LedgerError> {
         let mut unstored = self.unstored.lock();
-        self.store_again(fences, &mut unstored)?;
+        self.retry_deletion(fences, &mut unstored)?;
         if idle.is_empty() {
             return Ok(Vec::new());
         }
@@ -63,7 +63,7 @@ impl FloorWriter {
         for (_, floor) in idle {
             change.floors.raise(floor);
         }
-        lift_floors(fences, &change);
+        raise_floors_in_memory(fences, &change);
         let leaving = fences.leaving.lock();
         for (name, Floor { mark, .. }) in idle {
             let key = fences.key(name);
@@ -83,7 +83,11 @@ impl FloorWriter {
     }
 
     /// Repeats a deletion that the ledger has refused. It leaves out the resources that are in use again.
-    fn store_again(&self, fences: &FenceSet, unstored: &mut Option<FloorChange>) -> Result<(), LedgerError> {
+    fn retry_deletion(
+        &self,
+        fences: &FenceSet,
+        unstored: &mut Option<FloorChange>,
+    ) -> Result<(), LedgerError> {
         let Some(change) = unstored else { return Ok(()) };
         let leaving = fences.leaving.lock();
         change.marks.retain(|(name, _)| fences.get(name).is_none());
@@ -114,7 +118,7 @@ impl FloorWriter {
         by: String,
     ) -> Result<Token, LedgerError> {
         let mut unstored = self.unstored.lock();
-        self.store_again(fences, &mut unstored)?;
+        self.retry_deletion(fences, &mut unstored)?;
         let floors = fences.floors();
         let format = floor.mark.format;
         let before = floors.with_same_key(floor).unwrap_or(floor).mark.token;
@@ -148,7 +152,7 @@ impl FloorWriter {
     }
 }
 
-fn lift_floors(fences: &FenceSet, change: &FloorChange) {
+fn raise_floors_in_memory(fences: &FenceSet, change: &FloorChange) {
     let before = fences.floors();
     let is_new = |floor: &&Floor| before.with_same_key(floor).is_none();
     for floor in change.floors.all().iter().filter(is_new) {

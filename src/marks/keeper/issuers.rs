@@ -147,7 +147,7 @@ impl Keeper {
         let Some(fence) = self.fences.at(key) else { return };
         let mut slot = fence.active();
         let active = active::get_or_create(&mut slot, &fence);
-        if self.fences.is_unknown(&fence, active) {
+        if self.fences.may_be_outdated(&fence, active) {
             return active::drop_if_idle(&mut slot);
         }
         let highest = active.core().highest();

@@ -53,11 +53,11 @@ impl Keeper {
             UsageTracking::Shared(group) => {
                 let proposal = join.request.proposed_by().zip(purpose.proposed_token);
                 let raised_by = proposal.and_then(|(origin, level)| origin.record_for(level.token));
-                let on_reply = move |result: Result<_, _>| keeper.joined(join, result.map(Some));
+                let on_reply = move |result: Result<_, _>| keeper.on_join_response(join, result.map(Some));
                 group.join(name, purpose, raised_by, Box::new(on_reply));
             }
             UsageTracking::Alone(uses) => {
-                let done = move |result: Result<(), _>| keeper.joined(join, result.map(|()| None));
+                let done = move |result: Result<(), _>| keeper.on_join_response(join, result.map(|()| None));
                 uses.join(ResourceId::of(&name), Box::new(done));
             }
             UsageTracking::Unrecorded => {
@@ -67,7 +67,11 @@ impl Keeper {
     }
 
     /// Handles the ledger's response to a join. Only a shared ledger gives a reply; a single gate's gives `Ok(None)`.
-    fn joined(self: &Arc<Self>, join: PendingJoin, result: Result<Option<JoinResponse>, LedgerError>) {
+    fn on_join_response(
+        self: &Arc<Self>,
+        join: PendingJoin,
+        result: Result<Option<JoinResponse>, LedgerError>,
+    ) {
         let fence = &self
             .fences
             .at(join.key)
@@ -251,7 +255,7 @@ impl KeeperHandle for Keeper {
     }
 
     fn is_new_name(&self, name: &str) -> bool {
-        self.doubts.name_before(name).is_none()
+        self.doubts.name_in_previous_run(name).is_none()
     }
 
     fn set_floors(&self, floors: Floors) {
@@ -265,7 +269,8 @@ impl KeeperHandle for Keeper {
             RaiseSource::Watch,
             RaiserInfo::default(),
         );
-        self.raises.report_raise(name, level, Some(before), &source);
+        self.raises
+            .report_immediate_raise(name, level, Some(before), &source);
         self.raises.remember(self.fences.key(name), source);
     }
 

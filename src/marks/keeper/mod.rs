@@ -56,7 +56,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-pub(crate) use self::abandoned::AbandonedWrite;
+pub(crate) use self::abandoned::AbandonedWriteGuard;
 use self::abandoned::AbandonedWrites;
 use self::active::{ActiveFence, WaiterKind};
 pub(crate) use self::admission::StartedRaise;
@@ -239,7 +239,7 @@ impl Keeper {
     #[must_use]
     pub fn fences(&self) -> usize {
         let table = &self.fences.table;
-        table.count().saturating_sub(table.unused_unmarked())
+        table.count().saturating_sub(table.count_unused_unmarked())
     }
 
     /// How many writes were admitted and have not ended. While writes begin and end, the number may be too
@@ -288,7 +288,7 @@ impl Keeper {
         let mut wakers = Vec::new();
         self.fences.table.each_active(|_, active| {
             wakers.extend(active.wakers(WaiterKind::Uncommitted));
-            wakers.extend(active.wakers(WaiterKind::Exposed));
+            wakers.extend(active.wakers(WaiterKind::CommittedEarly));
         });
         wakers.into_iter().for_each(std::task::Waker::wake);
     }

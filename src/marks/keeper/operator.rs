@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::active::{PendingReset, ResetEnd, WaiterKind};
+use super::active::{PendingReset, ResetCompletion, WaiterKind};
 use super::fences::{FenceSet, is_unjoined};
 use super::joining::MarkFetch;
 use super::{AdmissionError, Fence, FenceClaim, Keeper, WaitLimit, active};
@@ -132,7 +132,9 @@ impl Keeper {
         // The next page starts after the last name that was read, even if that name is filtered out below. So no
         // name is skipped or listed twice.
         let next = page.last().filter(|_| more).map(|(name, _)| name.clone());
-        let views = page.into_iter().map(|(name, mark)| self.present_view(name, mark));
+        let views = page
+            .into_iter()
+            .map(|(name, mark)| self.up_to_date_view(name, mark));
         let mut fences = views.collect::<Result<Vec<_>, _>>()?;
         fences.retain(|view| view.highest.is_some() || view.in_flight + view.in_doubt + view.waiting > 0);
         Ok(FencePage { fences, next })
@@ -157,7 +159,7 @@ impl Keeper {
                     if fences.len() == limit {
                         return Ok(FencePage { fences, next });
                     }
-                    fences.push(self.present_view(name.clone(), Some(mark))?);
+                    fences.push(self.up_to_date_view(name.clone(), Some(mark))?);
                 }
                 next = Some(name);
             }
@@ -199,7 +201,7 @@ impl Keeper {
         if mark.is_none() && self.fences.get(resource).is_none() {
             return Ok(None);
         }
-        self.present_view(resource.to_owned(), mark).map(Some)
+        self.up_to_date_view(resource.to_owned(), mark).map(Some)
     }
 
     /// Who has raised a resource to its durable `mark`. It blocks the thread while it reads the ledger.
@@ -254,14 +256,14 @@ impl Keeper {
     /// # Errors
     /// [`OperatorError::ResetUnderWay`], also if another gate has changed the mark first, and [`OperatorError::NotOwner`].
     pub async fn reset(self: &Arc<Self>, request: ResetRequest) -> Result<Option<Token>, OperatorError> {
-        match self.reset_from(request, None).await? {
+        match self.compare_and_reset(request, None).await? {
             ResetOutcome::Done(before) => Ok(before),
             ResetOutcome::MarkChanged => Err(OperatorError::ResetUnderWay),
         }
     }
 
     /// Like [`Keeper::reset`], but it changes nothing if the highest token is no longer `expected`.
-    pub(crate) async fn reset_from(
+    pub(crate) async fn compare_and_reset(
         self: &Arc<Self>,
         request: ResetRequest,
         expected: Option<Token>,
@@ -279,7 +281,7 @@ impl Keeper {
             self.fetch_mark(&fence, &request.resource, request.format).await?;
             let mut slot = fence.active();
             let active = active::get_or_create(&mut slot, &fence);
-            if self.fences.is_unknown(&fence, active) {
+            if self.fences.may_be_outdated(&fence, active) {
                 continue;
             }
             if active.core().is_resetting() {
@@ -310,7 +312,7 @@ impl Keeper {
             done = durable => done.map_err(|_closed| OperatorError::Unstored)?,
             () = poll_fn(|cx| expiry.poll_expired(cx)) => return Err(OperatorError::NotOwner),
         };
-        if end == ResetEnd::Dropped {
+        if end == ResetCompletion::Dropped {
             return Ok(ResetOutcome::MarkChanged);
         }
         if self.fences.is_one_of_several {
@@ -361,7 +363,7 @@ impl Keeper {
 
     /// The view of a fence whose `mark` was read from the ledger a moment ago. If a change was saved since, the ledger
     /// is read again, because the table may have only the token of the new mark.
-    fn present_view(&self, resource: String, mark: Option<Mark>) -> Result<FenceView, LedgerError> {
+    fn up_to_date_view(&self, resource: String, mark: Option<Mark>) -> Result<FenceView, LedgerError> {
         let view = self.fences.view(resource, mark, self.clock);
         let read = mark.map(|mark| mark.token);
         // Check after building the view. A change that the view doesn't show as under way has ended by then.
@@ -426,7 +428,7 @@ impl FenceSet {
         view.in_flight = fence.door.committed();
         let slot = fence.active();
         if let Some(active) = slot.as_deref() {
-            if !self.is_unknown(&fence, active) {
+            if !self.may_be_outdated(&fence, active) {
                 view.highest = active.core().highest();
                 view.mark = active.core().mark();
             }

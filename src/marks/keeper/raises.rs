@@ -73,7 +73,7 @@ impl TokenOrigin {
     }
 
     /// Whether this is the origin of the token that a refusal shows as the highest.
-    fn is_of(&self, shown: &str) -> bool {
+    fn matches_shown_token(&self, shown: &str) -> bool {
         self.format.show(self.token).to_string() == shown
     }
 }
@@ -181,19 +181,24 @@ impl RaiseLog {
 
     /// Reports a new holder whose token is already the highest, because the gate has raised the resource to refuse
     /// the previous holder. The new holder needs no raise, but the log and the admin page have to show that holder.
-    pub(super) fn report_occupied(
+    pub(super) fn report_first_holder(
         &self,
         name: &str,
         token: Token,
         format: TokenFormat,
         origin: &TokenOrigin,
     ) {
-        let raise = undrained(name, token, format, Some(token), origin.raise.by);
+        let raise = details_without_drain(name, token, format, Some(token), origin.raise.by);
         self.metrics.raise_by(raise, &origin.raiser);
     }
 
     /// Reports a raise that has become durable, after its wait for older writes.
-    pub(super) fn report_done(&self, name: &str, format: TokenFormat, done: &FinishedRaise<TokenOrigin>) {
+    pub(super) fn report_drained_raise(
+        &self,
+        name: &str,
+        format: TokenFormat,
+        done: &FinishedRaise<TokenOrigin>,
+    ) {
         let raise = RaiseDetails {
             resource: name,
             token: done.token,
@@ -207,14 +212,14 @@ impl RaiseLog {
     }
 
     /// Reports a raise that has not had to wait for older writes at this gate.
-    pub(super) fn report_raise(
+    pub(super) fn report_immediate_raise(
         &self,
         name: &str,
         level: MarkLevel,
         before: Option<Token>,
         origin: &TokenOrigin,
     ) {
-        let raise = undrained(name, level.token, level.format, before, origin.raise.by);
+        let raise = details_without_drain(name, level.token, level.format, before, origin.raise.by);
         self.metrics.drain_seconds.observe(Duration::ZERO);
         self.metrics.raise_by(raise, &origin.raiser);
     }
@@ -252,7 +257,8 @@ impl RaiseLog {
         write: bool,
     ) -> (Option<LastRaise>, EventRemarks) {
         let origin = self.latest.lock().get(key);
-        let origin = origin.filter(|origin| highest.is_none_or(|highest| origin.is_of(highest)));
+        let origin =
+            origin.filter(|origin| highest.is_none_or(|highest| origin.matches_shown_token(highest)));
         let raise = origin.as_ref().map(|origin| origin.raise);
         let (raiser, raiser_gate) = origin
             .map(|origin| (origin.raiser, origin.gate))
@@ -284,7 +290,7 @@ pub(super) fn report_dropped_reset(name: &str, token: Token, format: TokenFormat
     );
 }
 
-fn undrained(
+fn details_without_drain(
     resource: &str,
     token: Token,
     format: TokenFormat,

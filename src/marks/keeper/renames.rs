@@ -35,7 +35,7 @@ use crate::marks::ledger::LedgerError;
 /// The rename barriers of all reloads. They block requests and changes of marks until the old writes have settled.
 #[derive(Default)]
 pub(super) struct RenameBarriers {
-    is_used: AtomicBool,
+    has_barriers: AtomicBool,
     /// One entry for each reload that still has barriers.
     all: Mutex<Vec<Arc<Mutex<ReloadBarriers>>>>,
 }
@@ -62,7 +62,7 @@ pub(crate) struct RenameTracker {
 impl RenameBarriers {
     /// Whether a raise to this token has to wait. `None` stands for any token.
     pub(super) fn blocks_raise(&self, resource: &str, token: Option<Token>) -> bool {
-        self.is_used()
+        self.has_barriers()
             && self.blocks(resource, |_, highest_unblocked| {
                 token.is_none() || token > highest_unblocked
             })
@@ -70,7 +70,7 @@ impl RenameBarriers {
 
     /// Whether a request with this token has to wait, even if the token is the mark.
     pub(super) fn blocks_request(&self, resource: &str, token: Token) -> bool {
-        self.is_used()
+        self.has_barriers()
             && self.blocks(resource, |is_installed, highest_unblocked| {
                 is_installed && Some(token) > highest_unblocked
             })
@@ -79,18 +79,18 @@ impl RenameBarriers {
     /// Whether any token of a request has to wait. This costs one atomic load, unless a reload has barriers.
     #[inline(always)]
     pub(super) fn blocks_any(&self, claims: &[FenceClaim<'_>]) -> bool {
-        self.is_used() && self.blocks_some(claims)
+        self.has_barriers() && self.blocks_any_slow(claims)
     }
 
     #[cold]
-    fn blocks_some(&self, claims: &[FenceClaim<'_>]) -> bool {
+    fn blocks_any_slow(&self, claims: &[FenceClaim<'_>]) -> bool {
         let is_blocked = |fence_claim: &FenceClaim<'_>| matches!(fence_claim.claim, Claim::Token(token) if self.blocks_request(fence_claim.name, token));
         claims.iter().any(is_blocked)
     }
 
     #[inline(always)]
-    fn is_used(&self) -> bool {
-        self.is_used.load(Ordering::SeqCst)
+    fn has_barriers(&self) -> bool {
+        self.has_barriers.load(Ordering::SeqCst)
     }
 
     /// Whether a barrier blocks the resource. `waits` decides that from [`ReloadBarriers::is_installed`] and the
@@ -119,14 +119,14 @@ impl RenameBarriers {
     fn change(&self, edit: impl FnOnce(&mut Vec<Arc<Mutex<ReloadBarriers>>>)) {
         let mut all = self.all.lock();
         edit(&mut all);
-        self.is_used.store(!all.is_empty(), Ordering::SeqCst);
+        self.has_barriers.store(!all.is_empty(), Ordering::SeqCst);
     }
 }
 
 impl Keeper {
     /// Whether a write from before a reload can still land under the old name of its resource.
     pub(crate) fn has_old_writes(&self) -> bool {
-        self.renames.is_used()
+        self.renames.has_barriers()
     }
 }
 
@@ -230,7 +230,10 @@ impl RenameTracker {
         for prefix in prefixes.collect::<BTreeSet<_>>() {
             let mut after = None;
             while fences.values().any(Option::is_none) {
-                let marks = self.keeper.ledger.scan(prefix, after.as_deref(), PAGE)?;
+                let marks = self
+                    .keeper
+                    .ledger
+                    .scan(prefix, after.as_deref(), MARKS_PER_PAGE)?;
                 if marks.is_empty() {
                     break;
                 }
@@ -284,4 +287,4 @@ const POLL_PERIOD: Duration = Duration::from_millis(20);
 /// How long a reload waits at most for the search for old writes.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The number of marks in one read of the ledger.
-const PAGE: usize = 1000;
+const MARKS_PER_PAGE: usize = 1000;

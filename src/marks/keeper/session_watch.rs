@@ -25,7 +25,7 @@ pub struct SessionWatch<'k> {
 /// A waker that remembers that it was used.
 #[derive(Debug)]
 struct FlagWaker {
-    has_happened: AtomicBool,
+    is_woken: AtomicBool,
     task: Waker,
 }
 
@@ -34,7 +34,7 @@ impl<'k> SessionWatch<'k> {
     #[must_use]
     pub fn of(flight: &Flight<'k>) -> SessionWatch<'k> {
         SessionWatch {
-            fences: flight.watch().uncounted(),
+            fences: flight.watch().for_session(),
             expiry: flight.expiry_waiter(),
             wakeup: None,
         }
@@ -56,13 +56,13 @@ impl<'k> SessionWatch<'k> {
         if self
             .wakeup
             .as_ref()
-            .is_some_and(|wakeup| !wakeup.has_happened.load(Ordering::Acquire))
+            .is_some_and(|wakeup| !wakeup.is_woken.load(Ordering::Acquire))
         {
             return Poll::Pending;
         }
         self.wakeup = None;
         let wakeup = Arc::new(FlagWaker {
-            has_happened: AtomicBool::new(false),
+            is_woken: AtomicBool::new(false),
             task: cx.waker().clone(),
         });
         let waker = Waker::from(Arc::clone(&wakeup));
@@ -84,7 +84,7 @@ impl<'k> SessionWatch<'k> {
 
 impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
-        self.has_happened.store(true, Ordering::Release);
+        self.is_woken.store(true, Ordering::Release);
         self.task.wake_by_ref();
     }
 }

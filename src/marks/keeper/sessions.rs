@@ -204,7 +204,7 @@ impl RecordedSession {
     }
 
     /// Marks an orderly end. No more writes may go out on the connection. Each earlier write must have been answered, or
-    /// given to [`super::Flight::lose_in`].
+    /// given to [`super::Flight::lose_in_session`].
     pub(crate) fn ended(mut self) {
         if self.doubts.is_empty() {
             self.session = None;
@@ -212,7 +212,7 @@ impl RecordedSession {
     }
 
     /// Extends the session's `settle_after`, because a reload may have raised it since the record was made.
-    pub(super) fn lasts_at_least(&mut self, settle_after: Duration) {
+    pub(super) fn extend_settle_after(&mut self, settle_after: Duration) {
         self.settle_after = self.settle_after.max(settle_after);
     }
 

@@ -202,8 +202,8 @@ fn exclude_large_steps(
 fn each_mark(keeper: &Keeper, prefix: &str, mut take: impl FnMut(String, Mark)) -> Result<(), LedgerError> {
     let mut after = None;
     loop {
-        let page = keeper.ledger.scan(prefix, after.as_deref(), PAGE)?;
-        after = page.get(PAGE - 1).map(|(name, _)| name.clone());
+        let page = keeper.ledger.scan(prefix, after.as_deref(), MARKS_PER_PAGE)?;
+        after = page.get(MARKS_PER_PAGE - 1).map(|(name, _)| name.clone());
         page.into_iter().for_each(|(name, mark)| take(name, mark));
         if after.is_none() {
             return Ok(());
@@ -279,4 +279,4 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 const BATCH_MIN: usize = 500;
 const BATCH_MAX: usize = 16_384;
 /// The number of marks in one read of the ledger. It is large, because etcd visits all later keys for each page.
-const PAGE: usize = 100_000;
+const MARKS_PER_PAGE: usize = 100_000;

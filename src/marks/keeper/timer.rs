@@ -91,13 +91,13 @@ enum TimerEvent {
 }
 
 /// The interval of the clean-up. The gate gives a resource up at the second clean-up without a use.
-const TIDY_AFTER: Duration = Duration::from_secs(4);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(4);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 fn run(keeper: &Weak<Keeper>) {
     let mut tidied_at = Moment::default();
     while let Some(keeper) = keeper.upgrade() {
-        if keeper.clock.now().since(tidied_at) >= TIDY_AFTER {
+        if keeper.clock.now().since(tidied_at) >= CLEANUP_INTERVAL {
             keeper.close_orphans();
             keeper.leave_unused();
             tidied_at = keeper.clock.now();

@@ -71,7 +71,7 @@ impl ResourceContext for KeeperContext<'_> {
     }
 
     fn floor(&self, format: TokenFormat) -> Option<Token> {
-        self.keeper.fences.floor_over(self.name(), format)
+        self.keeper.fences.floor_token(self.name(), format)
     }
 
     fn not_before(&self, token: Option<Token>, now: Moment) -> Moment {

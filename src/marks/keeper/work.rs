@@ -116,7 +116,7 @@ impl WorkCounter {
     }
 
     /// Whether work of these kinds is under way that began before the last [`WorkCounter::next_round`].
-    pub(crate) fn has_earlier(&self, kinds: &[WorkKind]) -> bool {
+    pub(crate) fn has_earlier_work(&self, kinds: &[WorkKind]) -> bool {
         self.count_earlier(kinds) > 0
     }
 

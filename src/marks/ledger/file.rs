@@ -66,7 +66,7 @@ pub struct FileLedger {
     jobs: Sender<FileJob>,
     writer: Option<JoinHandle<()>>,
     /// Whether this run could store its marker at its start.
-    was_marked: bool,
+    stored_marker_at_start: bool,
     /// The floors (the lowest valid tokens where marks were deleted) at the start.
     floors: Floors,
     /// What earlier runs that have not stopped cleanly were using, according to the journal.
@@ -108,7 +108,7 @@ impl FileLedger {
     ) -> Result<(FileLedger, RunMarker), FileOpenError> {
         let folder = LockedFolder::lock(path)?;
         let file = folder.marks();
-        make_if_never_made(&folder)?;
+        create_if_new(&folder)?;
         let (writer, found, floors) = begin(folder, is_for_keeper, settle_after, on_commit, on_mark)
             .map_err(|error| error.into_open_error(&file))?;
         writer
@@ -123,7 +123,7 @@ impl FileLedger {
             .spawn(move || writer.run(&queue))
             .map_err(|e| MarksFileError::from_read("start its thread", &e).into_open_error(&file))?;
         let ledger = FileLedger {
-            was_marked: shared.marked.load(Ordering::Acquire),
+            stored_marker_at_start: shared.marked.load(Ordering::Acquire),
             shared,
             jobs,
             floors,
@@ -171,7 +171,7 @@ impl Ledger for FileLedger {
     }
 
     fn footprint(&self) -> RecoveryRecord<'_> {
-        self.begin_record();
+        self.start_recording();
         RecoveryRecord {
             sessions: Some(self),
             usage_tracking: UsageTracking::Alone(self),
@@ -182,7 +182,7 @@ impl Ledger for FileLedger {
     /// True if this run could not store its marker at its start. No fenced write may be sent until the marker is
     /// stored, because the next start would not notice a crash.
     fn is_leased(&self) -> bool {
-        !self.was_marked
+        !self.stored_marker_at_start
     }
 
     fn is_failing(&self) -> bool {
@@ -212,7 +212,7 @@ impl Drop for FileLedger {
 }
 
 /// Creates the file of the marks if the folder never had one. The file has a temporary name until it is complete.
-fn make_if_never_made(folder: &LockedFolder) -> Result<(), FileOpenError> {
+fn create_if_new(folder: &LockedFolder) -> Result<(), FileOpenError> {
     if folder.holds_marks()? {
         return Ok(());
     }
@@ -284,12 +284,12 @@ fn begin(
         compaction: CompactionPolicy::default(),
         journal,
         events_due: None,
-        is_revoked: false,
+        is_journal_revoked: false,
         on_commit,
     };
     match begun {
         Ok(head) => writer.head = head,
-        Err(full) if matches!(full.error, MarksFileError::Full(_)) => begin_without_room(&mut writer, full)?,
+        Err(full) if matches!(full.error, MarksFileError::Full(_)) => begin_on_full_disk(&mut writer, full)?,
         Err(unfinished) => return Err(unfinished.error),
     }
     Ok((writer, found, floors))
@@ -311,7 +311,7 @@ fn write_marker(
 /// Begins a run while the disk is full. The marks can be read, and the file's first page has a slot for the marker
 /// that needs no new space. If even that can't be written, no fenced write may be sent, because the next start
 /// would not notice a crash.
-fn begin_without_room(writer: &mut FileWriter, full: FailedCommit) -> Result<(), MarksFileError> {
+fn begin_on_full_disk(writer: &mut FileWriter, full: FailedCommit) -> Result<(), MarksFileError> {
     let error = full.error.clone();
     let marker = PageMarker {
         sequence: full.attempted.as_deref().unwrap_or(&writer.head).sequence,
@@ -327,7 +327,7 @@ fn begin_without_room(writer: &mut FileWriter, full: FailedCommit) -> Result<(),
     let is_marked =
         is_enough && writer.folder.clear_journal_flag().is_ok() || disk.mark_unclean(marker).is_ok();
     writer.disk = disk.without_fault()?;
-    writer.is_revoked = is_marked;
+    writer.is_journal_revoked = is_marked;
     writer.journal.record_failure(Instant::now());
     if is_marked {
         writer.shared.inbox.pending.lock().cover = CrashCover::Everything;

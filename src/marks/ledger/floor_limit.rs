@@ -22,7 +22,7 @@ pub(crate) struct FloorLimit {
     /// lock service's tokens.
     floor: Option<Mark>,
     /// The highest idle mark that may have grown from the floor in valid steps.
-    climbed: Option<Token>,
+    highest_plausible: Option<Token>,
     idle: BTreeSet<Token>,
     /// The highest idle token, and its resource.
     highest: (Token, String),
@@ -47,7 +47,7 @@ impl FloorLimit {
                     format: expiry.format,
                     max_step,
                     floor,
-                    climbed: None,
+                    highest_plausible: None,
                     idle: BTreeSet::from([token]),
                     highest: (token, name.to_owned()),
                     latest: LatestMarks::default(),
@@ -82,10 +82,11 @@ impl FloorLimit {
         }
         self.latest.record(mark);
         let may_have_climbed = |floor: Mark| {
-            floor.raised_at_ms < mark.raised_at_ms && !is_far(mark.token, floor.token, self.max_step)
+            floor.raised_at_ms < mark.raised_at_ms
+                && !is_implausibly_far(mark.token, floor.token, self.max_step)
         };
         if self.floor.is_some_and(may_have_climbed) && self.idle.contains(&mark.token) {
-            self.climbed = self.climbed.max(Some(mark.token));
+            self.highest_plausible = self.highest_plausible.max(Some(mark.token));
         }
     }
 
@@ -103,7 +104,7 @@ impl FloorLimit {
     fn reached(&self) -> Option<Token> {
         match self.floor {
             Some(floor) => next_floor(
-                self.climbed.unwrap_or(floor.token).max(floor.token),
+                self.highest_plausible.unwrap_or(floor.token).max(floor.token),
                 &self.idle,
                 self.max_step,
             ),
@@ -140,13 +141,15 @@ impl LatestMarks {
         let usual = match tokens[..] {
             [] => return None,
             // No other mark can confirm a single mark. It is deleted only if it is as low as a new counter's tokens.
-            [only] if is_far(only, Token(0), max_step) => return None,
+            [only] if is_implausibly_far(only, Token(0), max_step) => return None,
             _ => tokens[(tokens.len() - 1) / 2],
         };
         // A mark above the median may have grown in valid steps. The first tokens of new resources are then that high
         // too. If the floor were more than `max_step` below them, they would be refused.
-        let highest_valid = *tokens.iter().rfind(|token| !is_far(**token, usual, max_step))?;
-        next_floor(usual, idle, max_step).filter(|floor| is_in_reach(highest_valid, *floor, max_step))
+        let highest_valid = *tokens
+            .iter()
+            .rfind(|token| !is_implausibly_far(**token, usual, max_step))?;
+        next_floor(usual, idle, max_step).filter(|floor| is_within_one_step(highest_valid, *floor, max_step))
     }
 }
 
@@ -154,7 +157,7 @@ impl LatestMarks {
 fn next_floor(floor: Token, idle: &BTreeSet<Token>, max_step: u64) -> Option<Token> {
     let mut reached = None;
     for &token in idle {
-        if !is_in_reach(token, reached.unwrap_or(floor).max(floor), max_step) {
+        if !is_within_one_step(token, reached.unwrap_or(floor).max(floor), max_step) {
             break;
         }
         reached = Some(token);
@@ -162,11 +165,11 @@ fn next_floor(floor: Token, idle: &BTreeSet<Token>, max_step: u64) -> Option<Tok
     reached
 }
 
-fn is_in_reach(token: Token, from: Token, max_step: u64) -> bool {
+fn is_within_one_step(token: Token, from: Token, max_step: u64) -> bool {
     token.0.saturating_sub(from.0) <= u128::from(max_step)
 }
 
-fn is_far(token: Token, from: Token, max_step: u64) -> bool {
+fn is_implausibly_far(token: Token, from: Token, max_step: u64) -> bool {
     token.0.saturating_sub(from.0) >= FAR_STEPS * u128::from(max_step)
 }
 

@@ -130,7 +130,7 @@ impl MetadataStore {
         let place = self.backend.describe(list);
         let unavailable = |why: MetadataBackendError| MetadataError::Unavailable(format!("{place}: {why}"));
         let values = |entries: &[T]| -> Vec<Value> { entries.iter().map(|entry| json!(entry)).collect() };
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let (text, revision) = self.backend.get(list).map_err(unavailable)?;
             let mut entries = decode(&place, text.as_deref())?;
             let before = values(&entries);
@@ -258,4 +258,4 @@ impl MetadataBackend for MemoryMetadata {
 }
 
 const FORMAT: u64 = 1;
-const ROUNDS_MAX: usize = 16;
+const ATTEMPTS_MAX: usize = 16;

@@ -32,7 +32,7 @@ pub async fn run(service: Arc<WatchedService>, mut queries: mpsc::Receiver<Confi
         let began = Instant::now();
         let mut outcome = answer_queries(&service, &mut observer, &mut open).await;
         // An immediate failure usually means that the service has closed the idle connection, so retry once.
-        if outcome.is_err() && began.elapsed() < AT_ONCE {
+        if outcome.is_err() && began.elapsed() < IMMEDIATE_FAILURE_MAX {
             outcome = answer_queries(&service, &mut observer, &mut open).await;
         }
         service.record_outcome(ServiceTask::Confirm, &outcome);
@@ -42,7 +42,11 @@ pub async fn run(service: Arc<WatchedService>, mut queries: mpsc::Receiver<Confi
             // The queries that arrive meanwhile share the next attempt.
             Err(_) => sleep(retry.next()).await,
         }
-        let _is_quiet = timeout(QUIET_MAX, queries.recv_many(&mut open, super::QUERIES_MAX)).await;
+        let _is_quiet = timeout(
+            KEEP_ALIVE_INTERVAL,
+            queries.recv_many(&mut open, super::QUERIES_MAX),
+        )
+        .await;
         open.retain(|query| !query.response.is_closed());
         open.sort_by(|a, b| a.lock.cmp(&b.lock));
     }
@@ -117,8 +121,8 @@ async fn judge(observer: &mut dyn LockObserver, open: &mut Vec<ConfirmQuery>) ->
 }
 
 /// A failure within this time counts as immediate.
-const AT_ONCE: Duration = Duration::from_millis(500);
+const IMMEDIATE_FAILURE_MAX: Duration = Duration::from_millis(500);
 const RETRY_FIRST: Duration = Duration::from_millis(25);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 /// Without any query for this long, the service gets an empty request.
-const QUIET_MAX: Duration = Duration::from_secs(5);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);

@@ -68,7 +68,7 @@ pub(crate) struct WatchedService {
 #[derive(Clone, Copy, Debug, Default)]
 struct GuardedResource {
     /// The mark has this token, or a raise to it was requested. Only a higher token from the watch can raise the mark.
-    known_to: Option<Token>,
+    known_token: Option<Token>,
     /// Whether the lock was free when it was first checked, and has had no holder since; see
     /// [`TokenIssuers::is_unheld`].
     is_unheld: bool,
@@ -274,7 +274,7 @@ impl WatchedService {
                 .or_default()
                 .entry(resource.into())
                 .or_default()
-                .known_to = highest;
+                .known_token = highest;
         }
     }
 
@@ -325,6 +325,6 @@ impl WatchedService {
 }
 
 /// How many marks are read at a time.
-const PAGE: usize = 10_000;
+const MARKS_PER_PAGE: usize = 10_000;
 /// The capacity of the queue of queries. It is larger than the number of resources in one request.
 const QUERIES_MAX: usize = 16 * 1024;

@@ -41,7 +41,7 @@ impl WatchedService {
         let names = &self.config.names;
         let mut after = None;
         loop {
-            let page = keeper.list(names.resource_prefix(), after.as_deref(), super::PAGE)?;
+            let page = keeper.list(names.resource_prefix(), after.as_deref(), super::MARKS_PER_PAGE)?;
             for fence in page.fences {
                 if let Some(highest) = fence.highest.filter(|_| names.lock_of(&fence.resource).is_some()) {
                     visit(fence.resource, highest);
@@ -154,7 +154,9 @@ impl WatchedService {
             let ceiling = ceiling.or(own);
             let to = match state {
                 LockState::Held(holder) => holder.as_token(format),
-                LockState::Free(Some(last)) if ceiling.is_none() => last.as_token(format).map(above),
+                LockState::Free(Some(last)) if ceiling.is_none() => {
+                    last.as_token(format).map(lowest_mark_refusing)
+                }
                 LockState::Free(_) => ceiling.or(Some(Token(0))),
                 LockState::Unclear => ceiling.filter(|ceiling| *ceiling < mark).map(|_| Token(0)),
             };
@@ -183,6 +185,6 @@ impl WatchedService {
 }
 
 /// The lowest mark that refuses this token.
-pub(super) fn above(token: Token) -> Token {
+pub(super) fn lowest_mark_refusing(token: Token) -> Token {
     Token(token.0.saturating_add(1))
 }

@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::WatchedService;
-use super::reset_plan::above;
+use super::reset_plan::lowest_mark_refusing;
 use crate::base::Token;
 use crate::base::backoff::Backoff;
 use crate::locks::{LockObserver, LockState};
@@ -165,16 +165,16 @@ async fn check(
         let is_high = match state {
             // The watch raises the mark past the holder of an expired Kubernetes Lease, but a read still names
             // that holder.
-            LockState::Held(holder) if observer.tells_floors() => {
-                holder.as_token(format).is_some_and(|holder| above(holder) < mark)
-            }
+            LockState::Held(holder) if observer.tells_floors() => holder
+                .as_token(format)
+                .is_some_and(|holder| lowest_mark_refusing(holder) < mark),
             LockState::Held(holder) => holder.as_token(format).is_some_and(|holder| holder < mark),
             _ if ceiling.is_some() => false,
             // If tokens come from a clock, a free lock's old token doesn't mean that new holders are refused. So it
             // counts only if this gate has seen it as a stale token, or the mark is already under suspicion.
             LockState::Free(Some(last)) => last
                 .as_token(format)
-                .is_some_and(|last| above(last) < mark && (checks > 0 || token == Some(last))),
+                .is_some_and(|last| lowest_mark_refusing(last) < mark && (checks > 0 || token == Some(last))),
             // This response can't show whether a current holder has raised the mark since, so only earlier proof counts.
             LockState::Free(None) | LockState::Unclear => suspect.found == Some((mark, CHECKS_NEEDED)),
         };

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{PAGE, ServiceTask, WatchedService};
+use super::{MARKS_PER_PAGE, ServiceTask, WatchedService};
 use crate::base::Token;
 use crate::base::backoff::Backoff;
 use crate::locks::{LockChanges, LockError, LockObserver, LockState};
@@ -79,7 +79,11 @@ async fn read_marks(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) -> bool
             .flat_map(|resources| resources.keys().cloned())
             .collect();
         loop {
-            let page = keeper.list(service.config.names.resource_prefix(), after.as_deref(), PAGE);
+            let page = keeper.list(
+                service.config.names.resource_prefix(),
+                after.as_deref(),
+                MARKS_PER_PAGE,
+            );
             let page = page
                 .inspect_err(
                     |error| paced!(warn, %error, "the marks can't be read, so locks are not watched yet"),
@@ -130,7 +134,7 @@ impl LockWatch<'_> {
             LockChanges::All(locks) => {
                 let mut all: HashMap<_, _> = locks.into_iter().collect();
                 for lock in self
-                    .guarding_locks()
+                    .locks_with_marks()
                     .into_iter()
                     .chain(self.holders.keys().cloned())
                 {
@@ -191,8 +195,8 @@ impl LockWatch<'_> {
         let reach = above_gone.max(event.holder);
         let mut resources = Vec::new();
         for (resource, known) in self.service.guarded.lock().get_mut(lock).into_iter().flatten() {
-            resources.push((resource.clone(), reach > known.known_to));
-            known.known_to = known.known_to.max(reach);
+            resources.push((resource.clone(), reach > known.known_token));
+            known.known_token = known.known_token.max(reach);
             known.is_unheld = event.holder.is_none() && (event.is_first || known.is_unheld);
         }
         let evidence = &self.service.evidence;
@@ -221,7 +225,7 @@ impl LockWatch<'_> {
     async fn read_all(&mut self, observer: &mut dyn LockObserver) -> Result<(), LockError> {
         sleep_until(self.next_read).await;
         let began = Instant::now();
-        let locks = self.guarding_locks();
+        let locks = self.locks_with_marks();
         if locks.is_empty() {
             observer.read(&[]).await?;
         }
@@ -235,7 +239,7 @@ impl LockWatch<'_> {
         Ok(())
     }
 
-    fn guarding_locks(&self) -> Vec<String> {
+    fn locks_with_marks(&self) -> Vec<String> {
         self.service.guarded.lock().keys().cloned().collect()
     }
 

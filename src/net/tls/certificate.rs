@@ -106,7 +106,7 @@ pub(super) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), Error> 
         Ok(PublicKey::RSA(key)) if key.key_size() < 2040 => {
             format!("an RSA key of only {} bits", key.key_size())
         }
-        _ if algorithms.any(|algorithm| takes_key(*algorithm, certificate)) => return Ok(()),
+        _ if algorithms.any(|algorithm| fits_public_key(*algorithm, certificate)) => return Ok(()),
         _ => "a kind of key that is not supported".to_owned(),
     };
     Err(refused(certificate, &format!("has {cause}; use {USABLE_KEYS}")))
@@ -116,7 +116,7 @@ pub(super) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), Error> 
 pub(super) fn check_issued_by(own: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> Result<(), Error> {
     check_key(issuer)?;
     let message = own.tbs_certificate.as_ref();
-    let named = content(own.as_raw()).and_then(|parts| content(parts.get(message.len()..)?));
+    let named = der_content(own.as_raw()).and_then(|parts| der_content(parts.get(message.len()..)?));
     if own.signature_algorithm != own.tbs_certificate.signature {
         return Err(CertificateError::BadEncoding.into());
     }
@@ -134,18 +134,22 @@ pub(super) fn check_signature(
     message: &[u8],
     signature: &[u8],
 ) -> Option<Result<(), Error>> {
-    let algorithm = algorithms.find(|algorithm| takes_key(*algorithm, signer))?;
+    let algorithm = algorithms.find(|algorithm| fits_public_key(*algorithm, signer))?;
     let checked =
         algorithm.verify_signature(&signer.public_key().subject_public_key.data, message, signature);
     Some(checked.map_err(|_| CertificateError::BadSignature.into()))
 }
 
-fn takes_key(algorithm: &dyn SignatureVerificationAlgorithm, certificate: &X509Certificate<'_>) -> bool {
-    content(certificate.public_key().raw).and_then(content) == Some(algorithm.public_key_alg_id().as_ref())
+fn fits_public_key(
+    algorithm: &dyn SignatureVerificationAlgorithm,
+    certificate: &X509Certificate<'_>,
+) -> bool {
+    der_content(certificate.public_key().raw).and_then(der_content)
+        == Some(algorithm.public_key_alg_id().as_ref())
 }
 
 /// The first value in these bytes of DER, without its tag and length.
-fn content(bytes: &[u8]) -> Option<&[u8]> {
+fn der_content(bytes: &[u8]) -> Option<&[u8]> {
     Any::from_der(bytes).ok().map(|(_, value)| value.data)
 }
 
@@ -157,7 +161,7 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     certificate.subject().as_raw() == certificate.issuer().as_raw()
 }
 
-pub(super) fn limits_names(certificate: &X509Certificate<'_>) -> bool {
+pub(super) fn has_name_constraints(certificate: &X509Certificate<'_>) -> bool {
     !matches!(certificate.name_constraints(), Ok(None))
 }
 

@@ -10,8 +10,8 @@ use rustls::{CertificateError, Error, RootCertStore};
 use x509_parser::prelude::X509Certificate;
 
 use super::certificate::{
-    check_authority, check_extensions, check_issued_by, check_server, is_self_issued, is_version_1,
-    limits_names, parsed, refused,
+    check_authority, check_extensions, check_issued_by, check_server, has_name_constraints, is_self_issued,
+    is_version_1, parsed, refused,
 };
 use super::{CertRules, PROVIDER};
 
@@ -116,7 +116,7 @@ impl<'a> PathSearch<'a> {
         if is_version_1(own) || own.is_ca() {
             let cause = "is of version 1 or has CA:TRUE, and its authority has name constraints; issue one of \
                 version 3 with CA:FALSE";
-            return if self.path[1..].iter().any(limits_names) {
+            return if self.path[1..].iter().any(has_name_constraints) {
                 Err(refused(own, cause))
             } else {
                 Ok(())

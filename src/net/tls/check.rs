@@ -13,7 +13,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, Error, PeerMisbehaved, RootCertStore, SignatureScheme};
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
-use super::certificate::{check_key, check_signature, limits_names, parsed, refused};
+use super::certificate::{check_key, check_signature, has_name_constraints, parsed, refused};
 use super::files::{FileContents, system_authorities};
 use super::{CertRules, PROVIDER, TlsFileError, chain};
 
@@ -35,7 +35,7 @@ pub(crate) struct CertVerifier {
     /// The trusted certificates. A server may also show one of these as its own.
     trusted: Arc<[CertificateDer<'static>]>,
     /// Whether the user has named the trusted certificates. Otherwise they are those of the machine.
-    is_private: bool,
+    has_ca_file: bool,
     /// Whether the public authorities that are built into the program are trusted too.
     trusts_built_in: bool,
 }
@@ -47,17 +47,17 @@ impl CertVerifier {
         rules: CertRules,
         level: VerifyLevel,
     ) -> Result<CertVerifier, TlsFileError> {
-        let is_private = contents.get("ca_file").is_some();
+        let has_ca_file = contents.get("ca_file").is_some();
         let trusted = match level {
             VerifyLevel::Nothing => Vec::new(),
-            _ if is_private => contents.trusted(rules)?,
+            _ if has_ca_file => contents.trusted(rules)?,
             _ => system_authorities()?,
         };
         Ok(CertVerifier {
             rules,
             level,
             trusted: trusted.into(),
-            is_private,
+            has_ca_file,
             trusts_built_in: false,
         })
     }
@@ -101,7 +101,8 @@ impl CertVerifier {
             );
         }
         // Under name constraints the subject doesn't count, because the constraints were never checked against it.
-        let subject_counts = self.rules != CertRules::Go && self.is_private && !path.iter().any(limits_names);
+        let subject_counts =
+            self.rules != CertRules::Go && self.has_ca_file && !path.iter().any(has_name_constraints);
         // Of several common names, libpq reads the first and curl the last.
         let mut common = own.subject().iter_common_name();
         let common = if self.rules == CertRules::Curl {
@@ -136,7 +137,7 @@ impl ServerCertVerifier for CertVerifier {
             match chain::find(own, sent, &self.trusted, self.rules, now) {
                 Ok(path) if self.level == VerifyLevel::OriginAndName => self.name(&path, name)?,
                 Ok(_) => {}
-                Err(_) if self.trusts_built_in && is_public(own, sent, now) => {
+                Err(_) if self.trusts_built_in && is_issued_by_built_in_ca(own, sent, now) => {
                     verify_server_name(&own.try_into()?, name)?;
                 }
                 Err(error) => return Err(error),
@@ -195,7 +196,7 @@ fn covers(common_name: &str, name: &ServerName<'_>) -> bool {
 }
 
 /// Whether one of the built-in public authorities has issued the certificate.
-fn is_public(own: &CertificateDer<'_>, sent: &[CertificateDer<'_>], now: UnixTime) -> bool {
+fn is_issued_by_built_in_ca(own: &CertificateDer<'_>, sent: &[CertificateDer<'_>], now: UnixTime) -> bool {
     let roots: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
     let algorithms = PROVIDER.signature_verification_algorithms.all;
     ParsedCertificate::try_from(own)

@@ -110,7 +110,7 @@ impl FileContents {
             self.trusted(rules)?;
         }
         if self.get("cert_file").is_some() {
-            self.certified(&PROVIDER)?;
+            self.certified_key(&PROVIDER)?;
         }
         Ok(())
     }
@@ -156,13 +156,16 @@ impl FileContents {
         &self,
         provider: &Arc<CryptoProvider>,
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, i64), TlsFileError> {
-        let (own, not_after) = self.certified(provider)?;
+        let (own, not_after) = self.certified_key(provider)?;
         Ok((own.cert, self.key()?, not_after))
     }
 
     /// Our certificate with its key, and when it expires. This function checks that the key matches the certificate.
     /// The same check in rustls would refuse an X.509 version 1 certificate, and only the peer should decide that.
-    pub(super) fn certified(&self, provider: &CryptoProvider) -> Result<(CertifiedKey, i64), TlsFileError> {
+    pub(super) fn certified_key(
+        &self,
+        provider: &CryptoProvider,
+    ) -> Result<(CertifiedKey, i64), TlsFileError> {
         let chain = self.certificates("cert_file", false)?;
         let key = provider.key_provider.load_private_key(self.key()?).map_err(|_| {
             self.error(

@@ -33,7 +33,7 @@ struct SeenFingerprints {
     judged: u64,
     /// New contents that must repeat at the next poll before they are judged: invalid ones, or any with
     /// `only_when_steady`. Perhaps only some of the files had been replaced at the last poll.
-    suspect: Option<u64>,
+    unconfirmed: Option<u64>,
 }
 
 impl<C> FromFiles<C> {
@@ -52,7 +52,7 @@ impl<C> FromFiles<C> {
             current: RwLock::new((Arc::new(config), not_after)),
             seen: Mutex::new(SeenFingerprints {
                 judged: contents.fingerprint(),
-                suspect: None,
+                unconfirmed: None,
             }),
         })
     }
@@ -67,7 +67,7 @@ impl<C> FromFiles<C> {
         }
     }
 
-    pub(super) fn has_files_of(&self, other: &Self) -> bool {
+    pub(super) fn has_same_paths(&self, other: &Self) -> bool {
         self.files == other.files
     }
 
@@ -84,10 +84,10 @@ impl<C: Send + Sync> WatchedFiles for FromFiles<C> {
         let contents = FileContents::read(&self.files);
         let fingerprint = contents.fingerprint();
         if fingerprint == seen.judged {
-            seen.suspect = None;
+            seen.unconfirmed = None;
             return RefreshOutcome::Same;
         }
-        if self.only_when_steady && seen.suspect.replace(fingerprint) != Some(fingerprint) {
+        if self.only_when_steady && seen.unconfirmed.replace(fingerprint) != Some(fingerprint) {
             return RefreshOutcome::Same;
         }
         let refreshed = match (self.make)(&contents) {
@@ -95,15 +95,15 @@ impl<C: Send + Sync> WatchedFiles for FromFiles<C> {
                 *self.current.write() = (Arc::new(config), not_after);
                 RefreshOutcome::Taken
             }
-            Err(_) if seen.suspect != Some(fingerprint) => {
-                seen.suspect = Some(fingerprint);
+            Err(_) if seen.unconfirmed != Some(fingerprint) => {
+                seen.unconfirmed = Some(fingerprint);
                 return RefreshOutcome::Same;
             }
             Err(error) => RefreshOutcome::Refused(error),
         };
         *seen = SeenFingerprints {
             judged: fingerprint,
-            suspect: None,
+            unconfirmed: None,
         };
         refreshed
     }

@@ -97,7 +97,7 @@ pub struct ServerTlsFiles {
 /// TLS towards clients.
 #[derive(Debug)]
 pub struct ServerTls {
-    held: FromFiles<ServerSetup>,
+    watched_config: FromFiles<ServerSetup>,
 }
 
 struct ServerSetup {
@@ -116,14 +116,14 @@ impl ServerTls {
             ("key_file", Some(files.key)),
             ("client_ca_file", files.client_ca),
         ];
-        let held = FromFiles::new(files, |contents| server_config(contents, alpn))?;
-        Ok(ServerTls { held })
+        let watched_config = FromFiles::new(files, |contents| server_config(contents, alpn))?;
+        Ok(ServerTls { watched_config })
     }
 
     /// Whether clients are shown this certificate.
     #[must_use]
     pub fn shows(&self, certificate: &[u8]) -> bool {
-        self.held.get().certificate == certificate
+        self.watched_config.get().certificate == certificate
     }
 
     /// Does the handshake with a client. The caller has to limit the time.
@@ -131,23 +131,24 @@ impl ServerTls {
     /// # Errors
     /// Those of the socket, and `InvalidData` where the client's TLS or certificate is not accepted.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<NetStream> {
-        let tls = ServerConnection::new(Arc::clone(&self.held.get().config)).map_err(io::Error::other)?;
+        let tls =
+            ServerConnection::new(Arc::clone(&self.watched_config.get().config)).map_err(io::Error::other)?;
         Ok(NetStream::tls(TlsSession::open(socket, tls.into()).await?))
     }
 }
 
 impl WatchedFiles for ServerTls {
     fn refresh(&self) -> RefreshOutcome {
-        self.held.refresh()
+        self.watched_config.refresh()
     }
 
     fn not_after(&self) -> Option<i64> {
-        self.held.not_after()
+        self.watched_config.not_after()
     }
 }
 
 fn server_config(contents: &FileContents, alpn: &[&[u8]]) -> BuildResult<ServerSetup> {
-    let (own, not_after) = contents.certified(&PROVIDER)?;
+    let (own, not_after) = contents.certified_key(&PROVIDER)?;
     let certificate = own.cert[0].to_vec();
     let builder = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
         .with_safe_default_protocol_versions()
@@ -205,7 +206,7 @@ impl ClientTlsFiles {
 pub struct ClientTls {
     /// The name that the server's certificate must have. `None` until [`ClientTls::for_host`] has chosen a server.
     name: Option<ServerName<'static>>,
-    held: Arc<FromFiles<ClientConfig>>,
+    watched_config: Arc<FromFiles<ClientConfig>>,
     /// The settings other than the files, including the ALPN protocol. `None` if there are no files to compare.
     settings: Option<(CertRules, VerifyLevel, &'static str)>,
 }
@@ -243,7 +244,7 @@ impl ClientTls {
             .then(|| check(&FileContents(Vec::new())))
             .transpose()?;
         let alpn = files.alpn.unwrap_or("http/1.1");
-        let held = FromFiles::new(files.by_key(), move |contents| {
+        let watched_config = FromFiles::new(files.by_key(), move |contents| {
             client_config(
                 contents,
                 system.clone().map_or_else(|| check(contents), Ok)?,
@@ -252,7 +253,7 @@ impl ClientTls {
         })?;
         Ok(ClientTls {
             name: Some(name),
-            held: Arc::new(held),
+            watched_config: Arc::new(watched_config),
             settings: Some((rules, level, alpn)),
         })
     }
@@ -266,12 +267,12 @@ impl ClientTls {
         alpn: Option<&'static str>,
     ) -> Result<ClientTls, TlsFileError> {
         let name = name.map(server_name).transpose()?;
-        let held = Arc::new(FromFiles::new([], move |_| {
+        let watched_config = Arc::new(FromFiles::new([], move |_| {
             client_config(&contents, check.clone(), alpn)
         })?);
         Ok(ClientTls {
             name,
-            held,
+            watched_config,
             settings: None,
         })
     }
@@ -289,16 +290,18 @@ impl ClientTls {
     fn named(&self, name: Option<ServerName<'static>>) -> ClientTls {
         ClientTls {
             name,
-            held: Arc::clone(&self.held),
+            watched_config: Arc::clone(&self.watched_config),
             settings: self.settings,
         }
     }
 
     /// Whether both show the same certificate, and accept the same servers.
-    pub(crate) fn is_like(&self, other: &ClientTls) -> bool {
-        let has_same_source =
-            self.settings.is_some() && self.settings == other.settings && self.held.has_files_of(&other.held);
-        self.name == other.name && (has_same_source || Arc::ptr_eq(&self.held, &other.held))
+    pub(crate) fn is_equivalent_to(&self, other: &ClientTls) -> bool {
+        let has_same_source = self.settings.is_some()
+            && self.settings == other.settings
+            && self.watched_config.has_same_paths(&other.watched_config);
+        self.name == other.name
+            && (has_same_source || Arc::ptr_eq(&self.watched_config, &other.watched_config))
     }
 
     /// Like [`ClientTls::connect`], on a connection that has begun without TLS.
@@ -322,18 +325,18 @@ impl ClientTls {
             )
         };
         let name = self.name.clone().ok_or_else(nameless)?;
-        let tls = ClientConnection::new(self.held.get(), name).map_err(io::Error::other)?;
+        let tls = ClientConnection::new(self.watched_config.get(), name).map_err(io::Error::other)?;
         Ok(NetStream::tls(TlsSession::open(socket, tls.into()).await?))
     }
 }
 
 impl WatchedFiles for ClientTls {
     fn refresh(&self) -> RefreshOutcome {
-        self.held.refresh()
+        self.watched_config.refresh()
     }
 
     fn not_after(&self) -> Option<i64> {
-        self.held.not_after()
+        self.watched_config.not_after()
     }
 }
 
@@ -361,7 +364,7 @@ fn client_config(
     let (mut config, not_after) = match contents.get("cert_file") {
         None => (builder.with_no_client_auth(), None),
         Some(_) => {
-            let (own, not_after) = contents.certified(&PROVIDER)?;
+            let (own, not_after) = contents.certified_key(&PROVIDER)?;
             let config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
             (config, Some(not_after))
         }

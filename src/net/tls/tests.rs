@@ -71,7 +71,7 @@ impl Folder {
     async fn pair_of_ends(&self) -> (NetStream, Blocking) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let config = Arc::clone(&self.server().held.get().config);
+        let config = Arc::clone(&self.server().watched_config.get().config);
         let far = tokio::task::spawn_blocking(move || Blocking::accept(&listener, config));
         let socket = TcpStream::connect(address).await.unwrap();
         socket.set_nodelay(true).unwrap();
@@ -254,7 +254,7 @@ async fn after_writes_of_the_exact_length_the_peer_can_read_only_what_was_taken(
     let (mut near, mut far) = folder.pair_of_ends().await;
     let body = pattern(8 << 20);
     let mut taken = 0;
-    while let Ok(n) = near.try_write(&body[taken..][..near.exact_len(64 * 1024)]) {
+    while let Ok(n) = near.try_write(&body[taken..][..near.limit_to_one_record(64 * 1024)]) {
         taken += n;
     }
     near.end_writes().unwrap();
@@ -313,15 +313,15 @@ fn refresh_twice(watched: &dyn WatchedFiles) -> RefreshOutcome {
 fn a_pair_replaced_one_after_the_other_is_taken_when_it_fits() {
     let folder = Folder::new();
     let server = folder.server();
-    let before = server.held.get();
+    let before = server.watched_config.get();
     let (cert, key) = folder.pair();
     assert_eq!(refresh_twice(&server), RefreshOutcome::Same);
     std::fs::write(folder.at("cert.pem"), cert).unwrap();
     assert_eq!(server.refresh(), RefreshOutcome::Same, "perhaps the key follows");
-    assert!(Arc::ptr_eq(&before, &server.held.get()));
+    assert!(Arc::ptr_eq(&before, &server.watched_config.get()));
     std::fs::write(folder.at("key.pem"), key).unwrap();
     assert_eq!(server.refresh(), RefreshOutcome::Taken);
-    assert!(!Arc::ptr_eq(&before, &server.held.get()));
+    assert!(!Arc::ptr_eq(&before, &server.watched_config.get()));
     assert_eq!(refresh_twice(&server), RefreshOutcome::Same);
 }
 
@@ -329,7 +329,7 @@ fn a_pair_replaced_one_after_the_other_is_taken_when_it_fits() {
 fn files_that_do_not_fit_are_refused_once_and_the_old_pair_stays() {
     let folder = Folder::new();
     let server = folder.server();
-    let before = server.held.get();
+    let before = server.watched_config.get();
     let (good_cert, good_key) = ["cert.pem", "key.pem"]
         .map(|name| std::fs::read(folder.at(name)).unwrap())
         .into();
@@ -350,7 +350,7 @@ fn files_that_do_not_fit_are_refused_once_and_the_old_pair_stays() {
     }
     std::fs::remove_file(folder.at("cert.pem")).unwrap();
     assert!(matches!(refresh_twice(&server), RefreshOutcome::Refused(invalid) if invalid.key == "cert_file"));
-    assert!(Arc::ptr_eq(&before, &server.held.get()));
+    assert!(Arc::ptr_eq(&before, &server.watched_config.get()));
     std::fs::write(folder.at("cert.pem"), good_cert).unwrap();
     std::fs::write(folder.at("key.pem"), good_key).unwrap();
     assert_eq!(refresh_twice(&server), RefreshOutcome::Taken);

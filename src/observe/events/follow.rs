@@ -19,7 +19,7 @@ pub struct EventSubscriber {
     missed: Option<EventGap>,
     /// Whether the subscriber was told if this instance is active or on standby. That message follows the replayed
     /// events, so that the latest state comes last.
-    knows_ownership: bool,
+    was_told_role: bool,
 }
 
 /// One item that a subscriber receives.
@@ -56,25 +56,25 @@ impl EventBus {
     #[must_use]
     pub fn follow(&self, since: Option<Option<EventPosition>>) -> Option<EventSubscriber> {
         let mut state = self.0.state.lock();
-        if state.followers >= FOLLOWERS_MAX {
+        if state.subscriber_count >= FOLLOWERS_MAX {
             return None;
         }
         if !self.wanted() {
             state.counted_from = state.next;
             self.0.wanted.store(true, Ordering::Relaxed);
         }
-        state.followers += 1;
-        state.next_follower += 1;
+        state.subscriber_count += 1;
+        state.last_subscriber_id += 1;
         let (seen, missed) = match since {
             None => (state.next - 1, None),
             Some(position) => state.resume(position.filter(|position| position.run == self.0.run)),
         };
         Some(EventSubscriber {
             events: self.clone(),
-            id: state.next_follower,
+            id: state.last_subscriber_id,
             seen,
             missed,
-            knows_ownership: false,
+            was_told_role: false,
         })
     }
 }
@@ -155,7 +155,7 @@ impl EventSubscriber {
             self.seen = event.sequence;
             return Some((SubscriberMessage::Event(Arc::clone(event)), remarks.clone()));
         }
-        if !std::mem::replace(&mut self.knows_ownership, true)
+        if !std::mem::replace(&mut self.was_told_role, true)
             && let Some((at_ms, what)) = state.ownership.clone()
         {
             return plain(SubscriberMessage::Ownership { at_ms, what });
@@ -168,7 +168,7 @@ impl Drop for EventSubscriber {
     fn drop(&mut self) {
         let mut state = self.events.0.state.lock();
         state.waiting.retain(|(id, _)| *id != self.id);
-        state.followers -= 1;
-        state.left_at = Instant::now();
+        state.subscriber_count -= 1;
+        state.last_unsubscribe_at = Instant::now();
     }
 }

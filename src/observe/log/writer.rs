@@ -124,9 +124,9 @@ pub struct LogWriter {
     /// How many dropped lines the log has reported.
     reported: u64,
     /// The last write ended in the middle of a line.
-    torn: bool,
+    ends_mid_line: bool,
     /// The log has reported that the file can't be opened again.
-    has_reported_reopen: bool,
+    has_reported_reopen_error: bool,
 }
 
 /// The size of a write when many lines wait.
@@ -140,8 +140,8 @@ impl LogWriter {
             state,
             batch: Vec::new(),
             reported: 0,
-            torn: false,
-            has_reported_reopen: false,
+            ends_mid_line: false,
+            has_reported_reopen_error: false,
         }
     }
 
@@ -153,12 +153,12 @@ impl LogWriter {
             .target
             .reopen_if_moved(self.state.reopen.swap(false, Ordering::Relaxed));
         if let Err(error) = &followed
-            && !self.has_reported_reopen
+            && !self.has_reported_reopen_error
         {
             let line = self.style.not_opened(&error.to_string());
             self.put(line.as_bytes());
         }
-        self.has_reported_reopen = followed.is_err();
+        self.has_reported_reopen_error = followed.is_err();
         let batch = std::mem::take(&mut self.batch);
         if self.put(&batch) {
             self.report_dropped();
@@ -180,8 +180,8 @@ impl LogWriter {
 
     /// Writes whole lines. Returns false if some of them are lost.
     fn put(&mut self, lines: &[u8]) -> bool {
-        if self.torn && self.target.write(b"\n").is_ok() {
-            self.torn = false;
+        if self.ends_mid_line && self.target.write(b"\n").is_ok() {
+            self.ends_mid_line = false;
         }
         let mut left = lines;
         while !left.is_empty() {
@@ -189,7 +189,8 @@ impl LogWriter {
                 Ok(taken @ 1..) => left = &left[taken..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Ok(_) | Err(_) => {
-                    self.torn |= left.len() < lines.len() && lines[lines.len() - left.len() - 1] != b'\n';
+                    self.ends_mid_line |=
+                        left.len() < lines.len() && lines[lines.len() - left.len() - 1] != b'\n';
                     let lost = memchr::memchr_iter(b'\n', left).count() as u64;
                     self.state.unwritten.fetch_add(lost, Ordering::Relaxed);
                     return false;

@@ -62,11 +62,11 @@ impl<V> FairMap<V> {
 
     /// Makes an entry the newest of `share`. `new` gives its value if the entry doesn't exist.
     pub(super) fn touch(&mut self, key: u64, share: ShareId, new: impl FnOnce() -> V) -> &mut V {
-        self.touch_and(key, share, new, drop)
+        self.touch_with_on_evict(key, share, new, drop)
     }
 
     /// Like [`FairMap::touch`]. If an entry is evicted to make room, `on_evict` gets its value.
-    pub(super) fn touch_and(
+    pub(super) fn touch_with_on_evict(
         &mut self,
         key: u64,
         share: ShareId,

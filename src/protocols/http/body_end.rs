@@ -33,7 +33,7 @@ pub(crate) enum PayloadEncoding {
 
 /// Suffixes of header names that can change where a body ends. Such a header may state another length, make the backend
 /// unpack the body, or name another source for the data.
-const UNUSUAL_FIELDS: &[&str] = &["-length", "-size", "-extract", "-source", "-from", "-rename"];
+const BODY_CHANGING_SUFFIXES: &[&str] = &["-length", "-size", "-extract", "-source", "-from", "-rename"];
 /// Prefixes of the media types that a backend stores without parsing them.
 const PLAIN_TYPES: &[&str] = &[
     "application/octet-stream",
@@ -66,7 +66,7 @@ impl BodyEnd {
                 payload_hash = Some(field.value);
             } else if is_named(field.name, b"x-amz-decoded-content-length") && object_length.is_none() {
                 object_length = Some(field.value);
-            } else if is_unusual(field.name) {
+            } else if may_change_body_end(field.name) {
                 return BodyEnd::Unknown;
             }
         }
@@ -106,14 +106,17 @@ fn begins_with_any(text: &[u8], beginnings: &[&str]) -> bool {
     })
 }
 
-fn is_unusual(name: &str) -> bool {
+fn may_change_body_end(name: &str) -> bool {
     // The last letter rules out most fields.
     let last_letter = name.bytes().last().map(|byte| byte.to_ascii_lowercase());
-    if !UNUSUAL_FIELDS.iter().any(|end| end.bytes().last() == last_letter) {
+    if !BODY_CHANGING_SUFFIXES
+        .iter()
+        .any(|end| end.bytes().last() == last_letter)
+    {
         return false;
     }
     let last_word = &name[name.bytes().rposition(|byte| byte == b'-').unwrap_or(0)..];
-    UNUSUAL_FIELDS
+    BODY_CHANGING_SUFFIXES
         .iter()
         .any(|end| last_word.eq_ignore_ascii_case(end))
 }

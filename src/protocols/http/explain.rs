@@ -114,7 +114,7 @@ fn find_client(
 ) -> IpAddr {
     let proxies = &explained.listener.access.proxies;
     let from = explained.asked.from;
-    if !proxies.includes(from) {
+    if !proxies.is_trusted_ip(from) {
         return from;
     }
     let client = proxies.client(from, head.fields);

@@ -61,7 +61,7 @@ impl<'g> CheckedHttpLogin<'g> {
 
     /// Whether the request's tokens count, so that they may raise a resource's highest token. They don't for a
     /// read-only client, or for a presigned URL that only reads.
-    pub(super) fn may_raise(&self, claims: &RequestClaims) -> bool {
+    pub(super) fn tokens_count(&self, claims: &RequestClaims) -> bool {
         !self.client.is_read_only
             && (!self.is_presigned || claims.writes_unmatched() || claims.all().any(|claim| claim.write))
     }

@@ -105,7 +105,7 @@ impl Protocol for Http {
     fn core(gate: &HttpGate) -> HttpCore {
         HttpCore {
             pool: gate.pool(),
-            spaces: Mutex::default(),
+            spare_workspaces: Mutex::default(),
         }
     }
 
@@ -153,22 +153,22 @@ pub struct HttpCore {
     pool: UpstreamPool,
     /// Spare workspaces for streams of HTTP/2.
     #[expect(clippy::vec_box, reason = "they are lent, and moved as a pointer")]
-    spaces: Mutex<Vec<Box<RequestWorkspace>>>,
+    spare_workspaces: Mutex<Vec<Box<RequestWorkspace>>>,
 }
 
 /// How many spare workspaces a core keeps.
-const SPACES_MAX: usize = 512;
+const SPARE_WORKSPACES_MAX: usize = 512;
 
 impl HttpCore {
-    fn lend_space(&self) -> Box<RequestWorkspace> {
-        self.spaces.lock().pop().unwrap_or_default()
+    fn take_workspace(&self) -> Box<RequestWorkspace> {
+        self.spare_workspaces.lock().pop().unwrap_or_default()
     }
 
-    fn take_space_back(&self, mut space: Box<RequestWorkspace>) {
+    fn return_workspace(&self, mut space: Box<RequestWorkspace>) {
         space.reset();
-        let mut spaces = self.spaces.lock();
-        if spaces.len() < SPACES_MAX {
-            spaces.push(space);
+        let mut spare_workspaces = self.spare_workspaces.lock();
+        if spare_workspaces.len() < SPARE_WORKSPACES_MAX {
+            spare_workspaces.push(space);
         }
     }
 }

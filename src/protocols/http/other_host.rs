@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::gate::RefusedHost;
-use crate::wire::refusal::OTHER_HOST;
+use crate::wire::refusal::HOST_NOT_ALLOWED;
 
 /// The response to a client that began with the bytes `start`. A listener for S3 answers with the XML of S3.
 pub(super) fn response(host: &RefusedHost, start: &[u8], is_s3: bool) -> Vec<u8> {
@@ -16,7 +16,7 @@ pub(super) fn response(host: &RefusedHost, start: &[u8], is_s3: bool) -> Vec<u8>
         false => ("problem+json", problem(detail)),
     };
     format!(
-        "HTTP/1.1 403 Forbidden\r\nFencegate-Reason: {OTHER_HOST}\r\nFencegate-Detail: {detail}\r\n\
+        "HTTP/1.1 403 Forbidden\r\nFencegate-Reason: {HOST_NOT_ALLOWED}\r\nFencegate-Detail: {detail}\r\n\
          Content-Type: application/{kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{}",
         body.len(),
         if start.starts_with(b"HEAD ") { "" } else { &body }
@@ -26,18 +26,18 @@ pub(super) fn response(host: &RefusedHost, start: &[u8], is_s3: bool) -> Vec<u8>
 
 fn s3_error(detail: &str) -> String {
     format!(
-        "<Error><Code>AccessDenied</Code><Message>fencegate: {detail}</Message><Reason>{OTHER_HOST}</Reason>\
+        "<Error><Code>AccessDenied</Code><Message>fencegate: {detail}</Message><Reason>{HOST_NOT_ALLOWED}</Reason>\
          <Applied>no</Applied></Error>\n"
     )
 }
 
 fn problem(detail: &str) -> String {
     let problem = json!({
-        "type": format!("urn:fencegate:{OTHER_HOST}"),
+        "type": format!("urn:fencegate:{HOST_NOT_ALLOWED}"),
         "title": "This host may not connect",
         "status": 403,
         "detail": detail,
-        "reason": OTHER_HOST,
+        "reason": HOST_NOT_ALLOWED,
         "applied": "no",
     });
     format!("{problem}\n")

@@ -18,9 +18,9 @@ pub struct RequestOrigin {
     /// The request came with TLS.
     is_secure: bool,
     /// What a load balancer says in `X-Forwarded-Host`; empty without that field.
-    front_host: String,
+    forwarded_host: String,
     /// Whether the client has used TLS, which a load balancer may have ended.
-    front_is_secure: bool,
+    client_used_tls: bool,
 }
 
 /// The scheme, the host and the port of a URL.
@@ -36,27 +36,27 @@ impl RequestOrigin {
     /// Records the origin of a request. A client that lies here only misleads itself.
     pub fn record(&mut self, head: &RequestHead<'_, '_>, is_secure: bool) {
         head.host.clone_into(&mut self.host);
-        self.front_host.clear();
+        self.forwarded_host.clear();
         self.is_secure = is_secure;
-        self.front_is_secure = is_secure;
+        self.client_used_tls = is_secure;
         // Backwards, because the first value comes from the proxy that is nearest to the client.
         for field in head.fields.iter().rev() {
             if field.name.eq_ignore_ascii_case("x-forwarded-proto") {
-                self.front_is_secure = first(field.value).eq_ignore_ascii_case("https");
+                self.client_used_tls = first(field.value).eq_ignore_ascii_case("https");
             } else if field.name.eq_ignore_ascii_case("x-forwarded-host") {
-                first(field.value).clone_into(&mut self.front_host);
+                first(field.value).clone_into(&mut self.forwarded_host);
             }
         }
     }
 
     /// `SCHEME://HOST`, as the client knows the gate. `None` unless the host is a plain name or address.
     pub(super) fn url(&self) -> Option<String> {
-        let host = match self.front_host.is_empty() {
+        let host = match self.forwarded_host.is_empty() {
             true => &self.host,
-            false => &self.front_host,
+            false => &self.forwarded_host,
         };
-        let scheme = if self.front_is_secure { "https" } else { "http" };
-        UrlOrigin::read(self.front_is_secure, host).map(|_| format!("{scheme}://{host}"))
+        let scheme = if self.client_used_tls { "https" } else { "http" };
+        UrlOrigin::read(self.client_used_tls, host).map(|_| format!("{scheme}://{host}"))
     }
 
     /// Whether a redirect to this URL would count as leading back to the gate.
@@ -89,7 +89,7 @@ impl RequestOrigin {
             return false;
         }
         let (is_secure, rest) = match before_query.split_once("//") {
-            Some(("", rest)) => (self.front_is_secure, rest),
+            Some(("", rest)) => (self.client_used_tls, rest),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http:") => (false, rest),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https:") => (true, rest),
             // Without a colon in its first segment, the location is only a path.
@@ -103,10 +103,10 @@ impl RequestOrigin {
     }
 
     fn is_gate(&self, target: UrlOrigin<'_>, bind: SocketAddr) -> bool {
-        let named = match self.front_host.is_empty() {
-            true => [UrlOrigin::read(self.front_is_secure, &self.host), None],
+        let named = match self.forwarded_host.is_empty() {
+            true => [UrlOrigin::read(self.client_used_tls, &self.host), None],
             false => [
-                UrlOrigin::read(self.front_is_secure, &self.front_host),
+                UrlOrigin::read(self.client_used_tls, &self.forwarded_host),
                 UrlOrigin::read(self.is_secure, &self.host),
             ],
         };

@@ -45,7 +45,7 @@ pub(super) fn check_unsigned(head: &RequestHead<'_, '_>) -> Result<(), HttpRefus
         .chain(query.as_deref())
         .any(signs_referer)
     {
-        true => Err(HttpRefusal::new(Reason::NotAllowed, SIGNED)),
+        true => Err(HttpRefusal::new(Reason::NotAllowed, REFERER_IS_SIGNED)),
         false => Ok(()),
     }
 }
@@ -61,7 +61,7 @@ fn signs_referer(text: &[u8]) -> bool {
 }
 
 const FIELD: &[u8] = b"Referer:";
-const SIGNED: &str = "the gate needs the field Referer for the store's lock-down, but this write has signed its own; leave that \
+const REFERER_IS_SIGNED: &str = "the gate needs the field Referer for the store's lock-down, but this write has signed its own; leave that \
     field out, in Hadoop with fs.s3a.audit.referrer.enabled=false";
 
 #[cfg(test)]

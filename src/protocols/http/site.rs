@@ -31,7 +31,7 @@ impl VirtualHost<'_> {
     ///
     /// # Errors
     /// The client has signed for another site, or for a bucket in the host.
-    pub(super) fn name_in(self, head: &mut Vec<u8>, gate: &str) -> Result<(), HttpRefusal> {
+    pub(super) fn rewrite_request_head(self, head: &mut Vec<u8>, gate: &str) -> Result<(), HttpRefusal> {
         if self.is_signed {
             return match self.refuses(gate) {
                 true => Err(HttpRefusal::new(Reason::NotAllowed, OTHER_HOST)),
@@ -57,7 +57,7 @@ impl VirtualHost<'_> {
     }
 
     /// The head of a response with the gate's URLs in place of the site's. `None` if it has no URL of the site.
-    pub(super) fn replace_in(
+    pub(super) fn rewrite_response_head(
         self,
         head: &[u8],
         origin: &RequestOrigin,
@@ -67,7 +67,7 @@ impl VirtualHost<'_> {
         // A client may know the gate under the store's own name. A URL with that name could lead to the gate or to the
         // store, so a redirect then gets only a path.
         let is_sure = |url: &String| after_host(url, self.host).is_none() && origin.has(url, listener);
-        self.with_gate(head, || {
+        self.rewrite_locations(head, || {
             origin
                 .url()
                 .filter(|url| !status.starts_with(b"3") || is_sure(url))
@@ -76,7 +76,7 @@ impl VirtualHost<'_> {
 
     /// Replaces the site in `Location` and `Content-Location` by the `SCHEME://HOST` that `gate` returns. If `gate`
     /// returns `None`, the URLs become paths, which some clients can't follow.
-    fn with_gate(self, head: &[u8], gate: impl Fn() -> Option<String>) -> Option<Vec<u8>> {
+    fn rewrite_locations(self, head: &[u8], gate: impl Fn() -> Option<String>) -> Option<Vec<u8>> {
         with_fields(head, |name, value| {
             if !matches!(name, "location" | "content-location") {
                 return None;
@@ -94,7 +94,7 @@ impl VirtualHost<'_> {
 
 /// For an HTTP/1.0 client that has named no host: sets `Host` in the head to the host of the store's URL.
 #[cold]
-pub(super) fn name_store_in(head: &mut Vec<u8>, store: &UpstreamUrl) {
+pub(super) fn set_host_to_store(head: &mut Vec<u8>, store: &UpstreamUrl) {
     let UpstreamTarget::Tcp { .. } = store.target else {
         return;
     };
@@ -161,7 +161,7 @@ mod tests {
             )
         };
         let mut head = request("gate:8080", "HTTP://Gate:8080").into_bytes();
-        SITE.name_in(&mut head, "gate:8080").unwrap();
+        SITE.rewrite_request_head(&mut head, "gate:8080").unwrap();
         assert_eq!(head, request("files.test", "https://files.test").as_bytes());
     }
 
@@ -177,7 +177,7 @@ mod tests {
         ] {
             let head = |location| format!("HTTP/1.1 301 \r\nLocation: {location}\r\n\r\n").into_bytes();
             assert_eq!(
-                SITE.with_gate(&head(location), || None),
+                SITE.rewrite_locations(&head(location), || None),
                 wanted.map(head),
                 "{location}"
             );

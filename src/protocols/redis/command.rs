@@ -80,7 +80,7 @@ impl<'w> ConnectionCommand<'w> {
 
     /// Whether the gate accepts the command in a transaction. It refuses names, users and subscriptions
     /// there, because they would take effect only with `EXEC`, or change the reply to it.
-    pub fn fits_a_transaction(self) -> bool {
+    pub fn is_allowed_in_transaction(self) -> bool {
         matches!(
             self,
             Self::Fence

@@ -84,7 +84,7 @@ pub enum ControlError {
     Broken(#[from] io::Error),
     /// A Redis server does not answer like this.
     #[error("the store's answer to {what} doesn't look like the answer of a Redis server")]
-    NoServer {
+    NotRedis {
         /// The command that was sent.
         what: &'static str,
     },
@@ -107,7 +107,7 @@ impl ControlError {
     /// The refusal for a client's command that depended on the failed query.
     pub(super) fn refusal(&self) -> RedisRefusal {
         let is_misconfigured = match self {
-            ControlError::NoServer { .. } => true,
+            ControlError::NotRedis { .. } => true,
             ControlError::Refused { text, .. } => lacks_rights(text.as_bytes()),
             ControlError::NoConn(_)
             | ControlError::TimedOut(_)
@@ -126,7 +126,7 @@ impl ControlError {
             ControlError::NoConn(PoolError::Unreachable(error)) => {
                 return UpstreamProbeError::unreachable(error, secured);
             }
-            ControlError::Broken(_) | ControlError::NoServer { .. } => {
+            ControlError::Broken(_) | ControlError::NotRedis { .. } => {
                 "; upstream.url has to lead to a Redis server; if the server uses TLS, set upstream.tls"
             }
             ControlError::TimedOut(_) => {
@@ -188,7 +188,7 @@ impl ControlConnection {
     }
 
     /// Ties the queries to the server with this `run_id`. They fail if they can't reach that server.
-    pub(super) fn for_run(self, run: Option<Arc<str>>) -> ControlConnection {
+    pub(super) fn for_run_id(self, run: Option<Arc<str>>) -> ControlConnection {
         ControlConnection { run, ..self }
     }
 
@@ -271,7 +271,7 @@ impl ControlConnection {
     /// Sends one query on a separate connection, which is closed after the reply.
     pub(super) async fn query_once(&self, query: &[&[u8]]) -> Result<RespValue, ControlError> {
         self.with_timeout(async {
-            let mut conn = self.logged_in().await?;
+            let mut conn = self.connect_and_log_in().await?;
             let reply = exchange(&mut conn, query).await?;
             conn.close();
             Ok(reply)
@@ -327,7 +327,7 @@ impl ControlConnection {
         answered.unwrap_or(Err(ControlError::TimedOut(self.shared.timeout)))
     }
 
-    async fn logged_in(&self) -> Result<UpstreamConn, ControlError> {
+    async fn connect_and_log_in(&self) -> Result<UpstreamConn, ControlError> {
         let mut conn = self
             .shared
             .pool
@@ -340,7 +340,7 @@ impl ControlConnection {
     }
 
     async fn open(&self) -> Result<OpenControlConnection, ControlError> {
-        let mut conn = self.logged_in().await?;
+        let mut conn = self.connect_and_log_in().await?;
         let reply = exchange(&mut conn, &[b"COMMAND"]).await?;
         let table = tables::read(&reply).ok_or_else(|| refused("COMMAND", &reply))?;
         tracing::debug!(commands = table.len(), "the store's commands are read");
@@ -351,21 +351,21 @@ impl ControlConnection {
             pinged_at: None,
             run: ServerRunId::NotAsked,
         };
-        self.check_run(&mut connection).await?;
+        self.check_run_id(&mut connection).await?;
         Ok(connection)
     }
 
     /// Whether an already open connection leads to the server with the required `run_id`.
     async fn fits(&self, connection: &mut OpenControlConnection) -> bool {
         matches!(
-            with_silence_timeout(self.check_run(connection)).await,
+            with_silence_timeout(self.check_run_id(connection)).await,
             Some(Ok(()))
         )
     }
 
     /// Checks that the connection leads to the session's server. It sends `INFO` only if the session's `run_id` is known,
     /// so a proxy that closes a connection after `INFO` never gets that command.
-    async fn check_run(&self, connection: &mut OpenControlConnection) -> Result<(), ControlError> {
+    async fn check_run_id(&self, connection: &mut OpenControlConnection) -> Result<(), ControlError> {
         if self.run.is_some() && matches!(connection.run, ServerRunId::NotAsked) {
             let info = exchange(&mut connection.conn, INFO).await?;
             connection.run = match run_id(&info) {
@@ -454,7 +454,7 @@ async fn read_reply(conn: &mut UpstreamConn) -> io::Result<RespValue> {
 
 fn refused(what: &'static str, reply: &RespValue) -> ControlError {
     let RespValue::Error(text) = reply else {
-        return ControlError::NoServer { what };
+        return ControlError::NotRedis { what };
     };
     ControlError::Refused {
         what,

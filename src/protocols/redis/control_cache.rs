@@ -99,7 +99,7 @@ impl SharedControl {
         let fits = |other: &SharedControl| {
             (other.core, other.timeout) == (core, timeout)
                 && (&other.server, &other.user) == (&server, &user)
-                && other.upstream.connects_like(upstream)
+                && other.upstream.can_share_connections_with(upstream)
         };
         gate.listener.shared_values.find_or_add(fits, || {
             let pool = ControlConnection::pool(&gate.listener).with_route(gate.route());

@@ -101,7 +101,7 @@ pub fn explain(
     }
     let mut scratch = RedisScratch::default();
     rules.extract(&rule_input, keys.of(&words, write), &mut scratch);
-    if keys == CommandKeys::Withheld {
+    if keys == CommandKeys::NotReported {
         rules.refuse_unknown_keys(&rule_input, &mut scratch);
     }
     for claim in scratch.claims.all() {
@@ -134,7 +134,7 @@ fn of_scope(rules: &RedisRules, words: &[&[u8]]) -> Option<&'static str> {
         return None;
     }
     let command = ConnectionCommand::read(words)?;
-    Some(match (command, rules.takes_tokens_of_connections()) {
+    Some(match (command, rules.accepts_connection_tokens()) {
         (ConnectionCommand::Fence, false) => {
             "handled by the gate: as the first command after MULTI, it presents the token of this transaction; elsewhere it is refused (scope: transaction)"
         }

@@ -20,7 +20,7 @@ pub enum CommandKeys {
     /// The server knows of no keys, but the command could touch any.
     Unknown,
     /// The command may name keys, and the server doesn't say which.
-    Withheld,
+    NotReported,
 }
 
 impl CommandKeys {
@@ -38,14 +38,14 @@ impl CommandKeys {
         match self {
             CommandKeys::At(places) => places.is_empty(),
             CommandKeys::Named(keys) => keys.is_empty(),
-            CommandKeys::Unknown | CommandKeys::Withheld => true,
+            CommandKeys::Unknown | CommandKeys::NotReported => true,
         }
     }
 
     /// Whether the command could touch any key.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
-        matches!(self, CommandKeys::Unknown | CommandKeys::Withheld)
+        matches!(self, CommandKeys::Unknown | CommandKeys::NotReported)
     }
 
     /// Each key of a command with these words. A command that is not a write changes none.
@@ -57,7 +57,7 @@ impl CommandKeys {
         let (places, named): (&[_], &[_]) = match self {
             CommandKeys::At(places) => (places, &[]),
             CommandKeys::Named(keys) => (&[], keys),
-            CommandKeys::Unknown | CommandKeys::Withheld => (&[], &[]),
+            CommandKeys::Unknown | CommandKeys::NotReported => (&[], &[]),
         };
         let places = places
             .iter()
@@ -78,7 +78,7 @@ pub async fn query_keys(control: &ControlConnection, words: &[&[u8]]) -> Result<
     // The table lists a renamed command only under its original name. `COMMAND INFO` finds it by its new one.
     let info = control.exchange(&[b"COMMAND", b"INFO", words[0]]).await?;
     if !matches!(info, RespValue::List(_)) {
-        return Ok(CommandKeys::Withheld);
+        return Ok(CommandKeys::NotReported);
     }
     let entry = tables::read_one(&info);
     let Some(command) = entry
@@ -96,7 +96,7 @@ pub async fn query_keys(control: &ControlConnection, words: &[&[u8]]) -> Result<
         }
         // The table gives only a range of key positions, which the gate can't apply. The server would use the same
         // range.
-        _ if command.range.0 != 0 => Ok(CommandKeys::Withheld),
+        _ if command.range.0 != 0 => Ok(CommandKeys::NotReported),
         // The server knows of no keys, and `COMMAND GETKEYS` would show the command's words in its logs.
         _ => Ok(CommandKeys::Unknown),
     }
@@ -114,7 +114,7 @@ async fn query_movable_keys(
             .exchange(&[&[&b"COMMAND"[..], query], words].concat())
             .await?;
         if let Some(mut keys) = read_keys(&reply) {
-            if command.understates(keys.iter().map(|(_, changes)| *changes)) {
+            if command.is_write_without_written_keys(keys.iter().map(|(_, changes)| *changes)) {
                 keys.iter_mut().for_each(|(_, changes)| *changes = true);
             }
             return Ok(CommandKeys::Named(keys));
@@ -125,7 +125,7 @@ async fn query_movable_keys(
             return Ok(CommandKeys::Unknown);
         }
     }
-    Ok(CommandKeys::Withheld)
+    Ok(CommandKeys::NotReported)
 }
 
 /// Each key, and whether the command may change it. A key counts as changed unless it has the flag `RO`.

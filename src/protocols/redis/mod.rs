@@ -51,7 +51,7 @@ use crate::gate::{self, CurrentGate, ExplainQuery, Protocol, RefusedHost};
 use crate::net::WatchedFiles;
 #[doc(hidden)]
 pub use crate::released::names::protocols::redis::*;
-use crate::wire::refusal::OTHER_HOST;
+use crate::wire::refusal::HOST_NOT_ALLOWED;
 
 /// RESP, the protocol of Redis.
 #[derive(Debug)]
@@ -104,7 +104,11 @@ impl Protocol for Redis {
         _: &RedisSettings,
         host: RefusedHost,
     ) -> impl Future<Output = io::Result<()>> + Send + use<> {
-        let error = format!("-FENCED {}: {}\r\n", OTHER_HOST.replace('-', " "), host.detail);
+        let error = format!(
+            "-FENCED {}: {}\r\n",
+            HOST_NOT_ALLOWED.replace('-', " "),
+            host.detail
+        );
         host.respond(|_, _| Some(error.into()))
     }
 
@@ -153,7 +157,7 @@ impl Protocol for Redis {
                 .gate
                 .listener
                 .upstream
-                .takes_sessions_of(&gate.listener.upstream);
+                .can_keep_sessions_of(&gate.listener.upstream);
             if !serving.gate.settings.keeps_login_of(&gate.settings)
                 || !serving.gate.accepts_session_of(gate, peer.ip)
                 || serving.gate.listener.access.checks_logins() && !keeps_server
@@ -174,7 +178,10 @@ impl Protocol for Redis {
     fn follows(gate: &RedisGate, new: &RedisGate) -> bool {
         gate.settings.credentials().is_some()
             || new.listener.access.checks_logins()
-            || new.listener.upstream.takes_sessions_of(&gate.listener.upstream)
+            || new
+                .listener
+                .upstream
+                .can_keep_sessions_of(&gate.listener.upstream)
     }
 
     async fn probe(gate: &RedisGate) -> Result<(), UpstreamProbeError> {

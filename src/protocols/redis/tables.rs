@@ -14,7 +14,7 @@ use crate::wire::resp::RespValue;
 /// `None` if this is not a reply to `COMMAND`.
 pub fn read(reply: &RespValue) -> Option<CommandTable> {
     let mut table = CommandTable::default();
-    let lacks_subcommands = version_6::has_sent(reply);
+    let lacks_subcommands = version_6::is_from_redis_6(reply);
     for entry in reply.list() {
         if let Some(mut command) = command(entry) {
             let own = ConnectionCommand::read(&[command.name.as_bytes()]).is_some();

@@ -10,7 +10,7 @@ use crate::decide::rules::RuleAction;
 pub(super) fn warning_about_name(text: &str) -> Option<String> {
     let name = text.to_ascii_lowercase();
     let (first, below) = name.split_once(' ').unwrap_or((&name, ""));
-    if has(OF_THE_CONNECTION, first) {
+    if has(CONNECTION_COMMANDS, first) {
         return Some(format!(
             "{} is about the connection, and no rule takes it; to forbid it, use an ACL of the server",
             first.to_ascii_uppercase()
@@ -69,7 +69,7 @@ pub(super) fn warning_in_rule(name: &str, has_keys: bool, action: RuleAction) ->
     // denies. There a wrong name would let the real command through.
     let is_strange = || !is_known(name) && !name.contains('.') && warning_about_name(name).is_none();
     let warning = match action {
-        RuleAction::Deny if is_only(name, &[READS, KEYLESS_READS]) => {
+        RuleAction::Deny if is_only_in_lists(name, &[READS, KEYLESS_READS]) => {
             "only reads, and action: deny refuses only writes; to forbid it, use an ACL of the server"
         }
         _ if has_keys && !may_have_keys(name) => {
@@ -97,21 +97,21 @@ pub(super) fn warning_about_passing<'c>(
 }
 
 pub(super) fn may_have_keys(name: &str) -> bool {
-    !is_only(name, &[KEYLESS, KEYLESS_READS])
+    !is_only_in_lists(name, &[KEYLESS, KEYLESS_READS])
 }
 
 /// Whether the name is known, and every command that it covers is in one of these lists.
-fn is_only(name: &str, lists: &[&str]) -> bool {
+fn is_only_in_lists(name: &str, lists: &[&str]) -> bool {
     let is_listed = |known| lists.iter().any(|list| has(list, known));
-    is_known(name) && taken_by(name).all(is_listed)
+    is_known(name) && commands_matching(name).all(is_listed)
 }
 
 fn is_known(name: &str) -> bool {
-    taken_by(name).next().is_some()
+    commands_matching(name).next().is_some()
 }
 
 /// The known commands that a rule for this name takes: the command itself, or its subcommands.
-fn taken_by(name: &str) -> impl Iterator<Item = &'static str> {
+fn commands_matching(name: &str) -> impl Iterator<Item = &'static str> {
     all().filter(move |known| match known.split_once('|') {
         Some(both) => name == both.0 || name.split_once(' ') == Some(both),
         None => name == *known,
@@ -129,7 +129,7 @@ fn has(list: &str, name: &str) -> bool {
 }
 
 /// The gate answers or forwards these commands without applying the rules.
-const OF_THE_CONNECTION: &str = "\
+const CONNECTION_COMMANDS: &str = "\
     auth client command discard echo exec fence hello monitor multi ping psubscribe psync punsubscribe quit \
     replconf reset select ssubscribe subscribe sunsubscribe sync unsubscribe";
 

@@ -31,7 +31,10 @@ pub(super) async fn cancel_until<D: DatabaseDialect>(
 }
 
 /// Ends when a cancelled statement has had its `response_timeout`.
-pub(super) async fn overdue<D: DatabaseDialect>(dialect: &D, gate: &Gate<SqlProtocol<D>>) {
+pub(super) async fn cancelled_statement_timeout<D: DatabaseDialect>(
+    dialect: &D,
+    gate: &Gate<SqlProtocol<D>>,
+) {
     sleep(gate.settings.response_timeout).await;
     // Keep waiting while the cancel is deferred. An uncancelled statement could outlast its time in doubt.
     while dialect.is_cancel_deferred() {

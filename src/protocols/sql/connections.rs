@@ -145,7 +145,7 @@ pub(super) fn drop_own_response(
 }
 
 /// Puts bytes in front of those in a buffer.
-pub(crate) fn put_before(buffer: &mut ByteBuf, bytes: &[u8]) {
+pub(crate) fn prepend_bytes(buffer: &mut ByteBuf, bytes: &[u8]) {
     let all = [bytes, buffer.filled()].concat();
     buffer.clear();
     buffer.end().extend_from_slice(&all);

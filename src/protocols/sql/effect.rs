@@ -4,7 +4,7 @@
 //! instead, and its reason becomes `upstream-failed`.
 
 use crate::base::Reason;
-use crate::base::reason::INTERRUPTED;
+use crate::base::reason::INTERRUPTED_DETAIL;
 
 /// What these statements may have written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,7 +23,7 @@ impl StatementOutcome {
         let doubt = match self {
             _ if matches!(reason, Reason::UpstreamFailed | Reason::UpstreamTimeout) => return (reason, text),
             StatementOutcome::Unknown => UNKNOWN,
-            StatementOutcome::Partial if reason.invites_retry() => INTERRUPTED,
+            StatementOutcome::Partial if reason.invites_retry() => INTERRUPTED_DETAIL,
             StatementOutcome::Partial | StatementOutcome::Nothing => return (reason, text),
         };
         let cause = text.trim_start_matches("fencegate: ");

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::DatabaseDialect;
-use super::cancelling::{CANCEL_MAX, batch_overdue, cancel_until, expired, overdue};
+use super::cancelling::{CANCEL_MAX, batch_overdue, cancel_until, cancelled_statement_timeout, expired};
 use super::connections::{ClientServerLink, SqlSessionEnd, drop_own_response, send_server};
 use super::effect::{StatementOutcome, UNKNOWN};
 use super::final_responses::FinalResponses;
@@ -75,7 +75,7 @@ pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSess
         is_broken,
     };
     let mut effect = StatementOutcome::Nothing;
-    match flight.filter(|flight| flight.is_committed() || holder.is_overruled()) {
+    match flight.filter(|flight| flight.is_committed() || holder.runs_unfenced_under_old_rules()) {
         None => {
             drain.close().await;
             record.ended();
@@ -92,7 +92,7 @@ pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSess
                 biased;
                 settled = drain.settle(&mut last, &signals) => settled,
                 () = ready(()), if is_overdue => Err(if signals.has_batch { SessionDoubt::LongBatch } else { SessionDoubt::Silent }),
-                why = give_up(&dialect, &mut holder, &flight, &signals, refusal.is_some() && !is_broken) => Err(why),
+                why = cancel_until_overdue(&dialect, &mut holder, &flight, &signals, refusal.is_some() && !is_broken) => Err(why),
             };
             match settled {
                 Ok(()) => {
@@ -111,7 +111,7 @@ pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSess
                     drain.close().await;
                     match holder.gap().filter(|_| is_interrupted) {
                         Some(why) => {
-                            holder.leave_running(flight, &mut record, &why);
+                            holder.leave_answered_writes_in_doubt(flight, &mut record, &why);
                             effect = StatementOutcome::Unknown;
                         }
                         None => flight.settle(),
@@ -153,9 +153,9 @@ pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSess
     let (reason, text) = effect.error(refusal.reason, text, "session");
     idle.set_idle();
     let delivery_timeout = if holder.gate().phase.is_closed() {
-        STOPPING_MAX
+        SHUTDOWN_DELIVERY_TIMEOUT
     } else {
-        PAUSE_MAX
+        DELIVERY_TIMEOUT
     };
     let text = (!holder.only_disconnects(refusal.reason)).then_some(&*text);
     drop((holder, dialect));
@@ -198,7 +198,7 @@ impl SessionDoubt {
 
 /// Cancels the session's statements, and returns when the gate stops waiting for their responses. If the client has
 /// left by itself, they may run until a newer holder comes (S8 in `contributing/design.md`).
-async fn give_up<D: DatabaseDialect>(
+async fn cancel_until_overdue<D: DatabaseDialect>(
     dialect: &D,
     holder: &mut SqlHolder<'_, D>,
     flight: &Flight<'_>,
@@ -221,7 +221,7 @@ async fn give_up<D: DatabaseDialect>(
         loop {
             tokio::select! {
                 _ = cancel_until(dialect, &gate, &never) => {}
-                () = overdue(dialect, &gate) => return SessionDoubt::Silent,
+                () = cancelled_statement_timeout(dialect, &gate) => return SessionDoubt::Silent,
                 () = &mut batch_overdue, if signals.has_batch => return SessionDoubt::LongBatch,
                 () = signals.statement_failed.notified() => {}
             }
@@ -340,6 +340,6 @@ impl<C: SqlConversation> ServerDrain<C> {
 }
 
 /// How long the error waits for a client that is paused.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long the error waits for a paused client while the listener shuts down.
-const STOPPING_MAX: Duration = Duration::from_millis(200);
+const SHUTDOWN_DELIVERY_TIMEOUT: Duration = Duration::from_millis(200);

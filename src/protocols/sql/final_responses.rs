@@ -10,7 +10,7 @@ use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 pub struct FinalResponses<C> {
     bytes: Vec<u8>,
     /// The session as the client sees it after these bytes.
-    seen: C,
+    client_view: C,
     /// Further responses are thrown away.
     pub is_full: bool,
     /// A statement may have succeeded whose response is not among these bytes.
@@ -22,16 +22,16 @@ pub struct FinalResponses<C> {
 struct TrailingErrors<C> {
     /// The length of the responses, and the client's view, before the first of these errors.
     len: usize,
-    seen: C,
+    client_view: C,
     /// The last message was an error. The next one only says that the server is ready.
     awaits_ready: bool,
 }
 
 impl<C: SqlConversation> FinalResponses<C> {
-    pub fn new(bytes: Vec<u8>, seen: C) -> Self {
+    pub fn new(bytes: Vec<u8>, client_view: C) -> Self {
         FinalResponses {
             bytes,
-            seen,
+            client_view,
             is_full: false,
             is_incomplete: false,
             failure: None,
@@ -49,7 +49,7 @@ impl<C: SqlConversation> FinalResponses<C> {
             None => {
                 self.failure = is_error.then(|| TrailingErrors {
                     len: self.bytes.len(),
-                    seen: self.seen.clone(),
+                    client_view: self.client_view.clone(),
                     awaits_ready: true,
                 });
             }
@@ -59,22 +59,25 @@ impl<C: SqlConversation> FinalResponses<C> {
     /// Keeps a piece of a response for the client, if there is room.
     pub fn keep(&mut self, piece: &[u8], after: &C) {
         // A message that is partly kept gets more room, because the gate's error can only follow a whole message.
-        let room = KEPT_MAX * if self.seen.is_receiving() { 2 } else { 1 };
+        let room = KEPT_MAX * if self.client_view.is_receiving() { 2 } else { 1 };
         self.is_full |= self.bytes.len() > room;
         self.is_incomplete |= self.is_full && self.failure.is_none();
         if !self.is_full {
             self.bytes.extend_from_slice(piece);
-            self.seen.clone_from(after);
+            self.client_view.clone_from(after);
         }
     }
 
     /// What the statements that get the gate's error may have written. Call it once the server has finished.
     /// `is_aborted` says that the server has undone all their work.
     pub(super) fn effect(&self, is_aborted: bool) -> StatementOutcome {
-        let seen = self.failure.as_ref().map_or(&self.seen, |failure| &failure.seen);
+        let client_view = self
+            .failure
+            .as_ref()
+            .map_or(&self.client_view, |failure| &failure.client_view);
         if self.is_incomplete {
             StatementOutcome::Unknown
-        } else if is_aborted || seen.activity() == ServerActivity::Idle {
+        } else if is_aborted || client_view.activity() == ServerActivity::Idle {
             StatementOutcome::Nothing
         } else {
             StatementOutcome::Partial
@@ -90,7 +93,7 @@ impl<C: SqlConversation> FinalResponses<C> {
     ) -> Option<()> {
         if let Some(failure) = self.failure.take() {
             self.bytes.truncate(failure.len);
-            self.seen = failure.seen;
+            self.client_view = failure.client_view;
         }
         client
             .stream
@@ -101,15 +104,15 @@ impl<C: SqlConversation> FinalResponses<C> {
             let Some(text) = text else {
                 break Vec::new();
             };
-            if self.seen.is_receiving() || self.seen.activity() == ServerActivity::Closing {
+            if self.client_view.is_receiving() || self.client_view.activity() == ServerActivity::Closing {
                 break Vec::new();
             }
-            if let Some(error) = self.seen.error(reason, text) {
+            if let Some(error) = self.client_view.error(reason, text) {
                 break error;
             }
-            match self.seen.peek(client.inbox.filled()).ok()? {
+            match self.client_view.peek(client.inbox.filled()).ok()? {
                 ClientInput::Piece(len) | ClientInput::ForGate(len) => {
-                    self.seen.send(&client.inbox.filled()[..len]);
+                    self.client_view.send(&client.inbox.filled()[..len]);
                     client.inbox.consume(len);
                 }
                 // An idle client has to notice that its server is gone, so that a pool can replace it.

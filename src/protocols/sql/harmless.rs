@@ -10,7 +10,7 @@ pub(super) fn listed<'a>(
     texts: impl Iterator<Item = &'a String>,
 ) -> Option<HarmlessStatements> {
     match protocol {
-        "mysql" => mysql::listed(texts.map(String::as_str)),
-        _ => postgres::listed(texts.map(String::as_str)),
+        "mysql" => mysql::parse_harmless(texts.map(String::as_str)),
+        _ => postgres::parse_harmless(texts.map(String::as_str)),
     }
 }

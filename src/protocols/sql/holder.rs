@@ -34,7 +34,8 @@ use crate::decide::rules::{ClientIdentity, MissingTokenPolicy, RawFieldValue, To
 use crate::gate::admission::{self, Refusal, resource_claim, resource_claims_of};
 use crate::gate::upstream::{ConnPurpose, UpstreamConn};
 use crate::gate::{
-    ClientOrigin, CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, TrackedSession, read_proxy_header,
+    ClientOrigin, CurrentGate, Gate, GateOnCore, OUTDATED_SESSION_MESSAGE, OpenSession, TrackedSession,
+    read_proxy_header,
 };
 use crate::marks::keeper::{FlightCut, Keeper, SessionWatch, WorkGuard, WorkKind};
 use crate::net::NetStream;
@@ -60,7 +61,7 @@ pub struct SqlHolder<'k, D: DatabaseDialect> {
     earlier: Option<Box<EarlierGateEntry<D>>>,
     /// A reload has brought settings under which this session's login would have gone differently.
     must_log_in_again: bool,
-    has_followed_reload: bool,
+    has_been_reloaded: bool,
     /// The object that holds this session's fences and their highest tokens. It is the first of `keepers`.
     keeper: &'k Arc<Keeper>,
     keepers: &'k KeeperChain,
@@ -96,7 +97,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
         open.set_current(true);
         let mut claims = RequestClaims::default();
         let fault = ObjectionKind::Unreadable(Reason::BadRequest, "the client has not logged in");
-        claims.object(RuleObjection::new(fault, None));
+        claims.add_objection(RuleObjection::new(fault, None));
         SqlHolder {
             is_read_only: false,
             began_without_claims: false,
@@ -107,7 +108,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
             tracked: serving.gate.phase.sessions.track(&serving.gate.listener),
             earlier: None,
             must_log_in_again: false,
-            has_followed_reload: false,
+            has_been_reloaded: false,
             current_gate,
             serving,
             keeper: &keepers.first,
@@ -297,7 +298,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     }
 
     /// Whether the session is read-only because it only has tokens of other locks.
-    pub(crate) fn is_foreign(&self) -> bool {
+    pub(crate) fn holds_only_other_locks(&self) -> bool {
         self.is_read_only && self.claims.has_foreign_read()
     }
 
@@ -366,7 +367,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
                 ),
             };
             let objection = RuleObjection::new(fault, Some(rule));
-            Arc::make_mut(&mut self.claims).object(objection);
+            Arc::make_mut(&mut self.claims).add_objection(objection);
         }
     }
 
@@ -377,7 +378,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
             self.busy = (!is_at_rest).then(|| self.keeper.work.busy(WorkKind::Transaction));
         }
         if self.open.poll_outdated(cx).is_ready() {
-            return Poll::Ready(Refusal::new(Reason::Draining, OUTDATED));
+            return Poll::Ready(Refusal::new(Reason::Draining, OUTDATED_SESSION_MESSAGE));
         }
         let Some(Poll::Ready(cut)) = self.watch.as_mut().map(|watch| watch.poll_cut(cx)) else {
             return Poll::Pending;
@@ -427,7 +428,7 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
             ..refusal.event(&self.gate().listener.name, self.origin.client(), self.keeper)
         };
         self.gate()
-            .count_kind_of_refusal(self.subject(), self.claims.rule(), true, &event);
+            .count_refusal_in_traffic(self.subject(), self.claims.rule(), true, &event);
         let write = refusal.concerns_write(&self.claims);
         admission::report(&self.gate().metrics, self.keeper, &self.stated, write, event);
     }

@@ -45,7 +45,7 @@ pub(crate) struct SqlSessionId {
 
 impl SqlSessionId {
     /// Whether both sessions are at the same run of the same server.
-    pub fn has_server_of(&self, other: &SqlSessionId) -> bool {
+    pub fn is_at_same_server(&self, other: &SqlSessionId) -> bool {
         let instances = self.instance.as_ref().zip(other.instance.as_ref());
         self.run == other.run && instances.is_none_or(|(own, other)| own == other)
     }
@@ -86,7 +86,7 @@ pub(crate) struct ProofState {
     /// The session's identity, or why it is unknown. `None` if the gate has not asked.
     pub own: Option<Result<OwnSessionId, Arc<str>>>,
     /// The gate's count of orphaned sessions (those with lost responses) when this session last checked them.
-    pub seen: u64,
+    pub orphan_count_at_last_check: u64,
 }
 
 /// What a session knows of the work that it gives to another process or server.

@@ -29,13 +29,13 @@ impl KillRights {
         }
     }
 
-    pub(super) fn has_own_sessions(&self) -> bool {
+    pub(super) fn can_kill_own_sessions(&self) -> bool {
         self.own_sessions.load(Relaxed)
     }
 
     /// Whether the user may kill all sessions. For some of them it may only be able to see them, and new holders then
     /// wait until those sessions end.
-    pub(super) fn has_all_sessions(&self) -> bool {
+    pub(super) fn can_kill_all_sessions(&self) -> bool {
         self.all_sessions.load(Relaxed)
     }
 }

@@ -43,7 +43,7 @@ pub use self::holder::SqlHolder;
 use self::identity::SqlSessionId;
 pub(crate) use self::kill_rights::KillRights;
 use self::latest::LastValueCache;
-pub(crate) use self::names::{SessionNames, check_login, not_read, shown};
+pub(crate) use self::names::{SessionNames, check_login, shown, unread_name_refusal};
 pub use self::session::ScreenResult;
 pub(crate) use self::session::SqlSession;
 pub use self::settings::{SqlRuleKeys, SqlServerKeys, SqlSessionKeys, SqlSettings, check};
@@ -319,7 +319,9 @@ impl<D: DatabaseDialect> Protocol for SqlProtocol<D> {
 
     /// A session stays with its server.
     fn follows(gate: &Gate<Self>, new: &Gate<Self>) -> bool {
-        new.listener.upstream.takes_sessions_of(&gate.listener.upstream)
+        new.listener
+            .upstream
+            .can_keep_sessions_of(&gate.listener.upstream)
     }
 
     async fn probe(gate: &Gate<Self>) -> Result<(), UpstreamProbeError> {

@@ -44,13 +44,15 @@ impl SessionNames {
     pub fn new<D: DatabaseDialect>(holder: &SqlHolder<'_, D>, reserved: &'static str) -> SessionNames {
         let rules = &holder.gate().settings.rules;
         let own = holder.rule().into_iter().flat_map(DatabaseRule::settings);
-        let of_others = rules.samples().flat_map(DatabaseRule::settings);
-        let names = own.chain(of_others.filter(|(name, source)| has_one_purpose(rules, name, source)));
-        let usual = usual_names::<D>(holder.is_per_transaction()).iter().copied();
+        let of_others = rules.representative_rules().flat_map(DatabaseRule::settings);
+        let names = own.chain(of_others.filter(|(name, source)| is_only_for_gate(rules, name, source)));
+        let usual = other_reserved_names::<D>(holder.is_per_transaction())
+            .iter()
+            .copied();
         let names = ReservedNames::new(names.map(|(name, _)| name).chain([reserved]).chain(usual));
         let harmless = holder
             .rule()
-            .and_then(|rule| rules.former.harmless.get(rule.index));
+            .and_then(|rule| rules.former.harmless_statements.get(rule.index));
         let mut own = SessionNames(Arc::new(RuleNames {
             harmless: listed(D::WORD, harmless.into_iter().flatten()).unwrap_or_default(),
             names,
@@ -110,17 +112,19 @@ pub(crate) fn check_login<D: DatabaseDialect>(
         .iter()
         .filter(|(name, _)| names.has(name) && !is_read(name) && LoginLabel::named(name).is_none());
     match unread.find(|(_, value)| is_other_token(value)) {
-        Some((name, _)) if holder.has_token() => holder.refuse_if_enforced(not_read(Some(rule), name)),
+        Some((name, _)) if holder.has_token() => {
+            holder.refuse_if_enforced(unread_name_refusal(Some(rule), name))
+        }
         Some((name, _)) => holder.refuse_if_enforced(Refusal {
             reason: Reason::MissingToken,
-            ..not_read(Some(rule), name)
+            ..unread_name_refusal(Some(rule), name)
         }),
         None => Ok(()),
     }
 }
 
 /// The refusal of a name that the session's rule doesn't read.
-pub(crate) fn not_read(rule: Option<&DatabaseRule>, name: &[u8]) -> Refusal {
+pub(crate) fn unread_name_refusal(rule: Option<&DatabaseRule>, name: &[u8]) -> Refusal {
     let mut read: Vec<_> = rule
         .into_iter()
         .flat_map(DatabaseRule::settings)
@@ -143,7 +147,7 @@ pub(crate) fn shown(name: &[u8]) -> String {
 }
 
 /// The gate's other names besides that of the token. Those that begin with `fencegate.` need no entry here.
-fn usual_names<D: DatabaseDialect>(is_per_transaction: bool) -> &'static [&'static str] {
+fn other_reserved_names<D: DatabaseDialect>(is_per_transaction: bool) -> &'static [&'static str] {
     match (D::WORD, is_per_transaction) {
         ("mysql", true) => &[
             "fencing_resource",
@@ -171,8 +175,8 @@ const MYSQL_GUARD_SWITCH: &str = "fencing_guard";
 
 /// Whether the name can only be meant for the gate. Clients also set `application_name` and the like for other
 /// reasons, so these belong to the gate only in the sessions of a rule that reads them.
-fn has_one_purpose(rules: &DatabaseRules, name: &str, source: &LoginSource) -> bool {
-    let mut fences = rules.samples().flat_map(|rule| &rule.fences);
+fn is_only_for_gate(rules: &DatabaseRules, name: &str, source: &LoginSource) -> bool {
+    let mut fences = rules.representative_rules().flat_map(|rule| &rule.fences);
     let is_bare_token = source.pattern.is_none() && fences.any(|fence| fence.token == *source);
     name.contains('.') || is_bare_token && !matches!(name, "application_name" | "program_name")
 }

@@ -20,7 +20,7 @@ impl ValueKind for DatabasePatterns {
 
     fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<String> {
         OneOrMore::<Linted<NamePatternText>>::read(reader, item)
-            .map(|patterns| DatabaseRule::any_of(&patterns))
+            .map(|patterns| DatabaseRule::join_patterns(&patterns))
     }
 }
 

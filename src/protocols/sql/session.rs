@@ -22,7 +22,7 @@ use super::connections::{ClientServerLink, SqlSessionEnd, drop_own_response};
 use super::holder::{SqlHolder, SqlSessionRecord};
 use crate::base::buf::BUF_MAX;
 use crate::base::{ByteBuf, Reason};
-use crate::gate::OUTDATED;
+use crate::gate::OUTDATED_SESSION_MESSAGE;
 use crate::gate::upstream::SendOutcome;
 use crate::marks::keeper::Flight;
 use crate::net::{DeadlineTimer, SlowReader};
@@ -162,7 +162,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
         self.write_server()?;
         self.settle();
         self.check_has_quit()?;
-        if self.needs_new_fences() {
+        if self.needs_readmission() {
             Box::pin(self.take_new_rules()).await?;
         }
         self.record_move();
@@ -271,7 +271,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
                     self.has_quit = true;
                     return Ok(());
                 }
-                ClientInput::Early if let Some(len) = self.message_ahead() => self.queue(len),
+                ClientInput::Early if let Some(len) = self.pipelined_message_len() => self.queue(len),
                 ClientInput::Incomplete | ClientInput::Early => return Ok(()),
             }
         }
@@ -337,7 +337,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
     async fn admit_open_flight(&mut self) -> Result<(), SqlSessionEnd> {
         let has_fences = self.has_fences();
         if !self.holder.keeps_fences_under_new_rules() && has_fences {
-            return Err(SqlSessionEnd::new(Reason::Draining, OUTDATED));
+            return Err(SqlSessionEnd::new(Reason::Draining, OUTDATED_SESSION_MESSAGE));
         }
         let mut flight = self.holder.admit_as(&self.link.client.stream, false).await?;
         self.holder.record(&flight, &mut self.record).await?;
@@ -456,7 +456,7 @@ impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
 
     /// Whether an open transaction or pipeline has to be admitted under new rules now, without waiting for its client.
     /// The client may be paused, and a new holder could then not end the transaction, and would wait for its row locks.
-    pub(super) fn needs_new_fences(&self) -> bool {
+    pub(super) fn needs_readmission(&self) -> bool {
         let conversation = &self.link.conversation;
         let must_be_admitted = || match conversation.activity() {
             ServerActivity::Unfinished => true,

@@ -271,7 +271,7 @@ impl SqlRuleKeys {
             .r#match
             .database
             .as_deref()
-            .is_some_and(DatabaseRule::has_several);
+            .is_some_and(DatabaseRule::has_several_patterns);
         if has_list && self.action != RuleAction::Deny {
             let message =
                 "can be a list only with action: deny; write one rule for each database, or a name with *";
@@ -371,7 +371,7 @@ pub fn check<O>(
     let mut former = FormerRules::with_guards(reader.guards())
         .observing(reader.added.only_observes)
         .with_scopes(read.iter().map(|rule| rule.keys.scope));
-    former.harmless = read
+    former.harmless_statements = read
         .iter()
         .map(|rule| rule.keys.harmless_statements.clone().unwrap_or_default())
         .collect();

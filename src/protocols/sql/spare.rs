@@ -10,7 +10,7 @@ use super::DatabaseDialect;
 use super::connections::SqlSessionEnd;
 use super::holder::SqlHolder;
 use crate::decide::rules::verdict::Verdict;
-use crate::gate::admission::{no_connection, resource_claims_of};
+use crate::gate::admission::{no_connection_refusal, resource_claims_of};
 use crate::gate::upstream::{ConnPurpose, PoolError, UpstreamConn};
 
 /// Connects for a login whose token is known.
@@ -25,7 +25,7 @@ pub(crate) async fn connect_for_token<D: DatabaseDialect>(
 
 /// Connects for a client that has said nothing yet. It first waits for a slot, because with a spare connection
 /// only a new holder is served.
-pub(crate) async fn connect_for_anyone<D: DatabaseDialect>(
+pub(crate) async fn connect_before_login<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
 ) -> Result<UpstreamConn, SqlSessionEnd> {
     connect(holder, slot_timeout(holder)).await
@@ -46,14 +46,14 @@ async fn connect<D: DatabaseDialect>(
             connected = pool.connect(ConnPurpose::FencedWrite, wait).await;
         }
     }
-    let server = connected.map_err(|why| no_connection(&core.pool, &why, false))?;
+    let server = connected.map_err(|why| no_connection_refusal(&core.pool, &why, false))?;
     server.stream().keep_alive();
     Ok(server)
 }
 
 /// Call it before the token is compared. If the login is on a spare connection, and its token can't displace an older
 /// session, the login needs a free slot now.
-pub(crate) async fn take_free_slot<D: DatabaseDialect>(
+pub(crate) async fn take_slot_before_admission<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
     server: &mut UpstreamConn,
 ) -> Result<(), SqlSessionEnd> {
@@ -64,7 +64,7 @@ pub(crate) async fn take_free_slot<D: DatabaseDialect>(
 }
 
 /// Call it after the token was admitted. A login on a spare connection waits for the slot of an older session.
-pub(crate) async fn take_freed_slot<D: DatabaseDialect>(
+pub(crate) async fn take_slot_after_admission<D: DatabaseDialect>(
     holder: &SqlHolder<'_, D>,
     server: &mut UpstreamConn,
 ) -> Result<(), SqlSessionEnd> {
@@ -86,7 +86,7 @@ async fn take_slot<D: DatabaseDialect>(
         Duration::ZERO
     };
     let taken = pool.take_over(server, wait).await;
-    taken.map_err(|why| no_connection(pool, &why, raised).into())
+    taken.map_err(|why| no_connection_refusal(pool, &why, raised).into())
 }
 
 /// Whether the session's token may be higher than its resource's highest one. If it is stale instead, the comparison

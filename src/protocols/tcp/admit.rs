@@ -124,7 +124,7 @@ impl TcpSessionContext<'_> {
             self.stated = RawStatement::of(labels.holder.as_deref(), labels.lock.as_deref());
             AdmittedOpening::new(opening, labels, &from, claims)
         });
-        let obeys = move |settings: &TcpSettings| admitted.obeys(&settings.rule);
+        let obeys = move |settings: &TcpSettings| admitted.is_allowed_by(&settings.rule);
         let open = self.gate.sessions.open_unless(from.ip, obeys);
         open.set_current(true);
         open

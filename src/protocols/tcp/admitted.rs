@@ -49,7 +49,7 @@ impl AdmittedOpening {
     }
 
     /// Whether this rule would take the session, and put it under no other fence than it is under already.
-    pub fn obeys(&self, rule: &TcpRule) -> bool {
+    pub fn is_allowed_by(&self, rule: &TcpRule) -> bool {
         let tlvs: Vec<(u8, &[u8])> = self
             .tlvs
             .iter()

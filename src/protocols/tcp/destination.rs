@@ -42,7 +42,7 @@ impl TcpGate {
                 "is not the listener's upstream.url; for several nodes, the listener needs upstream.destinations"
             }
             true if self.is_own(address) => "is an address of the gate itself",
-            true if self.lists(address).await => return Ok(Some(address)),
+            true if self.is_listed_destination(address).await => return Ok(Some(address)),
             true if is_local(address.ip()) => {
                 "is not in upstream.destinations, where a loopback or link-local address must stand as IP:PORT"
             }
@@ -82,7 +82,7 @@ impl TcpGate {
         }
     }
 
-    async fn lists(&self, address: SocketAddr) -> bool {
+    async fn is_listed_destination(&self, address: SocketAddr) -> bool {
         // A name or a listed network must not lead to the gate's own machine, so a local address has to be listed exactly.
         let is_exact =
             |nodes: &AddressSet| nodes.is_one_host() && nodes.name().is_none_or(|name| name == "localhost");

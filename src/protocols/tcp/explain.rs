@@ -35,7 +35,7 @@ pub fn explain(
         &mut scratch.claims,
     );
     let mut lines = ExplainOutput::about(listener);
-    lines.add("session", &opens_with(listener, settings));
+    lines.add("session", &describe_opening(listener, settings));
     lines.add("rule", &format!("{}: takes every session", rule.name));
     lines.add_claims(&scratch, scratch.claims.objection().and(asked.token.as_deref()));
     lines.add_verdict(
@@ -73,7 +73,7 @@ fn presented<'a>(
     }
 }
 
-fn opens_with(listener: &ListenerConfig, settings: &TcpSettings) -> String {
+fn describe_opening(listener: &ListenerConfig, settings: &TcpSettings) -> String {
     let mut parts = Vec::new();
     if settings.accept_proxy {
         parts.push("a PROXY header");

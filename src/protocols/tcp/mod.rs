@@ -125,7 +125,7 @@ impl TcpGate {
             peer: origin.via(),
             ..refusal.event(&self.listener.name, origin.client(), &keeper)
         };
-        self.count_kind_of_refusal(traffic::RequestSubject::Other, Some(0), true, &event);
+        self.count_refusal_in_traffic(traffic::RequestSubject::Other, Some(0), true, &event);
         admission::report(&self.metrics, &keeper, stated, true, event);
     }
 }

@@ -44,7 +44,7 @@ pub enum OpeningError {
     Refused(NetStream, Refusal),
 }
 
-const LATE: &str = "the PROXY header or the preface did not arrive within header_timeout";
+const HEADER_TIMEOUT_TEXT: &str = "the PROXY header or the preface did not arrive within header_timeout";
 
 impl OpenedConnection {
     /// Reads the opening of a new connection. It adds the client's address to `origin` as soon as a PROXY header tells it.
@@ -64,7 +64,7 @@ impl OpenedConnection {
         let mut header = Vec::new();
         if gate.settings.accept_proxy {
             let read = timeout_at(deadline, read_proxy_header(&socket, max, &mut header)).await;
-            match read.unwrap_or(Err(Some(LATE))) {
+            match read.unwrap_or(Err(Some(HEADER_TIMEOUT_TEXT))) {
                 Ok(Some(announced)) => {
                     origin.announced = Some(announced.source);
                     addresses = announced;
@@ -102,7 +102,7 @@ impl OpenedConnection {
                 // A client that waits for the server to speak first sends no preface. That is allowed if the rule lets
                 // a session pass without a token.
                 Err(_elapsed) if rule.may_pass_without_token() && opening.inbox.is_empty() => {}
-                Err(_elapsed) => return Err(OpeningError::new(opening.client, Some(LATE))),
+                Err(_elapsed) => return Err(OpeningError::new(opening.client, Some(HEADER_TIMEOUT_TEXT))),
             }
         }
         Ok(opening)

@@ -23,7 +23,7 @@ use self::store_end::StoreEnd;
 use super::{TcpSessionContext, TcpSettings};
 use crate::base::{ByteBuf, Reason};
 use crate::gate::upstream::{SendOutcome, UpstreamConn};
-use crate::gate::{OUTDATED, OpenSession};
+use crate::gate::{OUTDATED_SESSION_MESSAGE, OpenSession};
 use crate::marks::keeper::{ExpiryWaiter, Flight, FlightCut, FlightWatch};
 use crate::net::{DeadlineTimer, NetStream, SlowReader};
 
@@ -58,11 +58,11 @@ pub struct TcpSession<'a, 'k> {
     /// A newer holder has cut the session, and the gate waits for the backend to close its side.
     was_cut: bool,
     /// The session has been quiet for a while, and has freed its buffers.
-    resting: bool,
+    is_quiet: bool,
     /// The deadline of the present wait already takes the listener's shutdown into account.
-    stopping: bool,
+    wait_knows_shutdown: bool,
     /// The session was ended because the listener closes.
-    stopped: bool,
+    ended_by_shutdown: bool,
 }
 
 /// The direction to the backend.
@@ -133,9 +133,9 @@ impl<'a, 'k> TcpSession<'a, 'k> {
             client_reader: SlowReader::default(),
             backend_reader: SlowReader::default(),
             was_cut: false,
-            resting: false,
-            stopping: false,
-            stopped: false,
+            is_quiet: false,
+            wait_knows_shutdown: false,
+            ended_by_shutdown: false,
         }
     }
 
@@ -160,7 +160,7 @@ impl<'a, 'k> TcpSession<'a, 'k> {
             }
             if moved {
                 self.moved_at = Instant::now();
-                self.resting = false;
+                self.is_quiet = false;
                 busy += 1;
                 if busy % BUSY_MAX == 0 {
                     tokio::task::yield_now().await;
@@ -359,9 +359,12 @@ impl<'a, 'k> TcpSession<'a, 'k> {
     fn end_outdated(&mut self) -> Result<(), TcpRelayError> {
         let is_fenced = self.flight.as_ref().is_some_and(Flight::is_fenced_write);
         if !is_fenced || !self.is_committed() || !self.outbox.is_empty() {
-            return Err(TcpRelayError::Broken(Reason::Draining, OUTDATED.into()));
+            return Err(TcpRelayError::Broken(
+                Reason::Draining,
+                OUTDATED_SESSION_MESSAGE.into(),
+            ));
         }
-        self.context.log_broken(None, OUTDATED, false);
+        self.context.log_broken(None, OUTDATED_SESSION_MESSAGE, false);
         self.drop_client();
         Ok(())
     }

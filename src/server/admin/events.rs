@@ -37,9 +37,9 @@ const TICK: Duration = Duration::from_secs(1);
 /// After so many ticks without an event, the stream sends a comment as a keep-alive.
 const QUIET_TICKS_MAX: u32 = 15;
 /// How many bytes of events are collected for one write.
-const PIECE_BYTES: usize = 16 * 1024;
+const CHUNK_BYTES: usize = 16 * 1024;
 /// The first lines of the stream. `retry` is how long a client should wait before it reconnects, in milliseconds.
-const OPENING: &str = "retry: 2000\n: events of this gate, from here on\n\n";
+const PREAMBLE: &str = "retry: 2000\n: events of this gate, from here on\n\n";
 
 /// `GET /api/v1/events`.
 pub(super) async fn follow(
@@ -65,8 +65,8 @@ pub(super) async fn follow(
     let stream = EventStream {
         subscriber,
         tick,
-        quiet: 0,
-        piece: OPENING.into(),
+        quiet_ticks: 0,
+        chunk: PREAMBLE.into(),
         closed: Box::pin(async move {
             // An error also means that the admin address stops, because the sender is gone.
             let _closed = closed.changed().await;
@@ -90,9 +90,9 @@ struct EventStream {
     subscriber: EventSubscriber,
     tick: Interval,
     /// Ticks since something was written.
-    quiet: u32,
+    quiet_ticks: u32,
     /// The text for the next write.
-    piece: String,
+    chunk: String,
     closed: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
@@ -102,30 +102,30 @@ impl Stream for EventStream {
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let stream = self.get_mut();
         while stream.tick.poll_tick(cx).is_ready() {
-            stream.quiet += 1;
+            stream.quiet_ticks += 1;
         }
-        while stream.piece.len() < PIECE_BYTES
+        while stream.chunk.len() < CHUNK_BYTES
             && let Poll::Ready((message, remarks)) = stream.subscriber.poll_with_remarks(cx)
         {
             write(
-                &mut stream.piece,
+                &mut stream.chunk,
                 &message,
                 &remarks,
                 stream.subscriber.position(),
             );
         }
         // The stream ends only after all events up to the stop are written.
-        if stream.piece.is_empty() && stream.closed.as_mut().poll(cx).is_ready() {
+        if stream.chunk.is_empty() && stream.closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);
         }
-        if stream.piece.is_empty() && stream.quiet >= QUIET_TICKS_MAX {
-            stream.piece.push_str(": alive\n\n");
+        if stream.chunk.is_empty() && stream.quiet_ticks >= QUIET_TICKS_MAX {
+            stream.chunk.push_str(": alive\n\n");
         }
-        if stream.piece.is_empty() {
+        if stream.chunk.is_empty() {
             return Poll::Pending;
         }
-        stream.quiet = 0;
-        Poll::Ready(Some(Ok(std::mem::take(&mut stream.piece).into())))
+        stream.quiet_ticks = 0;
+        Poll::Ready(Some(Ok(std::mem::take(&mut stream.chunk).into())))
     }
 }
 

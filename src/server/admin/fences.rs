@@ -159,7 +159,7 @@ impl FencePageJson {
         read: impl FnOnce() -> Result<FencePage, LedgerError>,
     ) -> Result<FencePageJson, LedgerError> {
         let keeper = admin.keeper();
-        let mut pending = pending(admin, prefix, LIMIT);
+        let mut pending = pending(admin, prefix, LIMIT_DEFAULT);
         // Read the page after the pending changes. A change that ends in between then shows in both, and is not missed.
         let page = read()?;
         let fence = |view: FenceView| match pending.remove(&view.resource) {
@@ -195,7 +195,7 @@ impl FencePageJson {
         let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect();
         let fence = |(name, view)| FenceJson::explained(view, keeper, pending.remove(&name));
         FencePageJson {
-            fences: views.into_iter().take(LIMIT).map(fence).collect(),
+            fences: views.into_iter().take(LIMIT_DEFAULT).map(fence).collect(),
             next: None,
         }
     }
@@ -267,7 +267,11 @@ pub(super) async fn search(
 pub(super) async fn waiting(State(admin): State<AdminState>) -> Result<Json<FencePageJson>, AdminProblem> {
     let fences = blocking(move || {
         let keeper = admin.keeper();
-        FencePageJson::explained(keeper.waiting(LIMIT), &keeper, pending(&admin, "", LIMIT))
+        FencePageJson::explained(
+            keeper.waiting(LIMIT_DEFAULT),
+            &keeper,
+            pending(&admin, "", LIMIT_DEFAULT),
+        )
     });
     Ok(Json(fences.await?))
 }
@@ -347,11 +351,11 @@ pub(super) fn parse_query<T>(query: Result<Query<T>, QueryRejection>) -> Result<
 /// The size of a page: the requested one up to a maximum, or else the default.
 pub(super) fn limit(requested: Option<usize>) -> Result<usize, AdminProblem> {
     match requested {
-        None => Ok(LIMIT),
+        None => Ok(LIMIT_DEFAULT),
         Some(0) => Err(AdminProblem::bad_request("limit: at least 1")),
         Some(n) => Ok(n.min(LIMIT_MAX)),
     }
 }
 
-const LIMIT: usize = 100;
+const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;

@@ -77,7 +77,7 @@ fn check(request: &Request, policy: &AccessPolicy) -> Result<(), AdminProblem> {
     if reads && !path.starts_with("/api/") {
         return Ok(());
     }
-    let host = named_host(request, policy.has_tls)?;
+    let host = validated_host(request, policy.has_tls)?;
     if reads {
         return Ok(());
     }
@@ -87,13 +87,14 @@ fn check(request: &Request, policy: &AccessPolicy) -> Result<(), AdminProblem> {
 }
 
 /// The value of a header, if the request has it exactly once.
-fn only_field(request: &Request, name: header::HeaderName) -> Option<&HeaderValue> {
+fn single_header_value(request: &Request, name: header::HeaderName) -> Option<&HeaderValue> {
     let mut fields = request.headers().get_all(name).iter();
     fields.next().filter(|_| fields.next().is_none())
 }
 
 fn check_token(request: &Request, token: &Secret) -> Result<(), AdminProblem> {
-    let shown = only_field(request, header::AUTHORIZATION).and_then(|field| bearer(field.as_bytes()));
+    let shown =
+        single_header_value(request, header::AUTHORIZATION).and_then(|field| bearer(field.as_bytes()));
     if shown.is_some_and(|shown| token.is(shown)) {
         return Ok(());
     }
@@ -130,8 +131,9 @@ fn check_json(headers: &HeaderMap) -> Result<(), AdminProblem> {
 }
 
 /// The host that the request names. Without TLS it must be this machine.
-fn named_host(request: &Request, has_tls: bool) -> Result<Authority, AdminProblem> {
-    let field = only_field(request, header::HOST).ok_or_else(|| forbidden("send exactly one Host"))?;
+fn validated_host(request: &Request, has_tls: bool) -> Result<Authority, AdminProblem> {
+    let field =
+        single_header_value(request, header::HOST).ok_or_else(|| forbidden("send exactly one Host"))?;
     let host = field
         .to_str()
         .ok()

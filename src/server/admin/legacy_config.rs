@@ -63,19 +63,19 @@ fn add_to_rule(rule: &mut Value, conditions: &[(&str, Value)]) {
         add_nulls(allow, &["client_cert"]);
     }
     add_nulls(rule, &["allow"]);
-    let fences = only_fence(rule).into_iter().collect();
+    let fences = rule_as_fence_entry(rule).into_iter().collect();
     add(rule, "fences", fences);
 }
 
 /// The `resource` and the `token` of a rule, as an entry of `fences`.
-fn only_fence(rule: &Value) -> Option<Value> {
+fn rule_as_fence_entry(rule: &Value) -> Option<Value> {
     let resource = rule.get("resource")?;
     let token = rule.get("token")?;
-    Some(json!({ "resource": respelled(resource), "token": respelled(token) }))
+    Some(json!({ "resource": to_legacy_format(resource), "token": to_legacy_format(token) }))
 }
 
 /// Converts to the format of the first release: a single header without a list, and a TLV's type as a number.
-fn respelled(source: &Value) -> Value {
+fn to_legacy_format(source: &Value) -> Value {
     let mut older = source.clone();
     if let Some([header]) = source["header"].as_array().map(Vec::as_slice) {
         older["header"] = header.clone();

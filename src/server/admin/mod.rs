@@ -189,7 +189,7 @@ fn serves_unfenced(admin: &AdminState) -> bool {
         .any(|(listener, _)| listener.behaviour.serves_unfenced_without_etcd)
         && admin.current_keeper.etcd().belongs_to_group()
         && admin.ready.load(Ordering::SeqCst)
-        && upstreams::have_had_keys(admin)
+        && upstreams::all_roles_received_keys(admin)
 }
 
 /// Why no mark could be saved now. `None` if marks can be saved.
@@ -247,7 +247,7 @@ fn warning_of_empty_start(metrics: &Metrics) -> Option<String> {
 fn readiness(admin: &AdminState) -> (StatusCode, Value) {
     let keeper = admin.keeper();
     let owner = keeper.is_owner();
-    let ready = admin.ready.load(Ordering::SeqCst) && owner && upstreams::have_had_keys(admin);
+    let ready = admin.ready.load(Ordering::SeqCst) && owner && upstreams::all_roles_received_keys(admin);
     let code = if ready {
         StatusCode::OK
     } else {

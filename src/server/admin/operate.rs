@@ -46,7 +46,7 @@ pub(super) async fn raise(
     match tokio::time::timeout(wait_max, raising).await {
         Ok(Ok(())) => Ok(Json(fence_after_change(&admin, resource, token, format).await)),
         Ok(Err(error)) => {
-            let is_floor = keeper.fences.floor_of(&resource, format).is_some();
+            let is_floor = keeper.fences.floor_if_unseen(&resource, format).is_some();
             Err(refusal_problem(&error, &resource, format, is_floor)
                 .with_token(format.show(token).to_string()))
         }
@@ -90,7 +90,7 @@ pub(super) async fn reset(
         reason,
         by: peer.to_string(),
     };
-    match tokio::time::timeout(wait_max, keeper.reset_from(reset, None)).await {
+    match tokio::time::timeout(wait_max, keeper.compare_and_reset(reset, None)).await {
         Ok(Ok(ResetOutcome::MarkChanged)) => {
             Err(AdminProblem::new(StatusCode::CONFLICT, "mark-changed", MARK_CHANGED).about(&resource))
         }

@@ -50,7 +50,7 @@ pub(super) async fn refusals(
         found.sort_by_key(|(one, _)| (Reverse(one.last_ms), one.id));
         let total = found.len();
         if total > limit && query.client.is_none() {
-            thin_out(&mut found);
+            drop_excess_similar(&mut found);
         }
         let shown: Vec<Value> = found.iter().take(limit).map(show_refusal).collect();
         Json(json!({ "refusals": shown, "total": total }))
@@ -74,12 +74,12 @@ impl RefusalsQuery {
             && self
                 .search
                 .as_deref()
-                .is_none_or(|words| mentions(one, remarks, words))
+                .is_none_or(|words| contains_all_words(one, remarks, words))
     }
 }
 
 /// Whether each of the words occurs in some field of the refusal, ignoring case.
-fn mentions(one: &RepeatedRefusal, remarks: &EventRemarks, words: &str) -> bool {
+fn contains_all_words(one: &RepeatedRefusal, remarks: &EventRemarks, words: &str) -> bool {
     let refused = &one.example.refused;
     let mut text = format!(
         "{} {} {}",
@@ -110,7 +110,7 @@ fn mentions(one: &RepeatedRefusal, remarks: &EventRemarks, words: &str) -> bool 
 }
 
 /// Drops similar refusals beyond [`SIMILAR_MAX`], so that a flood from one client doesn't hide the other clients.
-fn thin_out(found: &mut Vec<(RepeatedRefusal, EventRemarks)>) {
+fn drop_excess_similar(found: &mut Vec<(RepeatedRefusal, EventRemarks)>) {
     let mut counts = HashMap::new();
     found.retain(|(one, _)| {
         let refused = &one.example.refused;

@@ -76,13 +76,13 @@ pub(super) async fn reload(
     admin.reloads.send(reload_request).await.map_err(|_| stopping())?;
     match response.await {
         Ok(Ok(reloaded)) => {
-            let has_settled = timeout(OLD_WRITES_WAIT_MAX, old_writes_settle(&admin))
+            let has_settled = timeout(OLD_WRITES_WAIT_MAX, wait_for_old_writes(&admin))
                 .await
                 .is_ok();
             // The response can be large: a new first rule changes the index in the keys of all other rules.
             blocking(move || match has_settled {
                 true => Json(reloaded).into_response(),
-                false => unsettled(&reloaded).into_response(),
+                false => old_writes_problem(&reloaded).into_response(),
             })
             .await
         }
@@ -97,20 +97,20 @@ pub(super) async fn reload(
 
 /// Waits until the writes under old resource names have settled. It also waits for names that an earlier reload has
 /// changed, so that a repeated reload request doesn't report success too early.
-async fn old_writes_settle(admin: &AdminState) {
+async fn wait_for_old_writes(admin: &AdminState) {
     while admin.keeper().has_old_writes() {
-        sleep(OLD_WRITES_PERIOD).await;
+        sleep(OLD_WRITES_POLL_INTERVAL).await;
     }
 }
 
-fn unsettled(reloaded: &ReloadReport) -> AdminProblem {
-    tracing::warn!("{OLD_WRITES}");
-    AdminProblem::new(StatusCode::CONFLICT, "old-writes", OLD_WRITES).with_reloaded(json!(reloaded))
+fn old_writes_problem(reloaded: &ReloadReport) -> AdminProblem {
+    tracing::warn!("{OLD_WRITES_MESSAGE}");
+    AdminProblem::new(StatusCode::CONFLICT, "old-writes", OLD_WRITES_MESSAGE).with_reloaded(json!(reloaded))
 }
 
 /// How long a reload waits for the writes under old names.
 pub(crate) const OLD_WRITES_WAIT_MAX: Duration = Duration::from_secs(45);
 /// How often that wait checks for them.
-const OLD_WRITES_PERIOD: Duration = Duration::from_millis(20);
-const OLD_WRITES: &str = "the new file is in use, but writes under the old name of a resource have not settled. \
+const OLD_WRITES_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const OLD_WRITES_MESSAGE: &str = "the new file is in use, but writes under the old name of a resource have not settled. \
     `fencegate fences list` shows them. Higher tokens wait for them at this gate; reload again to wait longer";

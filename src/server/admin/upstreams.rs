@@ -47,7 +47,7 @@ pub(super) fn have_primaries(admin: &AdminState) -> Option<bool> {
 }
 
 /// Whether each listener with a role has received its temporary keys at least once.
-pub(super) fn have_had_keys(admin: &AdminState) -> bool {
+pub(super) fn all_roles_received_keys(admin: &AdminState) -> bool {
     let gates = admin.gates.load();
     let mut roles = gates.iter().filter_map(|(listener, _)| listener.role.as_ref());
     roles.all(|role| role.has_had_keys())

@@ -144,7 +144,7 @@ impl ProofCoordinator {
     }
 
     /// Whether a probe is expected to bring proof that ends some wait early.
-    pub fn is_coming(&self) -> bool {
+    pub fn expects_early_proof(&self) -> bool {
         let keeper = self.current_keeper.get();
         let now = Instant::now();
         let registry = keeper.orphans();
@@ -158,7 +158,7 @@ impl ProofCoordinator {
         loop {
             let keeper = self.current_keeper.get();
             // Register for the notification before reading the orphans, so that no new one is missed.
-            let opened = keeper.orphans().opened.notified();
+            let opened = keeper.orphans().orphan_added.notified();
             let provers = Arc::clone(&self.state.lock().provers);
             let due = poller.begin_probes(&keeper, &provers);
             drop(provers);
@@ -167,7 +167,7 @@ impl ProofCoordinator {
                 biased;
                 () = opened => poller.hurry(),
                 () = self.changed.notified() => poller.hurry(),
-                () = poller.end_probe() => {}
+                () = poller.finish_next_probe() => {}
                 () = tokio::time::sleep_until(due.into()) => {}
             }
         }

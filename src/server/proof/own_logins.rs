@@ -70,7 +70,7 @@ impl LoginCheckTask {
     async fn run(self, first_result: oneshot::Sender<OwnLoginStatus>) {
         let mut first_result = Some(first_result);
         let mut known = OwnLoginStatus::Works;
-        let mut retry = Backoff::new(TICK, RETRY_PAUSE_MAX);
+        let mut retry = Backoff::new(PASSWORD_POLL_INTERVAL, RETRY_PAUSE_MAX);
         let password = || self.listener.own_password.as_ref().map(OwnPassword::current);
         loop {
             let tried = password();
@@ -90,7 +90,7 @@ impl LoginCheckTask {
             let _nobody_waits = first_result.take().map(|sender| sender.send(found));
             let due = Instant::now() + pause;
             while Instant::now() < due && password() == tried {
-                sleep(TICK).await;
+                sleep(PASSWORD_POLL_INTERVAL).await;
             }
         }
     }
@@ -112,7 +112,7 @@ impl LoginCheckTask {
 }
 
 /// How often a pause checks whether the password has changed. It is also the first pause after a failure.
-const TICK: Duration = Duration::from_secs(1);
+const PASSWORD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The pause after a successful test.
 const HEALTHY_PAUSE: Duration = Duration::from_secs(300);

@@ -26,15 +26,15 @@ pub(super) struct OrphanPoller {
     probes: JoinSet<Vec<ProbeFinding>>,
     /// The URLs that the log has warned of, because they have orphans but belong to no configured backend. A URL stays
     /// here while it has orphans.
-    logged_strays: HashSet<Arc<str>>,
+    logged_unknown_urls: HashSet<Arc<str>>,
 }
 
 /// The scope of a schedule: one backend, and either its own sessions or those of other URLs.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct ProbeScope {
     upstream: String,
-    /// True for the backend's own sessions: see [`OrphanedSession::is_at_home`].
-    is_home: bool,
+    /// True for the backend's own sessions: see [`OrphanedSession::has_home_at`].
+    is_own_url: bool,
 }
 
 /// The timing of the probes in one scope. It exists as long as the scope has orphans.
@@ -66,15 +66,15 @@ impl OrphanPoller {
         let now = Instant::now();
         let mut open = registry.unresolved();
         open.retain(|orphan| orphan.wait(registry, now) != RaiseWait::Over);
-        self.abandon(keeper, provers, &open);
-        self.report_strays(keeper, &open);
+        self.report_orphans_without_prover(keeper, provers, &open);
+        self.report_orphans_without_backend(keeper, &open);
         let scopes = scopes(&open, provers);
         self.schedules
             .retain(|scope, schedule| schedule.probe.is_some() || scopes.contains_key(scope));
         let mut next = now + PAUSE_MAX;
         for (scope, mut orphans) in scopes {
             let gates = &provers[&scope.upstream];
-            let is_new = |orphan: &Arc<OrphanedSession>| orphan.is_new_at(&scope.upstream);
+            let is_new = |orphan: &Arc<OrphanedSession>| orphan.is_unprobed_at(&scope.upstream);
             let schedule = self
                 .schedules
                 .entry(scope.clone())
@@ -105,12 +105,17 @@ impl OrphanPoller {
 
     /// Reports live orphans as unprovable if a reload has removed their backend's last prover. Otherwise a new lock
     /// holder would wait forever for a session that was seen alive before the reload.
-    fn abandon(&self, keeper: &Arc<Keeper>, provers: &ProversByUpstream, open: &[Arc<OrphanedSession>]) {
+    fn report_orphans_without_prover(
+        &self,
+        keeper: &Arc<Keeper>,
+        provers: &ProversByUpstream,
+        open: &[Arc<OrphanedSession>],
+    ) {
         let upstreams = self.schedules.keys().map(|scope| &scope.upstream);
         for upstream in upstreams.filter(|upstream| !provers.contains_key(*upstream)) {
             let finding = ProbeFinding::Unprovable("no listener can ask it since the reload".into());
             let is_abandoned = |orphan: &&Arc<OrphanedSession>| {
-                orphan.is_at_home(upstream) && orphan.finding() == Some(ProbeFinding::Alive)
+                orphan.has_home_at(upstream) && orphan.finding() == Some(ProbeFinding::Alive)
             };
             let abandoned = open.iter().filter(is_abandoned);
             keeper.report_probe(
@@ -122,7 +127,7 @@ impl OrphanPoller {
 
     /// Reports orphans as unprovable if their server is none of the configured backends. New lock holders then wait
     /// for `settle_after`.
-    fn report_strays(&mut self, keeper: &Arc<Keeper>, open: &[Arc<OrphanedSession>]) {
+    fn report_orphans_without_backend(&mut self, keeper: &Arc<Keeper>, open: &[Arc<OrphanedSession>]) {
         let mut findings = Vec::new();
         let mut strays = HashSet::new();
         for orphan in open {
@@ -130,7 +135,7 @@ impl OrphanPoller {
                 continue;
             };
             let url = &orphan.session.upstream;
-            let is_new = orphan.finding().is_none() || !self.logged_strays.contains(url);
+            let is_new = orphan.finding().is_none() || !self.logged_unknown_urls.contains(url);
             if is_new && strays.insert(Arc::clone(url)) {
                 warn_of_no_proof(url, &why);
             }
@@ -138,9 +143,9 @@ impl OrphanPoller {
                 findings.push((Arc::clone(orphan), ProbeFinding::Unprovable(why.into())));
             }
         }
-        self.logged_strays
+        self.logged_unknown_urls
             .retain(|url| open.iter().any(|orphan| orphan.session.upstream == *url));
-        self.logged_strays.extend(strays);
+        self.logged_unknown_urls.extend(strays);
         keeper.report(findings);
     }
 
@@ -152,7 +157,7 @@ impl OrphanPoller {
     }
 
     /// Waits for the end of a probe, and reports its findings. Cancelling this future loses nothing.
-    pub(super) async fn end_probe(&mut self) {
+    pub(super) async fn finish_next_probe(&mut self) {
         let (task, mut findings) = match self.probes.join_next_with_id().await {
             Some(Ok(ended)) => ended,
             Some(Err(error)) => (error.id(), Vec::new()),
@@ -222,7 +227,7 @@ impl ProbeSchedule {
                     backend,
                     "an old session is still alive at the store: new holders wait until it has ended"
                 ),
-                ProbeFinding::Unprovable(why) if scope.is_home || !finding.is_inconclusive() => {
+                ProbeFinding::Unprovable(why) if scope.is_own_url || !finding.is_inconclusive() => {
                     warn_of_no_proof(backend, &why.to_string())
                 }
                 ProbeFinding::Alive | ProbeFinding::Gone | ProbeFinding::Unprovable(_) => continue,
@@ -249,13 +254,13 @@ fn scopes(
     for upstream in provers.keys() {
         let sought = open
             .iter()
-            .filter(|orphan| orphan.is_sought_at(upstream))
+            .filter(|orphan| orphan.should_probe_at(upstream))
             .cloned();
-        let (own, others): (Vec<_>, _) = sought.partition(|orphan| orphan.is_at_home(upstream));
-        for (is_home, orphans) in [(true, own), (false, others)] {
+        let (own, others): (Vec<_>, _) = sought.partition(|orphan| orphan.has_home_at(upstream));
+        for (is_own_url, orphans) in [(true, own), (false, others)] {
             if !orphans.is_empty() {
                 let upstream = upstream.clone();
-                scopes.insert(ProbeScope { upstream, is_home }, orphans);
+                scopes.insert(ProbeScope { upstream, is_own_url }, orphans);
             }
         }
     }

@@ -26,7 +26,7 @@ impl ConfigDraft {
     ) -> Result<ConfigDraft, NewDraftError> {
         let owner = options.owner();
         let own = existing
-            .of_owner(&owner)
+            .listeners_of_owner(&owner)
             .next()
             .filter(|_| owner != RuleOwner::Service);
         if let (None, RuleOwner::Unnamed, Some([first, ..])) = (own, &owner, existing.locks.as_deref()) {
@@ -124,7 +124,7 @@ impl ConfigDraft {
         rules: Vec<Yaml>,
         position: RulePosition,
     ) -> String {
-        self.extended.push(listener.name.clone());
+        self.extended_listeners.push(listener.name.clone());
         self.changes.push(ConfigEdit {
             list: EditedList::Rules(listener.index),
             kind: match position {

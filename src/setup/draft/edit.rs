@@ -55,11 +55,11 @@ impl ConfigEdit {
             EditedList::Upstream(index) => root.value("listeners")?.children.get(index)?.value("upstream"),
         };
         let (from, to, new) = match (list, &self.kind) {
-            (Some(map), EditKind::AddKey(key, value)) => first_key(text, map, key, value)?,
+            (Some(map), EditKind::AddKey(key, value)) => insert_first_key(text, map, key, value)?,
             (Some(list), _) if text[list.start..].starts_with('[') => self.edit_flow_list(list)?,
             (Some(list), _) => self.edit_block_list(text, list)?,
             (None, EditKind::Append(locks)) if matches!(self.list, EditedList::Locks) => {
-                first_locks(text, &root, locks)?
+                insert_locks_section(text, &root, locks)?
             }
             (None, _) => return None,
         };
@@ -81,10 +81,10 @@ impl ConfigEdit {
         };
         let mut items = list.as_array().cloned().unwrap_or_default();
         match &self.kind {
-            EditKind::Append(new) => items.extend(new.iter().map(Yaml::as_written)),
-            EditKind::Prepend(new) => drop(items.splice(0..0, new.iter().map(Yaml::as_written))),
+            EditKind::Append(new) => items.extend(new.iter().map(Yaml::to_json_value)),
+            EditKind::Prepend(new) => drop(items.splice(0..0, new.iter().map(Yaml::to_json_value))),
             EditKind::Remove(index) => drop(items.remove(*index)),
-            EditKind::AddKey(key, value) => return list[key] = Yaml::from(&**value).as_written(),
+            EditKind::AddKey(key, value) => return list[key] = Yaml::from(&**value).to_json_value(),
         }
         *list = items.into();
     }
@@ -92,7 +92,7 @@ impl ConfigEdit {
     /// Edits a list of the form `[a, b]`. Returns the byte range to replace, and the new text.
     fn edit_flow_list(&self, list: &SpannedNode) -> Option<(usize, usize, String)> {
         let inline = |items: &[Yaml]| {
-            let texts: Vec<_> = items.iter().map(Yaml::without_comments).collect();
+            let texts: Vec<_> = items.iter().map(Yaml::to_flow_text).collect();
             texts.join(", ")
         };
         Some(match (&self.kind, list.children.last()) {
@@ -135,7 +135,7 @@ impl ConfigEdit {
 }
 
 /// Inserts a key before the first key of the map. Returns the byte range to replace, and the new text.
-fn first_key(text: &str, map: &SpannedNode, key: &str, value: &str) -> Option<(usize, usize, String)> {
+fn insert_first_key(text: &str, map: &SpannedNode, key: &str, value: &str) -> Option<(usize, usize, String)> {
     let at = map.children.first()?.start;
     let after = match text[map.start..].starts_with('{') {
         true => ", ".to_owned(),
@@ -144,16 +144,16 @@ fn first_key(text: &str, map: &SpannedNode, key: &str, value: &str) -> Option<(u
     Some((
         at,
         at,
-        format!("{key}: {}{after}", Yaml::from(value).without_comments()),
+        format!("{key}: {}{after}", Yaml::from(value).to_flow_text()),
     ))
 }
 
 /// Inserts the key `locks` before the key `listeners`. Returns the byte range to replace, and the new text.
-fn first_locks(text: &str, root: &SpannedNode, locks: &[Yaml]) -> Option<(usize, usize, String)> {
+fn insert_locks_section(text: &str, root: &SpannedNode, locks: &[Yaml]) -> Option<(usize, usize, String)> {
     let key = root.entry("listeners")?[0].start;
     let locks = Yaml::List(locks.to_vec());
     if text[root.start..].starts_with('{') {
-        return Some((key, key, format!("locks: {}, ", locks.without_comments())));
+        return Some((key, key, format!("locks: {}, ", locks.to_flow_text())));
     }
     let line = line_start(text, key);
     let start = before_comments(text, line);

@@ -124,7 +124,7 @@ impl ExistingConfig {
         self.store["kind"] == "etcd"
     }
 
-    pub(super) fn of_owner(&self, owner: &RuleOwner) -> impl Iterator<Item = &ExistingListener> {
+    pub(super) fn listeners_of_owner(&self, owner: &RuleOwner) -> impl Iterator<Item = &ExistingListener> {
         let has_rule =
             move |listener: &&ExistingListener| listener.fenced_rules().any(|rule| rule.owner == *owner);
         self.listeners.iter().filter(has_rule)
@@ -138,7 +138,7 @@ impl ExistingConfig {
         servers: &[String],
         service: Option<&str>,
     ) -> Vec<ExistingListener> {
-        let own = resolved(servers).await;
+        let own = resolve_hosts(servers).await;
         let mut found = Vec::new();
         for listener in &self.listeners {
             let (hosts, their_service) = listener.servers();
@@ -149,7 +149,7 @@ impl ExistingConfig {
                 continue;
             }
             let has_name = |host: &String| servers.iter().any(|own| own.eq_ignore_ascii_case(host));
-            if hosts.iter().any(has_name) || resolved(&hosts).await.iter().any(|one| own.contains(one)) {
+            if hosts.iter().any(has_name) || resolve_hosts(&hosts).await.iter().any(|one| own.contains(one)) {
                 found.push(listener.clone());
             }
         }
@@ -268,16 +268,16 @@ impl ExistingRule {
     }
 
     /// Whether the rule may match a path in this folder or above it. `folder` has no slashes at its ends.
-    pub(crate) fn may_reach(&self, folder: &str) -> bool {
-        self.may_reach_by(folder, |own, other| self.is_same(own, other))
+    pub(crate) fn may_match_folder(&self, folder: &str) -> bool {
+        self.may_match_folder_with(folder, |own, other| self.is_same(own, other))
     }
 
-    /// Like [`ExistingRule::may_reach`], for a store that ignores letter case.
-    pub(super) fn may_reach_in_any_case(&self, folder: &str) -> bool {
-        self.may_reach_by(folder, |own, other| own.to_lowercase() == other.to_lowercase())
+    /// Like [`ExistingRule::may_match_folder`], for a store that ignores letter case.
+    pub(super) fn may_match_folder_ignoring_case(&self, folder: &str) -> bool {
+        self.may_match_folder_with(folder, |own, other| own.to_lowercase() == other.to_lowercase())
     }
 
-    fn may_reach_by(&self, folder: &str, is_same: impl Fn(&str, &str) -> bool) -> bool {
+    fn may_match_folder_with(&self, folder: &str, is_same: impl Fn(&str, &str) -> bool) -> bool {
         let own = self.condition("path").unwrap_or_default().split('/').skip(1);
         let own = own.take_while(|segment| !segment.contains("{*"));
         let mut pairs = own.zip(folder.split('/').filter(|segment| !segment.is_empty()));
@@ -290,7 +290,7 @@ impl ExistingRule {
 }
 
 /// The addresses of all these hosts. A name that can't be resolved is skipped.
-async fn resolved(hosts: &[String]) -> Vec<SocketAddr> {
+async fn resolve_hosts(hosts: &[String]) -> Vec<SocketAddr> {
     let mut all = Vec::new();
     for host in hosts {
         all.extend(lookup_host(host).await.into_iter().flatten());
@@ -316,7 +316,7 @@ mod tests {
         ] {
             let rule = serde_json::json!({ "name": "job", "match": { "path": path } });
             let rule: ExistingRule = serde_json::from_value(rule).unwrap();
-            assert_eq!(rule.may_reach(folder), wanted, "{path} {folder}");
+            assert_eq!(rule.may_match_folder(folder), wanted, "{path} {folder}");
         }
     }
 }

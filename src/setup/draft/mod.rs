@@ -65,11 +65,11 @@ pub(crate) struct ConfigDraft {
     admin: Yaml,
     listeners: Vec<Yaml>,
     /// The names of the new listeners.
-    new_names: Vec<String>,
+    new_listener_names: Vec<String>,
     /// The edits of existing listeners.
     changes: Vec<ConfigEdit>,
     /// The names of the existing listeners that get more rules.
-    extended: Vec<String>,
+    extended_listeners: Vec<String>,
     /// The path of the file with the lock-down's secret, if this draft has added that file.
     new_referer_file: Option<String>,
     pub resources: DraftResources,
@@ -129,7 +129,7 @@ impl ConfigDraft {
     }
 
     fn empty(output: &Path, mut options: InitOptions) -> Result<ConfigDraft, NewDraftError> {
-        let ip = address_for(&mut options.jobs)?;
+        let ip = gate_address_for(&mut options.jobs)?;
         let tls = options
             .tls
             .as_ref()
@@ -148,9 +148,9 @@ impl ConfigDraft {
             taken: HashSet::new(),
             admin: Yaml::Absent,
             listeners: Vec::new(),
-            new_names: Vec::new(),
+            new_listener_names: Vec::new(),
             changes: Vec::new(),
-            extended: Vec::new(),
+            extended_listeners: Vec::new(),
             new_referer_file: None,
             resources: DraftResources::default(),
             secrets: Vec::new(),
@@ -248,7 +248,7 @@ impl ConfigDraft {
             tls: self.tls.as_ref().map(|tls| tls.keys.clone()),
         };
         self.listeners.push(start.and(keys));
-        self.new_names.push(name.into());
+        self.new_listener_names.push(name.into());
         self.address_for_jobs(bind)
     }
 
@@ -340,7 +340,7 @@ impl ConfigDraft {
 
 /// The IP address at which the hosts in `jobs` reach this host. If `jobs` is empty or has a loopback address, the
 /// result is also added to `jobs`.
-fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
+fn gate_address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
     let first = jobs
         .iter()
         .min_by_key(|jobs| (jobs.addr().is_loopback(), jobs.addr().is_ipv6()));

@@ -18,7 +18,7 @@ use crate::endpoint::{Endpoint, UrlProtocol};
 pub(crate) struct DraftResources {
     new: Vec<NewResource>,
     /// Whether `init` got URLs of several HTTP servers. A folder at one of them may be any folder at another.
-    pub has_several_sites: bool,
+    pub has_several_http_servers: bool,
 }
 
 /// The data that a new rule fences.
@@ -52,7 +52,7 @@ impl ConfigDraft {
         let known = self.resource_in_file(target);
         let known = known.or_else(|| self.resources.related(target).next().map(str::to_owned));
         let resource = known.unwrap_or_else(|| self.resources.add(name, target));
-        self.warn_of_others(&resource, target);
+        self.warn_of_overlapping_resources(&resource, target);
         resource
     }
 
@@ -61,22 +61,25 @@ impl ConfigDraft {
         let folder = target.url.login().path;
         let usable = self.related_rules(target).filter(|(listener, rule)| {
             // If the file names no lock for a rule at another server, that rule may belong to another lock.
-            let has_lock = rule.owner != RuleOwner::Unnamed || target.is_behind(listener);
+            let has_lock = rule.owner != RuleOwner::Unnamed || target.may_be_upstream_of(listener);
             let is_fixed = rule.resource().is_some_and(|name| !name.contains('{'));
             self.owns(&rule.owner) && has_lock && is_fixed
         });
         let (_, rule) = usable.min_by_key(|(listener, rule)| {
-            (!rule.may_reach_in_any_case(&folder), !target.is_behind(listener))
+            (
+                !rule.may_match_folder_ignoring_case(&folder),
+                !target.may_be_upstream_of(listener),
+            )
         })?;
         rule.resource().map(str::to_owned)
     }
 
     /// Warns if other resources may reach the target's data. Existing resources are never merged, because the gate may
     /// have stored tokens for them, or they may belong to different locks.
-    fn warn_of_others(&mut self, resource: &str, target: &RuleTarget<'_>) {
+    fn warn_of_overlapping_resources(&mut self, resource: &str, target: &RuleTarget<'_>) {
         let others: BTreeSet<&str> = self
             .related_rules(target)
-            .filter(|(listener, rule)| self.owns(&rule.owner) || target.is_behind(listener))
+            .filter(|(listener, rule)| self.owns(&rule.owner) || target.may_be_upstream_of(listener))
             .filter_map(|(_, rule)| rule.resource())
             .chain(self.resources.related(target))
             .filter(|other| *other != resource)
@@ -98,7 +101,7 @@ impl ConfigDraft {
     ) -> impl Iterator<Item = (&ExistingListener, &ExistingRule)> {
         let listeners = self.existing.listeners.iter();
         listeners
-            .filter(|listener| target.kind().is_of(listener))
+            .filter(|listener| target.kind().matches_listener(listener))
             .flat_map(|listener| listener.fenced_rules().map(move |rule| (listener, rule)))
             .filter(|(listener, rule)| !target.is_separate_from(listener, rule))
     }
@@ -150,7 +153,7 @@ impl<'t> RuleTarget<'t> {
     }
 
     /// Whether the listener may lead to the target's server.
-    fn is_behind(&self, listener: &ExistingListener) -> bool {
+    fn may_be_upstream_of(&self, listener: &ExistingListener) -> bool {
         self.existing_listeners
             .iter()
             .any(|one| one.index == listener.index)
@@ -159,12 +162,12 @@ impl<'t> RuleTarget<'t> {
     fn is_separate_from(&self, listener: &ExistingListener, rule: &ExistingRule) -> bool {
         self.is_separate
             && listener.has_url_of(self.url)
-            && !rule.may_reach_in_any_case(&self.url.login().path)
+            && !rule.may_match_folder_ignoring_case(&self.url.login().path)
     }
 }
 
 impl StoreFamily {
-    fn is_of(self, listener: &ExistingListener) -> bool {
+    fn matches_listener(self, listener: &ExistingListener) -> bool {
         listener.protocol == self.protocol.name() && listener.s3.is_object() == self.is_s3
     }
 }

@@ -103,7 +103,7 @@ impl ConfigDraft {
         let steps = &self.steps;
         let file = shell_quote(&output.to_string_lossy());
         let mut lines = Vec::from_iter(steps.found.iter().map(|found| format!("Found {found}.")));
-        lines.push(self.written(&file, start));
+        lines.push(self.written_files_summary(&file, start));
         if self.has_job_file() {
             lines.push(format!(
                 "Wrote the job's file {}.",
@@ -112,7 +112,7 @@ impl ConfigDraft {
         }
         lines.push(format!("Only {} can connect.", self.hosts()));
         lines.extend(steps.notes.clone());
-        lines.extend(self.tls.is_some().then(|| PRIVATE_AUTHORITY.into()));
+        lines.extend(self.tls.is_some().then(|| PRIVATE_CA_NOTE.into()));
         let risks = self.risks(&file, start);
         lines.extend((!risks.is_empty()).then(|| "\nStill unsafe afterwards:".into()));
         lines.extend(risks.iter().map(|risk| format!("* {risk}")));
@@ -137,7 +137,7 @@ impl ConfigDraft {
         lines.join("\n")
     }
 
-    fn written(&self, file: &str, start: &StartAction) -> String {
+    fn written_files_summary(&self, file: &str, start: &StartAction) -> String {
         let secrets = match self.secrets.len() {
             0 => String::new(),
             1 => " and 1 private file beside it".into(),
@@ -150,8 +150,8 @@ impl ConfigDraft {
             );
         }
         let lists = [
-            ("New listeners", &self.new_names),
-            ("More rules in", &self.extended),
+            ("New listeners", &self.new_listener_names),
+            ("More rules in", &self.extended_listeners),
         ];
         let lists = lists.iter().filter(|(_, names)| !names.is_empty());
         let lists = lists.map(|(what, names)| format!(" {what}: {}.", names.join(", ")));
@@ -318,7 +318,7 @@ pub(crate) fn shell_quote(text: &str) -> String {
     }
 }
 
-const PRIVATE_AUTHORITY: &str =
+const PRIVATE_CA_NOTE: &str =
     "If the gate's certificate has a private authority, name that in SSL_CERT_FILE on the job's hosts.";
 const SHARED_ADDRESS_RISK: &str = "The job gets each right that a store gives to this host's address.";
 pub(super) const CHOOSE_LOCK: &str = "Set LOCK_URL to a lock service that the job reaches directly: etcd://HOST:2379, kubernetes://NAMESPACE, \

@@ -34,7 +34,7 @@ impl ConfigDraft {
 
     /// The text of the job's file. Only the user knows the job's schedule, so the keys for a timer are comments.
     pub fn job_file(&self) -> String {
-        let value = |text: &str| Yaml::from(text).without_comments();
+        let value = |text: &str| Yaml::from(text).to_flow_text();
         let lock = match &self.steps.lock {
             Some(lock) => value(&lock.url),
             None => "${LOCK_URL}   # write the URL here, or set this variable for the job".into(),
@@ -43,7 +43,7 @@ impl ConfigDraft {
             Some(file) => format!("env_file: {}", value(file)),
             None => format!("# env_file: {}.env", self.job_stem()),
         };
-        let lease = self.steps.lock.as_ref().map_or("", |_| LEASE);
+        let lease = self.steps.lock.as_ref().map_or("", |_| LEASE_KEY_COMMENT);
         format!(
             "# {}\n\
              lock: {lock}\n\
@@ -51,7 +51,7 @@ impl ConfigDraft {
              {env_file}   # the job's passwords, as NAME=VALUE\n\
              via:\n{}\
              command: {}   # it runs in this file's folder\n\
-             {TIMER}{lease}",
+             {TIMER_KEYS_COMMENT}{lease}",
             self.job_file_name(),
             value(self.lock_name()),
             self.via_entries("  "),
@@ -62,7 +62,7 @@ impl ConfigDraft {
     fn via_entries(&self, indent: &str) -> String {
         let proxy = self.steps.proxy.iter().map(|proxy| ("http_proxy", &*proxy.gate));
         let vias = self.steps.vias.iter().filter_map(|via| via.split_once('='));
-        let entry = |(name, url)| format!("{indent}{name}: {}\n", Yaml::from(url).without_comments());
+        let entry = |(name, url)| format!("{indent}{name}: {}\n", Yaml::from(url).to_flow_text());
         vias.chain(proxy).map(entry).collect()
     }
 
@@ -72,7 +72,7 @@ impl ConfigDraft {
             let variables = proxy.variables.iter().map(String::as_str);
             words = ["env"].into_iter().chain(variables).chain(words).collect();
         }
-        Yaml::from(words).without_comments()
+        Yaml::from(words).to_flow_text()
     }
 
     pub(super) fn steps_of_job_file(&self) -> String {
@@ -124,13 +124,13 @@ impl ConfigDraft {
     }
 }
 
-const TIMER: &str = "
+const TIMER_KEYS_COMMENT: &str = "
 # Before a timer starts the job on several hosts, set these three:
 # if_busy: skip   # a host that finds the lock taken does nothing
 # at_least: 5m    # keeps the lock, so a short job doesn't run twice. Choose less than the time between runs
 # at_most: 1h     # ends a job that hangs. Choose well above your longest run
 ";
-const LEASE: &str = "
+const LEASE_KEY_COMMENT: &str = "
 # lease: true     # the job outlasts a restart of the lock's database. All its hosts need version 0.11 or newer
 ";
 const KEEP_LOCK: &str =

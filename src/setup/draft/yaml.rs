@@ -73,31 +73,34 @@ impl Yaml {
     }
 
     /// The value in flow style, on one line. It has no comments, so it can stand between brackets.
-    pub(super) fn without_comments(&self) -> String {
-        self.bare().inline()
+    pub(super) fn to_flow_text(&self) -> String {
+        self.strip_comments().inline()
     }
 
-    fn bare(&self) -> Yaml {
+    fn strip_comments(&self) -> Yaml {
         match self {
-            Yaml::List(entries) => Yaml::List(entries.iter().map(Yaml::bare).collect()),
-            Yaml::Map(entries) => {
-                Yaml::Map(entries.iter().map(|(key, value)| (*key, value.bare())).collect())
-            }
-            Yaml::Commented(value, _) => value.bare(),
+            Yaml::List(entries) => Yaml::List(entries.iter().map(Yaml::strip_comments).collect()),
+            Yaml::Map(entries) => Yaml::Map(
+                entries
+                    .iter()
+                    .map(|(key, value)| (*key, value.strip_comments()))
+                    .collect(),
+            ),
+            Yaml::Commented(value, _) => value.strip_comments(),
             Yaml::Text(_) | Yaml::Absent => self.clone(),
         }
     }
 
     /// The value that the gate parses from the written lines, before it substitutes variables.
-    pub(super) fn as_written(&self) -> serde_json::Value {
+    pub(super) fn to_json_value(&self) -> serde_json::Value {
         match self {
-            Yaml::Text(text) => without_variables(text).into(),
-            Yaml::List(entries) => entries.iter().map(Yaml::as_written).collect(),
+            Yaml::Text(text) => escape_variables(text).into(),
+            Yaml::List(entries) => entries.iter().map(Yaml::to_json_value).collect(),
             Yaml::Map(entries) => entries
                 .iter()
-                .map(|(key, value)| (*key, value.as_written()))
+                .map(|(key, value)| (*key, value.to_json_value()))
                 .collect(),
-            Yaml::Commented(value, _) => value.as_written(),
+            Yaml::Commented(value, _) => value.to_json_value(),
             Yaml::Absent => serde_json::Value::Null,
         }
     }
@@ -106,7 +109,8 @@ impl Yaml {
         let may_be_inside = |value: &Yaml| !matches!(value, Yaml::Commented(..)) && value.suits_one_line();
         match self {
             Yaml::Map(entries) => {
-                entries.iter().all(|(_, value)| may_be_inside(value)) && self.inline().len() <= WIDTH
+                entries.iter().all(|(_, value)| may_be_inside(value))
+                    && self.inline().len() <= INLINE_MAP_BYTES_MAX
             }
             Yaml::List(entries) => entries.iter().all(|entry| matches!(entry, Yaml::Text(_))),
             Yaml::Text(_) | Yaml::Commented(..) | Yaml::Absent => true,
@@ -115,8 +119,8 @@ impl Yaml {
 
     fn inline(&self) -> String {
         match self {
-            Yaml::Text(text) if is_word(text) => text.clone(),
-            Yaml::Text(text) => serde_json::Value::from(without_variables(text)).to_string(),
+            Yaml::Text(text) if needs_no_quotes(text) => text.clone(),
+            Yaml::Text(text) => serde_json::Value::from(escape_variables(text)).to_string(),
             Yaml::List(entries) => format!(
                 "[{}]",
                 entries.iter().map(Yaml::inline).collect::<Vec<_>>().join(", ")
@@ -135,7 +139,7 @@ impl Yaml {
 }
 
 /// Escapes dollar signs. The gate reads `${` as the start of a variable, and `$$` as one dollar sign.
-fn without_variables(text: &str) -> String {
+fn escape_variables(text: &str) -> String {
     match text.contains("${") || text.contains("$$") {
         true => text.replace('$', "$$"),
         false => text.into(),
@@ -143,7 +147,7 @@ fn without_variables(text: &str) -> String {
 }
 
 /// Whether the text needs no quotes: the gate reads it as the same string without them.
-fn is_word(text: &str) -> bool {
+fn needs_no_quotes(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text
             .chars()
@@ -180,4 +184,4 @@ impl<T: Into<Yaml>> From<Option<T>> for Yaml {
 }
 
 /// The longest map that is written on one line, in bytes.
-const WIDTH: usize = 124;
+const INLINE_MAP_BYTES_MAX: usize = 124;

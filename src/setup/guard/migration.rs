@@ -41,7 +41,11 @@ impl GuardMigration {
     /// statement of a list unchanged.
     pub fn django(&self, after: Option<(&str, &str)>) -> String {
         let dependencies = match after {
-            Some((app, name)) => format!("[({}, {})]", python_text(app), python_text(name)),
+            Some((app, name)) => format!(
+                "[({}, {})]",
+                python_string_literal(app),
+                python_string_literal(name)
+            ),
             None => r#"[]  # Name the last migration, as ("shop", "0001_initial")."#.into(),
         };
         format!(
@@ -93,7 +97,7 @@ class Migration(migrations.Migration):
 
     pub fn alembic(&self, after: Option<&str>) -> String {
         let lists = self.python_lists();
-        let down_revision = after.map_or("None  # Name the last revision.".into(), python_text);
+        let down_revision = after.map_or("None  # Name the last revision.".into(), python_string_literal);
         let revision = fingerprint(&format!("{down_revision}{lists}"));
         format!(
             r#""""{TITLE}"""
@@ -129,7 +133,7 @@ def run(statements: list[str]) -> None:
             String::from_iter(
                 statements
                     .iter()
-                    .map(|one| format!("    {},\n", python_text(one))),
+                    .map(|one| format!("    {},\n", python_string_literal(one))),
             )
         };
         format!(
@@ -140,7 +144,7 @@ def run(statements: list[str]) -> None:
     }
 }
 
-fn python_text(text: &str) -> String {
+fn python_string_literal(text: &str) -> String {
     let quotes = if text.contains('\n') { r#"""""# } else { "\"" };
     let escape = |character: char| match character {
         '\\' | '"' => format!("\\{character}"),

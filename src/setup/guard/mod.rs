@@ -60,19 +60,19 @@ pub(crate) enum SqlProduct {
 pub(crate) enum GuardError {
     #[error("this login finds no such table; write its name as the catalogue has it")]
     NoTable,
-    #[error("it has no guard; {INSTALL}")]
+    #[error("it has no guard; {INSTALL_HINT}")]
     Missing,
-    #[error("it has no guard, or this login lacks the right TRIGGER to see it; {INSTALL}")]
+    #[error("it has no guard, or this login lacks the right TRIGGER to see it; {INSTALL_HINT}")]
     MissingOrHidden,
-    #[error("its guard lacks the trigger {0}; {INSTALL}")]
+    #[error("its guard lacks the trigger {0}; {INSTALL_HINT}")]
     Incomplete(String),
-    #[error("the trigger {0} is disabled; {INSTALL}")]
+    #[error("the trigger {0} is disabled; {INSTALL_HINT}")]
     Disabled(String),
-    #[error("the trigger {0} has been changed; {INSTALL}")]
+    #[error("the trigger {0} has been changed; {INSTALL_HINT}")]
     Changed(String),
-    #[error("its guard is for another pattern, {0}; {INSTALL}")]
+    #[error("its guard is for another pattern, {0}; {INSTALL_HINT}")]
     OtherPattern(String),
-    #[error("its guard reads the column {0}, which is gone; {INSTALL}")]
+    #[error("its guard reads the column {0}, which is gone; {INSTALL_HINT}")]
     NoColumn(String),
     #[error(
         "the catalogue garbles the code of a trigger that reads a column with ` in its name; rename that column"
@@ -138,17 +138,17 @@ impl GuardPolicy {
             .remove(b'{')
             .remove(b'}');
         let pattern = self.pattern.to_string();
-        let option = if self.covers_inserts { INSERTS } else { "" };
+        let option = if self.covers_inserts { INSERTS_SUFFIX } else { "" };
         format!("{}{option}", utf8_percent_encode(&pattern, ENCODED))
     }
 
     /// Reads the label in a trigger's code.
     fn of_body(body: &str) -> Option<GuardPolicy> {
         let (label, _) = body.rsplit_once("policy TEXT DEFAULT '")?.1.split_once('\'')?;
-        let pattern = percent::decoded(label.trim_end_matches(INSERTS))?;
+        let pattern = percent::decoded(label.trim_end_matches(INSERTS_SUFFIX))?;
         Some(GuardPolicy {
             pattern: str::from_utf8(&pattern).ok()?.parse().ok()?,
-            covers_inserts: label.ends_with(INSERTS),
+            covers_inserts: label.ends_with(INSERTS_SUFFIX),
         })
     }
 }
@@ -189,18 +189,18 @@ pub(super) fn fingerprint(text: &str) -> String {
 }
 
 /// Compares trigger code without regard to white space, because editors change indentation and line ends. That hides
-/// no change of a pattern's text: white space in that text is always escaped, because [`is_plain`] rejects it.
+/// no change of a pattern's text: white space in that text is always escaped, because [`is_safe_in_literal`] rejects it.
 fn is_same_code(one: &str, other: &str) -> bool {
     one.split_ascii_whitespace().eq(other.split_ascii_whitespace())
 }
 
 /// Whether every server, driver and migration tool leaves this character unchanged between quotes.
-fn is_plain(character: char) -> bool {
+fn is_safe_in_literal(character: char) -> bool {
     character.is_ascii_alphanumeric() || "_-./:".contains(character)
 }
 
 /// The beginning of the name of each trigger and function.
 const PREFIX: &str = "fencegate_guard_";
 /// The end of a label whose policy covers `INSERT` too.
-const INSERTS: &str = " --inserts";
-const INSTALL: &str = "run the SQL of `fencegate guard`";
+const INSERTS_SUFFIX: &str = " --inserts";
+const INSTALL_HINT: &str = "run the SQL of `fencegate guard`";

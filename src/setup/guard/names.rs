@@ -104,7 +104,7 @@ impl FromStr for RowPattern {
     type Err = GuardNameError;
 
     fn from_str(mut rest: &str) -> Result<RowPattern, GuardNameError> {
-        let written = checked(rest)?;
+        let written = validated_text(rest)?;
         let mut parts = Vec::new();
         while let Some(character) = rest.chars().next() {
             rest = &rest[character.len_utf8()..];
@@ -144,7 +144,7 @@ fn take_name(rest: &mut &str, ends: &[char]) -> Result<String, GuardNameError> {
     let Some(quote) = ["\"", "`"].into_iter().find(|quote| rest.starts_with(quote)) else {
         let (name, behind) = rest.split_at(rest.find(ends).unwrap_or(rest.len()));
         *rest = behind;
-        return checked(name);
+        return validated_text(name);
     };
     let mut pieces = Vec::new();
     while eat(rest, quote) {
@@ -152,10 +152,10 @@ fn take_name(rest: &mut &str, ends: &[char]) -> Result<String, GuardNameError> {
         pieces.push(piece);
         *rest = behind;
     }
-    checked(&pieces.join(quote))
+    validated_text(&pieces.join(quote))
 }
 
-fn checked(text: &str) -> Result<String, GuardNameError> {
+fn validated_text(text: &str) -> Result<String, GuardNameError> {
     match text {
         "" => Err(GuardNameError::Empty),
         _ if text.contains(char::is_control) => Err(GuardNameError::Control),

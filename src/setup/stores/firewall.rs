@@ -31,7 +31,7 @@ impl Firewall {
 
     pub async fn step(&self, url: &Endpoint, options: &LockDownOptions) -> io::Result<LockDownStep> {
         Ok(LockDownStep::from(match options.direction {
-            LockDownDirection::Close => self.close(&options.gates_at(url, None).await?).await?,
+            LockDownDirection::Close => self.close(&options.gate_addresses_for(url, None).await?).await?,
             LockDownDirection::Open => self.open(),
         }))
     }
@@ -44,7 +44,7 @@ impl Firewall {
     /// The instructions that close the store to all but these gates. They are safe to repeat: one call of `nft` is
     /// atomic, and a second run replaces the chain of each port.
     async fn close(&self, gates: &[IpNet]) -> io::Result<String> {
-        let allowed = self.with_peers(gates).await?;
+        let allowed = self.allowed_networks(gates).await?;
         let rules = |chain: &str, port: &str| {
             let mut rules = Vec::from_iter(allowed.iter().map(|network| {
                 let family = if network.addr().is_ipv6() { "ip6" } else { "ip" };
@@ -95,7 +95,7 @@ impl Firewall {
         Vec::from_iter(sorted).join(", ")
     }
 
-    async fn with_peers(&self, gates: &[IpNet]) -> io::Result<BTreeSet<IpNet>> {
+    async fn allowed_networks(&self, gates: &[IpNet]) -> io::Result<BTreeSet<IpNet>> {
         let mut allowed = BTreeSet::from_iter(gates.iter().copied());
         let peers = self.servers.iter().filter(|_| self.servers.len() > 1);
         for peer in peers.chain(&self.sentinels) {

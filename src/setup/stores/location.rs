@@ -12,7 +12,7 @@ use super::TrialResponses;
 use super::drafting::check_store;
 use crate::base::context::ContextError;
 use crate::base::percent::encoded_path;
-use crate::clients::http::{HttpStoreLogin, OutgoingHead, field, is_of_s3, refusal_in, s3_code};
+use crate::clients::http::{HttpStoreLogin, OutgoingHead, field, is_s3_response, refusal_in, s3_code};
 use crate::clients::{ClientError, connect};
 use crate::endpoint::Endpoint;
 use crate::hold::{DEFAULT_HEADER, InternalPort};
@@ -48,7 +48,7 @@ pub(super) async fn inspect<'u>(
         location.existing_listeners = existing_listeners(draft, url).await;
         locations.push(location);
     }
-    let is_separate = !draft.resources.has_several_sites && are_separate(&locations);
+    let is_separate = !draft.resources.has_several_http_servers && are_separate(&locations);
     for location in &mut locations {
         location.is_separate = is_separate;
     }
@@ -89,7 +89,7 @@ pub(super) fn own_listeners(
     let mut listeners = locations[0].existing_listeners.clone();
     for listener in &listeners {
         for HttpLocation { path, .. } in locations {
-            if let Some(rule) = listener.fenced_rules().find(|rule| rule.may_reach(path)) {
+            if let Some(rule) = listener.fenced_rules().find(|rule| rule.may_match_folder(path)) {
                 return Err(overlap_error(draft, listener, rule, url, path));
             }
         }
@@ -199,7 +199,11 @@ impl<'u> HttpLocation<'u> {
     }
 
     /// Like [`HttpLocation::read`], with this value in the field `Host`.
-    pub(super) async fn read_as(&self, host: &str, login: &HttpStoreLogin) -> io::Result<Response<Bytes>> {
+    pub(super) async fn read_with_host(
+        &self,
+        host: &str,
+        login: &HttpStoreLogin,
+    ) -> io::Result<Response<Bytes>> {
         self.send(connect(self.url).await?, host, login, "GET", MISSING_FILE)
             .await
     }
@@ -280,7 +284,7 @@ impl<'u> HttpLocation<'u> {
     }
 
     fn is_s3(&self) -> bool {
-        is_of_s3(&self.anonymous)
+        is_s3_response(&self.anonymous)
     }
 
     pub(super) fn server(&self) -> &str {

@@ -37,7 +37,7 @@ impl LockDownOptions {
             existing,
             direction: LockDownDirection::Close,
             gates: Vec::new(),
-            alias: ALIAS.into(),
+            alias: DEFAULT_MC_ALIAS.into(),
         })
     }
 
@@ -63,7 +63,11 @@ impl LockDownOptions {
     }
 
     /// The addresses that may still write to the store. `seen` is this host's address, if the store has reported it.
-    pub(super) async fn gates_at(&self, store: &Endpoint, seen: Option<IpNet>) -> io::Result<Vec<IpNet>> {
+    pub(super) async fn gate_addresses_for(
+        &self,
+        store: &Endpoint,
+        seen: Option<IpNet>,
+    ) -> io::Result<Vec<IpNet>> {
         if !self.gates.is_empty() {
             return Ok(self.gates.clone());
         }
@@ -96,4 +100,4 @@ pub(super) fn format_network(network: &IpNet) -> String {
     }
 }
 
-pub(crate) const ALIAS: &str = "store";
+pub(crate) const DEFAULT_MC_ALIAS: &str = "store";

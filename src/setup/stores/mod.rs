@@ -53,7 +53,7 @@ pub(super) fn driver_for(url: &Endpoint) -> &'static dyn StoreDriver {
 /// Parses a store's URL. Of several hosts it keeps the first, because any cluster node or Sentinel names the others.
 pub(super) fn endpoint_of(parts: UrlParts<'_>) -> Result<Endpoint, UrlError> {
     match Endpoint::of_store(parts, UrlDialect::Application) {
-        Err(UrlError::Sentinels) => redis::of_sentinels(parts),
+        Err(UrlError::Sentinels) => redis::parse_sentinel_url(parts),
         nodes => Ok(nodes?.remove(0)),
     }
 }
@@ -155,7 +155,7 @@ pub(super) trait ScratchObject {
     /// Checks that each other way to write the object's name (such as another letter case) is fenced or refused. The
     /// check doesn't change the highest token of any other resource.
     async fn check_spellings(&mut self, _token: &HolderTokens) -> Result<CheckOutcome, ClientError> {
-        Ok(CheckOutcome::Unknown(spelling::ONLY_ONE.into()))
+        Ok(CheckOutcome::Unknown(spelling::SINGLE_SPELLING_NOTE.into()))
     }
 
     /// A hint if other spellings are known to get past the rules. This needs neither the object nor a token.

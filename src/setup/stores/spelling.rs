@@ -48,5 +48,5 @@ pub(super) fn other_case(name: &str) -> String {
 }
 
 /// The hint for a spelling with other letter case.
-pub(super) const FOLD: &str = "the store ignores letter case, so set fold_case: true in the rule";
-pub(super) const ONLY_ONE: &str = "a name has only one spelling in this protocol";
+pub(super) const FOLD_CASE_HINT: &str = "the store ignores letter case, so set fold_case: true in the rule";
+pub(super) const SINGLE_SPELLING_NOTE: &str = "a name has only one spelling in this protocol";

@@ -26,7 +26,7 @@ pub(super) async fn check(
     for server in &servers.each {
         let server = &with_login(server, target.url()).with_path(&target.path);
         let verdict = match target.is_exact() {
-            true => Ok(bypass::without_write(server, job).await),
+            true => Ok(bypass::try_connect_only(server, job).await),
             false => bypass::try_direct_write(server, job, warnings).await,
         };
         let mut verdict = verdict.unwrap_or_else(|error| BypassVerdict::Unknown(error.to_string()));
@@ -34,7 +34,7 @@ pub(super) async fn check(
         // to work.
         if is_strict
             && matches!(verdict, BypassVerdict::Closed(_))
-            && findings.is_shown(VerifyCheck::LateWrite)
+            && findings.has_passed(VerifyCheck::LateWrite)
             && let Some(as_job) = with_other_login(server, target.url())
             && let Ok(open @ BypassVerdict::Open(_)) =
                 bypass::try_direct_write(&as_job, job, &mut Vec::new()).await
@@ -42,14 +42,16 @@ pub(super) async fn check(
             verdict = open;
         }
         let is_upstream = target.leads_to(server).await;
-        findings.has_upstream |= is_upstream;
+        findings.is_upstream_confirmed |= is_upstream;
         tries.push(judge(verdict, &server.address(), is_upstream));
     }
     let outcome = match CheckOutcome::worst(tries) {
-        CheckOutcome::Shown(why) if !findings.has_upstream && is_strict => CheckOutcome::Unknown(format!(
-            "{why}. But this may not be the gate's store; give --store the host and port of its upstream.url"
-        )),
-        CheckOutcome::Shown(why) if !findings.has_upstream => CheckOutcome::Shown(format!(
+        CheckOutcome::Shown(why) if !findings.is_upstream_confirmed && is_strict => {
+            CheckOutcome::Unknown(format!(
+                "{why}. But this may not be the gate's store; give --store the host and port of its upstream.url"
+            ))
+        }
+        CheckOutcome::Shown(why) if !findings.is_upstream_confirmed => CheckOutcome::Shown(format!(
             "{why}. Make sure that this is the gate's store: upstream.url has another address"
         )),
         other => other,

@@ -10,7 +10,7 @@ use crate::setup::stores::{self, DataModel, WRITES};
 use crate::setup::target::{FenceExtent, TargetGate, VerifyTarget};
 
 /// Switches the check to the URL's exact path, if a rule fences that path and none fences the scratch file below it.
-pub(super) async fn narrow(
+pub(super) async fn narrow_to_exact_path(
     mut target: VerifyTarget,
     request_target: &str,
     accepts_claims: bool,
@@ -30,7 +30,7 @@ pub(super) async fn narrow(
     // reason tells the user more than "no rule matches below the path".
     let has_rule =
         |report: &GateReport| is_fenced(report) || below.refusal.is_some() && report.refusal != below.refusal;
-    if !write_at(&target.gates[0], request_target)
+    if !write_report_for(&target.gates[0], request_target)
         .await
         .is_ok_and(|report| has_rule(&report))
     {
@@ -41,7 +41,7 @@ pub(super) async fn narrow(
         return target;
     }
     for gate in &mut target.gates {
-        gate.reports = write_at(gate, request_target)
+        gate.reports = write_report_for(gate, request_target)
             .await
             .map(|report| [report.clone(), report]);
     }
@@ -55,7 +55,7 @@ pub(super) async fn narrow(
 
 /// The gate's report on the first write method that has a fence at this path. If none has one, the report on a method
 /// that passes, or else on a PUT.
-async fn write_at(gate: &TargetGate, request_target: &str) -> Result<GateReport, ReportQueryError> {
+async fn write_report_for(gate: &TargetGate, request_target: &str) -> Result<GateReport, ReportQueryError> {
     let mut reports = Vec::new();
     for method in WRITES {
         reports.push(gate.query(request_target, method).await?);

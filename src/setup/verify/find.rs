@@ -79,12 +79,13 @@ pub(crate) async fn find_targets(
             ""
         };
         let queried = named.query(&named.path, prefix, &id, &own).await;
-        let queried = exact::narrow(queried, &named.request_target, search.accepts_claims).await;
+        let queried =
+            exact::narrow_to_exact_path(queried, &named.request_target, search.accepts_claims).await;
         for store in stores_of(&queried, &stores, &targets, &all).await {
             let mut target = match store.map(path_of) {
                 Some(path) if named.path.is_empty() && !path.is_empty() => {
                     let queried = named.query(&path, prefix, &id, &own).await;
-                    exact::narrow(queried, &encoded_path(&path), search.accepts_claims).await
+                    exact::narrow_to_exact_path(queried, &encoded_path(&path), search.accepts_claims).await
                 }
                 _ => queried.clone(),
             };
@@ -92,13 +93,13 @@ pub(crate) async fn find_targets(
             if data_model(named.url) == DataModel::Tables {
                 target.guards = search.guards.to_vec();
             }
-            match targets.iter_mut().find(|known| is_same(known, &target)) {
+            match targets.iter_mut().find(|known| is_same_target(known, &target)) {
                 Some(known) => known.gates.append(&mut target.gates),
                 None => targets.push(target),
             }
         }
     }
-    if let Some(store) = stores.iter().find(|store| !is_taken(store, &targets)) {
+    if let Some(store) = stores.iter().find(|store| !is_store_assigned(store, &targets)) {
         let address = store.first().address();
         return Err(VerifyArgsError::StoreWithoutGate { address });
     }
@@ -165,12 +166,12 @@ impl NamedGate<'_> {
                     .gates
                     .iter_mut()
                     .flat_map(|gate| gate.reports.iter_mut().flatten());
-                reports.for_each(|report| own_resource::add_to(report, own));
+                reports.for_each(|report| own_resource::add_to_report(report, own));
             }
             DataModel::Keys if target.gates.iter().any(|gate| gate.per_transaction().is_some()) => {
                 target = about(format!("{prefix}{own}")).await;
-                let beside = about(own_resource::key_beside(prefix, own)).await;
-                if own_resource::stands_for(&beside, &target, own) {
+                let beside = about(own_resource::sibling_key(prefix, own)).await;
+                if own_resource::can_replace_key(&beside, &target, own) {
                     return beside;
                 }
             }
@@ -267,11 +268,11 @@ async fn stores_of<'s>(
     let possible = stores
         .iter()
         .filter(|store| is_alike(store) || data_model(store.first()) == DataModel::Unknown);
-    vec![possible.min_by_key(|store| (!is_alike(store), is_taken(store, earlier)))]
+    vec![possible.min_by_key(|store| (!is_alike(store), is_store_assigned(store, earlier)))]
 }
 
 /// Whether the gates of both targets are in front of the same data.
-fn is_same(known: &VerifyTarget, other: &VerifyTarget) -> bool {
+fn is_same_target(known: &VerifyTarget, other: &VerifyTarget) -> bool {
     let names = |report: &GateReport| {
         report
             .resources
@@ -289,7 +290,7 @@ fn is_same(known: &VerifyTarget, other: &VerifyTarget) -> bool {
         })
 }
 
-fn is_taken(store: &StoreServers, targets: &[VerifyTarget]) -> bool {
+fn is_store_assigned(store: &StoreServers, targets: &[VerifyTarget]) -> bool {
     targets.iter().any(|target| has(target, store))
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct TargetFindings<'p> {
     pub target: &'p VerifyTarget,
     pub outcomes: BTreeMap<VerifyCheck, CheckOutcome>,
     /// Whether a gate has shown that a server of `--store` is its upstream.
-    pub(super) has_upstream: bool,
+    pub(super) is_upstream_confirmed: bool,
     /// The temporary file, key or table that `verify` has written, if it could not be removed.
     pub leftover: Option<String>,
     /// Whether *claims* have replaced the writes: requests that the gate judges like writes, but doesn't forward. That
@@ -85,7 +85,7 @@ impl<'p> TargetFindings<'p> {
         TargetFindings {
             target,
             outcomes: BTreeMap::from([(VerifyCheck::Gate, of_gate)]),
-            has_upstream: false,
+            is_upstream_confirmed: false,
             leftover: None,
             is_by_claims: false,
         }
@@ -113,16 +113,18 @@ impl<'p> TargetFindings<'p> {
         self.outcomes.entry(check).or_insert(outcome);
     }
 
-    pub(crate) fn is_shown(&self, check: VerifyCheck) -> bool {
+    pub(crate) fn has_passed(&self, check: VerifyCheck) -> bool {
         matches!(self.outcomes.get(&check), Some(CheckOutcome::Shown(_)))
     }
 
     /// A requested check without a usable result: `direct-write` at the gate's upstream, or `other-gates`.
-    fn lacks_evidence(&self) -> Option<VerifyCheck> {
-        if self.target.store.is_some() && !(self.is_shown(VerifyCheck::DirectWrite) && self.has_upstream) {
+    fn inconclusive_check(&self) -> Option<VerifyCheck> {
+        if self.target.store.is_some()
+            && !(self.has_passed(VerifyCheck::DirectWrite) && self.is_upstream_confirmed)
+        {
             return Some(VerifyCheck::DirectWrite);
         }
-        (self.target.gates.len() > 1 && !self.is_shown(VerifyCheck::OtherGates))
+        (self.target.gates.len() > 1 && !self.has_passed(VerifyCheck::OtherGates))
             .then_some(VerifyCheck::OtherGates)
     }
 }
@@ -138,15 +140,17 @@ impl VerifyConclusion {
             outcomes.filter(|outcome| matches!(outcome, CheckOutcome::Refuted(CheckSeverity::Failure, _)));
         match failures.count() {
             0 if has_stopped => VerifyConclusion::Stopped,
-            0 if !all.iter().all(|one| one.is_shown(VerifyCheck::LateWrite)) => VerifyConclusion::NoLateWrite,
-            0 if let Some(check) = all.iter().find_map(TargetFindings::lacks_evidence) => {
+            0 if !all.iter().all(|one| one.has_passed(VerifyCheck::LateWrite)) => {
+                VerifyConclusion::NoLateWrite
+            }
+            0 if let Some(check) = all.iter().find_map(TargetFindings::inconclusive_check) => {
                 VerifyConclusion::Incomplete(check)
             }
             0 if all.iter().any(|one| one.is_by_claims) => VerifyConclusion::ByClaims {
                 is_accepted: accepts_claims
                     || all.iter().all(|one| !one.is_by_claims || one.target.is_exact()),
             },
-            0 if all.iter().all(|one| one.is_shown(VerifyCheck::DirectWrite)) => VerifyConclusion::Closed,
+            0 if all.iter().all(|one| one.has_passed(VerifyCheck::DirectWrite)) => VerifyConclusion::Closed,
             0 => VerifyConclusion::Fenced,
             count => VerifyConclusion::Failed(count),
         }

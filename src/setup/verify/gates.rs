@@ -32,10 +32,10 @@ pub(super) fn check_rules(target: &VerifyTarget, locks: &[String]) -> CheckOutco
         let why = match &gate.reports {
             Err(why) => why.to_string(),
             Ok([write, _]) if let Some(why) = rule_problem(write, locks) => why + hint,
-            Ok([_, removal]) if let Some(why) = removal.fencing.gap() => {
+            Ok([_, removal]) if let Some(why) = removal.fencing.problem_and_fix() => {
                 format!("a removal passes without a fence: {why}")
             }
-            Ok([_, removal]) if removal.fencing == FencingStatus::Exempt => EXEMPT.into(),
+            Ok([_, removal]) if removal.fencing == FencingStatus::Exempt => EXEMPT_RULE_HINT.into(),
             Ok(_) if target.path.is_empty() && data == DataModel::Tables => {
                 format!("the place is unknown{hint}")
             }
@@ -81,11 +81,11 @@ fn rule_problem(report: &GateReport, locks: &[String]) -> Option<String> {
             "the gate refuses each write here: {why}; correct the URL or the rule{nearest}"
         ));
     }
-    if let Some(why) = report.fencing.gap() {
+    if let Some(why) = report.fencing.problem_and_fix() {
         return Some(format!("a write passes without a fence: {why}{nearest}"));
     }
     if report.fencing == FencingStatus::Exempt {
-        return Some(EXEMPT.into());
+        return Some(EXEMPT_RULE_HINT.into());
     }
     report.resources.iter().find_map(|resource| {
         let lock = resource.lock.as_ref().filter(|lock| !locks.is_empty() && !locks.contains(lock))?;
@@ -112,4 +112,4 @@ pub(super) async fn check_proof(target: &VerifyTarget) -> CheckOutcome {
     CheckOutcome::worst(tries)
 }
 
-const EXEMPT: &str = "a rule with action: pass lets a write here pass without a fence; name a place that has one, or narrow that rule";
+const EXEMPT_RULE_HINT: &str = "a rule with action: pass lets a write here pass without a fence; name a place that has one, or narrow that rule";

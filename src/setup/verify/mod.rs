@@ -66,9 +66,10 @@ impl<'v> Verification<'v> {
         }
     }
 
-    /// The targets that [`Verification::with_tokens`] writes to.
+    /// The targets that [`Verification::run_checks_with_tokens`] writes to.
     pub(crate) fn targets_to_write(&self) -> Vec<&'v VerifyTarget> {
-        let is_written = |one: &&TargetFindings<'_>| self.trial.has_tokens && one.is_shown(VerifyCheck::Gate);
+        let is_written =
+            |one: &&TargetFindings<'_>| self.trial.has_tokens && one.has_passed(VerifyCheck::Gate);
         self.findings
             .iter()
             .filter(is_written)
@@ -86,17 +87,20 @@ impl<'v> Verification<'v> {
     }
 
     /// Runs the checks that need tokens. The scratch object is removed even after a signal.
-    pub(crate) async fn with_tokens(&mut self, allows_large_step: bool) -> Result<(), VerifyError> {
+    pub(crate) async fn run_checks_with_tokens(
+        &mut self,
+        allows_large_step: bool,
+    ) -> Result<(), VerifyError> {
         let all = &mut self.findings;
         let mut refusal = None;
         let checking = self.trial.with_two_tokens(async |tokens, mut interrupted| {
             let mut resources = all.iter().flat_map(|one| one.target.resources());
-            let step = resources.find_map(|resource| large_step(resource, &tokens[1]));
+            let step = resources.find_map(|resource| large_step_error(resource, &tokens[1]));
             if step.is_some() && !allows_large_step {
                 refusal = step;
                 return;
             }
-            for findings in all.iter_mut().filter(|one| one.is_shown(VerifyCheck::Gate)) {
+            for findings in all.iter_mut().filter(|one| one.has_passed(VerifyCheck::Gate)) {
                 let mut writes = WriteChecks::new(findings.target, &tokens);
                 let is_interrupted = tokio::select! {
                     () = &mut interrupted => true,
@@ -116,10 +120,10 @@ impl<'v> Verification<'v> {
     }
 
     /// Runs the checks that need no token. Then it records a reason for each check that has not run.
-    pub(crate) async fn without_token(&mut self, is_strict: bool, is_anonymous: bool) {
+    pub(crate) async fn run_checks_without_token(&mut self, is_strict: bool, is_anonymous: bool) {
         for findings in &mut self.findings {
             let target = findings.target;
-            let is_fenced = findings.is_shown(VerifyCheck::Gate);
+            let is_fenced = findings.has_passed(VerifyCheck::Gate);
             if is_fenced {
                 findings.record(VerifyCheck::Stranger, strangers::check(target, is_strict).await);
                 findings.record(VerifyCheck::Proof, gates::check_proof(target).await);
@@ -131,7 +135,7 @@ impl<'v> Verification<'v> {
                     findings.record(VerifyCheck::Spellings, CheckOutcome::failure(hint.into()));
                 }
             }
-            if target.is_s3() && findings.is_shown(VerifyCheck::LateWrite) {
+            if target.is_s3() && findings.has_passed(VerifyCheck::LateWrite) {
                 findings.record(VerifyCheck::Rights, rights::check(target, is_strict).await);
             }
             direct::check(findings, is_strict, is_anonymous, &mut self.warnings).await;
@@ -146,7 +150,7 @@ impl<'v> Verification<'v> {
     }
 }
 
-fn large_step(resource: &ReportedResource, token: &HolderTokens) -> Option<VerifyError> {
+fn large_step_error(resource: &ReportedResource, token: &HolderTokens) -> Option<VerifyError> {
     let token = token.token_of(resource.lock.as_deref())?;
     let is_large = token.checked_ilog10()? > resource.magnitude? + 6;
     is_large.then(|| VerifyError::LargeStep {

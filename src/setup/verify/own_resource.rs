@@ -24,7 +24,7 @@ pub(super) fn is_own(resource: &ReportedResource) -> bool {
 
 /// Adapts the report of a database's gate. The gate has reported on a login with a token. After this call, the report
 /// describes a transaction of `verify` that names the resource `own`.
-pub(super) fn add_to(report: &mut GateReport, own: &str) {
+pub(super) fn add_to_report(report: &mut GateReport, own: &str) {
     let Some(wanted) = &report.per_transaction else {
         return;
     };
@@ -41,14 +41,14 @@ pub(super) fn add_to(report: &mut GateReport, own: &str) {
 
 /// A Redis key with the shape of the job's keys, but another id: for the prefix `orders:7:`, a key of the order
 /// `7{own}`.
-pub(super) fn key_beside(prefix: &str, own: &str) -> String {
+pub(super) fn sibling_key(prefix: &str, own: &str) -> String {
     let stem = prefix.trim_end_matches(|character: char| !character.is_alphanumeric());
     format!("{stem}{own}{}{own}", &prefix[stem.len()..])
 }
 
-/// Whether the key from [`key_beside`] can replace the target's own key. Its resources must be the target's with
+/// Whether the key from [`sibling_key`] can replace the target's own key. Its resources must be the target's with
 /// `own` inserted, which shows that the same rule names them. No lock may guard them.
-pub(super) fn stands_for(beside: &VerifyTarget, target: &VerifyTarget, own: &str) -> bool {
+pub(super) fn can_replace_key(beside: &VerifyTarget, target: &VerifyTarget, own: &str) -> bool {
     let names = beside.resources().into_iter().map(|resource| {
         (is_own(resource) && resource.lock.is_none()).then(|| resource.name.replacen(own, "", 1))
     });

@@ -13,7 +13,7 @@ use crate::setup::target::{TargetGate, VerifyTarget};
 pub(super) async fn check(target: &VerifyTarget, is_strict: bool) -> CheckOutcome {
     let mut tries = Vec::new();
     for gate in &target.gates {
-        tries.push(at_gate(target, gate).await.into());
+        tries.push(check_gate(target, gate).await.into());
     }
     match CheckOutcome::worst(tries) {
         CheckOutcome::Refuted(_, hint) if !is_strict => CheckOutcome::warning(hint),
@@ -21,7 +21,7 @@ pub(super) async fn check(target: &VerifyTarget, is_strict: bool) -> CheckOutcom
     }
 }
 
-async fn at_gate(target: &VerifyTarget, gate: &TargetGate) -> Result<CheckOutcome, ClientError> {
+async fn check_gate(target: &VerifyTarget, gate: &TargetGate) -> Result<CheckOutcome, ClientError> {
     let client = AnonymousClient {
         user: "",
         name: &target.subject,
@@ -40,7 +40,7 @@ async fn at_gate(target: &VerifyTarget, gate: &TargetGate) -> Result<CheckOutcom
         }
     }
     if let Some(users) = stores::driver_for(&gate.url).accounts_to_try(&gate.url.login()) {
-        return with_accounts(target, &gate.url, client, &users).await;
+        return check_accounts(target, &gate.url, client, &users).await;
     }
     Ok(match connect_anonymously(client, &gate.url).await? {
         AnonymousAccess::Admitted => compare(target, client, "a client without a login", ADD_CLIENTS).await,
@@ -53,7 +53,7 @@ async fn at_gate(target: &VerifyTarget, gate: &TargetGate) -> Result<CheckOutcom
     })
 }
 
-async fn with_accounts(
+async fn check_accounts(
     target: &VerifyTarget,
     gate: &Endpoint,
     client: AnonymousClient<'_>,

@@ -39,7 +39,7 @@ impl<'w> WriteChecks<'w> {
     pub async fn check(&mut self, findings: &mut TargetFindings<'_>) {
         findings.record(VerifyCheck::LateWrite, self.late_write().await);
         findings.is_by_claims = self.is_by_claims;
-        if findings.is_shown(VerifyCheck::LateWrite) {
+        if findings.has_passed(VerifyCheck::LateWrite) {
             findings.record(VerifyCheck::Spellings, self.spellings().await);
             findings.record(VerifyCheck::OtherGates, self.other_gates().await);
             findings.record(
@@ -69,10 +69,10 @@ impl<'w> WriteChecks<'w> {
         let new = self.new.shown();
         let created = match self.create().await {
             Ok(created) => created,
-            Err(error) => return not_created(new, &error),
+            Err(error) => return failed_creation_outcome(new, &error),
         };
         for _ in 0..LATE_WRITES {
-            match self.write_late(&self.target.gates[0]).await {
+            match self.write_with_old_token(&self.target.gates[0]).await {
                 Err(error) if error.reason() == Some(Reason::StaleToken) => {}
                 Err(error) => {
                     return CheckOutcome::Unknown(format!(
@@ -82,14 +82,14 @@ impl<'w> WriteChecks<'w> {
                 Ok(()) => {
                     return CheckOutcome::failure(format!(
                         "token {old} passed after token {new}. The rule reads the token in another place: correct its token, or \
-                         give --header. Or the address leads to several gates with a folder each: {SHARE}"
+                         give --header. Or the address leads to several gates with a folder each: {SHARED_MARKS_HINT}"
                     ));
                 }
             }
         }
         let seen = format!("token {new} passed, then token {old} was refused");
         match created {
-            FirstWrite::Object => self.with_data(seen).await,
+            FirstWrite::Object => self.confirm_data_unchanged(seen).await,
             FirstWrite::Nothing(why) => CheckOutcome::Shown(format!("{seen}. {why}")),
             FirstWrite::Claim(None) => {
                 self.is_by_claims = true;
@@ -108,7 +108,7 @@ impl<'w> WriteChecks<'w> {
     }
 
     /// Completes the outcome of `late-write` with a read, which must show the object unchanged.
-    async fn with_data(&mut self, seen: String) -> CheckOutcome {
+    async fn confirm_data_unchanged(&mut self, seen: String) -> CheckOutcome {
         let new = self.new.shown();
         match with_step_timeout(self.scratch.is_unchanged(self.new)).await {
             Ok(true) => CheckOutcome::Shown(format!("{seen}, and the data is unchanged")),
@@ -122,7 +122,7 @@ impl<'w> WriteChecks<'w> {
     async fn create(&mut self) -> Result<FirstWrite, ClientError> {
         // Set this before the write, because a signal can end the wait for the response.
         self.may_exist = true;
-        let created = within(WRITE_MAX, self.scratch.create(self.new)).await;
+        let created = within(WRITE_TIMEOUT, self.scratch.create(self.new)).await;
         self.may_exist = match &created {
             Ok(created) => *created == FirstWrite::Object,
             Err(error) => error.may_be_applied(),
@@ -130,8 +130,8 @@ impl<'w> WriteChecks<'w> {
         created
     }
 
-    async fn write_late(&mut self, gate: &TargetGate) -> Result<(), ClientError> {
-        within(WRITE_MAX, self.scratch.change(gate, self.old)).await
+    async fn write_with_old_token(&mut self, gate: &TargetGate) -> Result<(), ClientError> {
+        within(WRITE_TIMEOUT, self.scratch.change(gate, self.old)).await
     }
 
     async fn spellings(&mut self) -> CheckOutcome {
@@ -157,21 +157,21 @@ impl<'w> WriteChecks<'w> {
     async fn other_gate(&mut self, gate: &TargetGate) -> CheckOutcome {
         let address = gate.url.address();
         let old = self.old.shown();
-        match self.write_late(gate).await {
+        match self.write_with_old_token(gate).await {
             Err(error) if matches!(error.reason(), Some(Reason::StaleToken | Reason::NotOwner)) => {
                 CheckOutcome::Shown(format!("each refuses token {old} too, or is a standby"))
             }
             Err(error) => CheckOutcome::failure(format!(
-                "{address} doesn't refuse token {old} as stale: {error}. Mend that, and {SHARE}"
+                "{address} doesn't refuse token {old} as stale: {error}. Mend that, and {SHARED_MARKS_HINT}"
             )),
             Ok(()) => CheckOutcome::failure(format!(
-                "{address} lets token {old} pass, so the gates don't share their marks; {SHARE}"
+                "{address} lets token {old} pass, so the gates don't share their marks; {SHARED_MARKS_HINT}"
             )),
         }
     }
 }
 
-fn not_created(token: &str, error: &ClientError) -> CheckOutcome {
+fn failed_creation_outcome(token: &str, error: &ClientError) -> CheckOutcome {
     let hint = match error.reason() {
         Some(Reason::Draining | Reason::Overloaded | Reason::NotOwner) => {
             return CheckOutcome::Unknown(format!("{error}. Try again later"));
@@ -191,5 +191,6 @@ fn not_created(token: &str, error: &ClientError) -> CheckOutcome {
 /// gate.
 const LATE_WRITES: usize = 8;
 /// The timeout of a write. It is long because the gate may wait for older writes.
-const WRITE_MAX: Duration = Duration::from_secs(60);
-const SHARE: &str = "give all gates the same rules and the same store: { kind: etcd }, or run only one";
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+const SHARED_MARKS_HINT: &str =
+    "give all gates the same rules and the same store: { kind: etcd }, or run only one";

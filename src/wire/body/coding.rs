@@ -18,7 +18,7 @@ pub(super) fn inflate(
     if bytes.is_empty() {
         return Ok(None);
     }
-    let coding = headers::single(fields, "Content-Encoding")?;
+    let coding = headers::single_value(fields, "Content-Encoding")?;
     let is = |name: &str| coding.eq_ignore_ascii_case(name.as_bytes());
     let mut rest = bytes;
     let inflated = if is("") || is("identity") {

@@ -61,7 +61,7 @@ impl FormFieldName {
 
     /// Compares the name of a request's field with this one. The escapes in `name` must be resolved already.
     pub(super) fn relation(&self, name: &str) -> NameRelation {
-        if !self.has_same_initial(name) {
+        if !self.has_same_first_letter(name) {
             return NameRelation::Other;
         }
         let mut parts = named_parts(name);
@@ -76,7 +76,7 @@ impl FormFieldName {
     }
 
     /// All spellings have the same first letter. This test is fast, and most names fail it.
-    fn has_same_initial(&self, name: &str) -> bool {
+    fn has_same_first_letter(&self, name: &str) -> bool {
         let initial = |text: &str| {
             text.chars()
                 .find(|character| character.is_alphabetic())

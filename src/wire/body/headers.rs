@@ -30,7 +30,7 @@ pub(super) struct HeaderParameter<'a> {
 
 impl<'a> ContentType<'a> {
     pub(super) fn of(fields: &[Header<'a>]) -> Result<ContentType<'a>, UnreadableBodyError> {
-        single(fields, "Content-Type").map(ContentType)
+        single_value(fields, "Content-Type").map(ContentType)
     }
 
     /// The type without its parameters. It also ends at a comma or a space, as it does for PHP.
@@ -100,7 +100,7 @@ impl HeaderParameter<'_> {
 }
 
 /// The value of a field that may be repeated only with the same value. It is empty if the field is missing.
-pub(super) fn single<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a [u8], UnreadableBodyError> {
+pub(super) fn single_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a [u8], UnreadableBodyError> {
     let named = fields
         .iter()
         .filter(|field| field.name.eq_ignore_ascii_case(name));

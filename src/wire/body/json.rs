@@ -100,9 +100,9 @@ impl JsonReader<'_> {
                 BodySpan::default()
             };
             self.value(key, depth)?;
-            has_more = self.take_sign(b',');
+            has_more = self.take_punctuation(b',');
         }
-        if !self.take_sign(closer) {
+        if !self.take_punctuation(closer) {
             return Err(JsonSyntaxError::Separator);
         }
         self.tree.close(id);
@@ -115,7 +115,7 @@ impl JsonReader<'_> {
             return Err(JsonSyntaxError::Key);
         }
         let key = self.string()?;
-        if !self.take_sign(b':') {
+        if !self.take_punctuation(b':') {
             return Err(JsonSyntaxError::Colon);
         }
         Ok(key)
@@ -184,7 +184,7 @@ impl JsonReader<'_> {
     }
 
     #[inline(always)]
-    fn take_sign(&mut self, sign: u8) -> bool {
+    fn take_punctuation(&mut self, sign: u8) -> bool {
         let is_next = self.skip_space() == Some(sign);
         if is_next {
             self.at += 1;

@@ -131,7 +131,7 @@ impl<'a> LazyBody<'a> {
         let is_also_a_form = match selector.format() {
             BodyFormat::Form => !values.is_empty() && parsed.is_mislabelled_document(content),
             BodyFormat::Json | BodyFormat::Xml => {
-                parsed.media_kind.is_form() && self.has_as_form(selector, parsed, content)
+                parsed.media_kind.is_form() && self.has_matching_form_field(selector, parsed, content)
             }
         };
         if is_also_a_form {
@@ -141,7 +141,12 @@ impl<'a> LazyBody<'a> {
     }
 
     /// Whether a store that trusts `Content-Type` would find a form field with the selector's first or last name.
-    fn has_as_form(&self, selector: &BodySelector, document: &ParsedBody, content: &[u8]) -> bool {
+    fn has_matching_form_field(
+        &self,
+        selector: &BodySelector,
+        document: &ParsedBody,
+        content: &[u8],
+    ) -> bool {
         let Ok(form) = self.parse(BodyFormat::Form, content) else {
             // A store may find fields in a form that we refuse, but not in the bytes of UTF-16.
             return match document.media_kind {

@@ -80,7 +80,7 @@ fn add_part(tree: &mut BodyTree, part: &[u8], source: &[u8]) -> Result<(), &'sta
     if headers::count_ignoring_case(head, DISPOSITION) != 1 {
         return Err("a part needs exactly one Content-Disposition");
     }
-    let disposition = headers::single(fields, "Content-Disposition").unwrap_or_default();
+    let disposition = headers::single_value(fields, "Content-Disposition").unwrap_or_default();
     let name = part_name(disposition).ok_or("a part needs exactly one plain name, and no name*")?;
     let is_file = headers::parameters(disposition).any(|found| found.is("filename") || found.is("filename*"));
     let content = match value_charset(fields, value, tree.charset) {
@@ -123,7 +123,7 @@ fn part_name(disposition: &[u8]) -> Option<&[u8]> {
 
 /// The character set of a part's value. `None` if only some stores would read its bytes as its text.
 fn value_charset(fields: &[httparse::Header<'_>], value: &[u8], of_form: Charset) -> Option<Charset> {
-    let encoding = headers::single(fields, "Content-Transfer-Encoding").ok()?;
+    let encoding = headers::single_value(fields, "Content-Transfer-Encoding").ok()?;
     let is_plain = |plain: &&str| encoding.eq_ignore_ascii_case(plain.as_bytes());
     let content_type = ContentType::of(fields).ok()?;
     let has_parts = headers::count_ignoring_case(content_type.media_type(), "multipart/") > 0;

@@ -77,7 +77,9 @@ impl BodySelector {
     /// position, as with `$.orders[*].shop` and `$.orders[*].id`. Without any `[*]`, the values pair by document (line
     /// of JSON Lines), but a key that no document has gives no values at all.
     pub(crate) fn pairs_by_position(&self, other: &BodySelector) -> bool {
-        self.format == BodyFormat::Json && other.format == BodyFormat::Json && self.walk() == other.walk()
+        self.format == BodyFormat::Json
+            && other.format == BodyFormat::Json
+            && self.steps_through_last_wildcard() == other.steps_through_last_wildcard()
     }
 
     pub(super) fn steps(&self) -> &[SelectorStep] {
@@ -85,7 +87,7 @@ impl BodySelector {
     }
 
     /// The steps up to and including the last `[*]`.
-    fn walk(&self) -> &[SelectorStep] {
+    fn steps_through_last_wildcard(&self) -> &[SelectorStep] {
         let last = self.steps.iter().rposition(|step| *step == SelectorStep::Each);
         &self.steps[..last.map_or(0, |last| last + 1)]
     }

@@ -12,9 +12,9 @@ use super::fields::is_forbidden_in_trailers;
 use super::head::{ends_lines_with_crlf, find_head_end};
 
 /// Bytes of extensions that one chunk may carry.
-const EXTENSION_MAX: u32 = 1024;
+const CHUNK_EXTENSION_BYTES_MAX: u32 = 1024;
 /// Bytes of extensions in one body.
-const EXTENSIONS_MAX: u32 = 16 * 1024;
+const BODY_EXTENSION_BYTES_MAX: u32 = 16 * 1024;
 /// Trailer fields of one body.
 const TRAILERS_MAX: usize = 64;
 
@@ -105,7 +105,7 @@ impl BodyReaderState {
 pub struct BodyReader {
     state: BodyReaderState,
     trailer_bytes_max: usize,
-    /// The bytes of chunk extensions so far, to enforce `EXTENSIONS_MAX`.
+    /// The bytes of chunk extensions so far, to enforce `BODY_EXTENSION_BYTES_MAX`.
     extension_bytes: u32,
     leniency: Leniency,
 }
@@ -214,7 +214,7 @@ impl BodyReader {
                 _ => {
                     self.state = match self.framing_byte(buf[at]) {
                         Ok(state) => state,
-                        Err(error) => self.odd_framing_byte(buf[at], error)?,
+                        Err(error) => self.tolerate_framing_byte(buf[at], error)?,
                     };
                     at += 1;
                 }
@@ -263,7 +263,7 @@ impl BodyReader {
 
     fn extension_byte(&mut self, size: u64, bytes: u32) -> Result<BodyReaderState, BodyFramingError> {
         self.extension_bytes += 1;
-        if bytes == EXTENSION_MAX || self.extension_bytes > EXTENSIONS_MAX {
+        if bytes == CHUNK_EXTENSION_BYTES_MAX || self.extension_bytes > BODY_EXTENSION_BYTES_MAX {
             return Err(BodyFramingError::Chunk("an extension is too long"));
         }
         Ok(BodyReaderState::Extension {
@@ -284,7 +284,7 @@ impl BodyReader {
             });
         }
         if section.first() == Some(&b'\n') {
-            return self.odd_trailers(&section[..1], at, BodyFramingError::Trailer("a bare LF"));
+            return self.tolerate_trailers(&section[..1], at, BodyFramingError::Trailer("a bare LF"));
         }
         let end = find_head_end(section, seen);
         if end.unwrap_or(section.len()) > self.trailer_bytes_max {
@@ -295,7 +295,7 @@ impl BodyReader {
             return Ok(BodyPiece::NeedMore { skip: at });
         };
         if let Err(error) = check_trailers(&section[..end]) {
-            return self.odd_trailers(&section[..end], at, error);
+            return self.tolerate_trailers(&section[..end], at, error);
         }
         self.state = BodyReaderState::Done;
         Ok(BodyPiece::End {

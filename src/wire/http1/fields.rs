@@ -11,7 +11,7 @@ use super::{BodyFraming, HeadError, HttpVersion};
 use crate::base::field::{is_named, overridden_by, same_variable};
 
 /// The most fields that a Connection field may name. Real clients name two or three.
-const NAMED_MAX: usize = 32;
+const CONNECTION_OPTIONS_MAX: usize = 32;
 
 /// The result of one pass over the header fields of a message.
 #[derive(Debug, Default)]
@@ -101,7 +101,7 @@ pub(super) fn is_forbidden_in_trailers(name: &str) -> bool {
     }
 }
 
-pub(super) fn bad(detail: &'static str) -> HeadError {
+pub(super) fn bad_request(detail: &'static str) -> HeadError {
     HeadError { status: 400, detail }
 }
 
@@ -125,23 +125,23 @@ pub(super) fn read_fields<'b>(
         {
             if kind == HopFieldKind::TransferEncoding {
                 // No client writes that by accident.
-                return Err(bad("stray whitespace in a Transfer-Encoding field"));
+                return Err(bad_request("stray whitespace in a Transfer-Encoding field"));
             }
-            hop_fields.dropped.push(index_of(index));
+            hop_fields.dropped.push(to_field_index(index));
             hop_fields.restates_length = true;
         }
         if hop_fields.take(kind, field.value, side, version)? {
-            hop_fields.dropped.push(index_of(index));
+            hop_fields.dropped.push(to_field_index(index));
         }
     }
     if hop_fields.chunked && hop_fields.length.is_some() {
-        return Err(bad("Content-Length together with Transfer-Encoding"));
+        return Err(bad_request("Content-Length together with Transfer-Encoding"));
     }
-    hop_fields.drop_named(fields);
+    hop_fields.drop_connection_options(fields);
     Ok(hop_fields)
 }
 
-fn index_of(index: usize) -> u16 {
+fn to_field_index(index: usize) -> u16 {
     u16::try_from(index).expect("the storage's limit keeps the number of fields in 16 bits")
 }
 
@@ -156,20 +156,20 @@ impl<'b> HopFields<'b> {
     ) -> Result<bool, HeadError> {
         match (kind, side) {
             (HopFieldKind::Host, MessageSide::Request) => {
-                let host = read_host(value).map_err(bad)?;
+                let host = read_host(value).map_err(bad_request)?;
                 if self.host.replace(host).is_some() {
-                    return Err(bad("more than one Host"));
+                    return Err(bad_request("more than one Host"));
                 }
             }
             (HopFieldKind::ContentLength, _) => {
                 let length = read_length(value)?;
                 if self.length.replace(length).is_some() {
-                    return Err(bad("more than one Content-Length"));
+                    return Err(bad_request("more than one Content-Length"));
                 }
             }
             (HopFieldKind::TransferEncoding, _) => self.take_coding(value, version)?,
             (HopFieldKind::Disguised, MessageSide::Request) => {
-                return Err(bad(
+                return Err(bad_request(
                     "a field name looks like Content-Length or Transfer-Encoding, with another character in place of the -",
                 ));
             }
@@ -196,13 +196,13 @@ impl<'b> HopFields<'b> {
 
     fn take_coding(&mut self, value: &[u8], version: HttpVersion) -> Result<(), HeadError> {
         if version == HttpVersion::V10 {
-            return Err(bad("Transfer-Encoding in HTTP/1.0"));
+            return Err(bad_request("Transfer-Encoding in HTTP/1.0"));
         }
         if self.chunked {
-            return Err(bad("more than one Transfer-Encoding"));
+            return Err(bad_request("more than one Transfer-Encoding"));
         }
         if !value.eq_ignore_ascii_case(b"chunked") {
-            return Err(bad("a Transfer-Encoding other than chunked alone"));
+            return Err(bad_request("a Transfer-Encoding other than chunked alone"));
         }
         self.chunked = true;
         Ok(())
@@ -211,16 +211,18 @@ impl<'b> HopFields<'b> {
     fn take_connection(&mut self, value: &'b [u8]) -> Result<(), HeadError> {
         for name in elements(value) {
             let Some(name) = token(name) else {
-                return Err(bad("the Connection field is not a list of names"));
+                return Err(bad_request("the Connection field is not a list of names"));
             };
             if name.eq_ignore_ascii_case("close") {
                 self.close = true;
             } else if name.eq_ignore_ascii_case("keep-alive") {
                 self.keep_alive = true;
             } else if must_be_forwarded(name) {
-                return Err(bad("the Connection field names a field that must be forwarded"));
-            } else if self.named.len() == NAMED_MAX {
-                return Err(bad("the Connection field names too many fields"));
+                return Err(bad_request(
+                    "the Connection field names a field that must be forwarded",
+                ));
+            } else if self.named.len() == CONNECTION_OPTIONS_MAX {
+                return Err(bad_request("the Connection field names too many fields"));
             } else {
                 self.named.push(name);
             }
@@ -244,12 +246,12 @@ impl<'b> HopFields<'b> {
     }
 
     /// Adds the fields that `Connection` names to `dropped`.
-    fn drop_named(&mut self, fields: &[Header<'b>]) {
+    fn drop_connection_options(&mut self, fields: &[Header<'b>]) {
         if self.named.is_empty() {
             return;
         }
         for (index, field) in fields.iter().enumerate() {
-            let index = index_of(index);
+            let index = to_field_index(index);
             if self.names(field.name) && !self.dropped.contains(&index) {
                 self.dropped.push(index);
             }
@@ -288,14 +290,14 @@ fn has_extra_whitespace(raw: &[u8], fields: &[Header<'_>], index: usize) -> bool
 fn read_length(value: &[u8]) -> Result<u64, HeadError> {
     let is_plain = matches!(value, [b'0'] | [b'1'..=b'9', ..]) && value.iter().all(u8::is_ascii_digit);
     if !is_plain || value.len() > 19 {
-        return Err(bad("a Content-Length that is not a plain number"));
+        return Err(bad_request("a Content-Length that is not a plain number"));
     }
     // 19 digits are less than 2^64.
     let length = value
         .iter()
         .fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0'));
     match length > i64::MAX as u64 {
-        true => Err(bad("a Content-Length of more than 2^63-1")),
+        true => Err(bad_request("a Content-Length of more than 2^63-1")),
         false => Ok(length),
     }
 }
@@ -320,11 +322,11 @@ fn must_be_forwarded(name: &str) -> bool {
 /// The protocols that an Upgrade field names, except `h2c` and TLS. Clients offer these two with ordinary requests, and
 /// continue if the offer is ignored. After such an upgrade, the gate would no longer see the requests.
 pub(super) fn upgrades(value: &[u8]) -> impl Iterator<Item = &[u8]> {
-    elements(value).filter(|protocol| !is_ignored(protocol))
+    elements(value).filter(|protocol| !is_ignored_upgrade(protocol))
 }
 
 /// Whether the protocol is `h2c`, `TLS` of any version, or `HTTP/1.1`, which an offer of TLS may also list.
-fn is_ignored(protocol: &[u8]) -> bool {
+fn is_ignored_upgrade(protocol: &[u8]) -> bool {
     let name = protocol.split(|b| *b == b'/').next();
     name.is_some_and(|name| name.eq_ignore_ascii_case(b"tls"))
         || protocol.eq_ignore_ascii_case(b"h2c")

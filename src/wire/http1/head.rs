@@ -23,8 +23,8 @@ const FIELDS_MAX: usize = 1000;
 /// without TLS sends such a byte, and no line end.
 #[must_use]
 pub fn find_head_end(buf: &[u8], from: usize) -> Option<usize> {
-    let blank = blank_lines(buf);
-    if buf.get(blank).is_some_and(|first| begins_no_head(*first)) {
+    let blank = leading_blank_lines_len(buf);
+    if buf.get(blank).is_some_and(|first| is_invalid_first_byte(*first)) {
         return Some(blank + 1);
     }
     let start = from.saturating_sub(2).max(blank);
@@ -37,12 +37,12 @@ pub fn find_head_end(buf: &[u8], from: usize) -> Option<usize> {
 }
 
 /// Whether this byte is impossible as the first byte of a head. CR and LF are possible: they start a blank line.
-fn begins_no_head(first: u8) -> bool {
+fn is_invalid_first_byte(first: u8) -> bool {
     !first.is_ascii_graphic() && first != b'\r' && first != b'\n'
 }
 
 /// The length of the blank lines before a request line, as far as they are allowed.
-pub(super) fn blank_lines(buf: &[u8]) -> usize {
+pub(super) fn leading_blank_lines_len(buf: &[u8]) -> usize {
     let mut skip = 0;
     while skip < 2 * BLANK_LINES_MAX && buf[skip..].starts_with(b"\r\n") {
         skip += 2;

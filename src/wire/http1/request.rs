@@ -4,10 +4,10 @@
 
 use httparse::{Header, Request, Status};
 
-use super::fields::{HopFields, MessageSide, bad, read_fields};
-use super::head::{HeaderStorage, blank_lines, ends_lines_with_crlf};
+use super::fields::{HopFields, MessageSide, bad_request, read_fields};
+use super::head::{HeaderStorage, ends_lines_with_crlf, leading_blank_lines_len};
 use super::target::{read_host, read_target, same_authority};
-use super::violation::{HeadViolation, NOT_SERVED, ViolationPolicy};
+use super::violation::{HeadViolation, UNSUPPORTED_METHOD, ViolationPolicy};
 use super::{BodyFraming, HeadError, HttpVersion};
 
 /// A request's head. Names, values and target are the bytes as they came.
@@ -64,25 +64,25 @@ pub(crate) fn parse_request_with<'h, 'b>(
     storage: &'h mut HeaderStorage<'b>,
     policy: ViolationPolicy,
 ) -> Result<RequestHead<'h, 'b>, HeadError> {
-    let raw = &head[blank_lines(head)..];
+    let raw = &head[leading_blank_lines_len(head)..];
     if matches!(raw.first(), Some(b'\r' | b'\n')) {
-        return Err(bad("blank lines instead of a request line"));
+        return Err(bad_request("blank lines instead of a request line"));
     }
     let mut request = Request::new(&mut []);
     let parsed = storage.parse(|room| request.parse_with_uninit_headers(raw, room));
-    let is_whole = parsed.map_err(|error| token_error(raw, error))? == Status::Complete(raw.len());
+    let is_whole = parsed.map_err(|error| from_httparse_error(raw, error))? == Status::Complete(raw.len());
     let (true, Some(method), Some(path), Some(minor)) =
         (is_whole, request.method, request.path, request.version)
     else {
-        return Err(bad("the head is incomplete"));
+        return Err(bad_request("the head is incomplete"));
     };
     let fields: &'h [Header<'b>] = request.headers;
     if !ends_lines_with_crlf(raw, fields) {
-        return Err(bad("a line ends with a bare LF"));
+        return Err(bad_request("a line ends with a bare LF"));
     }
     // The letter case is ignored, because some backends ignore it. A tunnel can't be fenced.
     if method.eq_ignore_ascii_case("CONNECT") {
-        return Err(NOT_SERVED);
+        return Err(UNSUPPORTED_METHOD);
     }
     let mut violation = policy.check(HeadViolation::of_line(method, path))?;
     let version = if minor == 0 {
@@ -90,7 +90,7 @@ pub(crate) fn parse_request_with<'h, 'b>(
     } else {
         HttpVersion::V11
     };
-    let target = read_target(method, path).map_err(bad)?;
+    let target = read_target(method, path).map_err(bad_request)?;
     let hop_fields = read_fields(raw, fields, MessageSide::Request, version)?;
     let host = match (hop_fields.host, version) {
         (Some(host), _) => host,
@@ -101,9 +101,9 @@ pub(crate) fn parse_request_with<'h, 'b>(
         }
     };
     if let Some((authority, port)) = target.authority {
-        read_host(authority.as_bytes()).map_err(bad)?;
+        read_host(authority.as_bytes()).map_err(bad_request)?;
         if !same_authority(host, authority, port) {
-            return Err(bad("the Host differs from the request target's"));
+            return Err(bad_request("the Host differs from the request target's"));
         }
     }
     let framing = hop_fields.framing().unwrap_or(BodyFraming::None);
@@ -125,7 +125,7 @@ pub(crate) fn parse_request_with<'h, 'b>(
 }
 
 /// Translates an error of `httparse` into the status and text of the refusal.
-fn token_error(raw: &[u8], error: httparse::Error) -> HeadError {
+fn from_httparse_error(raw: &[u8], error: httparse::Error) -> HeadError {
     use httparse::Error;
     let (status, detail) = match error {
         Error::TooManyHeaders => (431, "too many fields"),

@@ -102,7 +102,7 @@ pub fn parse_response<'h, 'b>(
     let config = ParserConfig::default();
     let mut response = Response::new(&mut []);
     let parsed = storage.parse(|room| config.parse_response_with_uninit_headers(&mut response, head, room));
-    let is_whole = parsed.map_err(token_error)? == Status::Complete(head.len());
+    let is_whole = parsed.map_err(from_httparse_error)? == Status::Complete(head.len());
     let (true, Some(status), Some(minor)) = (is_whole, response.code, response.version) else {
         return Err(ResponseError("the head is incomplete"));
     };
@@ -139,7 +139,7 @@ pub fn parse_response<'h, 'b>(
     })
 }
 
-fn token_error(error: httparse::Error) -> ResponseError {
+fn from_httparse_error(error: httparse::Error) -> ResponseError {
     use httparse::Error;
     ResponseError(match error {
         Error::TooManyHeaders => "too many fields",

@@ -57,7 +57,7 @@ pub(super) fn read_host(value: &[u8]) -> Result<&str, &'static str> {
             (name_len > 0, &text[name_len..])
         }
     };
-    match name_is_fine && is_port(port) {
+    match name_is_fine && is_optional_port(port) {
         true => Ok(text),
         false => Err(BAD),
     }
@@ -68,7 +68,7 @@ fn is_name_byte(b: u8) -> bool {
 }
 
 /// Whether `text` is empty, or a colon and a port number.
-fn is_port(text: &str) -> bool {
+fn is_optional_port(text: &str) -> bool {
     text.strip_prefix(':').map_or(text.is_empty(), |digits| {
         digits.len() <= 5 && !digits.starts_with('+') && digits.parse::<u16>().is_ok()
     })

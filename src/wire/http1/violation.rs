@@ -38,7 +38,7 @@ impl HeadViolation {
 
     pub(crate) fn error(self) -> HeadError {
         let (status, detail) = match self {
-            HeadViolation::Trace => return NOT_SERVED,
+            HeadViolation::Trace => return UNSUPPORTED_METHOD,
             HeadViolation::NotAscii => (400, "the request target holds a byte that is not visible ASCII"),
             HeadViolation::Fragment => (400, "the request target has a fragment"),
             HeadViolation::NoHost => (400, "no Host"),
@@ -58,7 +58,7 @@ impl ViolationPolicy {
     }
 }
 
-pub(super) const NOT_SERVED: HeadError = HeadError {
+pub(super) const UNSUPPORTED_METHOD: HeadError = HeadError {
     status: 501,
     detail: "CONNECT and TRACE are not served",
 };

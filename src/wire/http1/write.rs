@@ -137,7 +137,7 @@ pub fn write_response_head(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, optio
 fn write_response_fields(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, options: ResponseOptions) {
     let chunked = head.hop_fields.chunked;
     let dropped = &head.hop_fields.dropped;
-    if chunked && !keeps_coding(head, options) {
+    if chunked && !keeps_transfer_encoding(head, options) {
         let is_coding = |f: &Header<'_>| f.name.eq_ignore_ascii_case("transfer-encoding");
         let mut dropped = dropped.clone();
         dropped.extend(
@@ -158,7 +158,7 @@ fn write_response_fields(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, options
 
 /// Whether the response keeps its Transfer-Encoding field. It does if its body is still chunked. It also does in a
 /// response to HEAD and in a 304, which have no body and use the field to describe what a GET would get.
-fn keeps_coding(head: &ResponseHead<'_, '_>, options: ResponseOptions) -> bool {
+fn keeps_transfer_encoding(head: &ResponseHead<'_, '_>, options: ResponseOptions) -> bool {
     match options.body {
         BodyFraming::Chunked => true,
         BodyFraming::None => options.client == HttpVersion::V11 && head.status >= 200 && head.status != 204,

@@ -4,7 +4,7 @@
 
 use percent_encoding::percent_decode_str;
 
-use super::{HttpLoginError, LoginRequestHead, is_same};
+use super::{HttpLoginError, LoginRequestHead, is_same_field_name};
 
 /// Appends the canonical request. `names` are the signed fields, with `;` between them.
 pub(super) fn write(
@@ -107,7 +107,7 @@ fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>, names: &str) -
 /// Whether this field has to be among the signed ones. The time and the body's hash are signed in other places.
 fn must_be_signed(name: &str) -> bool {
     match has_amz_prefix(name) {
-        true => !is_same(name, "x-amz-date") && !is_same(name, BODY_HASH),
+        true => !is_same_field_name(name, "x-amz-date") && !is_same_field_name(name, BODY_HASH),
         false => name.eq_ignore_ascii_case("host"),
     }
 }

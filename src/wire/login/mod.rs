@@ -88,7 +88,7 @@ impl<'a> HttpLogin<'a> {
             Some(field) if let Some(list) = field.strip_prefix(ALGORITHM) => {
                 SigV4Signature::in_field(list, request, buffer).map(HttpLogin::Signature)
             }
-            Some(field) if field.starts_with("AWS") => Err(OTHER_VERSION),
+            Some(field) if field.starts_with("AWS") => Err(UNSUPPORTED_SIGNATURE),
             Some(_) => Err(HttpLoginError::Malformed(
                 "log in with Basic, Bearer or Signature Version 4",
             )),
@@ -104,13 +104,16 @@ impl<'a> HttpLogin<'a> {
 impl<'a> LoginRequestHead<'a> {
     #[inline]
     fn values(&self, name: &str) -> impl Iterator<Item = &'a [u8]> {
-        let named = self.fields.iter().filter(move |field| is_same(field.name, name));
+        let named = self
+            .fields
+            .iter()
+            .filter(move |field| is_same_field_name(field.name, name));
         named.map(|field| field.value.trim_ascii())
     }
 
     /// The value of a field that must not be repeated.
     #[inline]
-    fn only(&self, name: &str) -> Result<Option<&'a str>, HttpLoginError> {
+    fn single_field(&self, name: &str) -> Result<Option<&'a str>, HttpLoginError> {
         at_most_one(self.values(name))?.map(text).transpose()
     }
 
@@ -143,7 +146,7 @@ impl<'a> LoginRequestHead<'a> {
 /// Compares field names, ignoring case. The exact comparison comes first, because most clients send a name as they
 /// sign it.
 #[inline]
-fn is_same(written: &str, name: &str) -> bool {
+fn is_same_field_name(written: &str, name: &str) -> bool {
     written.len() == name.len() && (written == name || written.eq_ignore_ascii_case(name))
 }
 
@@ -163,5 +166,5 @@ fn at_most_one<T>(mut all: impl Iterator<Item = T>) -> Result<Option<T>, HttpLog
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const INCOMPLETE: HttpLoginError =
     HttpLoginError::Malformed("a part of the signature is missing or malformed");
-const OTHER_VERSION: HttpLoginError =
+const UNSUPPORTED_SIGNATURE: HttpLoginError =
     HttpLoginError::Malformed("the gate can't check this kind of signature; sign with AWS4-HMAC-SHA256");

@@ -11,7 +11,7 @@ use ring::digest::{SHA256, digest};
 use ring::hmac::{self, HMAC_SHA256};
 
 use super::canonical::{self, BODY_HASH};
-use super::{ALGORITHM, HttpLoginError, INCOMPLETE, LoginRequestHead, OTHER_VERSION};
+use super::{ALGORITHM, HttpLoginError, INCOMPLETE, LoginRequestHead, UNSUPPORTED_SIGNATURE};
 
 /// A client's signature, and the text that it must be computed from.
 pub(crate) struct SigV4Signature<'a> {
@@ -23,7 +23,7 @@ pub(crate) struct SigV4Signature<'a> {
     /// The signature itself, in hexadecimal.
     hex: &'a [u8; 64],
     /// In seconds since 1970.
-    made_at: i64,
+    signed_at: i64,
     /// For how many seconds a presigned URL lasts.
     lifetime: Option<i64>,
     /// The body's hash, if only the query has it.
@@ -63,7 +63,7 @@ impl<'a> SigV4Signature<'a> {
             names: next("SignedHeaders=")?.into(),
             hex: next("Signature=")?,
             time: time_in_fields(request)?,
-            body_hash: match request.only(BODY_HASH)? {
+            body_hash: match request.single_field(BODY_HASH)? {
                 Some(hash) => hash,
                 None if request.has_body => return Err(NO_HASH),
                 None => EMPTY_BODY_HASH,
@@ -78,14 +78,14 @@ impl<'a> SigV4Signature<'a> {
     ) -> Result<Self, HttpLoginError> {
         let written = |name| request.parameter(name)?.ok_or(INCOMPLETE);
         if written("X-Amz-Algorithm")? != ALGORITHM {
-            return Err(OTHER_VERSION);
+            return Err(UNSUPPORTED_SIGNATURE);
         }
         let lifetime = number(written("X-Amz-Expires")?).filter(|seconds| *seconds <= LIFETIME_SECONDS_MAX);
         let lifetime = lifetime.ok_or(HttpLoginError::Malformed(
             "X-Amz-Expires must be at most 604800 seconds",
         ))?;
         let credential = request.decoded("X-Amz-Credential")?;
-        let in_field = request.only(BODY_HASH)?;
+        let in_field = request.single_field(BODY_HASH)?;
         let in_query = request.parameter(BODY_HASH)?;
         let parts = SigV4Parts {
             names: request.decoded("X-Amz-SignedHeaders")?,
@@ -94,7 +94,7 @@ impl<'a> SigV4Signature<'a> {
             body_hash: match (in_field, in_query) {
                 (Some(one), Some(other)) if one != other => return Err(HttpLoginError::Unsigned),
                 (Some(hash), _) | (None, Some(hash)) => hash,
-                (None, None) if credential.ends_with(FOR_S3) => "UNSIGNED-PAYLOAD",
+                (None, None) if credential.ends_with(S3_SCOPE_SUFFIX) => "UNSIGNED-PAYLOAD",
                 (None, None) => EMPTY_BODY_HASH,
             },
             credential,
@@ -115,12 +115,12 @@ impl<'a> SigV4Signature<'a> {
     }
 
     pub(crate) fn is_for_s3(&self) -> bool {
-        self.credential.ends_with(FOR_S3)
+        self.credential.ends_with(S3_SCOPE_SUFFIX)
     }
 
     /// Checks that the signature is valid at `now`, in seconds since 1970.
     pub(crate) fn check_time(&self, now: i64) -> Result<(), HttpLoginError> {
-        let age = now - self.made_at;
+        let age = now - self.signed_at;
         match self.lifetime {
             _ if age < -SKEW_SECONDS_MAX => Err(HttpLoginError::Skewed),
             None if age > SKEW_SECONDS_MAX => Err(HttpLoginError::Skewed),
@@ -130,7 +130,7 @@ impl<'a> SigV4Signature<'a> {
     }
 
     /// Derives the signing key from a client's secret, for the day, region and service of this signature.
-    pub(crate) fn key_of(&self, secret: &str) -> SigV4Key {
+    pub(crate) fn derive_key(&self, secret: &str) -> SigV4Key {
         let first = hmac::Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes());
         let next = |key, part: &str| hmac::Key::new(HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
         SigV4Key {
@@ -160,7 +160,7 @@ impl<'a> SigV4Parts<'a> {
         request: LoginRequestHead<'a>,
         buffer: &'a mut Vec<u8>,
     ) -> Result<SigV4Signature<'a>, HttpLoginError> {
-        let made_at = seconds(&self.time).ok_or(NO_TIME)?;
+        let signed_at = seconds(&self.time).ok_or(NO_TIME)?;
         // Search from the end, because the access key may contain slashes too.
         let mut slashes = memchr::memrchr_iter(b'/', self.credential.as_bytes());
         let scope_at = slashes.nth(3).ok_or(WRONG_SCOPE)? + 1;
@@ -183,7 +183,7 @@ impl<'a> SigV4Parts<'a> {
             scope_at,
             signed_text: buffer,
             hex: self.hex.as_bytes().try_into().map_err(|_| INCOMPLETE)?,
-            made_at,
+            signed_at,
             lifetime: None,
             hash_in_query: None,
         })
@@ -191,10 +191,10 @@ impl<'a> SigV4Parts<'a> {
 }
 
 fn time_in_fields(request: LoginRequestHead<'_>) -> Result<Cow<'_, str>, HttpLoginError> {
-    if let Some(time) = request.only("x-amz-date")? {
+    if let Some(time) = request.single_field("x-amz-date")? {
         return Ok(time.into());
     }
-    let date = request.only("date")?.ok_or(NO_TIME)?;
+    let date = request.single_field("date")?.ok_or(NO_TIME)?;
     Ok(match DateTime::parse_from_rfc2822(date) {
         Ok(time) => time.to_utc().format("%Y%m%dT%H%M%SZ").to_string().into(),
         Err(_) => date.into(),
@@ -230,7 +230,7 @@ fn hex(hash: &[u8]) -> [u8; 64] {
 /// This limit and the next are the same as in S3.
 const SKEW_SECONDS_MAX: i64 = 15 * 60;
 const LIFETIME_SECONDS_MAX: u32 = 7 * 24 * 3600;
-const FOR_S3: &str = "/s3/aws4_request";
+const S3_SCOPE_SUFFIX: &str = "/s3/aws4_request";
 const EMPTY_BODY_HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const NO_TIME: HttpLoginError =
     HttpLoginError::Malformed("the signature needs x-amz-date, such as 20150830T123600Z");

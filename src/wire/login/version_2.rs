@@ -18,7 +18,7 @@ pub(crate) struct SigV2Url<'a> {
     /// The signature itself: an HMAC-SHA1 of `signed_text`.
     tag: Vec<u8>,
     /// In seconds since 1970.
-    ends_at: i64,
+    expires_at: i64,
 }
 
 impl<'a> SigV2Url<'a> {
@@ -27,7 +27,8 @@ impl<'a> SigV2Url<'a> {
         buffer: &'a mut Vec<u8>,
     ) -> Result<Self, HttpLoginError> {
         let expires = request.decoded("Expires")?;
-        let [md5, kind] = CONTENT_FIELDS.map(|name| request.only(name).map(Option::unwrap_or_default));
+        let [md5, kind] =
+            CONTENT_FIELDS.map(|name| request.single_field(name).map(Option::unwrap_or_default));
         buffer.extend_from_slice(format!("{}\n{}\n{}\n{expires}\n", request.method, md5?, kind?).as_bytes());
         write_fields(buffer, request)?;
         write_resource(buffer, request)?;
@@ -37,12 +38,12 @@ impl<'a> SigV2Url<'a> {
             tag: BASE64_STANDARD
                 .decode(&*request.decoded("Signature")?)
                 .map_err(|_| INCOMPLETE)?,
-            ends_at: expires.parse().map_err(|_| INCOMPLETE)?,
+            expires_at: expires.parse().map_err(|_| INCOMPLETE)?,
         })
     }
 
     pub(crate) fn check_time(&self, now: i64) -> Result<(), HttpLoginError> {
-        if now <= self.ends_at {
+        if now <= self.expires_at {
             Ok(())
         } else {
             Err(HttpLoginError::Expired)
@@ -86,7 +87,7 @@ fn write_resource(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<()
         let repeats_a_field = || {
             (has_amz_prefix(name) || CONTENT_FIELDS.contains(&name)) && request.values(name).eq([&value[..]])
         };
-        if is_in(SIGNED) {
+        if is_in(SIGNED_PARAMETERS) {
             let equals = if value.is_empty() { "" } else { "=" };
             out.extend([&[separator], name.as_bytes(), equals.as_bytes(), &value].concat());
             separator = b'&';
@@ -101,5 +102,5 @@ fn write_resource(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<()
 
 const CONTENT_FIELDS: [&str; 2] = ["content-md5", "content-type"];
 /// The query parameters that the signature covers.
-const SIGNED: &str = "acl delete partNumber response-cache-control response-content-disposition response-content-encoding \
+const SIGNED_PARAMETERS: &str = "acl delete partNumber response-cache-control response-content-disposition response-content-encoding \
     response-content-language response-content-type response-expires tagging uploadId uploads versionId";

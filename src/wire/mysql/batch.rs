@@ -19,7 +19,7 @@ use crate::wire::sql::ReservedNames;
 #[derive(Debug, Default)]
 pub(crate) struct MysqlBatches {
     /// The client has pipelined a command at least once. Until then, its queries are not parsed for batches.
-    is_used: bool,
+    client_pipelines: bool,
     /// All unanswered commands are plain, so another command may join them.
     is_open: bool,
     /// Whether each prepared statement is plain. The server limits how many there are.
@@ -27,7 +27,7 @@ pub(crate) struct MysqlBatches {
     /// Whether the statement that the last command prepares is plain.
     preparing: Option<bool>,
     /// The id of the statement that was prepared last.
-    latest: u32,
+    last_prepared_id: u32,
 }
 
 impl MysqlBatches {
@@ -35,7 +35,9 @@ impl MysqlBatches {
     /// one in a batch only if the gate has seen the whole command.
     #[inline]
     pub fn needs_more(&self, piece: &[u8], conversation: &MysqlConversation) -> bool {
-        self.is_used && conversation.in_transaction() && len_of(piece).is_some_and(|len| piece.len() < len)
+        self.client_pipelines
+            && conversation.in_transaction()
+            && batchable_len(piece).is_some_and(|len| piece.len() < len)
     }
 
     /// Records that the command which begins with `piece` goes to an idle server.
@@ -53,11 +55,11 @@ impl MysqlBatches {
         let is_plain = |statements: &mut _| has_plain_text(piece, statements, conversation, names);
         match piece[HEADER] {
             COM_STMT_PREPARE => self.preparing = Some(is_plain(statements)),
-            COM_STMT_CLOSE => _ = self.statement(piece).map(|id| self.prepared.remove(&id)),
+            COM_STMT_CLOSE => _ = self.statement_id(piece).map(|id| self.prepared.remove(&id)),
             COM_RESET_CONNECTION => self.prepared.clear(),
             _ => {}
         }
-        self.is_open = self.is_used
+        self.is_open = self.client_pipelines
             && conversation.in_transaction()
             && self.is_plain(piece, statements, conversation, names);
     }
@@ -76,9 +78,10 @@ impl MysqlBatches {
         conversation: &MysqlConversation,
         names: &ReservedNames,
     ) -> ClientInput {
-        self.is_used = true;
+        self.client_pipelines = true;
         let is_command = header(bytes).is_some_and(|(len, sequence)| len > 0 && sequence == 0);
-        let Some(len) = len_of(bytes).filter(|_| is_command && self.is_open && conversation.has_room())
+        let Some(len) =
+            batchable_len(bytes).filter(|_| is_command && self.is_open && conversation.can_extend_batch())
         else {
             return ClientInput::Early;
         };
@@ -104,7 +107,7 @@ impl MysqlBatches {
         conversation: &MysqlConversation,
         names: &ReservedNames,
     ) -> bool {
-        let is_prepared = || self.statement(piece).and_then(|id| self.prepared.get(&id)) == Some(&true);
+        let is_prepared = || self.statement_id(piece).and_then(|id| self.prepared.get(&id)) == Some(&true);
         match piece[HEADER..] {
             [COM_QUERY, ..] => has_plain_text(piece, statements, conversation, names),
             // With a cursor flag, the response may be a cursor instead of an ordinary result.
@@ -120,16 +123,16 @@ impl MysqlBatches {
     /// still reports the id of an earlier statement. That statement's entry must not be overwritten.
     #[cold]
     fn confirm(&mut self, is_plain: bool, conversation: &MysqlConversation) {
-        self.latest = conversation.prepared().map_or(0, |(id, _)| id);
-        if self.latest != 0 {
-            self.prepared.entry(self.latest).or_insert(is_plain);
+        self.last_prepared_id = conversation.prepared().map_or(0, |(id, _)| id);
+        if self.last_prepared_id != 0 {
+            self.prepared.entry(self.last_prepared_id).or_insert(is_plain);
         }
     }
 
     /// The id of the statement that a command names. For MariaDB, -1 means the latest one.
-    fn statement(&self, piece: &[u8]) -> Option<u32> {
+    fn statement_id(&self, piece: &[u8]) -> Option<u32> {
         let id = u32::from_le_bytes(*piece.get(HEADER + 1..)?.first_chunk()?);
-        Some(if id == u32::MAX { self.latest } else { id })
+        Some(if id == u32::MAX { self.last_prepared_id } else { id })
     }
 }
 
@@ -140,12 +143,12 @@ fn has_plain_text(
     names: &ReservedNames,
 ) -> bool {
     let sql = statements.text(&piece[HEADER..], names);
-    len_of(piece) == Some(piece.len())
+    batchable_len(piece) == Some(piece.len())
         && sql.is_ok_and(|sql| is_plain_work(sql, statements.lexer(conversation)))
 }
 
 /// The length of the command at the start of `bytes`, if it is short enough for a batch.
-fn len_of(bytes: &[u8]) -> Option<usize> {
+fn batchable_len(bytes: &[u8]) -> Option<usize> {
     Some(HEADER + header(bytes)?.0).filter(|len| *len <= COMMAND_MAX)
 }
 

@@ -18,7 +18,7 @@ use crate::wire::MalformedError;
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::outline::PreparedTexts;
 use crate::wire::sql::ReservedNames;
-use crate::wire::steps::{HarmlessStatements, MessageSteps, SqlOperand, SqlStep, WHOLE_MAX, bind};
+use crate::wire::steps::{BUFFERED_MESSAGE_MAX, HarmlessStatements, MessageSteps, SqlOperand, SqlStep, bind};
 
 /// What one session has prepared.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +30,7 @@ pub(crate) struct MysqlCommands {
     /// The steps of the statement that the last command prepares.
     preparing: Option<Vec<SqlStep>>,
     /// The id of the statement that was prepared last.
-    latest: u32,
+    last_prepared_id: u32,
     /// The texts of prepared statements, for refusals. A text has an empty name until the server has given it an id.
     texts: PreparedTexts,
 }
@@ -80,18 +80,20 @@ impl MysqlCommands {
     ) -> Result<Option<MessageSteps>, MalformedError> {
         let is_start = !conversation.is_sending() && conversation.activity() == ServerActivity::Idle;
         let len = header(piece).map_or(0, |(len, _)| HEADER + len);
-        if is_start && piece.len() < len.min(WHOLE_MAX) {
+        if is_start && piece.len() < len.min(BUFFERED_MESSAGE_MAX) {
             return Ok(None);
         }
         let lexer = statements.lexer(conversation);
         let found = match statements.read(piece, conversation, names)? {
             None => return Ok(None),
-            Some(MysqlScanResult::Attribute(name)) => return Ok(Some(MessageSteps::Hides(name))),
+            Some(MysqlScanResult::Attribute(name)) => return Ok(Some(MessageSteps::SetsUnreadably(name))),
             Some(MysqlScanResult::Variable(name)) => Some(name),
             Some(MysqlScanResult::Nothing) => None,
         };
         if !is_start {
-            return Ok(Some(found.map_or(MessageSteps::Nothing, MessageSteps::Hides)));
+            return Ok(Some(
+                found.map_or(MessageSteps::Nothing, MessageSteps::SetsUnreadably),
+            ));
         }
         self.confirm(conversation);
         let payload = &piece[HEADER..];
@@ -99,14 +101,16 @@ impl MysqlCommands {
             COM_QUERY | COM_STMT_PREPARE if piece.len() == len => {
                 let (steps, work) = recognise(statements.text(payload, names)?, lexer, more);
                 if let Some(name) = found.and(work).and_then(|work| statements.find(work, names)) {
-                    return Ok(Some(MessageSteps::Hides(name)));
+                    return Ok(Some(MessageSteps::SetsUnreadably(name)));
                 }
                 steps
             }
-            _ if found.is_some() => return Ok(found.map(MessageSteps::Hides)),
-            COM_STMT_EXECUTE | COM_STMT_BULK_EXECUTE => self.execute(payload),
+            _ if found.is_some() => return Ok(found.map(MessageSteps::SetsUnreadably)),
+            COM_STMT_EXECUTE | COM_STMT_BULK_EXECUTE => self.execution_steps(payload),
             COM_RESET_CONNECTION => vec![SqlStep::Rollback],
-            command if RUN_NOTHING.contains(&command) => return Ok(Some(MessageSteps::Nothing)),
+            command if COMMANDS_WITHOUT_STATEMENT.contains(&command) => {
+                return Ok(Some(MessageSteps::Nothing));
+            }
             _ => vec![SqlStep::Work],
         };
         Ok(Some(match payload[0] {
@@ -118,7 +122,7 @@ impl MysqlCommands {
     /// Records that the command which begins with `piece` goes to the server. `message` is what it does.
     pub fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
         let payload = &piece[HEADER..];
-        match (payload[0], self.statement(payload)) {
+        match (payload[0], self.statement_id(payload)) {
             (COM_RESET_CONNECTION, _) => self.prepared.clear(),
             (COM_STMT_PREPARE, _) => {
                 if let MessageSteps::Prepares(steps) = message {
@@ -167,7 +171,7 @@ impl MysqlCommands {
         let sql = match *payload.first()? {
             COM_QUERY | COM_STMT_PREPARE => statements.text(payload, names).ok()?,
             COM_STMT_EXECUTE | COM_STMT_BULK_EXECUTE => {
-                self.texts.get(&self.statement(payload)?.to_le_bytes())?
+                self.texts.get(&self.statement_id(payload)?.to_le_bytes())?
             }
             _ => return None,
         };
@@ -180,7 +184,7 @@ impl MysqlCommands {
         let payload = &piece[HEADER..];
         self.preparing = None;
         let id = self
-            .statement(payload)
+            .statement_id(payload)
             .filter(|_| payload[0] == COM_STMT_EXECUTE)?;
         self.record_execution(payload, false);
         // The reset drops the values that have come in `COM_STMT_SEND_LONG_DATA`.
@@ -189,18 +193,18 @@ impl MysqlCommands {
 
     /// If `piece` begins an execution whose parameter types the server never got, returns a copy of the piece with the
     /// types inserted.
-    pub fn completed(&self, piece: &[u8]) -> Option<Vec<u8>> {
+    pub fn with_missing_types(&self, piece: &[u8]) -> Option<Vec<u8>> {
         let payload = &piece[HEADER..];
         let (len, _) = header(piece)?;
         let id = self
-            .statement(payload)
+            .statement_id(payload)
             .filter(|_| payload[0] == COM_STMT_EXECUTE)?;
         let prepared = self
             .prepared
             .get(&id)
             .filter(|prepared| prepared.server_lacks_types)?;
         let execution = self
-            .split(payload, prepared.parameters)
+            .split_execution(payload, prepared.parameters)
             .filter(|execution| execution.types.is_none())?;
         let len = Some(len + prepared.types.len()).filter(|len| *len < PAYLOAD_MAX)?;
         let mut longer = packet(
@@ -222,7 +226,7 @@ impl MysqlCommands {
         let Some(steps) = self.preparing.take() else {
             return;
         };
-        self.latest = 0;
+        self.last_prepared_id = 0;
         if let Some((id, parameters)) = conversation.prepared() {
             let prepared = MysqlPrepared {
                 steps,
@@ -236,27 +240,27 @@ impl MysqlCommands {
                 self.texts.rename(b"", &id.to_le_bytes());
                 prepared
             });
-            self.latest = id;
+            self.last_prepared_id = id;
         }
     }
 
     /// Which parameters of a `COM_STMT_EXECUTE` are null, and the values of the others. This leaves out their types,
     /// which a client sends only once on each connection.
     pub fn values<'a>(&self, payload: &'a [u8], parameters: usize) -> Option<[&'a [u8]; 2]> {
-        let execution = self.split(payload, parameters)?;
+        let execution = self.split_execution(payload, parameters)?;
         Some([execution.nulls, execution.values])
     }
 
     /// The id of the statement that a command names. For MariaDB, -1 means the latest one.
-    fn statement(&self, payload: &[u8]) -> Option<u32> {
+    fn statement_id(&self, payload: &[u8]) -> Option<u32> {
         let id = u32::from_le_bytes(*payload.get(1..)?.first_chunk()?);
-        Some(if id == u32::MAX { self.latest } else { id })
+        Some(if id == u32::MAX { self.last_prepared_id } else { id })
     }
 
     fn record_execution(&mut self, payload: &[u8], is_sent: bool) {
-        let id = self.statement(payload).unwrap_or_default();
+        let id = self.statement_id(payload).unwrap_or_default();
         let executed = self.prepared.get(&id).filter(|_| payload[0] == COM_STMT_EXECUTE);
-        let types = executed.and_then(|prepared| self.split(payload, prepared.parameters)?.types);
+        let types = executed.and_then(|prepared| self.split_execution(payload, prepared.parameters)?.types);
         if let Some(prepared) = self.prepared.get_mut(&id) {
             prepared.has_long_data = payload[0] == COM_STMT_SEND_LONG_DATA;
             if let Some(types) = types {
@@ -266,14 +270,14 @@ impl MysqlCommands {
         }
     }
 
-    fn execute(&self, payload: &[u8]) -> Vec<SqlStep> {
-        let Some(prepared) = self.statement(payload).and_then(|id| self.prepared.get(&id)) else {
+    fn execution_steps(&self, payload: &[u8]) -> Vec<SqlStep> {
+        let Some(prepared) = self.statement_id(payload).and_then(|id| self.prepared.get(&id)) else {
             return vec![SqlStep::Work];
         };
         let is_read =
             prepared.steps != [SqlStep::Work] && payload[0] == COM_STMT_EXECUTE && !prepared.has_long_data;
         let mut values = Vec::new();
-        if is_read && let Some(execution) = self.split(payload, prepared.parameters) {
+        if is_read && let Some(execution) = self.split_execution(payload, prepared.parameters) {
             // The values that can't be read stay unknown.
             let _is_whole = self.read_values(&execution, prepared, &mut values);
         }
@@ -282,7 +286,7 @@ impl MysqlCommands {
         })
     }
 
-    fn split<'a>(&self, payload: &'a [u8], parameters: usize) -> Option<ExecuteParameters<'a>> {
+    fn split_execution<'a>(&self, payload: &'a [u8], parameters: usize) -> Option<ExecuteParameters<'a>> {
         let mut rest = PayloadReader(payload.get(10..).filter(|_| parameters > 0)?);
         let count = match self.has_attributes {
             true => usize::try_from(rest.varint().ok()?).ok()?,
@@ -307,7 +311,7 @@ impl MysqlCommands {
     fn take_type(&self, rest: &mut PayloadReader<'_>) -> Result<(u8, bool), MalformedError> {
         let kind = rest.take(2)?;
         if self.has_attributes {
-            let _name = rest.counted()?;
+            let _name = rest.length_encoded_string()?;
         }
         Ok((kind[0], kind[1] & 0x80 != 0))
     }
@@ -344,20 +348,20 @@ fn as_text(kind: u8, is_unsigned: bool, value: &[u8]) -> Option<Vec<u8>> {
         // A double. JavaScript sends every number as one. From 2^53 on, it may have been rounded.
         5 => {
             let number = f64::from_le_bytes(value.try_into().ok()?);
-            (number.fract() == 0.0 && (0.0..EXACT_MAX).contains(&number)).then_some(number as u64)?
+            (number.fract() == 0.0 && (0.0..EXACT_DOUBLE_MAX).contains(&number)).then_some(number as u64)?
         }
         _ => return None,
     };
     Some(number.to_string().into_bytes())
 }
 
-const EXACT_MAX: f64 = (1_u64 << 53) as f64;
+const EXACT_DOUBLE_MAX: f64 = (1_u64 << 53) as f64;
 
 pub(crate) const COM_STMT_RESET: u8 = 0x1A;
 pub(crate) const COM_STMT_BULK_EXECUTE: u8 = 0xFA;
 /// The commands that run no statement. The numbers are `COM_FIELD_LIST`, `COM_STATISTICS`, `COM_PING` and
 /// `COM_SET_OPTION`.
-const RUN_NOTHING: [u8; 7] = [
+const COMMANDS_WITHOUT_STATEMENT: [u8; 7] = [
     COM_STMT_SEND_LONG_DATA,
     COM_STMT_CLOSE,
     COM_STMT_RESET,

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::base::Reason;
 use crate::wire::MalformedError;
-use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation, interrupts};
+use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation, may_have_interrupted};
 
 /// The state of one session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -95,7 +95,7 @@ impl ResponseShape {
     }
 
     /// Whether the command gets no response.
-    pub(crate) fn is_nothing(self) -> bool {
+    pub(crate) fn has_no_response(self) -> bool {
         self.first == ExpectedPacket::Command
     }
 }
@@ -139,7 +139,7 @@ impl MysqlConversation {
     }
 
     /// Records that the gate sends its own statement before the client's next command. It must get a plain OK.
-    pub(crate) fn send_own(&mut self) {
+    pub(crate) fn record_injected_statement(&mut self) {
         self.awaits_own_response = true;
     }
 
@@ -170,7 +170,7 @@ impl MysqlConversation {
 
     /// Whether another command may join the batch: the server is working inside a transaction, and the queue is not
     /// full. After an error this is false, because an error doesn't say whether it has ended the transaction.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn can_extend_batch(&self) -> bool {
         self.is_responding() && self.in_transaction && !self.has_failed && self.queued < QUEUED_MAX
     }
 
@@ -237,7 +237,7 @@ impl MysqlConversation {
             (_, Some(ERR)) => {
                 self.has_failed = true;
                 // The error's number and a `#` stand before its SQLSTATE.
-                self.is_interrupted |= start.get(4..).is_none_or(interrupts);
+                self.is_interrupted |= start.get(4..).is_none_or(may_have_interrupted);
                 ExpectedPacket::Command
             }
             // A row can begin with this byte too, but only if it fills its packet.
@@ -341,8 +341,8 @@ impl SqlConversation for MysqlConversation {
             Some(COM_INIT_DB | COM_CHANGE_USER) if bytes.len() < HEADER + len => Ok(ClientInput::Incomplete),
             Some(COM_INIT_DB | COM_CHANGE_USER) => Ok(ClientInput::ForGate(HEADER + len)),
             // MySQL answers these only if they are too short. That error would be mistaken for the next response.
-            Some(COM_STMT_CLOSE) if len < 5 => Err(super::SHORT),
-            Some(COM_STMT_SEND_LONG_DATA) if len < 7 => Err(super::SHORT),
+            Some(COM_STMT_CLOSE) if len < 5 => Err(super::PACKET_TOO_SHORT),
+            Some(COM_STMT_SEND_LONG_DATA) if len < 7 => Err(super::PACKET_TOO_SHORT),
             None | Some(COM_CLONE | COM_MULTI) => {
                 Err(MalformedError("fencegate does not support this command"))
             }
@@ -355,7 +355,7 @@ impl SqlConversation for MysqlConversation {
             let (len, sequence, start) = packet_start(piece).expect("peek has read this start");
             if !self.sending.continues {
                 if self.is_responding() {
-                    self.queued += u16::from(!ResponseShape::after(start).is_nothing());
+                    self.queued += u16::from(!ResponseShape::after(start).has_no_response());
                     self.is_batch = true;
                     return;
                 }
@@ -457,11 +457,15 @@ impl SqlConversation for MysqlConversation {
 #[inline]
 fn packet_start(bytes: &[u8]) -> Option<(usize, u8, &[u8])> {
     let (len, sequence) = header(bytes)?;
-    Some((len, sequence, bytes.get(HEADER..HEADER + len.min(START_MAX))?))
+    Some((
+        len,
+        sequence,
+        bytes.get(HEADER..HEADER + len.min(PAYLOAD_PREFIX_MAX))?,
+    ))
 }
 
 /// How many bytes of a payload the gate reads. The status flags of an OK packet always lie within them.
-const START_MAX: usize = 21;
+const PAYLOAD_PREFIX_MAX: usize = 21;
 
 /// The most commands in one round trip of a batch. A client with a higher token may have to wait for all of them.
 const QUEUED_MAX: u16 = 1024;

@@ -29,7 +29,7 @@ impl MysqlGreeting {
         if rest.number(1)? != 10 {
             return Err(MalformedError("the server does not speak MySQL's protocol"));
         }
-        let version = rest.terminated()?.to_vec();
+        let version = rest.nul_terminated()?.to_vec();
         let connection_id = rest.number(4)?;
         let nonce = &rest.take(9)?[..8];
         let capabilities_at = payload.len() - rest.0.len();
@@ -40,7 +40,7 @@ impl MysqlGreeting {
             capabilities: u32::from_le_bytes([fixed[0], fixed[1], fixed[5], fixed[6]]),
             payload: payload.to_vec(),
             capabilities_at,
-            nonce: nonce.iter().chain(rest.0).take(NONCE).copied().collect(),
+            nonce: nonce.iter().chain(rest.0).take(NONCE_LEN).copied().collect(),
         })
     }
 
@@ -94,7 +94,7 @@ pub struct LoginPacket {
 pub(crate) struct SessionCapabilities {
     capabilities: u32,
     /// The largest packet, the character set, and MariaDB's capabilities.
-    fixed: [u8; TLS_REQUEST - 4],
+    fixed: [u8; TLS_REQUEST_LEN - 4],
     /// The nonce of the server's greeting.
     nonce: Box<[u8]>,
 }
@@ -103,7 +103,7 @@ impl LoginPacket {
     /// Whether this payload asks for TLS. The login then follows inside TLS.
     #[must_use]
     pub fn asks_for_tls(payload: &[u8]) -> bool {
-        payload.len() == TLS_REQUEST
+        payload.len() == TLS_REQUEST_LEN
             && PayloadReader(payload)
                 .number(4)
                 .is_ok_and(|flags| flags as u32 & SSL != 0)
@@ -128,8 +128,8 @@ impl LoginPacket {
         }
         // Some clients set these two flags even if the server lacks them, and then don't use them.
         let capabilities = wanted & (greeting.capabilities | !(DEPRECATE_EOF | QUERY_ATTRIBUTES));
-        let mut fixed = [0; TLS_REQUEST - 4];
-        fixed.copy_from_slice(rest.take(TLS_REQUEST - 4)?);
+        let mut fixed = [0; TLS_REQUEST_LEN - 4];
+        fixed.copy_from_slice(rest.take(TLS_REQUEST_LEN - 4)?);
         mask_mariadb_capabilities(&mut fixed[24..]);
         Ok(LoginPacket {
             terms: SessionCapabilities {
@@ -137,7 +137,7 @@ impl LoginPacket {
                 fixed,
                 nonce: greeting.nonce.as_slice().into(),
             },
-            user: rest.terminated()?.to_vec(),
+            user: rest.nul_terminated()?.to_vec(),
             auth_response: auth_response(&mut rest, capabilities & LONG_AUTH_RESPONSE != 0)?,
             database: optional_text(&mut rest, capabilities & WITH_DATABASE != 0)?,
             plugin: optional_text(&mut rest, capabilities & PLUGIN != 0)?,
@@ -158,7 +158,7 @@ impl LoginPacket {
         &self.terms
     }
 
-    pub(crate) fn into_terms(self) -> SessionCapabilities {
+    pub(crate) fn into_session_capabilities(self) -> SessionCapabilities {
         self.terms
     }
 
@@ -301,9 +301,9 @@ impl SessionCapabilities {
         let _command = rest.take(1)?;
         Ok(LoginPacket {
             terms: self.clone(),
-            user: rest.terminated()?.to_vec(),
+            user: rest.nul_terminated()?.to_vec(),
             auth_response: auth_response(&mut rest, false)?,
-            database: rest.terminated()?.to_vec(),
+            database: rest.nul_terminated()?.to_vec(),
             changed_charset: Some(rest.take(2).unwrap_or(&[self.fixed[4], 0]).to_vec()),
             plugin: optional_text(&mut rest, self.capabilities & PLUGIN != 0)?,
             attributes: attributes(&mut rest, self.capabilities & ATTRIBUTES != 0)?,
@@ -335,21 +335,21 @@ impl std::fmt::Debug for LoginPacket {
 
 /// The new nonce, if this payload of the server begins the password check anew.
 pub(crate) fn switched_nonce(payload: &[u8]) -> Option<&[u8]> {
-    let mut rest = PayloadReader(payload.strip_prefix(&[SWITCH])?);
-    let _plugin = rest.terminated().ok()?;
-    rest.take(NONCE).ok()
+    let mut rest = PayloadReader(payload.strip_prefix(&[AUTH_SWITCH])?);
+    let _plugin = rest.nul_terminated().ok()?;
+    rest.take(NONCE_LEN).ok()
 }
 
 fn auth_response(rest: &mut PayloadReader<'_>, may_be_long: bool) -> Result<Vec<u8>, MalformedError> {
     if !may_be_long && rest.0.first().is_some_and(|len| *len > 250) {
         return Err(MalformedError("the proof of the password is too long"));
     }
-    rest.counted().map(counted)
+    rest.length_encoded_string().map(counted)
 }
 
 fn optional_text(rest: &mut PayloadReader<'_>, is_announced: bool) -> Result<Vec<u8>, MalformedError> {
     match is_announced && !rest.0.is_empty() {
-        true => rest.terminated().map(<[u8]>::to_vec),
+        true => rest.nul_terminated().map(<[u8]>::to_vec),
         false => Ok(Vec::new()),
     }
 }
@@ -364,7 +364,7 @@ fn attributes(
 ) -> Result<ConnectionAttributes, MalformedError> {
     let mut all = Vec::new();
     let mut block = PayloadReader(if is_announced && !rest.0.is_empty() {
-        rest.counted()?
+        rest.length_encoded_string()?
     } else {
         &[]
     });
@@ -374,7 +374,10 @@ fn attributes(
                 "the login has more than 1000 connection attributes",
             ));
         }
-        all.push((block.counted()?.to_vec(), block.counted()?.to_vec()));
+        all.push((
+            block.length_encoded_string()?.to_vec(),
+            block.length_encoded_string()?.to_vec(),
+        ));
     }
     Ok(all)
 }
@@ -402,7 +405,7 @@ fn mask_mariadb_capabilities(capabilities: &mut [u8]) {
 }
 
 /// The first byte of a packet that names another plugin for the password check.
-pub(crate) const SWITCH: u8 = 0xFE;
+pub(crate) const AUTH_SWITCH: u8 = 0xFE;
 /// The first byte of a packet of the server's plugin.
 pub(crate) const MORE_DATA: u8 = 1;
 /// `caching_sha2_password` sends this if it has not cached the password.
@@ -410,9 +413,9 @@ pub(crate) const ASKS_FOR_PASSWORD: [u8; 2] = [MORE_DATA, 4];
 /// A client without TLS answers with this, to get the key with which it encrypts the password.
 pub(crate) const ASKS_FOR_KEY: [u8; 1] = [2];
 
-pub(super) const NONCE: usize = 20;
+pub(super) const NONCE_LEN: usize = 20;
 /// The length of the payload with which a client asks for TLS. A login begins with the same fields.
-pub(super) const TLS_REQUEST: usize = 32;
+pub(super) const TLS_REQUEST_LEN: usize = 32;
 const ATTRIBUTES_MAX: usize = 1000;
 
 pub(super) const WITH_DATABASE: u32 = 1 << 3;

@@ -50,7 +50,7 @@ enum MysqlLexerState {
     Dashes,
     LineComment,
     /// After `/*`, or after MariaDB's `/*M`.
-    Opened,
+    CommentStart,
     Version,
     Comment {
         last: u8,
@@ -59,7 +59,7 @@ enum MysqlLexerState {
     Quoted(u8),
     Backslash(u8),
     /// After a quote, which ends the lexeme unless it is doubled.
-    Quote(u8),
+    AfterQuote(u8),
 }
 
 impl MysqlLexer {
@@ -83,8 +83,8 @@ impl MysqlLexer {
             }
             let (&byte, rest) = bytes.split_first()?;
             let mut is_in_pair = self.is_in_pair;
-            let byte = self.syntax.encoding.unmask(byte, &mut is_in_pair);
-            if let Some(ended) = self.end_before(byte) {
+            let byte = self.syntax.encoding.mask_trail_byte(byte, &mut is_in_pair);
+            if let Some(ended) = self.lexeme_ended_by(byte) {
                 self.state = MysqlLexerState::Between;
                 return Some(ended);
             }
@@ -98,7 +98,7 @@ impl MysqlLexer {
 
     /// If this byte doesn't belong to the present lexeme, returns that lexeme, which has then ended.
     #[inline]
-    fn end_before(&self, byte: u8) -> Option<MysqlLexeme> {
+    fn lexeme_ended_by(&self, byte: u8) -> Option<MysqlLexeme> {
         let or_variable = |lexeme| {
             if self.is_variable {
                 MysqlLexeme::Variable
@@ -109,7 +109,9 @@ impl MysqlLexer {
         match (self.state, byte) {
             (MysqlLexerState::Word, b'.') if self.is_variable => None,
             (MysqlLexerState::Word, _) if !is_in_word(byte) => Some(or_variable(MysqlLexeme::Word)),
-            (MysqlLexerState::Quote(quote), _) if byte != quote => Some(or_variable(MysqlLexeme::Quoted)),
+            (MysqlLexerState::AfterQuote(quote), _) if byte != quote => {
+                Some(or_variable(MysqlLexeme::Quoted))
+            }
             (MysqlLexerState::After(b'-'), b'-')
             | (MysqlLexerState::After(b'/'), b'*')
             | (MysqlLexerState::After(b'*'), b'/') => None,
@@ -140,21 +142,23 @@ impl MysqlLexer {
             (MysqlLexerState::After(b'-'), _) | (MysqlLexerState::Dashes, b'-') => MysqlLexerState::Dashes,
             (MysqlLexerState::Dashes | MysqlLexerState::LineComment, b'\n') => MysqlLexerState::Between,
             (MysqlLexerState::Dashes | MysqlLexerState::LineComment, _) => MysqlLexerState::LineComment,
-            (MysqlLexerState::After(b'/'), _) | (MysqlLexerState::Opened, b'M') => MysqlLexerState::Opened,
+            (MysqlLexerState::After(b'/'), _) | (MysqlLexerState::CommentStart, b'M') => {
+                MysqlLexerState::CommentStart
+            }
             (MysqlLexerState::After(_), _) => {
                 self.is_conditional = false;
                 MysqlLexerState::Between
             }
-            (MysqlLexerState::Opened, b'!') => {
+            (MysqlLexerState::CommentStart, b'!') => {
                 self.is_conditional = true;
                 MysqlLexerState::Version
             }
             (MysqlLexerState::Comment { last: b'*' }, b'/') => MysqlLexerState::Between,
-            (MysqlLexerState::Opened | MysqlLexerState::Comment { .. }, _) => {
+            (MysqlLexerState::CommentStart | MysqlLexerState::Comment { .. }, _) => {
                 MysqlLexerState::Comment { last: byte }
             }
 
-            (MysqlLexerState::Quoted(quote), _) if byte == quote => MysqlLexerState::Quote(quote),
+            (MysqlLexerState::Quoted(quote), _) if byte == quote => MysqlLexerState::AfterQuote(quote),
             (MysqlLexerState::Quoted(quote), b'\\') if self.has_escapes(quote) => {
                 MysqlLexerState::Backslash(quote)
             }
@@ -168,7 +172,7 @@ impl MysqlLexer {
             }
             (
                 MysqlLexerState::Quoted(quote)
-                | MysqlLexerState::Quote(quote)
+                | MysqlLexerState::AfterQuote(quote)
                 | MysqlLexerState::Backslash(quote),
                 _,
             ) => self.keep(byte, MysqlLexerState::Quoted(quote)),

@@ -18,13 +18,13 @@ pub(crate) use self::conversation::{
     COM_QUIT, COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_SEND_LONG_DATA, ResponseShape,
 };
 pub(crate) use self::handshake::{
-    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, MORE_DATA, SWITCH, SessionCapabilities, switched_nonce,
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, AUTH_SWITCH, MORE_DATA, SessionCapabilities, switched_nonce,
 };
 pub use self::handshake::{LoginPacket, MysqlGreeting};
 pub(crate) use self::report_query::{REPORT_QUERY_START, rest_of_report_query};
 pub(crate) use self::statements::COM_RESET_CONNECTION;
 pub use self::statements::{MysqlScanResult, MysqlStatements};
-pub(crate) use self::steps::listed;
+pub(crate) use self::steps::parse_harmless;
 pub(super) use self::steps::{NON_SESSION_TARGETS, lexer};
 use super::MalformedError;
 #[doc(hidden)]
@@ -84,7 +84,7 @@ pub(crate) fn long_error(sequence: u8, text: &str) -> Vec<u8> {
 
 /// The first value in a row of a text result. `None` if it is null.
 pub(crate) fn first_column(row: &[u8]) -> Option<&[u8]> {
-    PayloadReader(row).counted().ok()
+    PayloadReader(row).length_encoded_string().ok()
 }
 
 /// The part of a payload that was not read yet.
@@ -92,7 +92,7 @@ struct PayloadReader<'a>(&'a [u8]);
 
 impl<'a> PayloadReader<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], MalformedError> {
-        self.0.split_off(..len).ok_or(SHORT)
+        self.0.split_off(..len).ok_or(PACKET_TOO_SHORT)
     }
 
     /// A number of `len` bytes.
@@ -115,16 +115,16 @@ impl<'a> PayloadReader<'a> {
     }
 
     /// A text that has its length before it.
-    fn counted(&mut self) -> Result<&'a [u8], MalformedError> {
+    fn length_encoded_string(&mut self) -> Result<&'a [u8], MalformedError> {
         let len = self.varint()?;
-        self.take(usize::try_from(len).map_err(|_| SHORT)?)
+        self.take(usize::try_from(len).map_err(|_| PACKET_TOO_SHORT)?)
     }
 
     /// A text that ends with a zero byte.
-    fn terminated(&mut self) -> Result<&'a [u8], MalformedError> {
-        let len = memchr::memchr(0, self.0).ok_or(SHORT)?;
+    fn nul_terminated(&mut self) -> Result<&'a [u8], MalformedError> {
+        let len = memchr::memchr(0, self.0).ok_or(PACKET_TOO_SHORT)?;
         Ok(&self.take(len + 1)?[..len])
     }
 }
 
-const SHORT: MalformedError = MalformedError("a packet is too short for its fields");
+const PACKET_TOO_SHORT: MalformedError = MalformedError("a packet is too short for its fields");

@@ -7,14 +7,15 @@
 //! older gates read that byte later, as the start of the first packet.
 
 use super::handshake::{
-    ATTRIBUTES, LONG_AUTH_RESPONSE, NONCE, PLUGIN, PROTOCOL_41, SECURE_CONNECTION, TLS_REQUEST, WITH_DATABASE,
+    ATTRIBUTES, LONG_AUTH_RESPONSE, NONCE_LEN, PLUGIN, PROTOCOL_41, SECURE_CONNECTION, TLS_REQUEST_LEN,
+    WITH_DATABASE,
 };
 use super::{LoginPacket, MysqlGreeting, packet};
 use crate::wire::MalformedError;
 
 /// The byte that is sent first: the low byte of the first packet's length. That packet may be a TLS request, whose
 /// length is fixed, so a login is padded to give the same low byte.
-pub(crate) const REPORT_QUERY_START: u8 = TLS_REQUEST as u8;
+pub(crate) const REPORT_QUERY_START: u8 = TLS_REQUEST_LEN as u8;
 
 /// The first packet of a report query, without [`REPORT_QUERY_START`]. The login is padded with zeros to the right length.
 pub(crate) fn rest_of_report_query(mut payload: Vec<u8>) -> Vec<u8> {
@@ -27,12 +28,12 @@ impl MysqlGreeting {
     /// The gate's own greeting. No password is checked after it.
     pub(crate) fn for_report_query() -> MysqlGreeting {
         let capabilities = CAPABILITIES.to_le_bytes();
-        let nonce = [b'-'; NONCE];
+        let nonce = [b'-'; NONCE_LEN];
         let payload = [
             &b"\x0a8.0.0-fencegate\0\0\0\0\0"[..],
             &nonce[..8],
             &[0, capabilities[0], capabilities[1], UTF8MB4, 0, 0],
-            &[capabilities[2], capabilities[3], NONCE as u8 + 1],
+            &[capabilities[2], capabilities[3], NONCE_LEN as u8 + 1],
             &[0; 10],
             &nonce[8..],
             b"\0",

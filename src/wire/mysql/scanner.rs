@@ -103,7 +103,7 @@ impl MysqlScanner {
                 statement.variable = Some((text.to_vec(), role == VariableRole::Set));
             }
             (MysqlLexeme::Quoted, _) if statement.verb == Some(MysqlVerb::Dynamic) && !self.is_nested => {
-                return self.read_string(names);
+                return self.scan_string_as_sql(names);
             }
             (MysqlLexeme::Sign(b'('), _) => statement.depth += 1,
             (MysqlLexeme::Sign(b')'), _) => statement.depth = statement.depth.saturating_sub(1),
@@ -123,7 +123,7 @@ impl MysqlScanner {
     }
 
     /// Reads the last string as SQL.
-    fn read_string(&self, names: &ReservedNames) -> Option<Vec<u8>> {
+    fn scan_string_as_sql(&self, names: &ReservedNames) -> Option<Vec<u8>> {
         let mut nested = MysqlScanner {
             is_nested: true,
             ..MysqlScanner::default()

@@ -9,7 +9,9 @@ use memchr::memchr;
 use super::conversation::{COM_STMT_EXECUTE, COM_STMT_PREPARE};
 use super::lexer::MysqlLexer;
 use super::scanner::MysqlScanner;
-use super::{COM_QUERY, HEADER, LoginPacket, MysqlConversation, PAYLOAD_MAX, PayloadReader, SHORT, header};
+use super::{
+    COM_QUERY, HEADER, LoginPacket, MysqlConversation, PACKET_TOO_SHORT, PAYLOAD_MAX, PayloadReader, header,
+};
 use crate::wire::MalformedError;
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::sql::{ClientEncoding, ReservedNames, contains};
@@ -84,8 +86,8 @@ impl MysqlStatements {
         match self.attributes(command, &mut rest, names) {
             Ok(None) => {}
             Ok(Some(name)) => return Ok(Some(MysqlScanResult::Attribute(name.to_vec()))),
-            Err(SHORT) if left > 0 && piece.len() < ATTRIBUTES_MAX => return Ok(None),
-            Err(SHORT) if left > 0 => {
+            Err(PACKET_TOO_SHORT) if left > 0 && piece.len() < ATTRIBUTES_MAX => return Ok(None),
+            Err(PACKET_TOO_SHORT) if left > 0 => {
                 return Err(MalformedError("the query attributes are longer than 1 MiB"));
             }
             Err(malformed) => return Err(malformed),
@@ -95,7 +97,7 @@ impl MysqlStatements {
             *self.scanner.has_ansi_quotes() = false;
         }
         let is_whole = left == 0 && len < PAYLOAD_MAX;
-        if !matches!(command, COM_QUERY | COM_STMT_PREPARE) || is_whole && !may_matter(rest.0) {
+        if !matches!(command, COM_QUERY | COM_STMT_PREPARE) || is_whole && !needs_scan(rest.0) {
             return Ok(Some(MysqlScanResult::Nothing));
         }
         self.scanner.restart();
@@ -172,21 +174,21 @@ impl MysqlStatements {
         if count == 0 {
             return Ok(None);
         }
-        let nulls = rest.take(usize::try_from(count.div_ceil(8)).map_err(|_| SHORT)?)?;
+        let nulls = rest.take(usize::try_from(count.div_ceil(8)).map_err(|_| PACKET_TOO_SHORT)?)?;
         if rest.number(1)? == 0 {
             return Ok(None);
         }
         let mut types = PayloadReader(rest.0);
         for _ in 0..count {
             let _type = rest.take(2)?;
-            let name = rest.counted()?;
+            let name = rest.length_encoded_string()?;
             if names.has(name) {
                 return Ok(Some(name));
             }
         }
         for index in (0..count as usize).take_while(|_| command == COM_QUERY) {
             let kind = types.take(2)?[0];
-            let _name = types.counted()?;
+            let _name = types.length_encoded_string()?;
             if nulls[index / 8] >> (index % 8) & 1 == 0 {
                 take_value(rest, kind)?;
             }
@@ -196,7 +198,7 @@ impl MysqlStatements {
 }
 
 /// A quick test whether a text needs the scanner. It is false for most statements.
-fn may_matter(sql: &[u8]) -> bool {
+fn needs_scan(sql: &[u8]) -> bool {
     let may_set_syntax = || contains(sql, b"names") || contains(sql, b"char") || contains(sql, b"sql_mode");
     memchr(b'@', sql).is_some() || contains(sql, b"set") && may_set_syntax()
 }
@@ -209,7 +211,7 @@ pub(super) fn take_value<'a>(rest: &mut PayloadReader<'a>, kind: u8) -> Result<&
         2 | 13 => rest.take(2),
         3 | 4 | 9 => rest.take(4),
         5 | 8 => rest.take(8),
-        _ => rest.counted(),
+        _ => rest.length_encoded_string(),
     }
 }
 

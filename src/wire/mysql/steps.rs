@@ -97,7 +97,7 @@ pub(super) fn outline_of_work(sql: &[u8], lexer: MysqlLexer, more: &HarmlessStat
 }
 
 /// See [`HarmlessStatements::of`].
-pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<HarmlessStatements> {
+pub(crate) fn parse_harmless<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<HarmlessStatements> {
     HarmlessStatements::of(texts, || items(MysqlLexer::default()))
 }
 
@@ -140,11 +140,11 @@ fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlSt
         b"start" if eat(&mut rest, &["transaction"]) => {
             Some(begin(rest.iter().any(|item| item.is("snapshot"))))
         }
-        b"commit" => ending(SqlStep::Commit, rest),
-        b"rollback" => ending(SqlStep::Rollback, rest),
+        b"commit" => commit_or_rollback_steps(SqlStep::Commit, rest),
+        b"rollback" => commit_or_rollback_steps(SqlStep::Rollback, rest),
         b"savepoint" | b"release" => Some(vec![SqlStep::Setting]),
-        b"show" => is_plain(rest).then(Vec::new),
-        b"set" => variables(rest).or_else(|| sets_session(rest).then(|| vec![SqlStep::Setting])),
+        b"show" => runs_no_stored_code(rest).then(Vec::new),
+        b"set" => user_variable_steps(rest).or_else(|| sets_session(rest).then(|| vec![SqlStep::Setting])),
         // Drivers send `KILL QUERY` on a timeout. `KILL CONNECTION` counts as work, because the gate would not
         // learn when the killed statement has ended.
         b"kill" => {
@@ -194,7 +194,7 @@ fn begin(takes_snapshot: bool) -> Vec<SqlStep> {
 }
 
 /// The steps of a `COMMIT` or `ROLLBACK`. `rest` is what follows the keyword.
-fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
+fn commit_or_rollback_steps(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     eat(&mut rest, &["work"]);
     if step == SqlStep::Rollback && eat(&mut rest, &["to"]) {
         return Some(vec![SqlStep::Setting]);
@@ -210,7 +210,7 @@ fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
 }
 
 /// The steps of a `SET` that gives user variables nothing but literals and parameters. `rest` follows the keyword.
-fn variables(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
+fn user_variable_steps(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     let mut steps = Vec::new();
     let mut parameters = 0..;
     loop {
@@ -243,7 +243,7 @@ fn variables(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
         };
         rest = &rest[len..];
         let name = SqlOperand::Text(name.text.to_vec());
-        let is_local = SqlOperand::truth(true);
+        let is_local = SqlOperand::from_bool(true);
         steps.push(SqlStep::Sets(SetOperation {
             name,
             value,
@@ -258,7 +258,7 @@ fn variables(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
 /// Whether what follows `SET` changes only the settings of the session.
 fn sets_session(rest: &[SqlLexeme]) -> bool {
     let mut targets = rest.split(|item| item.is(","));
-    is_plain(rest)
+    runs_no_stored_code(rest)
         && targets.all(|mut target| {
             eat(&mut target, &["@"]);
             !target
@@ -269,7 +269,7 @@ fn sets_session(rest: &[SqlLexeme]) -> bool {
 
 /// Whether these lexemes can run no code of the database: they have no subquery and no stored function. They have no
 /// user variable either, because it could be a variable that carries a token or a resource.
-fn is_plain(items: &[SqlLexeme]) -> bool {
+fn runs_no_stored_code(items: &[SqlLexeme]) -> bool {
     items
         .iter()
         .enumerate()
@@ -277,7 +277,7 @@ fn is_plain(items: &[SqlLexeme]) -> bool {
             (LexemeKind::Variable | LexemeKind::Odd, _) => false,
             (_, [.., dot, _]) if item.is("(") && dot.is(".") => false,
             (_, [.., function]) if item.is("(") => {
-                function.kind == LexemeKind::Sign || function.is_any(&FUNCTIONS)
+                function.kind == LexemeKind::Sign || function.is_any(&HARMLESS_FUNCTIONS)
             }
             _ => !item.is_any(&["select", "table", "values", "with", "for", "nextval"]),
         })
@@ -312,7 +312,7 @@ pub(in crate::wire) const NON_SESSION_TARGETS: [&str; 7] = [
 /// The most lexemes that are read between `SET` and `FOR`. That is more than both limits of `SET STATEMENT` need.
 const LIMIT_ITEMS_MAX: usize = 16;
 /// Harmless built-in functions, which no stored function can override.
-const FUNCTIONS: [&str; 8] = [
+const HARMLESS_FUNCTIONS: [&str; 8] = [
     "concat",
     "replace",
     "if",
@@ -326,10 +326,10 @@ const FUNCTIONS: [&str; 8] = [
 static SEQUENCE: LazyLock<HarmlessStatements> = LazyLock::new(|| {
     let start =
         "SELECT ? AS sequence_name, minimum_value, maximum_value, start_value, increment, cache_size FROM";
-    listed([start]).expect("it is one statement")
+    parse_harmless([start]).expect("it is one statement")
 });
 
 static HARMLESS: LazyLock<HarmlessStatements> = LazyLock::new(|| {
     let lines = include_str!("harmless.sql").lines();
-    listed(lines.filter(|line| !line.starts_with("--"))).expect("each line is one statement")
+    parse_harmless(lines.filter(|line| !line.starts_with("--"))).expect("each line is one statement")
 });

@@ -53,7 +53,7 @@ impl BoundValues {
 
     /// Consumes the next piece of the message. Returns the prefix of `piece` that consists of values and their length
     /// fields. That is the whole piece, unless the last value ends in it.
-    pub(crate) fn within<'p>(&mut self, piece: &'p [u8]) -> &'p [u8] {
+    pub(crate) fn take_values<'p>(&mut self, piece: &'p [u8]) -> &'p [u8] {
         let mut at = 0;
         loop {
             let len = self.left.min(piece.len() - at);

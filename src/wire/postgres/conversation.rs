@@ -12,7 +12,7 @@ use memchr::memmem;
 use super::{HEADER, fatal, header};
 use crate::base::Reason;
 use crate::wire::MalformedError;
-use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation, interrupts};
+use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation, may_have_interrupted};
 use crate::wire::sql::{ClientEncoding, StringSyntax};
 
 /// The state of one session.
@@ -24,13 +24,13 @@ pub struct PostgresConversation {
     /// How many bytes of the server's last message are still to come.
     receiving: usize,
     /// Batches that were sent whole and have no ReadyForQuery yet.
-    owed: u64,
-    /// The server may answer several batches with one ReadyForQuery, so `owed` may never reach zero.
-    may_owe_less: bool,
+    unanswered_batches: u64,
+    /// The server may answer several batches with one ReadyForQuery, so `unanswered_batches` may never reach zero.
+    may_overcount: bool,
     /// A batch has begun, and its Sync was not sent yet.
     needs_sync: bool,
     /// The number of Executes in that open batch whose responses have not ended.
-    executing: u32,
+    unanswered_executes: u32,
     /// The last batch uses the extended protocol.
     is_extended: bool,
     /// The server has answered something since its last ReadyForQuery.
@@ -47,7 +47,7 @@ pub struct PostgresConversation {
     is_closing: bool,
     syntax: StringSyntax,
     errors: u64,
-    parsed: u64,
+    parse_complete_count: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -113,8 +113,8 @@ impl PostgresConversation {
     }
 
     /// For how many Parse messages the server has reported success.
-    pub(super) fn parsed(&self) -> u64 {
-        self.parsed
+    pub(super) fn parse_complete_count(&self) -> u64 {
+        self.parse_complete_count
     }
 
     /// Whether the server has sent an error since its last ReadyForQuery.
@@ -124,7 +124,7 @@ impl PostgresConversation {
 
     /// Whether the server ignores messages until the next Sync.
     pub(crate) fn is_skipping(&self) -> bool {
-        self.has_failed && self.needs_sync && self.owed == 0
+        self.has_failed && self.needs_sync && self.unanswered_batches == 0
     }
 
     /// Whether the last batch uses the extended protocol, so that only a Sync ends it.
@@ -138,30 +138,30 @@ impl PostgresConversation {
     }
 
     /// Whether the gate has lost count of the ReadyForQuery messages that will come.
-    pub(crate) fn is_uncounted(&self) -> bool {
-        self.may_owe_less
+    pub(crate) fn has_lost_count(&self) -> bool {
+        self.may_overcount
     }
 
     /// Whether a message of this type would begin a batch before the last one is answered.
     pub(crate) fn must_wait(&self, kind: u8) -> bool {
         // After an error, the server may have skipped a Query. It then waits for this Sync, which must not be delayed.
-        let is_awaited = kind == b'S' && self.may_owe_less && self.has_failed;
-        self.owed > 0 && self.copy == CopyInState::Nothing && !is_awaited
+        let is_awaited = kind == b'S' && self.may_overcount && self.has_failed;
+        self.unanswered_batches > 0 && self.copy == CopyInState::Nothing && !is_awaited
     }
 
     /// The number of unanswered whole batches, and of unanswered Executes after them. `None` if a wait for these
     /// responses might never end, because the server waits for the client, or may have skipped some messages.
     #[inline]
     pub(super) fn unanswered(&self) -> Option<(u64, u32)> {
-        let is_known = !self.may_owe_less && self.copy == CopyInState::Nothing && !self.is_skipping();
-        is_known.then_some((self.owed, self.executing))
+        let is_known = !self.may_overcount && self.copy == CopyInState::Nothing && !self.is_skipping();
+        is_known.then_some((self.unanswered_batches, self.unanswered_executes))
     }
 
     /// Records that the server has received a whole message of this type.
-    fn sent_whole(&mut self, kind: u8) {
+    fn record_sent_message(&mut self, kind: u8) {
         match kind {
-            b'E' => self.executing = self.executing.saturating_add(1),
-            b'S' | b'Q' | b'F' => self.executing = 0,
+            b'E' => self.unanswered_executes = self.unanswered_executes.saturating_add(1),
+            b'S' | b'Q' | b'F' => self.unanswered_executes = 0,
             _ => {}
         }
         match (kind, self.copy) {
@@ -169,22 +169,22 @@ impl PostgresConversation {
             (b'c' | b'f', CopyInState::Data) if self.is_extended => self.copy = CopyInState::Sync,
             (b'c' | b'f', CopyInState::Data) => self.copy = CopyInState::Nothing,
             // The client has not waited for the COPY to begin.
-            (b'c' | b'f', _) => self.may_owe_less |= self.owed > 0,
+            (b'c' | b'f', _) => self.may_overcount |= self.unanswered_batches > 0,
             (b'S', copy) => {
-                self.owed += u64::from(std::mem::take(&mut self.needs_sync));
+                self.unanswered_batches += u64::from(std::mem::take(&mut self.needs_sync));
                 if copy == CopyInState::Sync {
                     self.copy = CopyInState::Nothing;
                 }
             }
             (b'Q' | b'F', copy) => {
                 // After an error in the extended protocol, the server also skips a Query or a FunctionCall.
-                self.may_owe_less |= self.needs_sync || copy != CopyInState::Nothing;
-                self.owed += 1;
+                self.may_overcount |= self.needs_sync || copy != CopyInState::Nothing;
+                self.unanswered_batches += 1;
                 self.needs_sync = false;
                 self.is_extended = false;
             }
             (_, copy) => {
-                self.may_owe_less |= copy != CopyInState::Nothing;
+                self.may_overcount |= copy != CopyInState::Nothing;
                 self.needs_sync = true;
                 self.is_extended = true;
             }
@@ -194,18 +194,18 @@ impl PostgresConversation {
     /// Records the start of a server's message. `body` is empty unless the gate has to read this type of message.
     fn begin_response(&mut self, kind: u8, body: &[u8]) -> Result<(), MalformedError> {
         self.has_committed &= self.has_answered || matches!(kind, b'S' | b'N' | b'A' | b'Z');
-        if self.owed == 0 && matches!(kind, b'C' | b'I' | b's') {
-            self.executing = self.executing.saturating_sub(1);
+        if self.unanswered_batches == 0 && matches!(kind, b'C' | b'I' | b's') {
+            self.unanswered_executes = self.unanswered_executes.saturating_sub(1);
         }
         match (kind, body) {
             (b'Z', &[status]) => {
                 self.transaction = (status != b'I').then_some(status);
                 self.copy = CopyInState::Nothing;
                 self.has_failed = false;
-                self.owed = self
-                    .owed
+                self.unanswered_batches = self
+                    .unanswered_batches
                     .saturating_sub(std::mem::take(&mut self.has_answered).into());
-                self.may_owe_less &= self.owed > 0;
+                self.may_overcount &= self.unanswered_batches > 0;
             }
             (b'Z', _) => return Err(MalformedError("the server sent a malformed ReadyForQuery")),
             (b'S', b"default_transaction_read_only\0off\0") if self.kind == PostgresSessionKind::ReadOnly => {
@@ -225,12 +225,14 @@ impl PostgresConversation {
                 let sqlstate = body
                     .split(|byte| *byte == 0)
                     .find_map(|field| field.strip_prefix(b"C"));
-                self.is_interrupted |= sqlstate.is_none_or(interrupts);
+                self.is_interrupted |= sqlstate.is_none_or(may_have_interrupted);
             }
             (b'C', b"COMMIT\0" | b"PREPARE TRANSACTION\0") => {
                 (self.has_committed, self.has_answered) = (true, true)
             }
-            (b'1', _) => (self.parsed, self.has_answered) = (self.parsed + 1, true),
+            (b'1', _) => {
+                (self.parse_complete_count, self.has_answered) = (self.parse_complete_count + 1, true)
+            }
             _ => self.has_answered = true,
         }
         Ok(())
@@ -270,7 +272,7 @@ impl SqlConversation for PostgresConversation {
         }
         self.sending.1 -= piece.len();
         if self.sending.1 == 0 {
-            self.sent_whole(self.sending.0);
+            self.record_sent_message(self.sending.0);
         }
     }
 
@@ -283,7 +285,7 @@ impl SqlConversation for PostgresConversation {
             let Some((kind, len)) = header(bytes)? else {
                 return Ok(0);
             };
-            let is_read = matches!(kind, b'Z' | b'S' | b'E' | b'C') && len <= SHORT_MAX;
+            let is_read = matches!(kind, b'Z' | b'S' | b'E' | b'C') && len <= INSPECTED_LEN_MAX;
             let Some(body) = bytes.get(HEADER..if is_read { len } else { HEADER }) else {
                 return Ok(0);
             };
@@ -300,11 +302,11 @@ impl SqlConversation for PostgresConversation {
     }
 
     fn activity(&self) -> ServerActivity {
-        match self.owed {
+        match self.unanswered_batches {
             _ if self.kind == PostgresSessionKind::Encrypted => ServerActivity::Unfinished,
             _ if self.is_closing => ServerActivity::Closing,
             0 if !self.needs_sync => ServerActivity::Idle,
-            1.. if self.copy == CopyInState::Nothing && !self.may_owe_less => ServerActivity::Working,
+            1.. if self.copy == CopyInState::Nothing && !self.may_overcount => ServerActivity::Working,
             _ => ServerActivity::Unfinished,
         }
     }
@@ -327,7 +329,7 @@ impl SqlConversation for PostgresConversation {
         match self.activity() {
             _ if self.has_committed => false,
             ServerActivity::Idle => self.status() == b'E',
-            ServerActivity::Unfinished => self.copy == CopyInState::Data && !self.may_owe_less,
+            ServerActivity::Unfinished => self.copy == CopyInState::Data && !self.may_overcount,
             ServerActivity::Working | ServerActivity::Closing => false,
         }
     }
@@ -345,7 +347,8 @@ impl SqlConversation for PostgresConversation {
     }
 
     fn due_flush(&self) -> Option<&'static [u8]> {
-        self.flush().filter(|_| self.owed == 0 && self.sending.0 != b'H')
+        self.flush()
+            .filter(|_| self.unanswered_batches == 0 && self.sending.0 != b'H')
     }
 
     fn error(&self, reason: Reason, text: &str) -> Option<Vec<u8>> {
@@ -374,4 +377,4 @@ fn ends_session(error: &[u8]) -> bool {
 }
 
 /// The gate reads only those messages of the server that have up to this length.
-const SHORT_MAX: usize = 1024;
+const INSPECTED_LEN_MAX: usize = 1024;

@@ -68,15 +68,15 @@ enum PostgresLexerState {
     Quoted(u8),
     Backslash,
     /// After a quote, which ends the lexeme unless it is doubled.
-    Quote(u8),
+    AfterQuote(u8),
     /// In the white space after a string. If a line break and another string follow, both form one string.
     Gap {
         has_newline: bool,
         dashes: u8,
     },
-    Tag,
+    DollarTag,
     /// Inside dollar quotes, after this many bytes of the closing delimiter.
-    Dollars(usize),
+    DollarQuoted(usize),
 }
 
 /// What a byte does to the present lexeme.
@@ -85,7 +85,7 @@ enum LexerTransition {
     /// The byte is the last one of this lexeme.
     Ends(PostgresLexeme),
     /// The byte is not consumed, and is read again in the new state. A lexeme may have ended before the byte.
-    Follows(Option<PostgresLexeme>),
+    Reread(Option<PostgresLexeme>),
 }
 
 impl PostgresLexer {
@@ -108,9 +108,9 @@ impl PostgresLexer {
                 return Ok(None);
             };
             let mut is_in_pair = self.is_in_pair;
-            let lexeme = match self.step(self.syntax.encoding.unmask(byte, &mut is_in_pair))? {
-                LexerTransition::Follows(None) => continue,
-                LexerTransition::Follows(lexeme) => return Ok(lexeme),
+            let lexeme = match self.step(self.syntax.encoding.mask_trail_byte(byte, &mut is_in_pair))? {
+                LexerTransition::Reread(None) => continue,
+                LexerTransition::Reread(lexeme) => return Ok(lexeme),
                 LexerTransition::Continues => None,
                 LexerTransition::Ends(lexeme) => Some(lexeme),
             };
@@ -139,7 +139,7 @@ impl PostgresLexer {
             _ if self.syntax.encoding != ClientEncoding::Ascii => return,
             PostgresLexerState::Word => bytes.iter().position(|byte| !is_in_word(*byte)),
             PostgresLexerState::Quoted(quote) => memchr2(quote, b'\\', bytes),
-            PostgresLexerState::Dollars(0) => memchr(b'$', bytes),
+            PostgresLexerState::DollarQuoted(0) => memchr(b'$', bytes),
             _ => return,
         };
         let (run, rest) = bytes.split_at(end.unwrap_or(bytes.len()));
@@ -159,7 +159,9 @@ impl PostgresLexer {
             (PostgresLexerState::Word, b'\'') if self.text.is("b") || self.text.is("x") => {
                 self.open(byte, StringEscapes::None)
             }
-            (PostgresLexerState::Word, b'&') if self.text.is("u") => self.go(PostgresLexerState::Ampersand),
+            (PostgresLexerState::Word, b'&') if self.text.is("u") => {
+                self.transition_to(PostgresLexerState::Ampersand)
+            }
             (PostgresLexerState::Ampersand, b'\'' | b'"') => self.open(byte, StringEscapes::Unicode),
             (PostgresLexerState::Word | PostgresLexerState::Ampersand, _) => {
                 self.end_before(PostgresLexeme::Word)
@@ -172,32 +174,36 @@ impl PostgresLexer {
             (PostgresLexerState::Parameter, b'0'..=b'9') => self.keep(byte, PostgresLexerState::Parameter),
             (PostgresLexerState::Parameter, _) => self.end_before(PostgresLexeme::Parameter),
 
-            (PostgresLexerState::After(b'-'), b'-') => self.go(PostgresLexerState::LineComment),
+            (PostgresLexerState::After(b'-'), b'-') => self.transition_to(PostgresLexerState::LineComment),
             (PostgresLexerState::After(b'/'), b'*') => {
-                self.go(PostgresLexerState::Comment { depth: 1, last: 0 })
+                self.transition_to(PostgresLexerState::Comment { depth: 1, last: 0 })
             }
             (PostgresLexerState::After(sign), _) => self.end_before(PostgresLexeme::Sign(sign)),
-            (PostgresLexerState::LineComment, b'\n' | b'\r') => self.go(PostgresLexerState::Between),
+            (PostgresLexerState::LineComment, b'\n' | b'\r') => {
+                self.transition_to(PostgresLexerState::Between)
+            }
             (PostgresLexerState::LineComment, _) => LexerTransition::Continues,
-            (PostgresLexerState::Comment { depth, last }, _) => self.go(in_comment(depth, last, byte)),
+            (PostgresLexerState::Comment { depth, last }, _) => {
+                self.transition_to(in_comment(depth, last, byte))
+            }
 
             (PostgresLexerState::Quoted(quote), _) if byte == quote => {
-                self.go(PostgresLexerState::Quote(quote))
+                self.transition_to(PostgresLexerState::AfterQuote(quote))
             }
             (PostgresLexerState::Quoted(_), b'\\') if self.escapes == StringEscapes::Backslash => {
                 self.keep(byte, PostgresLexerState::Backslash)
             }
             (PostgresLexerState::Quoted(quote), _) => self.keep(byte, PostgresLexerState::Quoted(quote)),
             (PostgresLexerState::Backslash, _) => self.keep(byte, PostgresLexerState::Quoted(b'\'')),
-            (PostgresLexerState::Quote(quote), _) if byte == quote => {
+            (PostgresLexerState::AfterQuote(quote), _) if byte == quote => {
                 self.keep(byte, PostgresLexerState::Quoted(quote))
             }
-            (PostgresLexerState::Quote(b'"'), _) => self.end_before(PostgresLexeme::Name),
-            (PostgresLexerState::Quote(_), _) => self.in_gap(false, 0, byte),
+            (PostgresLexerState::AfterQuote(b'"'), _) => self.end_before(PostgresLexeme::Name),
+            (PostgresLexerState::AfterQuote(_), _) => self.in_gap(false, 0, byte),
             (PostgresLexerState::Gap { has_newline, dashes }, _) => self.in_gap(has_newline, dashes, byte),
 
-            (PostgresLexerState::Tag, _) => self.in_tag(byte)?,
-            (PostgresLexerState::Dollars(matched), _) => self.in_dollars(matched, byte),
+            (PostgresLexerState::DollarTag, _) => self.in_tag(byte)?,
+            (PostgresLexerState::DollarQuoted(matched), _) => self.in_dollars(matched, byte),
         })
     }
 
@@ -208,11 +214,11 @@ impl PostgresLexer {
         match byte {
             _ if is_space(byte) => LexerTransition::Continues,
             b'0'..=b'9' => self.keep(byte, PostgresLexerState::Number),
-            b'$' => self.keep(byte, PostgresLexerState::Tag),
+            b'$' => self.keep(byte, PostgresLexerState::DollarTag),
             _ if is_in_word(byte) => self.keep(byte, PostgresLexerState::Word),
             b'\'' if self.syntax.has_escapes => self.open(byte, StringEscapes::Backslash),
             b'\'' | b'"' => self.open(byte, StringEscapes::None),
-            b'-' | b'/' => self.go(PostgresLexerState::After(byte)),
+            b'-' | b'/' => self.transition_to(PostgresLexerState::After(byte)),
             _ => LexerTransition::Ends(PostgresLexeme::Sign(byte)),
         }
     }
@@ -220,15 +226,15 @@ impl PostgresLexer {
     fn in_gap(&mut self, has_newline: bool, dashes: u8, byte: u8) -> LexerTransition {
         let gap = |has_newline, dashes| PostgresLexerState::Gap { has_newline, dashes };
         match (dashes, byte) {
-            (0 | 1, b'-') => self.go(gap(has_newline, dashes + 1)),
+            (0 | 1, b'-') => self.transition_to(gap(has_newline, dashes + 1)),
             (1, _) => {
                 self.state = PostgresLexerState::After(b'-');
-                LexerTransition::Follows(Some(PostgresLexeme::String))
+                LexerTransition::Reread(Some(PostgresLexeme::String))
             }
-            (_, b'\n' | b'\r') => self.go(gap(true, 0)),
-            (0, b'\'') if has_newline => self.go(PostgresLexerState::Quoted(byte)),
+            (_, b'\n' | b'\r') => self.transition_to(gap(true, 0)),
+            (0, b'\'') if has_newline => self.transition_to(PostgresLexerState::Quoted(byte)),
             (0, _) if !is_space(byte) => self.end_before(PostgresLexeme::String),
-            _ => self.go(gap(has_newline, dashes)),
+            _ => self.transition_to(gap(has_newline, dashes)),
         }
     }
 
@@ -244,9 +250,9 @@ impl PostgresLexer {
             b'$' => {
                 self.tag = [self.text.bytes(), b"$"].concat();
                 self.text.clear();
-                self.go(PostgresLexerState::Dollars(0))
+                self.transition_to(PostgresLexerState::DollarQuoted(0))
             }
-            _ if is_in_word(byte) => self.keep(byte, PostgresLexerState::Tag),
+            _ if is_in_word(byte) => self.keep(byte, PostgresLexerState::DollarTag),
             _ => self.end_before(PostgresLexeme::Sign(b'$')),
         })
     }
@@ -254,10 +260,10 @@ impl PostgresLexer {
     fn in_dollars(&mut self, matched: usize, byte: u8) -> LexerTransition {
         self.text.push(byte);
         if byte != self.tag[matched] {
-            return self.go(PostgresLexerState::Dollars((byte == b'$').into()));
+            return self.transition_to(PostgresLexerState::DollarQuoted((byte == b'$').into()));
         }
         if matched + 1 < self.tag.len() {
-            return self.go(PostgresLexerState::Dollars(matched + 1));
+            return self.transition_to(PostgresLexerState::DollarQuoted(matched + 1));
         }
         self.text.drop_last(self.tag.len());
         self.state = PostgresLexerState::Between;
@@ -267,22 +273,22 @@ impl PostgresLexer {
     fn open(&mut self, quote: u8, escapes: StringEscapes) -> LexerTransition {
         self.text.clear();
         self.escapes = escapes;
-        self.go(PostgresLexerState::Quoted(quote))
+        self.transition_to(PostgresLexerState::Quoted(quote))
     }
 
     fn keep(&mut self, byte: u8, state: PostgresLexerState) -> LexerTransition {
         self.text.push(byte);
-        self.go(state)
+        self.transition_to(state)
     }
 
-    fn go(&mut self, state: PostgresLexerState) -> LexerTransition {
+    fn transition_to(&mut self, state: PostgresLexerState) -> LexerTransition {
         self.state = state;
         LexerTransition::Continues
     }
 
     fn end_before(&mut self, lexeme: PostgresLexeme) -> LexerTransition {
         self.state = PostgresLexerState::Between;
-        LexerTransition::Follows(Some(lexeme))
+        LexerTransition::Reread(Some(lexeme))
     }
 }
 

@@ -20,7 +20,7 @@ use crate::wire::MalformedError;
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::outline::PreparedTexts;
 use crate::wire::sql::{ReservedNames, contains};
-use crate::wire::steps::{HarmlessStatements, MessageSteps, SqlOperand, SqlStep, WHOLE_MAX, bind};
+use crate::wire::steps::{BUFFERED_MESSAGE_MAX, HarmlessStatements, MessageSteps, SqlOperand, SqlStep, bind};
 
 /// What one session has prepared.
 #[derive(Clone, Debug, Default)]
@@ -46,7 +46,7 @@ pub(crate) struct PostgresMessages {
 struct PreparedEntry {
     prepared: Arc<PreparedSteps>,
     /// The value of the counter `uses` when the statement was last used.
-    used: u64,
+    last_used: u64,
     /// A `DEALLOCATE` or `DISCARD` was sent for the statement. That command can fail, so the entry stays until its
     /// space or its name is needed.
     is_released: bool,
@@ -81,7 +81,7 @@ impl PostgresMessages {
             return Ok(Some(found.unwrap_or(MessageSteps::Nothing)));
         }
         let (kind, len) = header(piece)?.expect("peek has read this header");
-        if piece.len() < len.min(WHOLE_MAX) {
+        if piece.len() < len.min(BUFFERED_MESSAGE_MAX) {
             return Ok(None);
         }
         self.confirm(conversation);
@@ -100,8 +100,8 @@ impl PostgresMessages {
             b'E' if self.portal.is_some() && take_name(&mut body) == self.portal.as_deref() => {
                 MessageSteps::Nothing
             }
-            b'F' if body.starts_with(&SET_CONFIG.to_be_bytes()) && names.is_in(body) => {
-                MessageSteps::Hides(b"a name of the gate".to_vec())
+            b'F' if body.starts_with(&SET_CONFIG.to_be_bytes()) && names.occurs_in(body) => {
+                MessageSteps::SetsUnreadably(b"a name of the gate".to_vec())
             }
             b'E' | b'F' => work(),
             // A Describe of a statement counts like a Parse, because the server may analyse the statement again.
@@ -122,7 +122,7 @@ impl PostgresMessages {
             return;
         };
         if kind == b'P'
-            && let Some(text) = text_in(piece)
+            && let Some(text) = sql_range(piece)
         {
             self.texts.keep(name, &piece[text]);
         }
@@ -155,7 +155,7 @@ impl PostgresMessages {
         conversation: &PostgresConversation,
         known: (&ReservedNames, &HarmlessStatements),
     ) {
-        if let Some(text) = text_in(piece).filter(|text| text.end < piece.len())
+        if let Some(text) = sql_range(piece).filter(|text| text.end < piece.len())
             && let Some(plain) = without_markers(&piece[text.clone()], conversation.syntax(), known)
         {
             piece[text].copy_from_slice(&plain);
@@ -175,7 +175,7 @@ impl PostgresMessages {
             b'B' => self
                 .texts
                 .get(take_name(&mut body).and_then(|_portal| take_name(&mut body))?)?,
-            _ => &piece[text_in(piece)?],
+            _ => &piece[sql_range(piece)?],
         };
         Some(outline_of_work(sql, conversation.syntax(), more))
     }
@@ -202,7 +202,7 @@ impl PostgresMessages {
 
     /// Records the outcome of each Parse in `unconfirmed` that the server has answered.
     pub fn confirm(&mut self, conversation: &PostgresConversation) {
-        let succeeded = (conversation.parsed() - self.parsed) as usize;
+        let succeeded = (conversation.parse_complete_count() - self.parsed) as usize;
         let is_idle = conversation.activity() == ServerActivity::Idle;
         let answered = if is_idle { usize::MAX } else { succeeded };
         let answered = self.unconfirmed.drain(..answered.min(self.unconfirmed.len()));
@@ -210,13 +210,13 @@ impl PostgresMessages {
             self.uses += 1;
             match prepared {
                 Some(prepared) if index < succeeded => {
-                    let used = self.uses;
+                    let last_used = self.uses;
                     let is_released = false;
                     self.prepared.insert(
                         name,
                         PreparedEntry {
                             prepared,
-                            used,
+                            last_used,
                             is_released,
                         },
                     );
@@ -226,14 +226,15 @@ impl PostgresMessages {
                 _ => {}
             }
         }
-        self.parsed = conversation.parsed();
+        self.parsed = conversation.parse_complete_count();
         if self.prepared.len() > 2 * PREPARED_MAX {
-            let mut uses: Vec<u64> = self.prepared.values().map(|entry| entry.used).collect();
+            let mut uses: Vec<u64> = self.prepared.values().map(|entry| entry.last_used).collect();
             uses.sort_unstable();
             let oldest = uses[uses.len() - PREPARED_MAX];
             // Statements that may set a token are never evicted, because a token must not pass unread.
-            self.prepared
-                .retain(|_, entry| entry.used >= oldest || entry.prepared.sets() && !entry.is_released);
+            self.prepared.retain(|_, entry| {
+                entry.last_used >= oldest || entry.prepared.may_set_token() && !entry.is_released
+            });
         }
     }
 
@@ -247,7 +248,7 @@ impl PostgresMessages {
             return Ok(None);
         }
         if self.prepared.len() > 2 * PREPARED_MAX {
-            return Err(TOO_MANY);
+            return Err(TOO_MANY_PREPARED);
         }
         Ok(Some(match self.text(body, conversation, known)? {
             Err(unsupported) => unsupported,
@@ -279,7 +280,7 @@ impl PostgresMessages {
             self.scan(known, names)?;
             self.is_scanning = false;
         }
-        let Some(work) = work.filter(|work| !work.contains(&0) || has_any(work, &MAY_MATTER)) else {
+        let Some(work) = work.filter(|work| !work.contains(&0) || has_any(work, &SCAN_TRIGGERS)) else {
             return Ok(Ok((steps, false)));
         };
         self.scanner.restart(conversation.syntax());
@@ -307,10 +308,10 @@ impl PostgresMessages {
         for finding in found {
             match finding {
                 ScanFinding::Assigns(assignment) => {
-                    unsupported = unsupported.or(Some(MessageSteps::Hides(assignment.name)))
+                    unsupported = unsupported.or(Some(MessageSteps::SetsUnreadably(assignment.name)))
                 }
                 ScanFinding::Executes(_, mention) => {
-                    unsupported = unsupported.or(mention.map(MessageSteps::Hides))
+                    unsupported = unsupported.or(mention.map(MessageSteps::SetsUnreadably))
                 }
                 ScanFinding::Prepares(name, _) if name == b"transaction" => {
                     unsupported = Some(MessageSteps::Detaches)
@@ -338,7 +339,7 @@ impl PostgresMessages {
         }
         let entry = self.prepared.get_mut(name)?;
         self.uses += 1;
-        entry.used = self.uses;
+        entry.last_used = self.uses;
         Some(Arc::clone(&entry.prepared))
     }
 
@@ -351,7 +352,7 @@ impl PostgresMessages {
             let name = values
                 .iter()
                 .find_map(|(_, value)| value.filter(|value| names.has(value)));
-            return name.map(|name| MessageSteps::Hides(name.to_vec()));
+            return name.map(|name| MessageSteps::SetsUnreadably(name.to_vec()));
         }
         Some(MessageSteps::Runs(bind(&prepared.steps, |index| {
             let kind = prepared
@@ -370,7 +371,7 @@ impl PostgresMessages {
 }
 
 impl PreparedSteps {
-    fn sets(&self) -> bool {
+    fn may_set_token(&self) -> bool {
         self.steps
             .iter()
             .any(|step| matches!(step, SqlStep::Sets(_) | SqlStep::Work))
@@ -378,7 +379,7 @@ impl PreparedSteps {
 }
 
 /// The range of `piece` that holds the SQL text of a Query or a Parse, as far as the text has arrived.
-fn text_in(piece: &[u8]) -> Option<Range<usize>> {
+fn sql_range(piece: &[u8]) -> Option<Range<usize>> {
     let body = piece.get(HEADER..)?;
     let start = match piece[0] {
         b'Q' => HEADER,
@@ -436,7 +437,7 @@ fn as_text(kind: u32, is_binary: bool, value: &[u8]) -> Option<Vec<u8>> {
 /// The most bytes of parameter types that are kept. The statements that the gate recognises need fewer.
 const TYPES_BYTES_MAX: usize = 1024;
 /// A text without any of these sets no reserved name, and changes no prepared statement.
-const MAY_MATTER: [&str; 6] = ["set", "&", "execute", "prepare", "deallocate", "discard"];
+const SCAN_TRIGGERS: [&str; 6] = ["set", "&", "execute", "prepare", "deallocate", "discard"];
 
 const BOOL: u32 = 16;
 const NAME: u32 = 19;
@@ -451,7 +452,7 @@ const VARCHAR: u32 = 1043;
 const PREPARED_MAX: usize = 1000;
 /// The server can't buffer the responses to this many Parse messages, so a wait for a response will end.
 const UNCONFIRMED_MAX: usize = 10_000;
-const TOO_MANY: MalformedError = MalformedError(
+const TOO_MANY_PREPARED: MalformedError = MalformedError(
     "the session has more than 2000 prepared statements that set settings; send them without preparing",
 );
 
@@ -474,7 +475,7 @@ mod tests {
         assert!(after(&message(b'Q', b"UPDATE a SET b = 1\0")).is_empty());
         assert!(!after(&message(b'P', b"a\0SET LOCAL fencegate.token = 1\0\0\0")).is_empty());
         assert!(!after(&message(b'P', b"\0UPDATE a SET b = 1\0\0\0")).is_empty());
-        let long = message(b'Q', &b"SELECT 1; ".repeat(WHOLE_MAX));
-        assert!(!after(&long[..WHOLE_MAX]).is_empty());
+        let long = message(b'Q', &b"SELECT 1; ".repeat(BUFFERED_MESSAGE_MAX));
+        assert!(!after(&long[..BUFFERED_MESSAGE_MAX]).is_empty());
     }
 }

@@ -19,7 +19,7 @@ pub use self::scanner::{AssignedValue, AssignmentKind, SettingAssignment};
 pub use self::startup::{FirstPacket, SSL_REQUEST, StartupMessage, first_packet_len};
 pub use self::statements::{MessageEffect, PostgresScanResult, PostgresStatements};
 pub(super) use self::steps::lexer;
-pub(crate) use self::steps::listed;
+pub(crate) use self::steps::parse_harmless;
 use super::MalformedError;
 use crate::base::Reason;
 #[doc(hidden)]

@@ -56,7 +56,7 @@ impl PostgresPipeline {
     /// Whether the message that begins with `piece` has to be held back: it may commit, and the server has not
     /// answered the earlier messages.
     #[inline]
-    pub fn commits_ahead(&self, piece: &[u8], conversation: &PostgresConversation) -> bool {
+    pub fn must_hold_back(&self, piece: &[u8], conversation: &PostgresConversation) -> bool {
         let Some((batches, executes)) = conversation.unanswered().filter(|_| !conversation.is_sending())
         else {
             return false;
@@ -66,7 +66,7 @@ impl PostgresPipeline {
             // One statement and its Sync are one request.
             b'S' => self.block == TransactionBlock::Unknown && (batches > 0 || executes > 1),
             b'Q' | b'F' | b'c' | b'f' => is_busy,
-            b'E' => is_busy && self.executed(&piece[HEADER..]) == CommitEffect::MayCommit,
+            b'E' => is_busy && self.effect_of_execute(&piece[HEADER..]) == CommitEffect::MayCommit,
             _ => false,
         }
     }
@@ -87,9 +87,9 @@ impl PostgresPipeline {
         let body = &piece[HEADER..];
         match piece[0] {
             b'P' => self.parse(body),
-            b'B' => self.portal = self.bound(body).unwrap_or_default(),
+            b'B' => self.portal = self.effect_of_bind(body).unwrap_or_default(),
             b'C' => self.close(body),
-            b'E' => match self.executed(body) {
+            b'E' => match self.effect_of_execute(body) {
                 CommitEffect::Begin if self.block == TransactionBlock::Unknown => {
                     self.block = TransactionBlock::InThisBatch
                 }
@@ -125,7 +125,7 @@ impl PostgresPipeline {
         }
     }
 
-    fn bound(&self, mut body: &[u8]) -> Option<(NameHash, CommitEffect)> {
+    fn effect_of_bind(&self, mut body: &[u8]) -> Option<(NameHash, CommitEffect)> {
         let portal = NameHash::of(take_name(&mut body)?);
         let kind = match take_name(&mut body)? {
             [] => self.unnamed,
@@ -140,7 +140,7 @@ impl PostgresPipeline {
         Some((portal, kind))
     }
 
-    fn executed(&self, mut body: &[u8]) -> CommitEffect {
+    fn effect_of_execute(&self, mut body: &[u8]) -> CommitEffect {
         let (portal, kind) = self.portal;
         match take_name(&mut body).map(NameHash::of) == Some(portal) {
             true => kind,
@@ -154,7 +154,7 @@ impl CommitEffect {
     fn of(text: &[u8]) -> CommitEffect {
         let word = first_word(text);
         let is_among = |words: &[&str]| words.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
-        if is_among(&PLAIN) {
+        if is_among(&PLAIN_VERBS) {
             CommitEffect::Plain
         } else if is_among(&["BEGIN", "START"]) {
             CommitEffect::Begin
@@ -191,7 +191,7 @@ fn first_word(mut text: &[u8]) -> &[u8] {
     }
 }
 
-const PLAIN: [&str; 12] = [
+const PLAIN_VERBS: [&str; 12] = [
     "SELECT",
     "INSERT",
     "UPDATE",

@@ -69,7 +69,7 @@ pub enum ScanFinding {
 #[derive(Clone, Debug, Default)]
 pub struct PostgresScanner {
     /// The text has a statement that is not an assignment to a reserved name.
-    pub has_others: bool,
+    pub has_other_statements: bool,
     /// It has a statement that is neither `SET` nor `RESET`.
     has_work: bool,
     lexer: PostgresLexer,
@@ -83,7 +83,7 @@ struct PostgresScanState {
     /// The first lexemes after the verb. In `ALTER`, the first lexemes after `SET`.
     head: Option<Vec<StoredLexeme>>,
     /// The keyword just before the present lexeme, if it is one that matters.
-    after: PrecedingKeyword,
+    preceding_keyword: PrecedingKeyword,
     /// The start of the first argument of a `set_config` that is being read.
     argument: Option<Vec<StoredLexeme>>,
     /// A bit for each parameter that gives `set_config` the name of the setting. Bit 0 stands for `$1`.
@@ -133,7 +133,7 @@ impl PostgresScanner {
     /// Begins another text.
     pub fn restart(&mut self, syntax: StringSyntax) {
         self.lexer.restart(syntax);
-        self.has_others = false;
+        self.has_other_statements = false;
         self.has_work = false;
         self.statement = PostgresScanState::default();
     }
@@ -190,7 +190,7 @@ impl PostgresScanner {
         found.extend(assignment.iter().filter_map(|set| syntax_change(&set.name)));
         let assignment = assignment.filter(|assignment| names.has(&assignment.name));
         self.has_work |= !matches!(verb, PostgresVerb::Set | PostgresVerb::Reset);
-        self.has_others |= self.has_work || assignment.is_none();
+        self.has_other_statements |= self.has_work || assignment.is_none();
         found.extend(assignment.map(ScanFinding::Assigns));
         statement.end(found);
     }
@@ -213,7 +213,7 @@ impl PostgresScanState {
             // A search in every string would make long statements slow.
             let value = lexer.value();
             let is_searched = self.computes_name || self.executes.is_some();
-            if names.has(&value) || is_searched && names.is_in(&value) {
+            if names.has(&value) || is_searched && names.occurs_in(&value) {
                 self.mention = Some(value.into_owned());
             }
         }
@@ -231,7 +231,7 @@ impl PostgresScanState {
                 self.verb = Some(verb);
                 self.head = (!matches!(verb, PostgresVerb::Alter | PostgresVerb::Other)).then(Vec::new);
             }
-            (Some(PostgresVerb::Alter), _) if HAVE_SETTINGS.into_iter().any(is) => {
+            (Some(PostgresVerb::Alter), _) if OBJECTS_WITH_SETTINGS.into_iter().any(is) => {
                 self.verb = Some(PostgresVerb::AlterSettings)
             }
             (Some(PostgresVerb::AlterSettings), _) => self.head = is("set").then(Vec::new),
@@ -241,25 +241,27 @@ impl PostgresScanState {
 
     /// Looks for `set_config(`, `UPDATE pg_settings` and `EXECUTE name`.
     fn follow_words(&mut self, lexeme: PostgresLexeme, lexer: &PostgresLexer) {
-        let before = std::mem::take(&mut self.after);
+        let before = std::mem::take(&mut self.preceding_keyword);
         let text = match (lexeme, before) {
             (PostgresLexeme::Word | PostgresLexeme::Name, _) => lexer.value(),
             (PostgresLexeme::Sign(b'('), PrecedingKeyword::SetConfig) => {
                 return self.argument = Some(Vec::new());
             }
-            (PostgresLexeme::Sign(b'.'), PrecedingKeyword::Update) => return self.after = before,
+            (PostgresLexeme::Sign(b'.'), PrecedingKeyword::Update) => return self.preceding_keyword = before,
             _ => return,
         };
         let is = |word: &str| text.eq_ignore_ascii_case(word.as_bytes());
         match before {
-            _ if is("set_config") => self.after = PrecedingKeyword::SetConfig,
+            _ if is("set_config") => self.preceding_keyword = PrecedingKeyword::SetConfig,
             // `UESCAPE` gives a name a custom escape character, so that name could be `set_config` in disguise.
             _ if is("uescape") => self.computes_name = true,
             PrecedingKeyword::Execute => self.executes = Some(StoredLexeme::of(lexeme, lexer).text),
             PrecedingKeyword::Update if is("pg_settings") => self.computes_name = true,
-            PrecedingKeyword::Update if is("only") || is("pg_catalog") => self.after = before,
-            _ if is("update") => self.after = PrecedingKeyword::Update,
-            _ if is("execute") && self.executes.is_none() => self.after = PrecedingKeyword::Execute,
+            PrecedingKeyword::Update if is("only") || is("pg_catalog") => self.preceding_keyword = before,
+            _ if is("update") => self.preceding_keyword = PrecedingKeyword::Update,
+            _ if is("execute") && self.executes.is_none() => {
+                self.preceding_keyword = PrecedingKeyword::Execute
+            }
             _ => {}
         }
     }
@@ -287,7 +289,7 @@ impl PostgresScanState {
                 return found.extend(names.has(name).then(|| by_function(name)));
             }
             (Some((PostgresLexeme::Parameter, digits)), PostgresLexeme::Sign(b',')) => {
-                return self.parameters |= bit_of(digits);
+                return self.parameters |= parameter_bit(digits);
             }
             (Some((PostgresLexeme::String, start)), _) if names.may_begin_with(start) => {
                 return (self.computes_name, self.mention) = (true, Some(start.to_vec()));
@@ -434,7 +436,7 @@ fn by_function(name: &[u8]) -> ScanFinding {
 }
 
 /// The bit that stands for the parameter with these digits. From `$64` on, a parameter sets all bits.
-fn bit_of(digits: &[u8]) -> u64 {
+fn parameter_bit(digits: &[u8]) -> u64 {
     let number = str::from_utf8(digits)
         .ok()
         .and_then(|text| text.parse::<u32>().ok());
@@ -460,7 +462,7 @@ const VERBS: [(&str, PostgresVerb); 6] = [
     ("deallocate", PostgresVerb::Release),
     ("discard", PostgresVerb::Release),
 ];
-const HAVE_SETTINGS: [&str; 7] = [
+const OBJECTS_WITH_SETTINGS: [&str; 7] = [
     "role",
     "user",
     "database",

@@ -35,7 +35,7 @@ pub const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 pub fn first_packet_len(start: &[u8]) -> Result<usize, MalformedError> {
     match start.first_chunk().map(|len| u32::from_be_bytes(*len)) {
         Some(len @ 8..=10_004) => Ok(len as usize),
-        _ => Err(UNKNOWN),
+        _ => Err(UNKNOWN_PROTOCOL),
     }
 }
 
@@ -45,14 +45,14 @@ impl FirstPacket {
     /// # Errors
     /// The packet is unknown, or the server could read it in another way.
     pub fn parse(packet: &[u8]) -> Result<FirstPacket, MalformedError> {
-        match *packet.get(4..).ok_or(UNKNOWN)? {
+        match *packet.get(4..).ok_or(UNKNOWN_PROTOCOL)? {
             [4, 210, 22, 47] => Ok(FirstPacket::Ssl),
             [4, 210, 22, 48] => Ok(FirstPacket::Gss),
             [4, 210, 22, 46, ref key @ ..] if (8..=260).contains(&key.len()) => Ok(FirstPacket::Cancel),
             [0, 3, high, low, ref rest @ ..] => {
                 StartupMessage::parse([0, 3, high, low], rest).map(FirstPacket::Startup)
             }
-            _ => Err(UNKNOWN),
+            _ => Err(UNKNOWN_PROTOCOL),
         }
     }
 
@@ -74,7 +74,7 @@ impl StartupMessage {
                     "the startup packet is not a list of names and values",
                 ));
             };
-            if is_special(name) && parameters.iter().any(|(known, _)| known == name) {
+            if is_user_database_or_options(name) && parameters.iter().any(|(known, _)| known == name) {
                 return Err(MalformedError(
                     "the startup packet has user, database or options twice",
                 ));
@@ -118,7 +118,10 @@ impl StartupMessage {
     #[must_use]
     pub fn settings(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         let options = options(self.parameter(b"options"));
-        let own = self.parameters.iter().filter(|(name, _)| !is_special(name));
+        let own = self
+            .parameters
+            .iter()
+            .filter(|(name, _)| !is_user_database_or_options(name));
         options
             .iter()
             .filter_map(|option| setting(option))
@@ -211,7 +214,7 @@ fn setting(option: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((name.collect(), text[at + 1..].to_vec()))
 }
 
-fn is_special(name: &[u8]) -> bool {
+fn is_user_database_or_options(name: &[u8]) -> bool {
     matches!(name, b"user" | b"database" | b"options")
 }
 
@@ -221,5 +224,5 @@ fn with_length(body: &[u8]) -> Vec<u8> {
 
 /// The server's options that take no value.
 const SWITCHES: &[u8] = b"bEeFijlnOPsT";
-const UNKNOWN: MalformedError =
+const UNKNOWN_PROTOCOL: MalformedError =
     MalformedError("the client does not speak version 3 of PostgreSQL's protocol");

@@ -83,7 +83,7 @@ impl PostgresStatements {
         let needed = if matches!(kind, b'B' | b'F') {
             VALUES_MAX
         } else {
-            START_MAX
+            TEXT_WAIT_BYTES_MAX
         };
         let may_wait = missing > 0 && piece.len() < needed;
         let result = match kind {
@@ -91,7 +91,7 @@ impl PostgresStatements {
             b'Q' => Some(self.begin_text(PendingText::Query, body, conversation, names)?),
             b'P' => self.parse(body, conversation, names)?,
             b'B' => self.bind(body, names),
-            b'F' => call(body, names),
+            b'F' => read_function_call(body, names),
             b'E' => self.execute(body),
             b'C' => self.close(body, conversation)?,
             b'S' => {
@@ -149,7 +149,7 @@ impl PostgresStatements {
         names: &ReservedNames,
     ) -> Result<PostgresScanResult, MalformedError> {
         let whole = memchr(0, body).map(|end| &body[..end]);
-        if whole.is_some_and(|sql| !self.may_matter(sql)) {
+        if whole.is_some_and(|sql| !self.needs_scan(sql)) {
             return Ok(PostgresScanResult::default());
         }
         let syntax = conversation.syntax();
@@ -170,7 +170,7 @@ impl PostgresStatements {
 
     /// A quick test whether a text needs the scanner. It is false for most statements. `RESET`, `set_config` and
     /// `pg_settings` all contain `set`, unless they are written with `U&`.
-    fn may_matter(&self, sql: &[u8]) -> bool {
+    fn needs_scan(&self, sql: &[u8]) -> bool {
         let matters = |at: usize| sql[at] == b'&' || begins_with(&sql[at..], b"set");
         !self.prepared.is_empty() || memchr3_iter(b's', b'S', b'&', sql).any(matters)
     }
@@ -196,7 +196,8 @@ impl PostgresStatements {
                 found[before..].iter_mut().for_each(make_later);
             }
         }
-        let has_others = |scanner: &PostgresScanner| scanner.has_others || scanner.is_in_statement();
+        let has_others =
+            |scanner: &PostgresScanner| scanner.has_other_statements || scanner.is_in_statement();
         let assigns = found
             .iter()
             .any(|finding| matches!(finding, ScanFinding::Assigns(_)));
@@ -221,7 +222,7 @@ impl PostgresStatements {
     ) -> Result<(), MalformedError> {
         let assignments = match finding {
             ScanFinding::Assigns(assignment) => vec![assignment],
-            ScanFinding::Executes(name, mention) => self.prepared.executed(&name, mention),
+            ScanFinding::Executes(name, mention) => self.prepared.assignments_of_execute(&name, mention),
             ScanFinding::ChangesSyntax => {
                 self.may_change_syntax = true;
                 return Ok(());
@@ -262,13 +263,13 @@ impl PostgresStatements {
         }
         let portal = take_name(&mut body)?;
         let name = take_name(&mut body)?;
-        let Some(mut prepared) = self.prepared.bound(name) else {
+        let Some(mut prepared) = self.prepared.assignments_of_bind(name) else {
             return Some(PostgresScanResult::default());
         };
         let mut assignments = std::mem::take(&mut prepared.assignments);
         for value in values(body, prepared.parameters)? {
             self.may_change_syntax |= syntax_change(value).is_some();
-            let is_reserved = names.has(value) || prepared.parameters == u64::MAX && names.is_in(value);
+            let is_reserved = names.has(value) || prepared.parameters == u64::MAX && names.occurs_in(value);
             assignments.extend(is_reserved.then(|| SettingAssignment::by_function(value)));
         }
         self.portal = prepared.only_assigns.then(|| portal.to_vec());
@@ -325,7 +326,7 @@ fn make_later(finding: &mut ScanFinding) {
 }
 
 /// Reads a FunctionCall.
-fn call(mut body: &[u8], names: &ReservedNames) -> Option<PostgresScanResult> {
+fn read_function_call(mut body: &[u8], names: &ReservedNames) -> Option<PostgresScanResult> {
     let is_set_config = body.split_off(..4)? == SET_CONFIG.to_be_bytes();
     let ours = values(body, is_set_config.into())?
         .into_iter()
@@ -370,7 +371,7 @@ pub(super) fn take_name<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// A text is read once it is complete, or once this many bytes of it have arrived.
-const START_MAX: usize = 8 * 1024;
+const TEXT_WAIT_BYTES_MAX: usize = 8 * 1024;
 /// A parameter that can be the name of a setting must end within this many bytes.
 const VALUES_MAX: usize = 1024 * 1024;
 /// The OID of the function `set_config`.

@@ -53,7 +53,7 @@ pub(super) fn outline_of_work(sql: &[u8], syntax: StringSyntax, more: &HarmlessS
 }
 
 /// See [`HarmlessStatements::of`].
-pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<HarmlessStatements> {
+pub(crate) fn parse_harmless<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<HarmlessStatements> {
     HarmlessStatements::of(texts, || lexer(StringSyntax::default()))
 }
 
@@ -84,8 +84,8 @@ fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlSt
     let known = match &verb.text[..] {
         _ if verb.kind != LexemeKind::Word => None,
         b"begin" | b"start" => Some(vec![SqlStep::Begin]),
-        b"commit" | b"end" => ending(SqlStep::Commit, rest),
-        b"rollback" | b"abort" => ending(SqlStep::Rollback, rest),
+        b"commit" | b"end" => commit_or_rollback_steps(SqlStep::Commit, rest),
+        b"rollback" | b"abort" => commit_or_rollback_steps(SqlStep::Rollback, rest),
         b"savepoint" | b"release" | b"listen" | b"unlisten" => Some(vec![SqlStep::Setting]),
         b"show" => Some(Vec::new()),
         b"discard" | b"deallocate" | b"close" => Some(vec![SqlStep::Read]),
@@ -99,7 +99,7 @@ fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlSt
 }
 
 /// The steps of a `COMMIT` or `ROLLBACK`. `rest` is what follows the keyword.
-fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
+fn commit_or_rollback_steps(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     let _has_optional_word = eat(&mut rest, &["work"]) || eat(&mut rest, &["transaction"]);
     if step == SqlStep::Rollback && eat(&mut rest, &["to"]) {
         return Some(vec![SqlStep::Setting]);
@@ -142,7 +142,7 @@ fn set(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
         _ => SqlOperand::Unknown,
     };
     let name = SqlOperand::Text(name);
-    let is_local = SqlOperand::truth(is_local);
+    let is_local = SqlOperand::from_bool(is_local);
     Some(vec![SqlStep::Sets(SetOperation {
         name,
         value,
@@ -183,7 +183,7 @@ fn operand(rest: &mut &[SqlLexeme]) -> Option<SqlOperand> {
     let item = rest.split_off_first()?;
     let value = match item.kind {
         LexemeKind::Text | LexemeKind::Number => SqlOperand::Text(item.text.to_vec()),
-        LexemeKind::Word if item.is_any(&["true", "false"]) => SqlOperand::truth(item.is("true")),
+        LexemeKind::Word if item.is_any(&["true", "false"]) => SqlOperand::from_bool(item.is("true")),
         LexemeKind::Parameter => {
             let number: usize = str::from_utf8(&item.text).ok()?.parse().ok()?;
             SqlOperand::Parameter(number.checked_sub(1)?)
@@ -195,7 +195,7 @@ fn operand(rest: &mut &[SqlLexeme]) -> Option<SqlOperand> {
     loop {
         if eat(rest, &[":", ":"]) || depth > 0 && eat(rest, &["as"]) {
             let name = rest.split_off_first()?;
-            (name.is_any(&TYPES) || is_number && name.is_any(&NUMBERS)).then_some(())?;
+            (name.is_any(&TEXT_AND_BOOL_TYPES) || is_number && name.is_any(&NUMERIC_TYPES)).then_some(())?;
         } else if depth > 0 && eat(rest, &[")"]) {
             depth -= 1;
         } else {
@@ -208,10 +208,10 @@ fn is_name(item: &SqlLexeme) -> bool {
     matches!(item.kind, LexemeKind::Word | LexemeKind::Name)
 }
 
-const TYPES: [&str; 4] = ["text", "varchar", "bool", "boolean"];
-const NUMBERS: [&str; 6] = ["int", "integer", "int4", "int8", "bigint", "numeric"];
+const TEXT_AND_BOOL_TYPES: [&str; 4] = ["text", "varchar", "bool", "boolean"];
+const NUMERIC_TYPES: [&str; 6] = ["int", "integer", "int4", "int8", "bigint", "numeric"];
 
 static HARMLESS: LazyLock<HarmlessStatements> = LazyLock::new(|| {
     let lines = include_str!("harmless.sql").lines();
-    listed(lines.filter(|line| !line.starts_with("--"))).expect("each line is one statement")
+    parse_harmless(lines.filter(|line| !line.starts_with("--"))).expect("each line is one statement")
 });

@@ -81,19 +81,19 @@ fn number_line(bytes: &[u8], wrong: RespError) -> Result<Option<(&[u8], usize)>,
 /// The fast path for lines such as `$5\r\n`: returns the number after the type byte, and the index after the line.
 /// `None` if the line is incomplete, or if its number is unusual or malformed. The caller then uses [`number_line`].
 #[inline]
-fn plain_line(bytes: &[u8]) -> Option<(usize, usize)> {
+fn number_line_fast(bytes: &[u8]) -> Option<(usize, usize)> {
     // Most numbers have one digit or two.
     match *bytes {
         [_, one @ b'0'..=b'9', b'\r', b'\n', ..] => Some((usize::from(one - b'0'), 4)),
         [_, ten @ b'1'..=b'9', one @ b'0'..=b'9', b'\r', b'\n', ..] => {
             Some((usize::from(ten - b'0') * 10 + usize::from(one - b'0'), 5))
         }
-        _ => longer_line(bytes),
+        _ => long_number_line_fast(bytes),
     }
 }
 
 #[inline(never)]
-fn longer_line(bytes: &[u8]) -> Option<(usize, usize)> {
+fn long_number_line_fast(bytes: &[u8]) -> Option<(usize, usize)> {
     const DIGITS_MAX: usize = 8;
     let mut number = 0;
     for (at, byte) in bytes.iter().enumerate().skip(1).take(DIGITS_MAX + 1) {

@@ -4,7 +4,7 @@
 
 use smallvec::SmallVec;
 
-use super::{NUMBER_BYTES_MAX, RespError, number, number_line, plain_line};
+use super::{NUMBER_BYTES_MAX, RespError, number, number_line, number_line_fast};
 
 /// Follows the replies of one connection.
 #[derive(Debug, Default)]
@@ -15,11 +15,11 @@ pub struct ReplyParser {
     /// The first bytes of the current line, without its type.
     line: Vec<u8>,
     /// Whether the last byte of the current line was a CR.
-    cr: bool,
+    last_was_cr: bool,
     frame: ReplySummary,
     /// The depths of the open values that don't count as elements of their aggregate. These are RESP3's attributes,
     /// which belong to the next value, and its pushes, which may come between any two elements.
-    asides: Vec<usize>,
+    out_of_band_depths: Vec<usize>,
 }
 
 /// What is still to come of an aggregate or of a streamed string.
@@ -51,11 +51,11 @@ pub struct ReplySummary {
     head: SmallVec<[u8; HEAD_BYTES_MAX]>,
     /// The last integer in it.
     integer: Option<i64>,
-    is_broken_off: bool,
+    has_unblock_error: bool,
 }
 
 const HEAD_BYTES_MAX: usize = 64;
-/// This many bytes of an error are enough for [`ReplySummary::breaks_off`].
+/// This many bytes of an error are enough for [`ReplySummary::is_unblock_error`].
 const ERROR_BYTES_MAX: usize = 256;
 /// Replies of Redis are never nested so deep, not even those of scripts: Lua's stack ends after 8000.
 const DEPTH_MAX: usize = 10_000;
@@ -79,7 +79,7 @@ impl ReplyParser {
         if self.open.is_empty() && self.state == ReplyParserState::Type {
             self.frame.head.clear();
             self.frame.integer = None;
-            self.frame.is_broken_off = false;
+            self.frame.has_unblock_error = false;
         }
         let mut at = 0;
         while at < bytes.len() {
@@ -93,7 +93,7 @@ impl ReplyParser {
                 ReplyParserState::Type => {
                     begins(at, self.open.len());
                     self.line.clear();
-                    self.cr = false;
+                    self.last_was_cr = false;
                     self.state = ReplyParserState::Line(there[0]);
                     (1, false)
                 }
@@ -127,7 +127,7 @@ impl ReplyParser {
     /// Whether the parser is between two replies: no byte of the next reply has arrived.
     #[must_use]
     pub fn is_between(&self) -> bool {
-        self.open.is_empty() && self.state == ReplyParserState::Type && self.asides.is_empty()
+        self.open.is_empty() && self.state == ReplyParserState::Type && self.out_of_band_depths.is_empty()
     }
 
     /// Keeps the bytes if they are among the first of the reply.
@@ -148,22 +148,22 @@ impl ReplyParser {
         let room = kept_max.saturating_sub(self.line.len());
         self.line.extend_from_slice(&text[..text.len().min(room)]);
         if let Some(last) = text.last() {
-            self.cr = *last == b'\r';
+            self.last_was_cr = *last == b'\r';
         }
         if end.is_none() {
             return Ok((taken, false));
         }
-        if !self.cr {
+        if !self.last_was_cr {
             return Err(RespError::LineEnd);
         }
         self.state = ReplyParserState::Type;
         if matches!(kind, b'+' | b'-' | b'_' | b',' | b'#' | b'(') {
-            self.frame.is_broken_off |= kind == b'-' && ReplySummary::breaks_off(&self.line);
+            self.frame.has_unblock_error |= kind == b'-' && ReplySummary::is_unblock_error(&self.line);
             return Ok((taken, true));
         }
         // A push inside of a reply is no element of it. A push between two replies is read like a reply.
         if kind == b'|' || kind == b'>' && !self.open.is_empty() {
-            self.asides.push(self.open.len());
+            self.out_of_band_depths.push(self.open.len());
         }
         let ended = match &self.line[..self.line.len() - 1] {
             b"?" => self.begin_streamed(kind)?,
@@ -231,9 +231,9 @@ impl ReplyParser {
     /// Records that a value has ended, and so perhaps the values around it. True if the whole reply has ended.
     fn close(&mut self) -> Result<bool, RespError> {
         loop {
-            if self.asides.last() == Some(&self.open.len()) {
+            if self.out_of_band_depths.last() == Some(&self.open.len()) {
                 // An attribute or a push has ended. It is no element, so the element is still to come.
-                self.asides.pop();
+                self.out_of_band_depths.pop();
                 if self.open.is_empty() {
                     self.frame = ReplySummary::default();
                 }
@@ -263,7 +263,7 @@ pub fn short_reply(bytes: &[u8]) -> Option<usize> {
             let end = memchr::memchr(b'\n', bytes)?;
             (end > 1 && bytes[end - 1] == b'\r').then_some(end + 1)
         }
-        kind @ (b':' | b'$') if let Some((number, behind)) = plain_line(bytes) => {
+        kind @ (b':' | b'$') if let Some((number, behind)) = number_line_fast(bytes) => {
             let text = if *kind == b'$' { number + 2 } else { 0 };
             (behind + text <= bytes.len()).then_some(behind + text)
         }
@@ -295,13 +295,13 @@ impl ReplySummary {
     }
 
     /// Whether the reply or one of its elements is an error with which the server aborts a blocking command.
-    pub(crate) fn is_broken_off(&self) -> bool {
-        self.is_broken_off
+    pub(crate) fn has_unblock_error(&self) -> bool {
+        self.has_unblock_error
     }
 
     /// Whether this is the text of an error that aborts a blocking command. That includes the error for a module's
     /// blocking command that runs in a script or a transaction.
-    pub(crate) fn breaks_off(error: &[u8]) -> bool {
+    pub(crate) fn is_unblock_error(error: &[u8]) -> bool {
         const OF_MODULE: &[u8] = b"ERR Blocking module command";
         // Redis 6 puts the script's name and line before the error.
         let is_wrapped = || {

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use super::{RespError, inline, number, number_line, plain_line};
+use super::{RespError, inline, number, number_line, number_line_fast};
 
 /// Words that a command may have. This is the limit that Redis had for most of its life.
 pub const WORDS_MAX: usize = 1024 * 1024;
@@ -22,10 +22,10 @@ pub struct CommandParser {
     state: CommandParserState,
     /// How many words the current command has.
     count: usize,
-    /// The positions of the words that have arrived: in the command's bytes, or in `typed` for an inline command.
+    /// The positions of the words that have arrived: in the command's bytes, or in `inline_text` for an inline command.
     words: Vec<Range<usize>>,
     /// The words of an inline command, unquoted.
-    typed: Vec<u8>,
+    inline_text: Vec<u8>,
     /// How far the current command has been read.
     at: usize,
 }
@@ -43,7 +43,7 @@ enum CommandParserState {
     Word(u64),
     /// The command is being streamed. `bytes` is what remains of the current word and its line end, and `words` is the
     /// number of words after it. If `bytes` is zero, a word's length comes next.
-    Passing { bytes: u64, words: usize },
+    Streaming { bytes: u64, words: usize },
 }
 
 /// What the buffer holds.
@@ -85,7 +85,7 @@ impl CommandParser {
         loop {
             match self.state {
                 CommandParserState::Start => {
-                    if let Some(len) = self.read_usual(buf) {
+                    if let Some(len) = self.read_fast_path(buf) {
                         return Ok(CommandStatus::Command(len));
                     }
                     self.words.clear();
@@ -134,14 +134,14 @@ impl CommandParser {
                     }
                     self.state = CommandParserState::Length;
                 }
-                CommandParserState::Passing { .. } => return Ok(CommandStatus::More),
+                CommandParserState::Streaming { .. } => return Ok(CommandStatus::More),
             }
         }
     }
 
     /// The fast path for a complete array. Returns `None` for any other input, which [`CommandParser::read`] then
     /// parses from the start.
-    fn read_usual(&mut self, buf: &[u8]) -> Option<usize> {
+    fn read_fast_path(&mut self, buf: &[u8]) -> Option<usize> {
         let (count, mut rest) = array_head(buf)?;
         self.words.clear();
         for _ in 0..count {
@@ -189,14 +189,14 @@ impl CommandParser {
         if memchr::memchr(0, line).is_some() {
             return Err(RespError::Zero);
         }
-        self.typed.clear();
-        inline::split(line, &mut self.typed, &mut self.words)?;
+        self.inline_text.clear();
+        inline::split(line, &mut self.inline_text, &mut self.words)?;
         self.state = CommandParserState::Start;
         self.count = self.words.len();
         self.at = 0;
         match self.words.first() {
             None => Ok(CommandStatus::Nothing(end + 1)),
-            Some(first) if is_http(&self.typed[first.clone()]) => Err(RespError::Http),
+            Some(first) if is_http(&self.inline_text[first.clone()]) => Err(RespError::Http),
             Some(_) => Ok(CommandStatus::Command(end + 1)),
         }
     }
@@ -204,21 +204,29 @@ impl CommandParser {
     /// The words of the command that [`CommandParser::read`] has found. For an incomplete command, these are the words
     /// that have arrived. `buf` is the buffer that `read` was called with last.
     pub fn words<'b>(&'b self, buf: &'b [u8]) -> impl ExactSizeIterator<Item = &'b [u8]> + Clone {
-        let text = if self.is_line() { &self.typed[..] } else { buf };
+        let text = if self.is_line() {
+            &self.inline_text[..]
+        } else {
+            buf
+        };
         self.words.iter().map(|place| &text[place.clone()])
     }
 
     /// One of [`CommandParser::words`].
     #[must_use]
     pub fn word<'b>(&'b self, buf: &'b [u8], index: usize) -> Option<&'b [u8]> {
-        let text = if self.is_line() { &self.typed[..] } else { buf };
+        let text = if self.is_line() {
+            &self.inline_text[..]
+        } else {
+            buf
+        };
         self.words.get(index).map(|place| &text[place.clone()])
     }
 
     /// The bytes after the word with this index, in a command of which `len` bytes have arrived.
     pub(crate) fn behind<'b>(&'b self, buf: &'b [u8], len: usize, index: usize) -> Option<&'b [u8]> {
         let text = if self.is_line() {
-            &self.typed[..]
+            &self.inline_text[..]
         } else {
             &buf[..len]
         };
@@ -248,7 +256,7 @@ impl CommandParser {
     /// Whether a command is being followed by [`CommandParser::pass`].
     #[must_use]
     pub fn is_passing(&self) -> bool {
-        matches!(self.state, CommandParserState::Passing { .. })
+        matches!(self.state, CommandParserState::Streaming { .. })
     }
 
     /// Streams past a command of which only the start was parsed, and keeps none of it. The first call gets the same
@@ -258,7 +266,7 @@ impl CommandParser {
     /// [`RespError`]: the command is malformed.
     pub fn pass(&mut self, buf: &[u8]) -> Result<PassProgress, RespError> {
         let (mut at, mut bytes, mut words) = match self.state {
-            CommandParserState::Passing { bytes, words } => (0, bytes, words),
+            CommandParserState::Streaming { bytes, words } => (0, bytes, words),
             CommandParserState::Word(length) => (self.at, length + 2, self.count - self.words.len() - 1),
             CommandParserState::Length => (self.at, 0, self.count - self.words.len()),
             CommandParserState::Start | CommandParserState::Line => {
@@ -287,7 +295,7 @@ impl CommandParser {
                 return Ok(PassProgress { len: at, ends: true });
             }
         }
-        self.state = CommandParserState::Passing { bytes, words };
+        self.state = CommandParserState::Streaming { bytes, words };
         Ok(PassProgress { len: at, ends: false })
     }
 }
@@ -295,14 +303,14 @@ impl CommandParser {
 /// The fast path for an array's first line. Returns the number of words, and the bytes after that line.
 #[inline(always)]
 fn array_head(bytes: &[u8]) -> Option<(usize, &[u8])> {
-    let (count, behind) = plain_line(bytes)?;
+    let (count, behind) = number_line_fast(bytes)?;
     (bytes[0] == b'*' && (1..=WORDS_MAX).contains(&count)).then(|| (count, &bytes[behind..]))
 }
 
 /// The fast path for a word: takes a complete bulk string from the front of `bytes`.
 #[inline(always)]
 fn take_word<'b>(bytes: &mut &'b [u8]) -> Option<&'b [u8]> {
-    let (len, behind) = plain_line(bytes).filter(|_| bytes[0] == b'$')?;
+    let (len, behind) = number_line_fast(bytes).filter(|_| bytes[0] == b'$')?;
     let (word, rest) = bytes.get(behind..)?.split_at_checked(len)?;
     *bytes = rest.strip_prefix(b"\r\n")?;
     Some(word)

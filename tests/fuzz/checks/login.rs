@@ -44,7 +44,7 @@ pub fn meaning_if_signed(head: &[u8]) -> Option<Meaning> {
     };
     let is_signed = match HttpLogin::read(request, &mut Vec::new()).ok()? {
         HttpLogin::Signature(signature) => {
-            signature.check_time(NOW).is_ok() && signature.is_made_with(&signature.key_of(SECRET))
+            signature.check_time(NOW).is_ok() && signature.is_made_with(&signature.derive_key(SECRET))
         }
         HttpLogin::SigV2Url(url) => url.is_made_with(SECRET),
         HttpLogin::Password { .. } | HttpLogin::Basic(_) | HttpLogin::Bearer(_) => false,

@@ -27,7 +27,7 @@ pub(super) struct HistoryEvent {
     pub(super) by_read: bool,
     detail: String,
     /// Whether this gap stands for raises that the log has only counted. Those raises may belong to any resource.
-    pub(super) is_sum_of_raises: bool,
+    pub(super) is_unlisted_raises: bool,
 }
 
 /// The client's login, and the holder name and lock name that the client has stated itself.
@@ -64,7 +64,7 @@ impl HistoryEvent {
             raiser: ClientLabels::default(),
             by_read: false,
             detail,
-            is_sum_of_raises: false,
+            is_unlisted_raises: false,
         }
     }
 
@@ -128,8 +128,8 @@ impl HistoryEvent {
             record::DROPPED => (HistoryEventKind::Gap, "the gate has dropped lines"),
             record::RAISED_AGAIN => {
                 return Some(HistoryEvent {
-                    is_sum_of_raises: true,
-                    ..HistoryEvent::new(line.time, HistoryEventKind::Gap, SUMMED_UP.to_owned())
+                    is_unlisted_raises: true,
+                    ..HistoryEvent::new(line.time, HistoryEventKind::Gap, UNLISTED_RAISES_TEXT.to_owned())
                 });
             }
             record::QUIET => (
@@ -161,7 +161,7 @@ impl HistoryEvent {
     }
 }
 
-const SUMMED_UP: &str =
+const UNLISTED_RAISES_TEXT: &str =
     "from here on, log.max_raises_per_second has left raises out, maybe of other resources";
 
 /// The text, and then the fields that have no column of their own.

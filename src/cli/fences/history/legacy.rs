@@ -24,7 +24,7 @@ impl LegacyTranslator {
             record::RESET if self.resets > 0 => {
                 self.resets -= 1;
                 if line.is_json {
-                    unquote_again(line);
+                    remove_inner_quotes(line);
                 }
                 return true;
             }
@@ -48,7 +48,7 @@ fn is_lost_response(line: &ParsedLogLine) -> bool {
 
 /// Removes extra quotes. In JSON, earlier versions quoted the resource and the reason of a reset inside their
 /// strings.
-fn unquote_again(line: &mut ParsedLogLine) {
+fn remove_inner_quotes(line: &mut ParsedLogLine) {
     for (name, value) in line.fields.iter_mut().flatten() {
         if matches!(name.as_str(), "resource" | "reason")
             && let Some((plain, "")) = value.strip_prefix('"').and_then(unquote)

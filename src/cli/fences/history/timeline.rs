@@ -33,7 +33,7 @@ impl Timeline {
         found.sort();
         // Two files can have the same lines.
         found.dedup();
-        found.dedup_by(|later, earlier| later.is_sum_of_raises && earlier.is_sum_of_raises);
+        found.dedup_by(|later, earlier| later.is_unlisted_raises && earlier.is_unlisted_raises);
         let mut events = Vec::new();
         let mut mark = None;
         for event in found {

@@ -18,10 +18,10 @@ pub(super) struct ExportLineReader<R> {
     /// The current line with its end.
     text: String,
     /// The checksum of the earlier lines, each with only a line feed at its end.
-    clean_sum: Context,
-    /// The checksum of the earlier lines exactly as they are, if that differs from `clean_sum`. Another program that
+    normalized_sum: Context,
+    /// The checksum of the earlier lines exactly as they are, if that differs from `normalized_sum`. Another program that
     /// writes exports with CRLF computes its checksum in this way.
-    written_sum: Option<Context>,
+    verbatim_sum: Option<Context>,
 }
 
 impl<R: BufRead> ExportLineReader<R> {
@@ -33,8 +33,8 @@ impl<R: BufRead> ExportLineReader<R> {
             input: Cursor::new(start).chain(input),
             number: 0,
             text: String::new(),
-            clean_sum: Context::new(&SHA256),
-            written_sum: None,
+            normalized_sum: Context::new(&SHA256),
+            verbatim_sum: None,
         })
     }
 
@@ -51,7 +51,7 @@ impl<R: BufRead> ExportLineReader<R> {
 
     /// The checksums of all lines before the current one. One of them must be the export's.
     pub(super) fn sums(&self) -> impl Iterator<Item = Context> {
-        self.written_sum.iter().chain([&self.clean_sum]).cloned()
+        self.verbatim_sum.iter().chain([&self.normalized_sum]).cloned()
     }
 
     pub(super) fn expect_end(&mut self) -> Result<(), ExportError> {
@@ -68,13 +68,14 @@ impl<R: BufRead> ExportLineReader<R> {
             return;
         }
         if self.text.strip_suffix('\n') != Some(clean) {
-            self.written_sum.get_or_insert_with(|| self.clean_sum.clone());
+            self.verbatim_sum
+                .get_or_insert_with(|| self.normalized_sum.clone());
         }
-        if let Some(sum) = &mut self.written_sum {
+        if let Some(sum) = &mut self.verbatim_sum {
             sum.update(self.text.as_bytes());
         }
-        self.clean_sum.update(clean.as_bytes());
-        self.clean_sum.update(b"\n");
+        self.normalized_sum.update(clean.as_bytes());
+        self.normalized_sum.update(b"\n");
     }
 
     /// Goes to the next line that has more than white space. At the end of the input, the text is empty.

@@ -19,7 +19,7 @@ pub struct EntryIndex {
     /// The position in `arrays` of the array that has all numbers.
     newest: AtomicU32,
     /// A sequence counter, as in a seqlock. It grows by one before and after each removal.
-    moves: AtomicU32,
+    removal_sequence: AtomicU32,
     /// How many numbers there are. A writer holds this lock.
     len: Mutex<usize>,
 }
@@ -42,7 +42,7 @@ impl EntryIndex {
         EntryIndex {
             arrays,
             newest: AtomicU32::new(0),
-            moves: AtomicU32::new(0),
+            removal_sequence: AtomicU32::new(0),
             len: Mutex::new(0),
         }
     }
@@ -71,11 +71,13 @@ impl EntryIndex {
     /// Like [`EntryIndex::find`], but it never misses a number that stays in the index during the call.
     pub fn find_surely<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
         loop {
-            let before = self.moves.load(Ordering::Acquire);
+            let before = self.removal_sequence.load(Ordering::Acquire);
             let found = self.find(hash, &check);
             // A miss is certain only if no removal overlapped it. A reader that has seen a removal change a slot also
             // sees the odd or changed counter.
-            if found.is_some() || before.is_multiple_of(2) && self.moves.load(Ordering::Acquire) == before {
+            if found.is_some()
+                || before.is_multiple_of(2) && self.removal_sequence.load(Ordering::Acquire) == before
+            {
                 return found;
             }
             yield_now();
@@ -86,9 +88,9 @@ impl EntryIndex {
     pub fn remove(&self, number: u32, hash_of: impl Fn(u32) -> u64) {
         let mut len = self.len.lock();
         *len -= 1;
-        self.moves.fetch_add(1, Ordering::AcqRel);
+        self.removal_sequence.fetch_add(1, Ordering::AcqRel);
         self.newest().take(number, hash_of);
-        self.moves.fetch_add(1, Ordering::AcqRel);
+        self.removal_sequence.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Adds a number. `hash_of` must give the hash for this number and all earlier ones.

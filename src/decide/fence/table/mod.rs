@@ -99,7 +99,7 @@ impl<S> FenceTable<S> {
     pub fn get(&self, key: ResourceKey) -> Option<FenceHandle<'_, S>> {
         let mut pins = match self.pins.entry(key) {
             MapEntry::Occupied(map_entry) => map_entry.into_ref(),
-            MapEntry::Vacant(map_entry) => map_entry.insert(self.indexed(key)?),
+            MapEntry::Vacant(map_entry) => map_entry.insert(self.pin_count_if_indexed(key)?),
         };
         Some(self.add_user(key, &mut pins))
     }
@@ -109,7 +109,7 @@ impl<S> FenceTable<S> {
     pub fn get_or_insert(&self, key: ResourceKey) -> FenceHandle<'_, S> {
         // Search and insert under one lock, because a second fence for the same key would let stale writes through.
         let mut pins = self.pins.entry(key).or_insert_with(|| {
-            self.indexed(key).unwrap_or_else(|| {
+            self.pin_count_if_indexed(key).unwrap_or_else(|| {
                 let number = self.shard(key).add_unmarked(key);
                 if self.begins_unjoined {
                     self.shard(key).entry(number).door.begin_unjoined();
@@ -217,7 +217,7 @@ impl<S> FenceTable<S> {
     }
 
     /// How many fences have neither a mark nor a user.
-    pub(crate) fn unused_unmarked(&self) -> usize {
+    pub(crate) fn count_unused_unmarked(&self) -> usize {
         self.pins
             .iter()
             .filter(|pins| !pins.is_indexed && pins.users == 0)
@@ -235,7 +235,7 @@ impl<S> FenceTable<S> {
     }
 
     /// A new pin count for `key`, if it is in the index. The caller must hold the lock of `key` in `pins`.
-    fn indexed(&self, key: ResourceKey) -> Option<PinCount> {
+    fn pin_count_if_indexed(&self, key: ResourceKey) -> Option<PinCount> {
         Some(PinCount {
             number: self.shard(key).number_of(key)?,
             users: 0,
@@ -291,7 +291,7 @@ impl<S> FenceHandle<'_, S> {
 
     /// Whether the fence has been removed from the table. `tag` is the [`ResourceKey::tag`] of its key. The result is exact only
     /// under the entry's lock.
-    pub(crate) fn has_left(&self, tag: u32) -> bool {
+    pub(crate) fn is_removed_from_table(&self, tag: u32) -> bool {
         self.pinned_in.is_none() && (self.door.is_unmarked() || self.key().tag() != tag)
     }
 }

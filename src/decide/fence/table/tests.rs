@@ -147,7 +147,7 @@ fn entries_are_used_again_and_an_old_unpinned_handle_fits_none_of_their_later_fe
     for n in 0..20_000 {
         raise(&table.get_or_insert(table.key(&n.to_string())));
         assert!(!old.door.commit_in(Claim::Token(Token(1)), Some(generation)));
-        assert!(old.has_left(table.key("first").tag()));
+        assert!(old.is_removed_from_table(table.key("first").tag()));
         assert!(n < 500 || forget(&table, &(n - 500).to_string()));
     }
     (19_500..20_000).for_each(|n| assert_eq!(mark_of(&table, &n.to_string()), Some(1)));

@@ -65,12 +65,12 @@ impl ServerSearch {
     }
 
     /// Whether the session is stray, and some prover has not probed for it yet.
-    pub(super) fn is_pending(&self, upstreams: &ProofUpstreams) -> bool {
+    pub(super) fn awaits_first_probes(&self, upstreams: &ProofUpstreams) -> bool {
         self.is_stray(upstreams) && upstreams.provers.iter().any(|prover| self.is_unprobed(prover))
     }
 
     /// Whether a prover's last probe gave a definite answer. That prover will also report when it can't tell any more.
-    fn is_in_sight(&self, upstreams: &ProofUpstreams) -> bool {
+    fn has_conclusive_prover(&self, upstreams: &ProofUpstreams) -> bool {
         self.results.iter().any(|(upstream, result)| {
             *result == SearchResult::Home { sees: true } && upstreams.provers.contains(&**upstream)
         })
@@ -99,7 +99,7 @@ impl ServerSearch {
             _ => SearchResult::Elsewhere,
         };
         self.results.insert(upstream.into(), result);
-        sees || self.is_home(upstream) && !self.is_in_sight(upstreams)
+        sees || self.is_home(upstream) && !self.has_conclusive_prover(upstreams)
     }
 
     /// Explains to operators why a stray session has not been found.

@@ -61,7 +61,7 @@ impl AnyRule for DatabaseRule {
             false => (!later.fold_case || self.database == "*") && has_all(&self.database, &later.database),
         };
         // A rule matches the user's name after it has stripped the token, so both rules must strip the same part.
-        let same_user = || self.user == "*" || self.stripped().eq(later.stripped());
+        let same_user = || self.user == "*" || self.stripped_sources().eq(later.stripped_sources());
         database && fits(&self.user, &later.user) && same_user()
     }
 
@@ -69,7 +69,7 @@ impl AnyRule for DatabaseRule {
         let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
         let meets_theirs = |mine| patterns_in(&other.database).any(|theirs| meet(mine, theirs));
         (self.fold_case || other.fold_case || patterns_in(&self.database).any(meets_theirs))
-            && (meet(&self.user, &other.user) || self.stripped().ne(other.stripped()))
+            && (meet(&self.user, &other.user) || self.stripped_sources().ne(other.stripped_sources()))
     }
 
     fn demands(&self) -> RuleConstraints {
@@ -101,7 +101,7 @@ impl AnyRule for DatabaseRule {
 
 impl DatabaseRule {
     /// Where the rule reads the tokens that it removes from the login before the server sees it.
-    fn stripped(&self) -> impl Iterator<Item = &LoginSource> {
+    fn stripped_sources(&self) -> impl Iterator<Item = &LoginSource> {
         let fences = self.fences.iter().filter(|fence| fence.strip);
         fences.map(|fence| &fence.token)
     }

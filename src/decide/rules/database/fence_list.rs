@@ -32,12 +32,12 @@ impl DatabaseRule {
     pub(super) fn claim_listed(&self, list: &[u8], from: &ClientIdentity<'_>, claims: &mut RequestClaims) {
         let mut fences = self.fences.iter().enumerate();
         let Some((index, fence)) = fences.find(|(_, fence)| fence.takes_any_name()) else {
-            let fault = ObjectionKind::Unreadable(Reason::NotAllowed, NAMED_BY_RULE);
-            return claims.object(RuleObjection::new(fault, Some(self)));
+            let fault = ObjectionKind::Unreadable(Reason::NotAllowed, NEEDS_CLIENT_NAMED_RESOURCE);
+            return claims.add_objection(RuleObjection::new(fault, Some(self)));
         };
         let Some(entries) = entries(list) else {
             let fault = ObjectionKind::Unreadable(Reason::MalformedToken, MALFORMED);
-            return claims.object(RuleObjection::new(fault, Some(self)));
+            return claims.add_objection(RuleObjection::new(fault, Some(self)));
         };
         for (mut resource, token) in entries {
             if self.fold_case {
@@ -87,5 +87,5 @@ const NAMES: [&str; 2] = ["fencegate.fences", "fencing_fences"];
 const BYTES_MAX: usize = 1024;
 const MALFORMED: &str = "write the fences as RESOURCE=TOKEN,RESOURCE=TOKEN in at most 1024 bytes, with %25, %2C and %3D \
     for a name's percent signs, commas and equals signs";
-const NAMED_BY_RULE: &str = "a list of fences needs a rule whose clients name the resource; give its resource and its \
+const NEEDS_CLIENT_NAMED_RESOURCE: &str = "a list of fences needs a rule whose clients name the resource; give its resource and its \
     token a startup_option or connection_attribute without a pattern";

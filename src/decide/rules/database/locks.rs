@@ -38,7 +38,7 @@ impl LoginLabel {
     }
 
     /// Like [`LoginLabel::named`], but `None` if the session's rule reads a token or a resource under this name.
-    pub(crate) fn under_rule(rule: Option<&DatabaseRule>, name: &[u8]) -> Option<LoginLabel> {
+    pub(crate) fn named_under_rule(rule: Option<&DatabaseRule>, name: &[u8]) -> Option<LoginLabel> {
         let is_it = |(read, _): (&str, _)| name.eq_ignore_ascii_case(read.as_bytes());
         LoginLabel::named(name).filter(|_| !rule.into_iter().flat_map(DatabaseRule::settings).any(is_it))
     }
@@ -49,7 +49,7 @@ impl DatabaseLogin {
     pub(crate) fn label_value(&self, label: LoginLabel, rule: Option<&DatabaseRule>) -> RawFieldValue<'_> {
         let mut said = RawFieldValue::Nothing;
         for (name, value) in &self.settings {
-            if LoginLabel::under_rule(rule, name) == Some(label) {
+            if LoginLabel::named_under_rule(rule, name) == Some(label) {
                 said.add(value);
             }
         }

@@ -1,7 +1,7 @@
 //! Finds a token or the name of a resource in the login of a PostgreSQL or MySQL client.
 
 use super::DatabaseLogin;
-use crate::decide::rules::raw_token::only;
+use crate::decide::rules::raw_token::single_token;
 use crate::decide::rules::{RawToken, TokenPattern};
 
 /// Where a client sends a token or the name of a resource.
@@ -33,9 +33,9 @@ impl LoginSource {
                     .settings
                     .iter()
                     .filter(|(other, _)| other.eq_ignore_ascii_case(name.as_bytes()));
-                only(named.map(|(_, value)| &value[..]))
+                single_token(named.map(|(_, value)| &value[..]))
             }
-            LoginField::Tlv(kind) => only(
+            LoginField::Tlv(kind) => single_token(
                 login
                     .tlvs
                     .iter()

@@ -25,30 +25,31 @@ impl DatabaseRules {
 
 impl DatabaseRule {
     /// Whether the client has given each fence its token and its resource, or a list in their place.
-    pub(crate) fn has_all(&self, login: &DatabaseLogin) -> bool {
+    pub(crate) fn has_all_fence_values(&self, login: &DatabaseLogin) -> bool {
         let mut fences = self.fences.iter().zip(self.tokens(login));
         self.fence_list(login).is_some()
             || fences.all(|(fence, token)| {
-                (token != RawToken::Nothing || self.has_list(login)) && !fence.lacks_name(login)
+                (token != RawToken::Nothing || self.has_lock_tokens(login))
+                    && !fence.lacks_resource_name(login)
             })
     }
 
     /// Whether the client has sent a token, valid or not, or a list of tokens.
     pub(crate) fn has_any_token(&self, login: &DatabaseLogin) -> bool {
-        self.has_list(login)
+        self.has_lock_tokens(login)
             || self.fence_list(login).is_some()
             || self.tokens(login).any(|token| token != RawToken::Nothing)
     }
 
     /// Whether the client has sent the tokens of several locks, as in `fencegate.tokens`. This is not the fence list.
-    fn has_list(&self, login: &DatabaseLogin) -> bool {
+    fn has_lock_tokens(&self, login: &DatabaseLogin) -> bool {
         login.label_value(LoginLabel::Tokens, Some(self)) != RawFieldValue::Nothing
     }
 }
 
 impl DatabaseFence {
     /// Whether only the client can name the resource, and has not done so.
-    pub(super) fn lacks_name(&self, login: &DatabaseLogin) -> bool {
+    pub(super) fn lacks_resource_name(&self, login: &DatabaseLogin) -> bool {
         matches!(&self.resource, ResourceNaming::Client(source) if source.find_value(login) == RawToken::Nothing)
     }
 }

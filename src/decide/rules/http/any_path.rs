@@ -18,7 +18,7 @@ impl HttpRules {
             false => path::read(path, self.paths, into),
         };
         if read.is_err() && self.takes_any_path() && path.starts_with('/') {
-            into.leave_unread(path);
+            into.store_unparsed(path);
             return Ok(());
         }
         read

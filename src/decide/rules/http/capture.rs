@@ -42,7 +42,7 @@ impl NamedCapture {
                         source.description()
                     ))
                 };
-                ids.push(self.name_of(value).map_err(invalid)?);
+                ids.push(self.canonical_id(value).map_err(invalid)?);
             }
         }
         Ok(ids)
@@ -53,12 +53,12 @@ impl NamedCapture {
         let values = source.values(view, &self.name).unwrap_or_default();
         values
             .into_iter()
-            .filter_map(|value| self.name_of(value).ok())
+            .filter_map(|value| self.canonical_id(value).ok())
             .collect()
     }
 
     /// The canonical spelling of the id in this value. The error says what is wrong with the value.
-    fn name_of<'a>(&self, value: BodyValue<'a>) -> Result<Cow<'a, str>, String> {
+    fn canonical_id<'a>(&self, value: BodyValue<'a>) -> Result<Cow<'a, str>, String> {
         let is_number = matches!(value, BodyValue::Number(_));
         let text = match value {
             BodyValue::Text(text) | BodyValue::Number(text) => text,
@@ -75,7 +75,7 @@ impl NamedCapture {
         let Some(id_type) = self.id_type else {
             return match check_value(&text) {
                 Ok(()) => Ok(text),
-                Err(_) => Err(format!("is {}, {ODD_TEXT}", shown(&text))),
+                Err(_) => Err(format!("is {}, {AMBIGUOUS_ID}", shown(&text))),
             };
         };
         let name = match is_number {
@@ -174,5 +174,5 @@ impl IdSource {
 
 /// The longest id. It equals the longest name of a lock.
 const ID_BYTES_MAX: usize = 1024;
-const ODD_TEXT: &str = "which stores could read in two ways: an id can't be empty, or have a control character, a backslash, \
+const AMBIGUOUS_ID: &str = "which stores could read in two ways: an id can't be empty, or have a control character, a backslash, \
     or an empty, . or .. part between slashes";

@@ -38,14 +38,14 @@ impl HttpRule {
         if captures.is_empty() {
             return self.claim_name(&claim, (view, path, IdCombination::EMPTY), unnamed, claims);
         }
-        if claim.is_plain_read() {
+        if claim.is_read_without_token() {
             return;
         }
         match CapturedIds::of(captures, view) {
             Ok(ids) => ids
                 .combinations()
                 .for_each(|ids| self.claim_name(&claim, (view, path, ids), unnamed, claims)),
-            Err(invalid) => claims.object_with_detail(*self.unreadable(invalid)),
+            Err(invalid) => claims.add_detailed_objection(*self.unreadable_objection(invalid)),
         }
     }
 
@@ -87,7 +87,7 @@ impl HttpRule {
                 || self.fences.iter().any(|fence| is_misspelt(name, &fence.token))
         };
         if request.fields.iter().any(|field| is_meant_as_token(field.name)) {
-            claims.object(deny(Reason::MalformedToken, UNREAD, Some(self)));
+            claims.add_objection(deny(Reason::MalformedToken, UNREAD_TOKEN, Some(self)));
         }
     }
 }
@@ -100,5 +100,5 @@ pub(super) fn deny(reason: Reason, detail: &'static str, rule: Option<&HttpRule>
     )
 }
 
-const UNREAD: &str = "the request has a token in a header field that its rule doesn't read; send the token where the \
+const UNREAD_TOKEN: &str = "the request has a token in a header field that its rule doesn't read; send the token where the \
     rule looks for it, or change the rule";

@@ -80,7 +80,7 @@ impl RequestConditions {
     }
 
     /// Whether some condition depends on the letter case of a value.
-    pub(super) fn compare_values(&self) -> bool {
+    pub(super) fn depend_on_case(&self) -> bool {
         let mut fields = self.headers.iter().chain(&self.query);
         fields.any(|(_, value)| !value.matches_all())
     }
@@ -205,7 +205,7 @@ impl HostPattern {
         };
         let host = HostPort::read(name);
         if host.is_none() || (below && name.starts_with('[')) {
-            return Err(no_host(text));
+            return Err(invalid_host_message(text));
         }
         Ok(HostPattern {
             text: text.into(),
@@ -227,13 +227,13 @@ impl HostPattern {
     fn matches(&self, host: &HostPort<'_>) -> bool {
         let mine = self.host();
         let name = match self.below {
-            true => host.is_below(&mine),
+            true => host.is_subdomain_of(&mine),
             false => host.same_name(&mine),
         };
         // A request without a port means 80 or 443, depending on TLS, so both fit.
         let port = match (mine.port, host.port) {
             (None, _) => true,
-            (Some(wanted), None) => host::is_default(wanted),
+            (Some(wanted), None) => host::is_default_port(wanted),
             (Some(wanted), Some(port)) => wanted == port,
         };
         name && port
@@ -243,8 +243,8 @@ impl HostPattern {
         let mine = self.host();
         let theirs = later.host();
         let name = match (self.below, later.below) {
-            (true, true) => theirs.same_name(&mine) || theirs.is_below(&mine),
-            (true, false) => theirs.is_below(&mine),
+            (true, true) => theirs.same_name(&mine) || theirs.is_subdomain_of(&mine),
+            (true, false) => theirs.is_subdomain_of(&mine),
             (false, true) => false,
             (false, false) => theirs.same_name(&mine),
         };
@@ -334,7 +334,7 @@ fn unquoted(text: &str) -> &str {
 }
 
 /// The error for a text that is not a pattern of hosts.
-fn no_host(text: &str) -> String {
+fn invalid_host_message(text: &str) -> String {
     let authority = text.split_once("://").map_or(text, |(_, authority)| authority);
     // A URL can have a password before its host.
     let (shown, authority) = match authority.rsplit_once('@') {

@@ -52,7 +52,7 @@ impl HttpRules {
         if let Some(rule) = found {
             for (index, field) in fields.clone() {
                 if let Err(objection) = self.claim_second_path(view, rule, index, field, scratch) {
-                    scratch.claims.object(objection);
+                    scratch.claims.add_objection(objection);
                 }
             }
         }
@@ -61,7 +61,7 @@ impl HttpRules {
             .filter(|field| !field.eq_ignore_ascii_case("destination"));
         let is_own = |field: &str| {
             own.clone()
-                .any(|own| PathFrom::of(own).is_field_of(PathFrom::of(field)))
+                .any(|own| PathFrom::of(own).is_same_field(PathFrom::of(field)))
         };
         let others = self
             .path_fields()
@@ -74,7 +74,7 @@ impl HttpRules {
             .chain(is_destination.then_some("destination"))
         {
             if let Err(objection) = self.check_second_path(view, found, field, scratch) {
-                scratch.claims.object(objection);
+                scratch.claims.add_objection(objection);
             }
         }
     }
@@ -101,13 +101,13 @@ impl HttpRules {
         };
         match self.rule_of(&second, scratch)? {
             Some(other) if std::ptr::eq(rule, other) => {}
-            Some(_) => return Err(deny(Reason::UnmatchedWrite, other_rule(field), None)),
-            None => return Err(deny(Reason::UnmatchedWrite, no_rule(field), None)),
+            Some(_) => return Err(deny(Reason::UnmatchedWrite, other_rule_message(field), None)),
+            None => return Err(deny(Reason::UnmatchedWrite, no_rule_message(field), None)),
         }
         rule.claim(
             index,
             (&second, &scratch.destination),
-            Some(UNNAMED),
+            Some(NO_RESOURCE_NAME),
             &mut scratch.claims,
         );
         Ok(())
@@ -126,9 +126,9 @@ impl HttpRules {
         };
         match (found, self.rule_of(&second, scratch)?) {
             (_, None) if self.unmatched.writes == UnmatchedPolicy::Pass => Ok(()),
-            (_, None) => Err(deny(Reason::UnmatchedWrite, no_rule(field), None)),
-            (Some(rule), Some(other)) if std::ptr::eq(rule, other) => rule.has_claimed(&second, scratch),
-            (_, Some(_)) => Err(deny(Reason::UnmatchedWrite, other_rule(field), None)),
+            (_, None) => Err(deny(Reason::UnmatchedWrite, no_rule_message(field), None)),
+            (Some(rule), Some(other)) if std::ptr::eq(rule, other) => rule.ensure_claimed(&second, scratch),
+            (_, Some(_)) => Err(deny(Reason::UnmatchedWrite, other_rule_message(field), None)),
         }
     }
 
@@ -175,15 +175,15 @@ impl HttpRules {
 
 impl HttpRule {
     /// Checks that the resources which the rule names for this path are claimed already.
-    fn has_claimed(&self, second: &RequestView<'_>, scratch: &RuleScratch) -> Result<(), RuleObjection> {
+    fn ensure_claimed(&self, second: &RequestView<'_>, scratch: &RuleScratch) -> Result<(), RuleObjection> {
         let own = self.fences.iter().filter(|fence| fence.path_from.is_none());
         let claimed: BTreeSet<&str> = scratch.claims().map(|claim| claim.resource).collect();
         for fence in own {
             let template = &fence.resource;
             let ids = CapturedIds::of(template.captures(), second)
-                .map_err(|_| deny(Reason::BadRequest, UNNAMED, Some(self)))?;
+                .map_err(|_| deny(Reason::BadRequest, NO_RESOURCE_NAME, Some(self)))?;
             let names = template.names(&ids, second, &scratch.destination, self.fold_case);
-            let names = names.map_err(|(reason, _)| deny(reason, UNNAMED, Some(self)))?;
+            let names = names.map_err(|(reason, _)| deny(reason, NO_RESOURCE_NAME, Some(self)))?;
             if !names.iter().all(|name| claimed.contains(&**name)) {
                 let detail = "the Destination names a resource that the request has no token for";
                 return Err(deny(Reason::UnmatchedWrite, detail, Some(self)));
@@ -222,7 +222,7 @@ fn without_scheme(text: &str) -> Option<&str> {
     })
 }
 
-fn no_rule(field: &str) -> &'static str {
+fn no_rule_message(field: &str) -> &'static str {
     match PathFrom::of(field) {
         PathFrom::Header(_) => "no rule matches the Destination",
         PathFrom::Query { .. } => {
@@ -231,7 +231,7 @@ fn no_rule(field: &str) -> &'static str {
     }
 }
 
-fn other_rule(field: &str) -> &'static str {
+fn other_rule_message(field: &str) -> &'static str {
     match PathFrom::of(field) {
         PathFrom::Header(_) => "the Destination falls under another rule",
         PathFrom::Query { .. } => {
@@ -240,4 +240,4 @@ fn other_rule(field: &str) -> &'static str {
     }
 }
 
-const UNNAMED: &str = "the rule can't name a resource for the Destination";
+const NO_RESOURCE_NAME: &str = "the rule can't name a resource for the Destination";

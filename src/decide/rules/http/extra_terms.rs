@@ -41,8 +41,12 @@ impl ExtraRuleTerms {
 impl HttpRuleOptions {
     pub(crate) fn of(rules: &[HttpRule]) -> HttpRuleOptions {
         HttpRuleOptions {
-            reads_bodies: rules.iter().any(|rule| rule.reads_body() || rule.reads_by_post()),
-            reads_forms: rules.iter().any(|rule| rule.reads_form() || rule.reads_by_post()),
+            reads_bodies: rules
+                .iter()
+                .any(|rule| rule.reads_body() || rule.treats_post_as_read()),
+            reads_forms: rules
+                .iter()
+                .any(|rule| rule.reads_form() || rule.treats_post_as_read()),
             has_own_methods: rules.iter().any(|rule| rule.own_safe_methods().is_some()),
             ..HttpRuleOptions::default()
         }
@@ -90,7 +94,7 @@ impl HttpRule {
 
     /// Whether POST counts as a read. Such a request needs no token, so the gate has to check its form for a `_method`
     /// field that would turn it into a write.
-    pub(super) fn reads_by_post(&self) -> bool {
+    pub(super) fn treats_post_as_read(&self) -> bool {
         self.is_safe("POST", |_| false)
     }
 

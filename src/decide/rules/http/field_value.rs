@@ -15,7 +15,7 @@ pub(super) type NamingError = (Reason, &'static str);
 
 /// Parses the value of `Host`. It is an error if another header field names a different host.
 pub(super) fn host<'a>(host: &'a str, fields: &[Header<'_>]) -> Result<HostPort<'a>, NamingError> {
-    let host = HostPort::read(host).ok_or(bad(
+    let host = HostPort::read(host).ok_or(bad_request(
         "the rule names its resource by the host, and the Host field is missing or can't be read",
     ))?;
     if host::others(fields).any(|other| other.is_none_or(|other| !other.same_name(&host))) {
@@ -32,12 +32,12 @@ pub(super) fn header_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a 
     let alike = || fields.iter().filter(|field| same_variable(field.name, name));
     let field = alike()
         .find(|field| field.name.eq_ignore_ascii_case(name))
-        .ok_or(bad("a header field that names the resource is missing"))?;
+        .ok_or(bad_request("a header field that names the resource is missing"))?;
     if alike().nth(1).is_some() {
         return Err(ambiguous("a header field that names the resource was sent twice"));
     }
     let value = std::str::from_utf8(field.value)
-        .map_err(|_| bad("a header field that names the resource is not UTF-8"))?
+        .map_err(|_| bad_request("a header field that names the resource is not UTF-8"))?
         .trim_matches([' ', '\t']);
     check_value(value)?;
     Ok(value)
@@ -66,7 +66,7 @@ pub(super) fn query_value<'a>(
         }
     }
     let Some((true, value)) = found else {
-        return Err(bad("a query field that names the resource is missing"));
+        return Err(bad_request("a query field that names the resource is missing"));
     };
     let value = decode(value)?;
     check_value(&value)?;
@@ -76,7 +76,7 @@ pub(super) fn query_value<'a>(
 /// Refuses a value that a backend could read as another name.
 pub(super) fn check_value(value: &str) -> Result<(), NamingError> {
     if value.is_empty() {
-        return Err(bad("a field that names the resource is empty"));
+        return Err(bad_request("a field that names the resource is empty"));
     }
     let is_odd = value.chars().any(|c| c.is_control() || c == '\\')
         || value.split('/').any(|segment| matches!(segment, "" | "." | ".."));
@@ -88,7 +88,7 @@ pub(super) fn check_value(value: &str) -> Result<(), NamingError> {
     }
 }
 
-pub(super) fn bad(detail: &'static str) -> NamingError {
+pub(super) fn bad_request(detail: &'static str) -> NamingError {
     (Reason::BadRequest, detail)
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct MatchedRule<'r> {
 #[derive(Default)]
 struct DeferredRefusals<'r> {
     /// The rules whose path has a typed capture, such as `{id:int}`, for which the request has a value of another type.
-    other_types: Vec<(&'r HttpRule, &'r PathCapture)>,
+    type_mismatches: Vec<(&'r HttpRule, &'r PathCapture)>,
     /// The first rule with `mode: observe` that can't read the body. It must not hide a later rule that enforces.
     observer: Option<(&'r HttpRule, InvalidValueError)>,
 }
@@ -71,17 +71,17 @@ impl HttpRules {
             match rule.fit(view, segments) {
                 RuleMatch::Head(HeadMatch::Matches) => return deferred.resolve(Some(rule), view, segments),
                 RuleMatch::Head(head_match) if !head_match.is_ruled_out() => {
-                    return Err(rule.uncertain(head_match, view));
+                    return Err(rule.uncertain_objection(head_match, view));
                 }
                 RuleMatch::Head(_) | RuleMatch::OtherSpelling | RuleMatch::OtherBody(_) => {}
-                RuleMatch::OtherType(capture) => deferred.other_types.push((rule, capture)),
+                RuleMatch::OtherType(capture) => deferred.type_mismatches.push((rule, capture)),
                 RuleMatch::NeedsBody => {
                     return Err(RuleObjection::new(ObjectionKind::NeedsBody, Some(rule)).into());
                 }
                 RuleMatch::BadBody(invalid) if rule.mode == RuleMode::Observe => {
                     deferred.observer.get_or_insert((rule, invalid));
                 }
-                RuleMatch::BadBody(invalid) => return Err(rule.unreadable(invalid)),
+                RuleMatch::BadBody(invalid) => return Err(rule.unreadable_objection(invalid)),
             }
         }
         deferred.resolve(None, view, segments)
@@ -99,29 +99,38 @@ impl<'r> DeferredRefusals<'r> {
         let is_enforced = matching.is_some_and(|rule| rule.mode == RuleMode::Enforce && !rule.passes());
         let observer = self.observer.filter(|_| !is_enforced);
         let next = observer.as_ref().map(|(rule, _)| *rule).or(matching);
-        let refusing = self.other_types.into_iter().filter(|(rule, capture)| {
+        let refusing = self.type_mismatches.into_iter().filter(|(rule, capture)| {
             let writes = rule.writes(view) || next.is_some_and(|next| next.writes(view));
             let is_expected = next.is_some_and(|next| next.path.expects_other_than(capture));
             writes && !is_expected && (rule.mode == RuleMode::Enforce || !is_enforced)
         });
         if let Some((rule, capture)) = refusing.min_by_key(|(rule, _)| rule.mode == RuleMode::Observe) {
-            return Err(rule.unreadable(rule.path.type_mismatch_error(capture, segments, rule.fold_case)));
+            return Err(rule.unreadable_objection(rule.path.type_mismatch_error(
+                capture,
+                segments,
+                rule.fold_case,
+            )));
         }
-        observer.map_or(Ok(matching), |(rule, invalid)| Err(rule.unreadable(invalid)))
+        observer.map_or(Ok(matching), |(rule, invalid)| {
+            Err(rule.unreadable_objection(invalid))
+        })
     }
 }
 
 impl HttpRule {
     /// This rule's refusal of an id or a body that it can't read.
     #[cold]
-    pub(super) fn unreadable(&self, InvalidValueError(words): InvalidValueError) -> Box<DetailedObjection> {
+    pub(super) fn unreadable_objection(
+        &self,
+        InvalidValueError(words): InvalidValueError,
+    ) -> Box<DetailedObjection> {
         let fault = ObjectionKind::Invalid(Reason::BadRequest, UNREADABLE);
         RuleObjection::new(fault, Some(self)).with_detail(words)
     }
 
     #[cold]
     /// This rule's refusal of a request that matches it only as some stores read the request.
-    fn uncertain(&self, head_match: HeadMatch, view: &RequestView<'_>) -> Box<DetailedObjection> {
+    fn uncertain_objection(&self, head_match: HeadMatch, view: &RequestView<'_>) -> Box<DetailedObjection> {
         let (reason, detail) = match head_match {
             HeadMatch::Parameters => (Reason::AmbiguousPath, PARAMETERS),
             HeadMatch::Shifted => (Reason::AmbiguousPath, SHIFTED),

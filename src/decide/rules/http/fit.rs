@@ -44,7 +44,7 @@ impl RuleMatch<'_> {
 impl HttpRule {
     pub(super) fn fit(&self, view: &RequestView<'_>, segments: &PathSegments) -> RuleMatch<'_> {
         match self.match_head(view, segments) {
-            HeadMatch::Matches => self.fit_further(view, segments),
+            HeadMatch::Matches => self.match_after_head(view, segments),
             head_match => RuleMatch::Head(head_match),
         }
     }
@@ -56,7 +56,7 @@ impl HttpRule {
     }
 
     /// The checks after the head has matched: the spelling of the path, the types of its ids, and the body.
-    fn fit_further(&self, view: &RequestView<'_>, segments: &PathSegments) -> RuleMatch<'_> {
+    fn match_after_head(&self, view: &RequestView<'_>, segments: &PathSegments) -> RuleMatch<'_> {
         if self.exempts(view) && !self.path.is_spelled_plainly(segments, self.fold_case) {
             return RuleMatch::OtherSpelling;
         }
@@ -72,7 +72,7 @@ impl HttpRule {
             RequestContent::Unread => return RuleMatch::NeedsBody,
             RequestContent::OverLimit => Err(InvalidValueError(OVER_LIMIT.into())),
         };
-        let fit = readable.and_then(|()| self.fit_conditions(view));
+        let fit = readable.and_then(|()| self.match_body_conditions(view));
         fit.unwrap_or_else(RuleMatch::BadBody)
     }
 
@@ -81,7 +81,7 @@ impl HttpRule {
         self.passes() || view.is_listeners_write && !self.writes(view)
     }
 
-    fn fit_conditions(&self, view: &RequestView<'_>) -> Result<RuleMatch<'_>, InvalidValueError> {
+    fn match_body_conditions(&self, view: &RequestView<'_>) -> Result<RuleMatch<'_>, InvalidValueError> {
         let mut unclear = None;
         for condition in self.body_conditions() {
             match condition.evaluate(view, self.fold_case)? {

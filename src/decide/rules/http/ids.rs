@@ -47,7 +47,7 @@ impl<'a> CapturedIds<'a> {
     }
 
     /// Like [`CapturedIds::of`], but skips invalid values. It fails only if there are too many combinations.
-    pub(super) fn valid(
+    pub(super) fn of_valid_values(
         captures: &[NamedCapture],
         view: &RequestView<'a>,
     ) -> Result<CapturedIds<'a>, InvalidValueError> {

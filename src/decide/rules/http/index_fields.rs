@@ -62,7 +62,7 @@ pub(super) fn field_value<'a>(
             query::QueryField::Absent => IndexValue::Absent,
             query::QueryField::Once(text) if !text.contains('+') => {
                 match query::decode(text, query::PlusMeaning::Itself) {
-                    Some(text) if is_plain(&text) => IndexValue::folded(text),
+                    Some(text) if is_unambiguous(&text) => IndexValue::folded(text),
                     Some(_) | None => IndexValue::Unclear,
                 }
             }
@@ -94,7 +94,7 @@ fn header_value<'a>(view: &RequestView<'a>, name: &str) -> IndexValue<'a> {
         (None, _) => IndexValue::Absent,
         (Some(field), None) if field.name.eq_ignore_ascii_case(name) => {
             let text = std::str::from_utf8(field.value.trim_ascii()).ok();
-            text.filter(|text| is_plain(text))
+            text.filter(|text| is_unambiguous(text))
                 .map_or(IndexValue::Unclear, IndexValue::folded)
         }
         (Some(_), _) => IndexValue::Unclear,
@@ -102,6 +102,6 @@ fn header_value<'a>(view: &RequestView<'a>, name: &str) -> IndexValue<'a> {
 }
 
 /// Whether no backend splits the value, or drops something at its ends.
-fn is_plain(value: &str) -> bool {
+fn is_unambiguous(value: &str) -> bool {
     value == value.trim() && !value.contains(|c: char| c.is_control() || matches!(c, ',' | ';' | '"' | '\''))
 }

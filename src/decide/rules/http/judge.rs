@@ -112,7 +112,7 @@ impl HttpRules {
         scratch: &mut RuleScratch,
     ) -> Option<&'r HttpRule> {
         let found = found.unwrap_or_else(|objection| {
-            scratch.claims.object(objection);
+            scratch.claims.add_objection(objection);
             None
         });
         match scratch.claims.verdict() {
@@ -164,7 +164,7 @@ impl HttpRules {
             Err(detailed) => {
                 let objection = scratch.claims.record_detail(*detailed);
                 let observer = objection.observer().ok_or(objection)?;
-                scratch.claims.object(objection);
+                scratch.claims.add_objection(objection);
                 // It is uncertain whether this rule matches, so its `safe_methods` must not turn a write into a read.
                 let rule = &self.rules[observer];
                 (Some(rule), view.write || rule.writes(view))
@@ -246,8 +246,8 @@ impl HttpRules {
             return Err(refuse_header(found));
         }
         refuse_other_path(special, found, is_relevant)?;
-        if special.connection && is_relevant && self.drops_signed_field(view.request.fields, found) {
-            claims.object(deny(Reason::BadRequest, HOP_BY_HOP, found));
+        if special.connection && is_relevant && self.drops_field_used_by_rules(view.request.fields, found) {
+            claims.add_objection(deny(Reason::BadRequest, HOP_BY_HOP, found));
         }
         Ok(())
     }
@@ -329,7 +329,7 @@ impl HttpRules {
 
     /// Whether `Connection` names a field that some rule matches on, or that the rule `found` reads. Such a field is
     /// hop-by-hop, so the backend would not get it.
-    fn drops_signed_field(&self, fields: &[Header<'_>], found: Option<&HttpRule>) -> bool {
+    fn drops_field_used_by_rules(&self, fields: &[Header<'_>], found: Option<&HttpRule>) -> bool {
         fields
             .iter()
             .filter(|f| f.name.eq_ignore_ascii_case("connection"))

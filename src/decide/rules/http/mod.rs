@@ -62,7 +62,7 @@ use super::overlap::{self, RulesComparison};
 use super::url::{host, path};
 use super::{
     AnyRule, FenceRename, FenceSummary, FormerRules, PathStrictness, RenameEffect, RuleAction,
-    RuleConstraints, RuleList, RuleTerms, UnmatchedPolicies, include,
+    RuleConstraints, RuleList, RuleTerms, UnmatchedPolicies, includes_all,
 };
 use crate::base::TokenFormat;
 
@@ -198,7 +198,7 @@ impl AnyRule for HttpRule {
 
     fn covers(&self, later: &HttpRule) -> bool {
         let takes_all_methods = self.methods.is_none() && self.matches_reads();
-        include(self.methods.as_deref(), later.methods.as_deref())
+        includes_all(self.methods.as_deref(), later.methods.as_deref())
             && (takes_all_methods || self.own_safe_methods() == later.own_safe_methods())
             && (self.matches_reads() || !later.matches_reads() && (self.passes() || !later.passes_reads()))
             && self.covers_target(later, &later.conditions.hosts)

@@ -37,7 +37,7 @@ impl HttpRules {
         special: &SpecialFields<'_>,
         scratch: &mut RuleScratch,
     ) -> Result<MatchedRule<'r>, RuleObjection> {
-        let methods = self.other_methods(taken.rule, view, scratch);
+        let methods = self.override_methods(taken.rule, view, scratch);
         taken.write |= methods.is_none();
         for method in methods.unwrap_or_default() {
             let request = HttpRuleInput {
@@ -57,7 +57,7 @@ impl HttpRules {
     /// The override methods of the request; `None` if the gate can't read them. Unless the listener allows overrides,
     /// this also records an objection (a reason to refuse the request). The methods are returned anyway, because the
     /// objection has no effect if its rule has `mode: observe`.
-    fn other_methods(
+    fn override_methods(
         &self,
         found: Option<&HttpRule>,
         view: &RequestView<'_>,
@@ -71,10 +71,12 @@ impl HttpRules {
         }
         let methods = read_methods(view, form_rule);
         let methods = methods
-            .map_err(|detailed| scratch.claims.object_with_detail(*detailed))
+            .map_err(|detailed| scratch.claims.add_detailed_objection(*detailed))
             .ok()?;
         if !is_allowed && !methods.is_empty() {
-            scratch.claims.object(refuse_field(IN_FIELD, objecting_rule));
+            scratch
+                .claims
+                .add_objection(refuse_field(IN_FIELD, objecting_rule));
         }
         Some(methods)
     }
@@ -93,7 +95,8 @@ impl HttpRules {
         let head_match = &self.rules[..found.map_or(self.rules.len(), |rule| rule.index + 1)];
         let is_posted_form =
             view.request.method == "POST" && LazyBody::is_labelled_as_form(view.request.fields);
-        let checks_forms = |rule: &&HttpRule| rule.reads_form() || is_posted_form && rule.reads_by_post();
+        let checks_forms =
+            |rule: &&HttpRule| rule.reads_form() || is_posted_form && rule.treats_post_as_read();
         let fitting = head_match.iter().filter(checks_forms).filter(|rule| {
             let head_fits = match rule.match_head(view, segments) {
                 HeadMatch::OtherMethod => {
@@ -115,18 +118,18 @@ fn read_methods(
 ) -> Result<Vec<String>, Box<DetailedObjection>> {
     let unclear = || refuse_field(NO_METHOD, form_rule);
     let values = match (form_rule, view.content) {
-        (Some(_), RequestContent::Whole(body)) if body.may_hide_part(FIELD.as_str()) => {
+        (Some(_), RequestContent::Whole(body)) if body.may_hide_part(METHOD_FIELD.as_str()) => {
             return Err(unclear().into());
         }
         (Some(rule), RequestContent::Unread) => {
             return Err(RuleObjection::new(ObjectionKind::NeedsBody, Some(rule)).into());
         }
         (Some(rule), RequestContent::OverLimit) => {
-            return Err(rule.unreadable(InvalidValueError(OVER_LIMIT.into())));
+            return Err(rule.unreadable_objection(InvalidValueError(OVER_LIMIT.into())));
         }
-        (Some(_), RequestContent::Whole(_)) => view.select(&FIELD, FIELD.as_str()),
+        (Some(_), RequestContent::Whole(_)) => view.select(&METHOD_FIELD, METHOD_FIELD.as_str()),
         (Some(_), RequestContent::Keys(_) | RequestContent::InQuery) | (None, _) => {
-            view.select_in_query(&FIELD, true)
+            view.select_in_query(&METHOD_FIELD, true)
         }
     };
     let fields = view.request.fields.iter();
@@ -160,7 +163,7 @@ pub(super) fn refuse_header(rule: Option<&HttpRule>) -> RuleObjection {
     deny(Reason::MethodOverride, IN_HEADER, rule)
 }
 
-static FIELD: LazyLock<BodySelector> =
+static METHOD_FIELD: LazyLock<BodySelector> =
     LazyLock::new(|| BodySelector::parse(BodyFormat::Form, "_method").expect("it is the name of a field"));
 
 const METHODS_MAX: usize = 4;

@@ -14,13 +14,13 @@ impl HttpRule {
     pub(super) fn apply_pass(&self, view: &RequestView<'_>, path: &PathSegments, claims: &mut RequestClaims) {
         claims.record_passing_match(self, view.write, &view.request.from);
         if !self.path.is_any() && (path.tail.is_some() || path.text.contains(';')) {
-            claims.object(deny(Reason::AmbiguousPath, ODD_PATH, Some(self)));
+            claims.add_objection(deny(Reason::AmbiguousPath, AMBIGUOUS_PATH, Some(self)));
         }
     }
 
     /// Whether this rule has `action: pass`, and lists a method that usually reads.
     pub(super) fn passes_reads(&self) -> bool {
-        self.passes() && self.listed().any(|method| SAFE_METHODS.contains(&method))
+        self.passes() && self.listed_methods().any(|method| SAFE_METHODS.contains(&method))
     }
 
     /// A method for which this rule, which has `action: pass`, hides the rule `later`. With that method, every request
@@ -30,15 +30,15 @@ impl HttpRule {
             true => later.matches_reads() && later.reads == ReadPolicy::Raise,
             false => later.matches_write(Some(method)),
         };
-        let method = self.listed().find(is_taken)?;
+        let method = self.listed_methods().find(is_taken)?;
         self.covers_target(later, &later.conditions.hosts)
             .then(|| method.to_owned())
     }
 
-    fn listed(&self) -> impl Iterator<Item = &str> {
+    fn listed_methods(&self) -> impl Iterator<Item = &str> {
         self.methods.iter().flatten().map(|method| &**method)
     }
 }
 
-const ODD_PATH: &str =
+const AMBIGUOUS_PATH: &str =
     "the rule has action: pass, and stores differ on a path with a ;, an empty segment or an encoded slash";

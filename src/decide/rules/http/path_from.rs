@@ -26,7 +26,7 @@ impl<'a> PathFrom<'a> {
     }
 
     /// Whether both read the same field of a request.
-    pub(super) fn is_field_of(self, other: PathFrom<'_>) -> bool {
+    pub(super) fn is_same_field(self, other: PathFrom<'_>) -> bool {
         match (self, other) {
             (PathFrom::Header(mine), PathFrom::Header(theirs)) => mine.eq_ignore_ascii_case(theirs),
             (PathFrom::Query { name, .. }, PathFrom::Query { name: theirs, .. }) => name == theirs,
@@ -65,8 +65,8 @@ pub(super) fn read_query(
         let moved = into.count().saturating_sub(firm);
         into.firm.truncate(firm);
         let tail = into.tail.get_or_insert_default();
-        tail.least += moved;
-        tail.most += moved;
+        tail.min_segments += moved;
+        tail.max_segments += moved;
     }
     Ok(true)
 }

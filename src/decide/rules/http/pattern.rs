@@ -180,7 +180,7 @@ impl PathPattern {
     }
 
     /// Whether the pattern matches paths of any depth.
-    pub(crate) fn is_open(&self) -> bool {
+    pub(crate) fn matches_any_depth(&self) -> bool {
         self.takes_rest
     }
 
@@ -292,8 +292,8 @@ impl PathPattern {
         fold_case: bool,
     ) -> HeadMatch {
         let wanted = self.segments.len();
-        let least = firm + tail.least;
-        let most = firm + tail.most;
+        let least = firm + tail.min_segments;
+        let most = firm + tail.max_segments;
         if most < wanted || (!self.takes_rest && least > wanted) {
             return HeadMatch::OtherPath;
         }
@@ -397,7 +397,7 @@ fn fit_rest<'p>(
         _ => mixed.fit_last(at(firm.end - 1), fold_case),
     };
     // How a path with a tail ends depends on the backend.
-    match tail.most > 0 && (fit == HeadMatch::OtherPath || !mixed.end().is_empty()) {
+    match tail.max_segments > 0 && (fit == HeadMatch::OtherPath || !mixed.end().is_empty()) {
         true => HeadMatch::Shifted,
         false => fit,
     }

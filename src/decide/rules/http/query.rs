@@ -49,7 +49,7 @@ pub(super) fn find<'q>(query: &'q str, name: &str) -> QueryField<'q> {
 }
 
 /// Looks for a field that only fencegate reads. Its name must be exactly the same.
-pub(super) fn find_own<'q>(query: &'q str, name: &str) -> QueryField<'q> {
+pub(super) fn find_exact<'q>(query: &'q str, name: &str) -> QueryField<'q> {
     search(query, |key| match key {
         Some(key) if key == name => TextMatch::Same,
         _ => TextMatch::Other,
@@ -57,7 +57,7 @@ pub(super) fn find_own<'q>(query: &'q str, name: &str) -> QueryField<'q> {
 }
 
 /// The decoded values of all fields with this name, which only fencegate reads.
-pub(super) fn all_own<'q>(query: &'q str, name: &str) -> impl Iterator<Item = Cow<'q, str>> {
+pub(super) fn all_exact<'q>(query: &'q str, name: &str) -> impl Iterator<Item = Cow<'q, str>> {
     query.split('&').filter_map(move |pair| {
         let (key, value) = pair.split_once('=')?;
         (decode(key, PlusMeaning::Space)? == name).then(|| decode(value, PlusMeaning::Space))?
@@ -105,7 +105,8 @@ pub(super) fn same_key(key: &str, name: &str) -> bool {
     let until_nul = |text: &str| text.find('\0').unwrap_or(text.len());
     let key = &key[..until_nul(key)];
     let name = &name[..until_nul(name)];
-    same_plain(key.trim(), name.trim()) || same_plain(without_brackets(key), without_brackets(name))
+    same_when_normalized(key.trim(), name.trim())
+        || same_when_normalized(without_brackets(key), without_brackets(name))
 }
 
 fn without_brackets(text: &str) -> &str {
@@ -114,7 +115,7 @@ fn without_brackets(text: &str) -> &str {
     text[..text.find(BRACKETS).unwrap_or(text.len())].trim()
 }
 
-fn same_plain(a: &str, b: &str) -> bool {
+fn same_when_normalized(a: &str, b: &str) -> bool {
     let plain = |c: char| match c {
         ' ' | '.' | '[' => '_',
         c => c.to_ascii_lowercase(),
@@ -124,7 +125,7 @@ fn same_plain(a: &str, b: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{QueryField, find, find_own};
+    use super::{QueryField, find, find_exact};
 
     #[test]
     fn a_field_is_unclear_if_backends_could_read_the_query_in_different_ways() {
@@ -158,10 +159,10 @@ mod tests {
 
     #[test]
     fn a_field_that_only_fencegate_reads_is_found_by_its_exact_name() {
-        assert_eq!(find_own("t=1&T=2&%zz", "t"), QueryField::Once("1"));
-        assert_eq!(find_own("T=2", "t"), QueryField::Absent);
+        assert_eq!(find_exact("t=1&T=2&%zz", "t"), QueryField::Once("1"));
+        assert_eq!(find_exact("T=2", "t"), QueryField::Absent);
         for query in ["t=1&t=1", "t=1&%74=2", "a;t=1", "t=1;a", "t&t"] {
-            assert_eq!(find_own(query, "t"), QueryField::Unclear, "{query}");
+            assert_eq!(find_exact(query, "t"), QueryField::Unclear, "{query}");
         }
     }
 }

@@ -33,24 +33,28 @@ impl HttpRules {
         };
         for earlier in self.former.iter() {
             let mut former_claims = Vec::new();
-            let named = earlier.name_path(view, &scratch.segments, None, &mut former_claims);
+            let named = earlier.add_names_for_path(view, &scratch.segments, None, &mut former_claims);
             named.map_err(ambiguous)?;
             let fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
             for field in fields.chain(["destination"]).filter(|_| view.write) {
                 if let Some(second) = self.read_second_path(view, field, scratch)? {
-                    let named =
-                        earlier.name_path(&second, &scratch.destination, Some(field), &mut former_claims);
+                    let named = earlier.add_names_for_path(
+                        &second,
+                        &scratch.destination,
+                        Some(field),
+                        &mut former_claims,
+                    );
                     named.map_err(ambiguous)?;
                 }
             }
             if view.locks.has_list() {
-                rule.lend_tokens(view, scratch, &mut former_claims);
+                rule.assign_tokens_to_former_names(view, scratch, &mut former_claims);
             }
             scratch
                 .claims
                 .add_former(rule, view.write, &view.request.from, &former_claims);
         }
-        let spelled = self.other_spellings(scratch);
+        let spelled = self.claims_for_untyped_ids(scratch);
         scratch
             .claims
             .add_former(rule, view.write, &view.request.from, &spelled);
@@ -58,7 +62,7 @@ impl HttpRules {
     }
 
     /// Claims for marks that were stored before the ids had a type, under another form of the id: `007` for `7`.
-    fn other_spellings(&self, scratch: &RuleScratch) -> Vec<FormerClaim> {
+    fn claims_for_untyped_ids(&self, scratch: &RuleScratch) -> Vec<FormerClaim> {
         let spellings = self.former.spellings.read();
         let mut claims = Vec::new();
         for claim in scratch.claims.enforced() {
@@ -87,7 +91,7 @@ impl HttpRules {
         for earlier in self
             .former
             .iter()
-            .filter(|earlier| !earlier.former.reads_like(&self.former))
+            .filter(|earlier| !earlier.former.sees_same_paths(&self.former))
         {
             let (path, mut view) = self.request_view(
                 request,
@@ -107,7 +111,7 @@ impl HttpRules {
             view.request.host = host;
             let mut former_claims = Vec::new();
             if earlier
-                .name_path(&view, &segments, None, &mut former_claims)
+                .add_names_for_path(&view, &segments, None, &mut former_claims)
                 .is_err()
             {
                 continue;
@@ -116,7 +120,9 @@ impl HttpRules {
             let loses_its_fence =
                 view.write && rule.is_none() && !former_claims.is_empty() && earlier.former.s3.is_some();
             if has_unread_keys || loses_its_fence {
-                scratch.claims.object(deny(Reason::AmbiguousPath, OTHER_S3, None));
+                scratch
+                    .claims
+                    .add_objection(deny(Reason::AmbiguousPath, OTHER_S3, None));
             } else if let Some(rule) = rule.filter(|rule| scratch.claims.wants_former_names(rule)) {
                 scratch
                     .claims
@@ -127,7 +133,7 @@ impl HttpRules {
 
     /// Adds to `claims` the resources that these (earlier) rules name for one path. If it is a second path, `field` is
     /// the header field that holds it.
-    fn name_path(
+    fn add_names_for_path(
         &self,
         view: &RequestView<'_>,
         segments: &PathSegments,
@@ -158,8 +164,8 @@ impl HttpRules {
         let fences = fences.filter(|(_, fence)| fence.path_from.as_deref() == field);
         for (index, fence) in fences {
             let template = &fence.resource;
-            let ids =
-                CapturedIds::valid(template.captures(), view).map_err(|_| FormerNamesError::Ambiguous)?;
+            let ids = CapturedIds::of_valid_values(template.captures(), view)
+                .map_err(|_| FormerNamesError::Ambiguous)?;
             let names = match template.names(&ids, view, segments, rule.fold_case) {
                 Ok(names) => names,
                 Err((Reason::AmbiguousPath, _)) if view.write || segments.tail.is_none() => {
@@ -185,7 +191,12 @@ impl HttpRule {
     /// Gives the earlier names their tokens, if the client has sent a list with the tokens of several locks. An earlier
     /// name gets the token that was chosen for the current name, so in a batch each id keeps its token. If the old and
     /// the new ids don't correspond, the lowest token counts for all.
-    fn lend_tokens(&self, view: &RequestView<'_>, scratch: &RuleScratch, earlier: &mut [FormerClaim]) {
+    fn assign_tokens_to_former_names(
+        &self,
+        view: &RequestView<'_>,
+        scratch: &RuleScratch,
+        earlier: &mut [FormerClaim],
+    ) {
         let tokens = self.tokens_by_name(view, scratch).unwrap_or_default();
         let lowest = tokens.iter().copied().min().flatten();
         for of_fence in earlier.chunk_by_mut(|one, next| one.fence == next.fence) {

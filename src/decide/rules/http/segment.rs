@@ -177,7 +177,7 @@ fn split_type(inside: &str) -> Result<(&str, Option<IdType>), String> {
         Some(id_type) => Ok((name, Some(id_type))),
         None => Err(format!(
             "{{{inside}}} is not a capture: the types are int and uuid, as in {{{name}:{}}}",
-            IdType::meant_by(word.trim()).unwrap_or(IdType::Int).word()
+            IdType::from_alias(word.trim()).unwrap_or(IdType::Int).word()
         )),
     }
 }

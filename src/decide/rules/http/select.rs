@@ -49,7 +49,7 @@ impl<'a> RequestView<'a> {
             RequestContent::Whole(body) => body
                 .select(selector)
                 .map_err(|cause| InvalidValueError::in_source(selector, cause))?,
-            RequestContent::InQuery => query::all_own(self.query.unwrap_or_default(), stand_in)
+            RequestContent::InQuery => query::all_exact(self.query.unwrap_or_default(), stand_in)
                 .map(BodyValue::Text)
                 .collect(),
             RequestContent::Keys(_) | RequestContent::Unread | RequestContent::OverLimit => Vec::new(),

@@ -15,7 +15,7 @@ impl HttpRule {
     pub(super) fn covers_target(&self, later: &HttpRule, hosts: &[HostPattern]) -> bool {
         let in_body = self.body_conditions();
         let depends_on_case =
-            || self.path.has_text() || self.conditions.compare_values() || !in_body.is_empty();
+            || self.path.has_text() || self.conditions.depend_on_case() || !in_body.is_empty();
         let is_demanded =
             |own: &BodyCondition| later.body_conditions().iter().any(|theirs| own.covers(theirs));
         let path = match self.fold_case {
@@ -76,11 +76,11 @@ impl HttpRule {
     pub(crate) fn clashing_fields(&self) -> Option<(&str, &str)> {
         let headers = self.conditions.headers.iter().map(|(name, _)| &**name);
         let query = self.conditions.query.iter().map(|(name, _)| &**name);
-        clash(headers, same_variable).or_else(|| clash(query, same_key))
+        first_equal_pair(headers, same_variable).or_else(|| first_equal_pair(query, same_key))
     }
 }
 
-fn clash<'n>(
+fn first_equal_pair<'n>(
     mut names: impl Iterator<Item = &'n str> + Clone,
     same: fn(&str, &str) -> bool,
 ) -> Option<(&'n str, &'n str)> {

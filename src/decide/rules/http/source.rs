@@ -7,7 +7,7 @@ use httparse::Header;
 
 use super::query::{self, PlusMeaning, QueryField};
 use super::request::{HttpRuleInput, split_target};
-use crate::decide::rules::raw_token::{RawToken, TokenPattern, only};
+use crate::decide::rules::raw_token::{RawToken, TokenPattern, single_token};
 
 /// Where the token of a fence comes from.
 #[derive(Clone, Debug)]
@@ -48,10 +48,10 @@ impl TokenSource {
                     .fields
                     .iter()
                     .filter(|field| self.reads_header(field.name));
-                only(fields.map(|field| field.value))
+                single_token(fields.map(|field| field.value))
             }
             HttpTokenCarrier::Query(name) => in_query(split_target(request.target).1.unwrap_or(""), name),
-            HttpTokenCarrier::Cookie(name) => only(cookies(request.fields, name)),
+            HttpTokenCarrier::Cookie(name) => single_token(cookies(request.fields, name)),
         };
         match (&self.pattern, found) {
             (Some(pattern), RawToken::One(value)) => pattern.find_in(value),
@@ -71,7 +71,7 @@ impl TokenSource {
 }
 
 fn in_query<'a>(query: &'a str, name: &str) -> RawToken<'a> {
-    match query::find_own(query, name) {
+    match query::find_exact(query, name) {
         QueryField::Absent => RawToken::Nothing,
         QueryField::Unclear => RawToken::Odd("the token was sent twice in the query, or has a ; beside it"),
         QueryField::Once(text) => match query::decode(text, PlusMeaning::Refused) {

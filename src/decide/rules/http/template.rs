@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 
 use super::capture::NamedCapture;
-use super::field_value::{NamingError, ambiguous, bad, header_value, host, query_value};
+use super::field_value::{NamingError, ambiguous, bad_request, header_value, host, query_value};
 use super::ids::{CapturedIds, IdCombination};
 use super::path::PathSegments;
 use super::pattern::{PathCapture, PathPattern};
@@ -137,7 +137,7 @@ impl ResourceTemplate {
     }
 
     /// Whether the name depends on no more of the path than its first `segments` segments.
-    pub(super) fn needs_only(&self, segments: usize) -> bool {
+    pub(super) fn needs_only_first_segments(&self, segments: usize) -> bool {
         let reads_further = |part: &TemplatePart| matches!(part, TemplatePart::Capture(capture) if capture.rest || capture.segment >= segments);
         !self.parts.iter().any(reads_further)
     }
@@ -190,13 +190,19 @@ impl ResourceTemplate {
                 TemplatePart::Text(text) => into.push_str(text),
                 TemplatePart::Capture(capture) if capture.id_type.is_some() => {
                     let id = capture.id_in(segments_of(capture, segments)?, fold_case);
-                    into.push_str(&id.ok_or(bad("a segment that names the resource has another type"))?);
+                    into.push_str(
+                        &id.ok_or(bad_request("a segment that names the resource has another type"))?,
+                    );
                 }
                 TemplatePart::Capture(capture) if capture.is_whole() => {
                     into.push_str(segments_of(capture, segments)?)
                 }
-                TemplatePart::Capture(capture) => into.push_str(&part_of(capture, segments, fold_case)?),
-                TemplatePart::Named(index) => into.push_str(ids.id(*index).ok_or(bad("an id is missing"))?),
+                TemplatePart::Capture(capture) => {
+                    into.push_str(&mixed_capture_text(capture, segments, fold_case)?)
+                }
+                TemplatePart::Named(index) => {
+                    into.push_str(ids.id(*index).ok_or(bad_request("an id is missing"))?)
+                }
                 TemplatePart::Host => host(view.request.host, fields)?.push(into),
                 TemplatePart::Header(name) => into.push_str(header_value(fields, name)?),
                 TemplatePart::Query(name) => {
@@ -264,7 +270,7 @@ pub fn is_field_name(name: &str) -> bool {
 
 /// The text of a capture that shares its segment with fixed text. Like a whole segment, it must not be `.` or `..`,
 /// because backends and lock services build paths from such parts.
-fn part_of<'s>(
+fn mixed_capture_text<'s>(
     capture: &PathCapture,
     segments: &'s PathSegments,
     fold_case: bool,

@@ -47,7 +47,11 @@ impl HttpRules {
     }
 
     /// The first rule for the request's path, and why it doesn't match the request.
-    pub(crate) fn nearest(&self, request: &HttpRuleInput<'_>, content: RequestContent<'_>) -> Option<String> {
+    pub(crate) fn describe_nearest_rule(
+        &self,
+        request: &HttpRuleInput<'_>,
+        content: RequestContent<'_>,
+    ) -> Option<String> {
         let step = self
             .steps(request, content)
             .into_iter()

@@ -59,7 +59,7 @@ impl PathPattern {
             .iter()
             .all(|own| match other.single_segment(own.segment) {
                 Some(PatternSegment::Literal(text)) => own.id_in(text, false).is_some(),
-                _ => other.typed.iter().any(|theirs| own.is_like(theirs)),
+                _ => other.typed.iter().any(|theirs| own.matches_same_values(theirs)),
             })
     }
 
@@ -89,7 +89,7 @@ impl PathCapture {
     }
 
     /// Whether both captures match the same values at the same position.
-    fn is_like(&self, other: &PathCapture) -> bool {
+    fn matches_same_values(&self, other: &PathCapture) -> bool {
         let place = |capture: &PathCapture| {
             let index = capture.inside.as_ref().map(|(_, index)| *index);
             (capture.segment, capture.sample(), index, capture.id_type)

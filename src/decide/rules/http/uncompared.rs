@@ -24,12 +24,12 @@ impl HttpRules {
                 .any(|list| field.name.eq_ignore_ascii_case(list))
         });
         request.fields.iter().any(|field| is_usual(field.name))
-            || lists.any(|field| names_token(field.value))
+            || lists.any(|field| contains_token(field.value))
             || request
                 .target
                 .split_once('?')
-                .is_some_and(|(_, query)| names_token(query.as_bytes()))
-            || fences.any(|fence| fence.token.find_token(request).is_some_token())
+                .is_some_and(|(_, query)| contains_token(query.as_bytes()))
+            || fences.any(|fence| fence.token.find_token(request).looks_like_token())
     }
 
     /// Says why the token is not checked. The closure `extract` must run the rules on the request once more.
@@ -47,7 +47,7 @@ impl HttpRules {
         let subject = format!("{} {}", request.method, split_target(request.target).0);
         match (scratch.near_miss, scratch.claims.rule()) {
             (Some(miss), _) => *miss,
-            (None, Some(rule)) => NearMiss::unread(subject, &self.rules[rule]),
+            (None, Some(rule)) => NearMiss::token_not_read(subject, &self.rules[rule]),
             (None, None) => NearMiss::without_rule(subject),
         }
     }
@@ -84,7 +84,7 @@ impl HttpRules {
 }
 
 /// Whether the text has `fencing-token=N` or `fencing-token.N`.
-fn names_token(text: &[u8]) -> bool {
+fn contains_token(text: &[u8]) -> bool {
     text.windows("fencing-token=1".len()).any(|window| {
         matches!(window, [name @ .., b'=' | b'.', b'0'..=b'9']
             if str::from_utf8(name).is_ok_and(|name| same_variable(name, "fencing-token")))

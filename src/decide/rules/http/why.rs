@@ -128,7 +128,7 @@ pub fn describe_token(request: &HttpRuleInput<'_>, fence: &HttpFence) -> String 
     let text = match fence.token.find_token(request) {
         RawToken::Nothing => return "none".into(),
         RawToken::Odd(detail) => {
-            return repeated(request, fence).unwrap_or_else(|| format!("none ({detail})"));
+            return describe_repeated_headers(request, fence).unwrap_or_else(|| format!("none ({detail})"));
         }
         RawToken::One(text) => text,
     };
@@ -145,7 +145,7 @@ pub fn describe_token(request: &HttpRuleInput<'_>, fence: &HttpFence) -> String 
 }
 
 /// The values of all header fields that could have the token, if there are several.
-fn repeated(request: &HttpRuleInput<'_>, fence: &HttpFence) -> Option<String> {
+fn describe_repeated_headers(request: &HttpRuleInput<'_>, fence: &HttpFence) -> Option<String> {
     let HttpTokenCarrier::Header(_) = fence.token.carrier else {
         return None;
     };

@@ -36,12 +36,12 @@ struct IndexFork {
 struct IndexBranch {
     key: IndexKey,
     /// The branch with the longest key that this key begins with.
-    shorter: Option<usize>,
+    longest_prefix: Option<usize>,
     node: RuleIndex,
 }
 
 /// Up to this many rules, a linear search is no slower than a fork.
-pub(crate) const FEW: usize = 8;
+pub(crate) const LINEAR_SEARCH_MAX: usize = 8;
 /// The limits on depth and forks bound the time to build the tree, and the number of forks that a lookup visits.
 const DEPTH_MAX: usize = 6;
 const FORKS_MAX: usize = 16;
@@ -61,8 +61,8 @@ impl RuleIndex {
         takes: impl FnMut(usize) -> bool,
     ) -> Option<usize> {
         let pick = |fork: &IndexFork, enter: NodeVisitor<'_>| match value_of(&fork.anchor.field) {
-            IndexValue::Value(value) => fork.starts_of(&fork.anchor.of(&value), enter),
-            IndexValue::Unclear => fork.extensions_of(&[], enter),
+            IndexValue::Value(value) => fork.visit_prefixes_of(&fork.anchor.of(&value), enter),
+            IndexValue::Unclear => fork.visit_extensions_of(&[], enter),
             IndexValue::Absent => {}
         };
         self.lowest(&pick, takes)
@@ -77,7 +77,7 @@ impl RuleIndex {
     ) -> Option<usize> {
         let pick = |fork: &IndexFork, enter: NodeVisitor<'_>| {
             if let Some([key, ..]) = of.at(&fork.anchor) {
-                fork.starts_of(key, enter);
+                fork.visit_prefixes_of(key, enter);
             }
         };
         self.lowest(&pick, covers)
@@ -90,10 +90,10 @@ impl RuleIndex {
         meets: impl FnMut(usize) -> bool,
     ) -> Option<usize> {
         let pick = |fork: &IndexFork, enter: NodeVisitor<'_>| match of.at(&fork.anchor) {
-            None => fork.extensions_of(&[], enter),
+            None => fork.visit_extensions_of(&[], enter),
             Some(keys) => keys.iter().for_each(|key| {
-                fork.starts_of(key, enter);
-                fork.extensions_of(key, enter);
+                fork.visit_prefixes_of(key, enter);
+                fork.visit_extensions_of(key, enter);
             }),
         };
         self.lowest(&pick, meets)
@@ -124,7 +124,7 @@ impl RuleIndex {
     /// Builds a node. `above` are the anchors by which these rules were already sorted.
     fn node(constraints: &[RuleConstraints], mut rules: Vec<usize>, above: &[&FieldAnchor]) -> RuleIndex {
         let mut forks = Vec::new();
-        while rules.len() > FEW
+        while rules.len() > LINEAR_SEARCH_MAX
             && above.len() < DEPTH_MAX
             && forks.len() < FORKS_MAX
             && let Some(anchor) = best_anchor(constraints, &rules, above)
@@ -170,22 +170,26 @@ impl IndexFork {
     fn new(anchor: FieldAnchor, sorted: impl Iterator<Item = (IndexKey, RuleIndex)>) -> IndexFork {
         let mut branches: Vec<IndexBranch> = Vec::new();
         for (key, node) in sorted {
-            let shorter = chain(&branches).find(|at| key.starts_with(&branches[*at].key));
-            branches.push(IndexBranch { key, shorter, node });
+            let longest_prefix = prefix_chain(&branches).find(|at| key.starts_with(&branches[*at].key));
+            branches.push(IndexBranch {
+                key,
+                longest_prefix,
+                node,
+            });
         }
         IndexFork { anchor, branches }
     }
 
     /// Visits the branches whose keys are prefixes of `key`.
-    fn starts_of(&self, key: &[u8], enter: NodeVisitor<'_>) {
+    fn visit_prefixes_of(&self, key: &[u8], enter: NodeVisitor<'_>) {
         let lower = &self.branches[..self.branches.partition_point(|branch| *branch.key <= *key)];
-        let near = chain(lower).map(|at| &lower[at]);
+        let near = prefix_chain(lower).map(|at| &lower[at]);
         near.filter(|branch| key.starts_with(&branch.key))
             .for_each(|branch| enter(&branch.node));
     }
 
     /// Visits the branches whose keys begin with `key` and are longer.
-    fn extensions_of(&self, key: &[u8], enter: NodeVisitor<'_>) {
+    fn visit_extensions_of(&self, key: &[u8], enter: NodeVisitor<'_>) {
         let higher = &self.branches[self.branches.partition_point(|branch| *branch.key <= *key)..];
         let longer = higher.iter().take_while(|branch| branch.key.starts_with(key));
         longer.for_each(|branch| enter(&branch.node));
@@ -194,6 +198,6 @@ impl IndexFork {
 
 /// The positions of the last branch, and of all branches whose keys are prefixes of the last key. For a key that sorts
 /// directly after `branches`, this includes every branch that is a prefix of that key.
-fn chain(branches: &[IndexBranch]) -> impl Iterator<Item = usize> {
-    std::iter::successors(branches.len().checked_sub(1), |at| branches[*at].shorter)
+fn prefix_chain(branches: &[IndexBranch]) -> impl Iterator<Item = usize> {
+    std::iter::successors(branches.len().checked_sub(1), |at| branches[*at].longest_prefix)
 }

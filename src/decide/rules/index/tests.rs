@@ -14,7 +14,8 @@ use crate::decide::rules::redis::{
 use crate::decide::rules::{
     AnyRule, ClientIdentity, FenceIndex, FenceSummary, FormerRules, HostPattern, HttpRule, HttpRuleInput,
     HttpRules, HttpVerdict, NameShape, PathStrictness, RenameEffect, RuleAction, RuleList, RuleMode,
-    RuleScratch, RuleTerms, ShapePart, TokenPattern, TokenSource, UnmatchedPolicy, ValuePattern, covered,
+    RuleScratch, RuleTerms, ShapePart, TokenPattern, TokenSource, UnmatchedPolicy, ValuePattern,
+    covered_rules,
 };
 
 struct Rng(u64);
@@ -136,7 +137,7 @@ fn each_covered_rule_is_found() {
             .iter()
             .filter_map(|rule| Some((rule.index, cover(rule)?)))
             .collect();
-        let found: Vec<_> = covered(&rules)
+        let found: Vec<_> = covered_rules(&rules)
             .iter()
             .map(|(rule, first)| (rule.index, first.index))
             .collect();

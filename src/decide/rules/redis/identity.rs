@@ -30,9 +30,9 @@ pub struct ConnectionTokens {
     /// them.
     texts: Vec<CarrierText>,
     /// The carrier of a refused token. While this is set, every slot counts as malformed.
-    failed: Option<RedisTokenCarrier>,
+    refused_carrier: Option<RedisTokenCarrier>,
     /// If these tokens belong to one transaction: the connection's own tokens, which count again after it.
-    of_connection: Option<Box<ConnectionTokens>>,
+    connection_tokens: Option<Box<ConnectionTokens>>,
 }
 
 /// A text that has arrived through a carrier.
@@ -123,7 +123,7 @@ impl ConnectionTokens {
     /// Like [`ConnectionTokens::presents`], with the labels that came with the token.
     #[inline]
     pub(super) fn with_labels(&self, slot: usize) -> (PresentedToken, &TokenLabels) {
-        match (self.failed, self.slots.get(slot)) {
+        match (self.refused_carrier, self.slots.get(slot)) {
             (Some(carrier), _) => (PresentedToken::Malformed(carrier), TokenLabels::NONE),
             (None, Some(slot)) => (
                 slot.presented,
@@ -146,7 +146,7 @@ impl ConnectionTokens {
     }
 
     /// Whether both connections present the same tokens, through whichever carrier.
-    pub(crate) fn has_tokens_of(&self, other: &ConnectionTokens) -> bool {
+    pub(crate) fn has_same_tokens_as(&self, other: &ConnectionTokens) -> bool {
         (0..self.slots.len().max(other.slots.len())).all(|slot| {
             let [own, others] = [self, other].map(|identity| {
                 let (presented, labels) = identity.with_labels(slot);
@@ -168,7 +168,7 @@ impl ConnectionTokens {
 
     /// The holder that came with a token, or else the holder in the connection's client name.
     pub(crate) fn holder(&self) -> Option<&[u8]> {
-        let texts = &self.of_connection.as_deref().unwrap_or(self).texts;
+        let texts = &self.connection_tokens.as_deref().unwrap_or(self).texts;
         let name = texts
             .iter()
             .filter(|text| text.carrier == RedisTokenCarrier::Name);
@@ -187,7 +187,7 @@ impl ConnectionTokens {
     pub fn apply(&mut self, change: &TokenChange) {
         let carrier = change.text.carrier;
         let labels = self.labels_after(change);
-        self.failed = self.failed.filter(|_| !change.has_token());
+        self.refused_carrier = self.refused_carrier.filter(|_| !change.has_token());
         self.slots.resize(change.found.len(), TokenSlot::default());
         for (held, found) in self.slots.iter_mut().zip(&change.found) {
             if *found != PresentedToken::Nothing || change.has_list() {
@@ -210,21 +210,21 @@ impl ConnectionTokens {
 
     /// Puts the tokens of a text in the place of the connection's, until [`ConnectionTokens::end_transaction`].
     pub(super) fn apply_for_transaction(&mut self, change: &TokenChange) {
-        let of_connection = std::mem::take(self);
+        let connection_tokens = std::mem::take(self);
         self.apply(change);
-        self.of_connection = Some(Box::new(of_connection));
+        self.connection_tokens = Some(Box::new(connection_tokens));
     }
 
     /// Whether the tokens were presented for the open transaction only.
     #[inline]
     pub(crate) fn is_of_transaction(&self) -> bool {
-        self.of_connection.is_some()
+        self.connection_tokens.is_some()
     }
 
     /// Forgets the tokens of a transaction.
     pub(crate) fn end_transaction(&mut self) {
-        if let Some(of_connection) = self.of_connection.take() {
-            *self = *of_connection;
+        if let Some(connection_tokens) = self.connection_tokens.take() {
+            *self = *connection_tokens;
         }
     }
 
@@ -269,7 +269,7 @@ impl ConnectionTokens {
     /// token, or without a fence.
     pub(crate) fn fail(&mut self, carrier: RedisTokenCarrier) {
         self.clear();
-        self.failed = Some(carrier);
+        self.refused_carrier = Some(carrier);
     }
 
     /// Forgets all tokens.
@@ -286,7 +286,7 @@ impl ConnectionTokens {
                 self.apply(&change);
             }
         }
-        self.failed = before.failed;
+        self.refused_carrier = before.refused_carrier;
     }
 }
 
@@ -339,7 +339,7 @@ impl RedisRules {
 
     /// Whether a text has `fencing-token=`, or a near variant such as `fencegate_token:`.
     pub(crate) fn is_meant_as_token(text: &[u8]) -> bool {
-        NEARLY_IN_NAME.find_in(text.into()) != RawToken::Nothing
+        TOKEN_VARIANT_IN_NAME.find_in(text.into()) != RawToken::Nothing
     }
 
     fn read_text(&self, text: CarrierText) -> Result<TokenChange, TokenTextError> {
@@ -384,13 +384,13 @@ fn find<'a>(carrier: RedisTokenCarrier, pattern: Option<&TokenPattern>, text: &'
     match (carrier, pattern) {
         (RedisTokenCarrier::Fence, _) => RawToken::One(text.into()),
         (RedisTokenCarrier::Name | RedisTokenCarrier::User, Some(pattern)) => pattern.find_in(text.into()),
-        (RedisTokenCarrier::Name, None) => IN_NAME.find_in(text.into()),
+        (RedisTokenCarrier::Name, None) => TOKEN_IN_NAME.find_in(text.into()),
         (RedisTokenCarrier::User, None) => RawToken::Nothing,
     }
 }
 
 /// `fencing-token=34` in a client's name, alone or beside other text.
-static IN_NAME: LazyLock<TokenPattern> = LazyLock::new(|| {
+static TOKEN_IN_NAME: LazyLock<TokenPattern> = LazyLock::new(|| {
     TokenPattern::parse(r"(?-u)(?:^|[^0-9A-Za-z])fencing-token=([^ ,;/|&]*)").expect("the pattern is valid")
 });
 
@@ -405,7 +405,7 @@ static LABELS: LazyLock<[TokenPattern; 3]> = LazyLock::new(|| {
 /// A holder's name is cut here. No message shows more of it, even if each byte is percent-encoded.
 const HOLDER_BYTES_MAX: usize = 1024;
 
-static NEARLY_IN_NAME: LazyLock<TokenPattern> = LazyLock::new(|| {
+static TOKEN_VARIANT_IN_NAME: LazyLock<TokenPattern> = LazyLock::new(|| {
     TokenPattern::parse(r"(?i-u)(?:^|[^0-9a-z])(?:fencing|fencegate)[-_.]?token(?:[=:]([0-9a-f])|s=)")
         .expect("the pattern is valid")
 });

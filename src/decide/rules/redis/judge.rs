@@ -92,7 +92,7 @@ impl RedisRules {
         if input.write && !is_meant && earlier.any(protects) {
             let write = true;
             let detail = KEYS_WITHHELD;
-            scratch.claims.object(RuleObjection::new(
+            scratch.claims.add_objection(RuleObjection::new(
                 ObjectionKind::Unmatched { write, detail },
                 None,
             ));
@@ -187,7 +187,7 @@ impl RedisRules {
     }
 
     /// Whether a rule without a key pattern lists this command, and fences or denies it.
-    pub(crate) fn names_keyless(&self, name: &str) -> bool {
+    pub(crate) fn has_keyless_rule_for(&self, name: &str) -> bool {
         let by_name = self
             .samples()
             .filter(|rule| rule.matches_by_name() && !rule.passes());
@@ -259,13 +259,13 @@ impl RedisRule {
         if !claims.record_match(self, key.write, &input.from, "the rule denies it") {
             return;
         }
-        let is_ignored = rules.ignores(self, input.identity);
+        let is_ignored = rules.ignores_tokens(self, input.identity);
         for (index, fence) in self.fences.iter().enumerate() {
             let (presented, labels) = if is_ignored {
                 if key.write
-                    && let Some(objection) = self.object_to_ignored(fence, input.identity)
+                    && let Some(objection) = self.objection_to_ignored_token(fence, input.identity)
                 {
-                    return claims.object(objection);
+                    return claims.add_objection(objection);
                 }
                 (PresentedToken::Nothing, TokenLabels::NONE)
             } else {

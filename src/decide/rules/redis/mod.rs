@@ -33,7 +33,7 @@ use super::overlap::{self, RulesComparison};
 pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
     AnyRule, FenceRename, FenceSummary, FormerRules, RenameEffect, RuleAction, RuleConstraints, RuleList,
-    RuleTerms, TokenPattern, UnmatchedPolicies, changes_locks, include,
+    RuleTerms, TokenPattern, UnmatchedPolicies, changes_locks, includes_all,
 };
 use crate::base::TokenFormat;
 #[doc(hidden)]
@@ -159,7 +159,7 @@ impl AnyRule for RedisRule {
     }
 
     fn covers(&self, later: &RedisRule) -> bool {
-        let commands = include(self.commands.as_deref(), later.commands.as_deref());
+        let commands = includes_all(self.commands.as_deref(), later.commands.as_deref());
         // Reads skip a rule that denies, so such a rule can't cover one that fences.
         let reads = self.action == RuleAction::Fence || later.action == RuleAction::Deny;
         commands && reads && self.covers_keys(later)

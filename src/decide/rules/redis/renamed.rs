@@ -50,7 +50,7 @@ impl RedisRules {
             let Some((fence, successor)) = rule.successor(old, index) else {
                 continue;
             };
-            let (presented, labels) = match self.ignores(rule, input.identity) {
+            let (presented, labels) = match self.ignores_tokens(rule, input.identity) {
                 true => (PresentedToken::Nothing, TokenLabels::NONE),
                 false => input.identity.with_labels(successor.slot),
             };

@@ -70,7 +70,7 @@ impl RedisRules {
         position: FencePosition,
     ) -> Result<(), MisplacedTokenError> {
         match position {
-            FencePosition::Outside if !self.takes_tokens_of_connections() => {
+            FencePosition::Outside if !self.accepts_connection_tokens() => {
                 return Err(MisplacedTokenError::NoTransaction);
             }
             FencePosition::Outside => identity.apply(change),
@@ -85,22 +85,23 @@ impl RedisRules {
 
     /// Whether a rule that compares tokens has this scope.
     pub(crate) fn has_scope(&self, scope: TokenScope) -> bool {
-        self.fencing().any(|rule| self.former.scope(rule) == scope)
+        self.rules_with_fences()
+            .any(|rule| self.former.scope(rule) == scope)
     }
 
     /// Whether a client may present a token outside a transaction. A rule with `scope: transaction` that only
     /// observes must not break the clients that still do so.
-    pub(crate) fn takes_tokens_of_connections(&self) -> bool {
+    pub(crate) fn accepts_connection_tokens(&self) -> bool {
         let takes = |rule: &RedisRule| self.former.scope(rule) == TokenScope::Session || !rule.enforces();
-        self.fencing().any(takes) || self.fencing().next().is_none()
+        self.rules_with_fences().any(takes) || self.rules_with_fences().next().is_none()
     }
 
     /// Whether any rule refuses stale tokens.
     pub(crate) fn enforces_some_fence(&self) -> bool {
-        self.fencing().any(|rule| rule.enforces())
+        self.rules_with_fences().any(|rule| rule.enforces())
     }
 
-    fn fencing(&self) -> impl Iterator<Item = &RedisRule> {
+    fn rules_with_fences(&self) -> impl Iterator<Item = &RedisRule> {
         self.samples().filter(|rule| !rule.fences.is_empty())
     }
 
@@ -119,7 +120,7 @@ impl RedisRules {
 
     /// Whether the rule ignores these tokens: it has `scope: transaction`, and they came outside a transaction.
     #[inline]
-    pub(super) fn ignores(&self, rule: &RedisRule, identity: &ConnectionTokens) -> bool {
+    pub(super) fn ignores_tokens(&self, rule: &RedisRule, identity: &ConnectionTokens) -> bool {
         self.former.scope(rule) == TokenScope::Transaction && !identity.is_of_transaction()
     }
 }
@@ -127,7 +128,7 @@ impl RedisRules {
 impl RedisRule {
     /// The reason to refuse a write whose connection has a token that this rule ignores. The client believes that it
     /// is fenced, so the rule's `missing` setting must not let the write pass.
-    pub(super) fn object_to_ignored(
+    pub(super) fn objection_to_ignored_token(
         &self,
         fence: &RedisFence,
         identity: &ConnectionTokens,

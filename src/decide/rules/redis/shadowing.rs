@@ -44,7 +44,7 @@ impl RedisRule {
         let commands = self.commands.iter().flatten().map(|name| Some(&**name));
         let mut shadow = ShadowingRules::default();
         for command in commands.chain(self.commands.is_none().then_some(None)) {
-            let mut takers = wider.clone().filter(|first| first.lists(command));
+            let mut takers = wider.clone().filter(|first| first.applies_to_command(command));
             shadow.add(takers.clone().next()?);
             let fences = |rule: &RedisRule| rule.action == RuleAction::Fence;
             shadow.leaves_reads |= fences(self) && !takers.any(fences);
@@ -59,7 +59,9 @@ impl RedisRule {
         later: &RedisRule,
         has_keys: impl Fn(&str) -> bool,
     ) -> Option<String> {
-        let is_taken = |name: &&str| later.lists(Some(name)) && (later.commands.is_some() || has_keys(name));
+        let is_taken = |name: &&str| {
+            later.applies_to_command(Some(name)) && (later.commands.is_some() || has_keys(name))
+        };
         let command = self
             .commands
             .iter()
@@ -70,7 +72,7 @@ impl RedisRule {
     }
 
     /// Whether the rule applies to this command. `None` asks about all commands. `config` includes `config set`.
-    fn lists(&self, command: Option<&str>) -> bool {
+    fn applies_to_command(&self, command: Option<&str>) -> bool {
         let container = command.and_then(|command| command.split(' ').next());
         let is_it = |known: &str| Some(known) == command || Some(known) == container;
         let commands = self.commands.as_deref();

@@ -166,18 +166,18 @@ impl CommandTable {
     #[inline]
     #[must_use]
     pub fn find(&self, first: &[u8], second: Option<&[u8]>) -> Option<&CommandSpec> {
-        self.top(first)?.resolve(second)
+        self.find_top_level(first)?.resolve(second)
     }
 
     /// Whether there is a command with this first word.
     #[must_use]
     pub fn knows(&self, first: &[u8]) -> bool {
-        self.top(first).is_some()
+        self.find_top_level(first).is_some()
     }
 
     #[inline]
     /// Finds a command by its first word, without looking for a subcommand.
-    fn top(&self, name: &[u8]) -> Option<&CommandSpec> {
+    fn find_top_level(&self, name: &[u8]) -> Option<&CommandSpec> {
         match packed(name) {
             Some(name) => self.short.get(&name),
             None => look_up(&self.long, name),
@@ -288,14 +288,14 @@ impl CommandSpec {
         } else if self.flags.movable {
             Err(KeyLookup::Unclear)
         } else if matches!(&*self.name, "config set" | "config") {
-            find_evicted(words, count)
+            check_eviction_config(words, count)
         } else {
             self.find_in_range(words, count, &mut keys)
         };
         if let Err(unknown) = found {
             return unknown;
         }
-        if self.understates(keys.iter().map(|(_, access)| *access == KeyAccess::Write)) {
+        if self.is_write_without_written_keys(keys.iter().map(|(_, access)| *access == KeyAccess::Write)) {
             keys.iter_mut().for_each(|(_, access)| *access = KeyAccess::Write);
         }
         KeyLookup::Keys(keys)
@@ -303,7 +303,7 @@ impl CommandSpec {
 
     /// Whether the server calls the command a write, but reports every key of a call as only read. All keys then count
     /// as written. `changes` says for each key whether the server reports it as written.
-    pub(crate) fn understates(&self, mut changes: impl Iterator<Item = bool>) -> bool {
+    pub(crate) fn is_write_without_written_keys(&self, mut changes: impl Iterator<Item = bool>) -> bool {
         self.flags.write && !changes.any(|changes| changes)
     }
 
@@ -379,7 +379,7 @@ impl CommandSpec {
 
 /// Reports the keys as unknown for a `CONFIG SET` that changes the memory limit or its policy. The command names no
 /// key, but it can make the server evict any key. Before version 7, the table has only `config`, and no `config set`.
-fn find_evicted(words: &[&[u8]], count: usize) -> Result<(), KeyLookup> {
+fn check_eviction_config(words: &[&[u8]], count: usize) -> Result<(), KeyLookup> {
     let evicts = |name: &&[u8]| is_keyword(name, b"maxmemory") || is_keyword(name, b"maxmemory-policy");
     match words {
         _ if words.len() < count => Err(KeyLookup::Later),

@@ -25,7 +25,7 @@ impl RedisRules {
         let shown = String::from_utf8_lossy(&key[..key.len().min(BYTES_MAX)]);
         let subject = format!("{} {shown}", input.name).trim_end().to_owned();
         if let Some(rule) = claims.rule().filter(|_| !claims.writes_unmatched()) {
-            return NearMiss::unread(subject, &self.rules[rule]);
+            return NearMiss::token_not_read(subject, &self.rules[rule]);
         }
         let measure = |rule: &RedisRule, limit| {
             let by_key = match &rule.keys {

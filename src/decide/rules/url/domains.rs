@@ -95,7 +95,7 @@ impl S3Domains {
                         bucket: Some(bucket),
                         host: &text[bucket.len() + 1..],
                     }),
-                    false => Err(ODD_SPELLING),
+                    false => Err(AMBIGUOUS_HOST),
                 };
             }
         }
@@ -105,8 +105,8 @@ impl S3Domains {
         let plain = name.trim_end_matches('.').to_ascii_lowercase();
         let mut domains = self.0.iter();
         match domains.any(|domain| bucket_below(&plain, domain).is_some()) {
-            true => Err(ODD_SPELLING),
-            false => Err(UNKNOWN),
+            true => Err(AMBIGUOUS_HOST),
+            false => Err(UNKNOWN_HOST),
         }
     }
 
@@ -136,14 +136,14 @@ fn is_host_bucket(name: &str) -> bool {
     name.bytes().all(is_plain) && !name.is_empty() && !name.starts_with('.') && !name.ends_with('.')
 }
 
-const UNKNOWN: &str = "the host is none of s3.domains and no bucket below them; add the store's domain to s3.domains, \
+const UNKNOWN_HOST: &str = "the host is none of s3.domains and no bucket below them; add the store's domain to s3.domains, \
     or use the gate's IP address";
-const ODD_SPELLING: &str =
+const AMBIGUOUS_HOST: &str =
     "stores differ on which bucket this host names; write it in small letters, and without a final dot";
 
 #[cfg(test)]
 mod tests {
-    use super::{ODD_SPELLING, S3Domains, UNKNOWN};
+    use super::{AMBIGUOUS_HOST, S3Domains, UNKNOWN_HOST};
 
     #[test]
     fn a_host_names_a_bucket_only_in_the_spelling_that_all_stores_read_alike() {
@@ -159,15 +159,15 @@ mod tests {
             ("lake.s3.test:9000", Ok(Some("lake"))),
             ("my.lake.s3.test", Ok(Some("my.lake"))),
             ("lake.eu.s3.test", Ok(Some("lake"))),
-            ("Lake.s3.test", Err(ODD_SPELLING)),
-            ("lake.S3.test", Err(ODD_SPELLING)),
-            ("lake.s3.test.", Err(ODD_SPELLING)),
-            (".s3.test", Err(ODD_SPELLING)),
-            ("a%2fb.s3.test", Err(ODD_SPELLING)),
-            ("lakes3.test", Err(UNKNOWN)),
-            ("lake.localhost", Err(UNKNOWN)),
-            ("lake.127.0.0.1", Err(UNKNOWN)),
-            ("s3.test.evil", Err(UNKNOWN)),
+            ("Lake.s3.test", Err(AMBIGUOUS_HOST)),
+            ("lake.S3.test", Err(AMBIGUOUS_HOST)),
+            ("lake.s3.test.", Err(AMBIGUOUS_HOST)),
+            (".s3.test", Err(AMBIGUOUS_HOST)),
+            ("a%2fb.s3.test", Err(AMBIGUOUS_HOST)),
+            ("lakes3.test", Err(UNKNOWN_HOST)),
+            ("lake.localhost", Err(UNKNOWN_HOST)),
+            ("lake.127.0.0.1", Err(UNKNOWN_HOST)),
+            ("s3.test.evil", Err(UNKNOWN_HOST)),
         ] {
             assert_eq!(domains.read(host).map(|address| address.bucket), wanted, "{host}");
         }

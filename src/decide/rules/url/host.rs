@@ -23,7 +23,7 @@ enum HostName<'a> {
 }
 
 /// Header fields that some backends prefer to `Host`.
-const STANDS_FOR_HOST: [&str; 3] = ["x-forwarded-host", "x-original-host", "x-host"];
+const HOST_OVERRIDE_FIELDS: [&str; 3] = ["x-forwarded-host", "x-original-host", "x-host"];
 
 impl<'a> HostPort<'a> {
     /// Reads `NAME` or `[ADDRESS]`, with or without `:PORT`; `None` for anything else.
@@ -63,12 +63,12 @@ impl<'a> HostPort<'a> {
 
     /// Whether both are the same host and port. The default ports equal a missing port.
     pub(crate) fn same_authority(&self, other: &HostPort<'_>) -> bool {
-        let port = |host: &HostPort<'_>| host.port.filter(|port| !is_default(*port));
+        let port = |host: &HostPort<'_>| host.port.filter(|port| !is_default_port(*port));
         self.same_name(other) && port(self) == port(other)
     }
 
     /// Whether this is a subdomain of `domain`, at any depth.
-    pub(crate) fn is_below(&self, domain: &HostPort<'_>) -> bool {
+    pub(crate) fn is_subdomain_of(&self, domain: &HostPort<'_>) -> bool {
         let (HostName::Plain(name), HostName::Plain(domain)) = (self.name, domain.name) else {
             return false;
         };
@@ -94,7 +94,7 @@ impl<'a> HostPort<'a> {
 }
 
 /// Whether clients can leave this port out.
-pub(crate) fn is_default(port: u16) -> bool {
+pub(crate) fn is_default_port(port: u16) -> bool {
     matches!(port, 80 | 443)
 }
 
@@ -102,7 +102,11 @@ pub(crate) fn is_default(port: u16) -> bool {
 pub(crate) fn others<'a>(fields: &'a [Header<'a>]) -> impl Iterator<Item = Option<HostPort<'a>>> {
     fields
         .iter()
-        .filter(|field| STANDS_FOR_HOST.iter().any(|name| same_variable(field.name, name)))
+        .filter(|field| {
+            HOST_OVERRIDE_FIELDS
+                .iter()
+                .any(|name| same_variable(field.name, name))
+        })
         .map(|field| HostPort::read(std::str::from_utf8(field.value).ok()?.trim_matches([' ', '\t'])))
 }
 
@@ -149,9 +153,9 @@ mod tests {
     #[test]
     fn only_subdomains_are_below_a_domain() {
         let domain = read("b.test");
-        assert!(read("a.B.test").is_below(&domain) && read("x.a.b.test.").is_below(&domain));
+        assert!(read("a.B.test").is_subdomain_of(&domain) && read("x.a.b.test.").is_subdomain_of(&domain));
         for other in ["b.test", "ab.test", ".b.test", "a.b.test.org", "[::1]"] {
-            assert!(!read(other).is_below(&domain), "{other}");
+            assert!(!read(other).is_subdomain_of(&domain), "{other}");
         }
     }
 }

@@ -73,8 +73,8 @@ pub(crate) enum BackslashMode {
 /// How many segments can follow the firm segments, depending on the backend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct PathTail {
-    pub(crate) least: usize,
-    pub(crate) most: usize,
+    pub(crate) min_segments: usize,
+    pub(crate) max_segments: usize,
 }
 
 impl PathSegments {
@@ -94,13 +94,13 @@ impl PathSegments {
     }
 
     /// Stores a path without parsing it. Nothing is then known about it, not even the number of its segments.
-    pub(crate) fn leave_unread(&mut self, path: &str) {
+    pub(crate) fn store_unparsed(&mut self, path: &str) {
         path.clone_into(&mut self.text);
         self.firm.clear();
         self.escaped.clear();
         self.tail = Some(PathTail {
-            least: 0,
-            most: path.len(),
+            min_segments: 0,
+            max_segments: path.len(),
         });
     }
 }
@@ -193,10 +193,10 @@ fn needs_no_encoding(byte: u8) -> bool {
 fn read_tail(tail: &str, decoded: &mut Vec<u8>) -> Result<PathTail, &'static str> {
     decode(tail, true, decoded)?;
     std::str::from_utf8(decoded).map_err(|_| NOT_UTF8)?;
-    let mut most = 0;
+    let mut max_segments = 0;
     let mut filled = 0;
     for segment in decoded.split(|b| *b == b'/') {
-        most += 1;
+        max_segments += 1;
         if !segment.is_empty() {
             check_segment(segment)?;
             filled += 1;
@@ -205,8 +205,8 @@ fn read_tail(tail: &str, decoded: &mut Vec<u8>) -> Result<PathTail, &'static str
     // A backend that doesn't decode slashes, and drops empty segments, may find even fewer.
     let undecoded = tail.split('/').filter(|segment| !segment.is_empty()).count();
     Ok(PathTail {
-        least: undecoded.min(filled),
-        most,
+        min_segments: undecoded.min(filled),
+        max_segments,
     })
 }
 

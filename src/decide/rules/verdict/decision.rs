@@ -73,7 +73,7 @@ impl RequestClaims {
     /// Whether enforcing rules match everything that the request writes, and no rule observes it.
     #[inline]
     pub(crate) fn is_only_enforced(&self) -> bool {
-        self.meets_enforcing_rule && !self.writes_unmatched && !self.is_observed()
+        self.matches_enforcing_rule && !self.writes_unmatched && !self.is_observed()
     }
 
     /// Whether there are any [`RequestClaims::observers`].
@@ -84,14 +84,14 @@ impl RequestClaims {
 
     /// Whether an enforcing rule matches the request, or the request is refused without a rule.
     pub(crate) fn is_enforced(&self) -> bool {
-        self.meets_enforcing_rule || self.refusal.is_some()
+        self.matches_enforcing_rule || self.refusal.is_some()
     }
 
     /// Whether rules with `action: pass` say that the request needs no fence.
     #[inline]
     pub(crate) fn is_exempt(&self) -> bool {
-        self.meets_passing_rule
-            && !self.meets_enforcing_rule
+        self.matches_passing_rule
+            && !self.matches_enforcing_rule
             && !self.writes_unmatched
             && self.verdict() == Verdict::Pass
     }
@@ -131,13 +131,15 @@ impl RequestClaims {
     /// an enforcing and an observing rule name it.
     #[inline]
     pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = MergedClaim<'_>> + Clone {
-        self.resources.iter().map(|(name, terms)| terms.on(name))
+        self.resources.iter().map(|(name, terms)| terms.claim_on(name))
     }
 
     /// The claim with this index in [`RequestClaims::all`].
     #[inline]
     pub(crate) fn get(&self, index: usize) -> Option<MergedClaim<'_>> {
-        self.resources.get(index).map(|(name, terms)| terms.on(name))
+        self.resources
+            .get(index)
+            .map(|(name, terms)| terms.claim_on(name))
     }
 
     /// The claims that are compared with the durable marks.
@@ -163,7 +165,7 @@ impl RequestClaims {
         }
         let resources = self.resources.iter().enumerate();
         let conflicts = resources.filter_map(|(index, (_, terms))| {
-            Some(RuleObjection::to_claim(
+            Some(RuleObjection::claim_on(
                 terms.conflict()?,
                 (terms.rule, terms.mode),
                 terms.fence,

@@ -54,7 +54,7 @@ pub(super) struct ClaimTerms {
     format: TokenFormat,
     max_step: Option<u64>,
     /// The `max_step` of the fence that `rule` and `fence` name.
-    own_step: u64,
+    fence_max_step: u64,
     pub(super) rule: usize,
     pub(super) fence: usize,
     pub(super) mode: RuleMode,
@@ -78,7 +78,7 @@ impl ClaimTerms {
             },
             format: claim.format,
             max_step: claim.max_step,
-            own_step: claim.max_step.unwrap_or(u64::MAX),
+            fence_max_step: claim.max_step.unwrap_or(u64::MAX),
             rule: claim.rule.index,
             fence: claim.fence,
             mode: claim.rule.mode,
@@ -91,7 +91,7 @@ impl ClaimTerms {
 
     #[inline]
     /// The full claim on the resource with this name.
-    pub(super) fn on<'c>(&self, resource: &'c str) -> MergedClaim<'c> {
+    pub(super) fn claim_on<'c>(&self, resource: &'c str) -> MergedClaim<'c> {
         MergedClaim {
             resource,
             token: self.token,
@@ -147,7 +147,7 @@ impl ClaimTerms {
             self.token.is_none(),
             class,
             self.token,
-            self.own_step,
+            self.fence_max_step,
             self.rule,
             self.fence,
         )
@@ -230,7 +230,7 @@ impl ClaimedResources {
         start: usize,
         terms: &ClaimTerms,
     ) -> Result<(usize, bool), TooManyResourcesError> {
-        if let Some(index) = self.duplicate(start, terms.mode) {
+        if let Some(index) = self.find_duplicate(start, terms.mode) {
             self.names.truncate(start);
             let merged = &mut self.claims[index].1;
             *merged = merged.merge(terms);
@@ -249,8 +249,8 @@ impl ClaimedResources {
     }
 
     /// The index of the claim of this mode on the name that begins at `start`.
-    fn duplicate(&mut self, start: usize, mode: RuleMode) -> Option<usize> {
-        if self.claims.len() >= FEW && self.by_name.is_empty() {
+    fn find_duplicate(&mut self, start: usize, mode: RuleMode) -> Option<usize> {
+        if self.claims.len() >= LINEAR_SEARCH_MAX && self.by_name.is_empty() {
             let hashes = self.iter().map(|(name, _)| hash(name));
             self.by_name = hashes.zip(0..).collect();
         }
@@ -290,4 +290,4 @@ fn hash(name: &str) -> u64 {
 /// other clients wait meanwhile.
 pub const RESOURCES_MAX: usize = 10_000;
 /// The number of claims up to which a search without the index is faster.
-const FEW: usize = 16;
+const LINEAR_SEARCH_MAX: usize = 16;

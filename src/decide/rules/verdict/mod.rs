@@ -65,7 +65,7 @@ pub(crate) struct ExtractedClaim<'a> {
 impl ExtractedClaim<'_> {
     /// Whether the request is a read without a token. Such a read claims nothing, so its resource needs no name.
     #[inline]
-    pub(super) fn is_plain_read(&self) -> bool {
+    pub(super) fn is_read_without_token(&self) -> bool {
         !self.write && self.token == Ok(None) && !self.locks.has_list()
     }
 
@@ -104,9 +104,9 @@ pub(crate) struct RequestClaims {
     has_foreign_read: bool,
     /// The claims on some resource contradict each other.
     has_conflict: bool,
-    meets_enforcing_rule: bool,
+    matches_enforcing_rule: bool,
     /// A rule with `action: pass` matches a part of the request.
-    meets_passing_rule: bool,
+    matches_passing_rule: bool,
     /// The request writes something under a rule with `action: pass`.
     writes_exempt: bool,
     /// The request writes something that no rule matches.
@@ -123,13 +123,13 @@ impl RequestClaims {
         self.details.clear();
         self.has_foreign_read = false;
         self.lacks_token = false;
-        self.meets_passing_rule = false;
+        self.matches_passing_rule = false;
         self.refusal = None;
         self.rule = None;
         self.drain_timeout = None;
         self.writes_exempt = false;
         self.has_conflict = false;
-        self.meets_enforcing_rule = false;
+        self.matches_enforcing_rule = false;
         self.writes_unmatched = false;
     }
 
@@ -144,10 +144,10 @@ impl RequestClaims {
         denied: &'static str,
     ) -> bool {
         self.rule = Some(self.rule.map_or(rule.index, |first| first.min(rule.index)));
-        self.meets_enforcing_rule |= rule.mode == RuleMode::Enforce;
+        self.matches_enforcing_rule |= rule.mode == RuleMode::Enforce;
         self.refuse_excluded(rule, from);
         if rule.action == RuleAction::Deny {
-            self.object(RuleObjection::new(ObjectionKind::Denied(denied), Some(rule)));
+            self.add_objection(RuleObjection::new(ObjectionKind::Denied(denied), Some(rule)));
             return false;
         }
         write || rule.reads == ReadPolicy::Raise
@@ -157,10 +157,10 @@ impl RequestClaims {
     /// so its `allow` applies to all requests.
     pub(super) fn record_passing_match(&mut self, rule: &RuleTerms, write: bool, from: &ClientIdentity<'_>) {
         self.rule = Some(self.rule.map_or(rule.index, |first| first.min(rule.index)));
-        self.meets_passing_rule = true;
+        self.matches_passing_rule = true;
         self.writes_exempt |= write;
         if !rule.allows(from) {
-            self.object(RuleObjection::new(ObjectionKind::Excluded, Some(rule)));
+            self.add_objection(RuleObjection::new(ObjectionKind::Excluded, Some(rule)));
         }
     }
 
@@ -169,7 +169,7 @@ impl RequestClaims {
     #[inline]
     pub(super) fn refuse_excluded(&mut self, rule: &RuleTerms, from: &ClientIdentity<'_>) {
         if rule.lends_credentials && !rule.allows(from) {
-            self.object(RuleObjection::new(ObjectionKind::Excluded, Some(rule)));
+            self.add_objection(RuleObjection::new(ObjectionKind::Excluded, Some(rule)));
         }
     }
 
@@ -182,7 +182,7 @@ impl RequestClaims {
     ) {
         match if write { unmatched.writes } else { unmatched.reads } {
             UnmatchedPolicy::Pass => self.writes_unmatched |= write,
-            UnmatchedPolicy::Deny => self.object(RuleObjection::new(
+            UnmatchedPolicy::Deny => self.add_objection(RuleObjection::new(
                 ObjectionKind::Unmatched { write, detail },
                 None,
             )),
@@ -224,7 +224,7 @@ impl RequestClaims {
 
     /// Records an objection. Of several, the most severe one counts.
     #[cold]
-    pub(crate) fn object(&mut self, objection: RuleObjection) {
+    pub(crate) fn add_objection(&mut self, objection: RuleObjection) {
         let before = match objection.observer() {
             None => &mut self.refusal,
             Some(rule) => &mut observer(&mut self.observers, rule).objection,
@@ -232,9 +232,9 @@ impl RequestClaims {
         *before = most_severe(&self.resources, before.iter().copied().chain([objection]));
     }
 
-    pub(super) fn object_with_detail(&mut self, detailed: DetailedObjection) {
+    pub(super) fn add_detailed_objection(&mut self, detailed: DetailedObjection) {
         let objection = self.record_detail(detailed);
-        self.object(objection);
+        self.add_objection(objection);
     }
 
     /// Stores the text of an objection without applying the objection. The caller does that later.
@@ -251,7 +251,7 @@ impl RequestClaims {
         // These claims were within the limit before, so they still are.
         let _never_too_many = self.absorb(&all);
         self.rule = all.rule;
-        self.meets_enforcing_rule = all.meets_enforcing_rule;
+        self.matches_enforcing_rule = all.matches_enforcing_rule;
     }
 
     /// Treats a read as if it had no tokens. An existing refusal stays, because a refusal about a token may hide
@@ -289,19 +289,19 @@ impl RequestClaims {
         name: impl FnOnce(&mut String) -> Result<(), ObjectionKind>,
     ) {
         let rule = claim.rule;
-        if claim.is_plain_read() {
+        if claim.is_read_without_token() {
             return;
         }
         let start = self.resources.begin_name();
         if let Err(fault) = name(self.resources.names()) {
             self.resources.names().truncate(start);
-            return self.object(RuleObjection::new(fault, Some(rule)));
+            return self.add_objection(RuleObjection::new(fault, Some(rule)));
         }
         if claim.locks.has_no_choice() {
             return self.add_named(claim, is_former, false, start);
         }
         let resource = &self.resources.names()[start..];
-        if claim.locks.names_none()
+        if claim.locks.names_no_lock()
             && !(claim.locks.guards.is_required_for(resource) && claim.needs_lock_name())
         {
             return self.add_named(claim, is_former, false, start);
@@ -330,8 +330,8 @@ impl RequestClaims {
             return;
         };
         let of_rule = (claim.rule.index, claim.rule.mode);
-        let objection = RuleObjection::to_claim(ObjectionKind::WrongLock, of_rule, claim.fence, index);
-        self.object(objection);
+        let objection = RuleObjection::claim_on(ObjectionKind::WrongLock, of_rule, claim.fence, index);
+        self.add_objection(objection);
         let mut recorded = self.observers.iter().map(|observer| observer.objection);
         if (self.refusal == Some(objection) || recorded.any(|recorded| recorded == Some(objection)))
             && let Some((resource, _)) = self.resources.get(index)
@@ -371,7 +371,7 @@ impl RequestClaims {
                 return;
             }
         };
-        self.object(RuleObjection::to_claim(
+        self.add_objection(RuleObjection::claim_on(
             fault,
             (rule.index, rule.mode),
             claim.fence,
@@ -388,7 +388,7 @@ impl RequestClaims {
                 Some(index)
             }
             Err(TooManyResourcesError) => {
-                self.object(RuleObjection::new(ObjectionKind::TooMany, None));
+                self.add_objection(RuleObjection::new(ObjectionKind::TooMany, None));
                 None
             }
         }

@@ -77,7 +77,7 @@ impl SharedPrimaries {
         loop {
             let shared = Arc::clone(&self);
             let _ends_with_the_process = tokio::task::spawn_blocking(move || shared.sync()).await;
-            let _no_change = tokio::time::timeout(PERIOD, self.has_changes.notified()).await;
+            let _no_change = tokio::time::timeout(SYNC_PERIOD, self.has_changes.notified()).await;
         }
     }
 
@@ -120,4 +120,4 @@ impl SharedPrimaries {
     }
 }
 
-const PERIOD: Duration = Duration::from_millis(500);
+const SYNC_PERIOD: Duration = Duration::from_millis(500);

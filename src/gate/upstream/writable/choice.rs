@@ -55,12 +55,12 @@ pub(super) struct HostHistory {
 
 struct WritableHost {
     role: ServerRole,
-    past: WriterPast,
+    past: WriterHistory,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 /// What speaks against using a host that takes writes.
-enum WriterPast {
+enum WriterHistory {
     Clean,
     /// The host has taken writes at the same time as another. If it stops answering, it may still do so.
     Concurrent,
@@ -123,7 +123,7 @@ impl HostHistory {
         if known.primary.as_ref().is_some_and(responses) {
             self.replaced.retain(|at| {
                 hosts[*at].writable_since.is_none()
-                    || Some(&hosts[*at].url) != present && self.writers[at].past != WriterPast::Concurrent
+                    || Some(&hosts[*at].url) != present && self.writers[at].past != WriterHistory::Concurrent
             });
         }
         let status = self.choose(hosts, present)?;
@@ -185,7 +185,8 @@ impl HostHistory {
             .for_each(|(at, host)| self.learn(at, host));
         let present = hosts.iter().position(|host| Some(&host.url) == present);
         let is_complete = hosts.iter().all(|host| host.polled.is_some());
-        let is_candidate = |at: &usize| hosts[*at].writable_since.is_some() && self.why_old(*at).is_none();
+        let is_candidate =
+            |at: &usize| hosts[*at].writable_since.is_some() && self.why_old_primary(*at).is_none();
         let candidates: Vec<usize> = (0..hosts.len()).filter(is_candidate).collect();
         let errors = self.errors(hosts);
         let Some(chosen) = present
@@ -218,8 +219,8 @@ impl HostHistory {
         }
         for writer in self.writers.values_mut() {
             writer.past = match writer.role.identity == identity {
-                true => WriterPast::Clean,
-                false => WriterPast::Replaced,
+                true => WriterHistory::Clean,
+                false => WriterHistory::Replaced,
             };
         }
         is_complete.then(|| UpstreamStatus::of(UpstreamState::Primary, Some(&hosts[chosen].url), errors))
@@ -233,10 +234,10 @@ impl HostHistory {
                 let writer = self
                     .writers
                     .get_mut(&at)
-                    .filter(|writer| writer.past == WriterPast::Concurrent);
+                    .filter(|writer| writer.past == WriterHistory::Concurrent);
                 return writer
                     .into_iter()
-                    .for_each(|writer| writer.past = WriterPast::Clean);
+                    .for_each(|writer| writer.past = WriterHistory::Clean);
             }
             Some(Err(_)) | None => return,
         };
@@ -251,13 +252,13 @@ impl HostHistory {
                 _ => false,
             };
             let past = before.filter(|before| !is_promoted_anew(before));
-            let past = past.map_or(WriterPast::Clean, |before| before.past);
+            let past = past.map_or(WriterHistory::Clean, |before| before.past);
             self.writers.insert(at, WritableHost { role, past });
         }
     }
 
     /// If the host with this index is an old primary: the reason and a hint.
-    fn why_old(&self, at: usize) -> Option<String> {
+    fn why_old_primary(&self, at: usize) -> Option<String> {
         let WritableHost { role, past } = self.writers.get(&at)?;
         let timeline = role.timeline.as_ref();
         let numbers = timeline.map(|timeline| (timeline.number, self.timelines[&timeline.system]));
@@ -265,7 +266,7 @@ impl HostHistory {
             Some((own, highest)) => Some(format!(
                 "it has timeline {own}, and another host has had {highest}; make it a standby. {FORGET_PRIMARY_HINT}"
             )),
-            None => (*past == WriterPast::Replaced || self.replaced.contains(&at)).then(|| {
+            None => (*past == WriterHistory::Replaced || self.replaced.contains(&at)).then(|| {
                 format!(
                     "another host has been the primary after it; make it read-only. {FORGET_PRIMARY_HINT}"
                 )
@@ -280,7 +281,7 @@ impl HostHistory {
             None | Some(Err(PollError::NoResponse(_)
                 | PollError::UserLimit(_)
                 | PollError::Refused(_)))
-        ) && self.why_old(at).is_none()
+        ) && self.why_old_primary(at).is_none()
     }
 
     /// Why this host prevents a switch to another host, if it does.
@@ -288,9 +289,9 @@ impl HostHistory {
         let was_concurrent = self
             .writers
             .get(&at)
-            .is_some_and(|writer| writer.past == WriterPast::Concurrent);
+            .is_some_and(|writer| writer.past == WriterHistory::Concurrent);
         match host.response()? {
-            Err(_) if self.why_old(at).is_some() => None,
+            Err(_) if self.why_old_primary(at).is_some() => None,
             Err(error @ PollError::Refused(_)) => {
                 Some(format!("another may do so too. {}", error.of(&host.url)))
             }
@@ -321,7 +322,7 @@ impl HostHistory {
         for at in both {
             self.writers
                 .entry(at)
-                .and_modify(|writer| writer.past = WriterPast::Concurrent);
+                .and_modify(|writer| writer.past = WriterHistory::Concurrent);
         }
         Some(UpstreamStatus::no_primary([format!(
             "{} and {} both take writes, and nothing shows which is the newer; make one of them read-only or a \
@@ -345,7 +346,7 @@ impl HostHistory {
             Ok(_) => Some(format!(
                 "{} takes writes and is not used: {}",
                 host.url,
-                self.why_old(at)?
+                self.why_old_primary(at)?
             )),
             Err(error) => Some(error.of(&host.url)),
         };

@@ -76,12 +76,12 @@ async fn watch_single_server<M: PolledServer<Answer = ServerRole>>(
 ) {
     let upstream = &search_handle.listener.upstream;
     let times = PollTimes {
-        pause: SINGLE_PAUSE,
+        pause: SINGLE_SERVER_POLL_PAUSE,
         timeout: upstream.connect_timeout,
     };
     let (sender, mut responses) = mpsc::channel(1);
     let mut task = JoinSet::new();
-    tokio::time::sleep(SINGLE_PAUSE).await;
+    tokio::time::sleep(SINGLE_SERVER_POLL_PAUSE).await;
     let common = Arc::clone(&search_handle.listener.shared_values);
     task.spawn(keep_polling(common, make_server, times, ((), sender)));
     while let Some(((), polled)) = responses.recv().await {
@@ -147,4 +147,4 @@ impl<M: PolledServer> PolledServer for ResolvingServer<M> {
 }
 
 const CLUSTER_DOWN: &str = "the node says that its cluster is down; look at CLUSTER NODES";
-const SINGLE_PAUSE: Duration = Duration::from_secs(5);
+const SINGLE_SERVER_POLL_PAUSE: Duration = Duration::from_secs(5);

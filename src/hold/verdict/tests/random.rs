@@ -87,7 +87,7 @@ fn the_jobs_make_each_kind_of_event_and_outcome() {
         ConnectionEvent::Finished(outcome) => Some(outcome),
         _ => None,
     });
-    assert_has_all!(outcomes, RequestOutcome: Done Uncommitted Declined Unavailable NoSession Intercepted WrongLogin Refused Failed);
+    assert_has_all!(outcomes, RequestOutcome: Done Uncommitted StoreError Unavailable StoreRefusedLogin Intercepted WrongLogin Refused Failed);
 }
 
 const SEEDS: u64 = 300;

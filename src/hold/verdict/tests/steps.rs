@@ -71,7 +71,7 @@ pub(super) fn step(job: &mut Job, words: &str) {
         }
         "done" => job.answer(RequestOutcome::Done),
         "queued" => job.answer(RequestOutcome::Uncommitted),
-        "declined" => job.answer(RequestOutcome::Declined),
+        "declined" => job.answer(RequestOutcome::StoreError),
         "unavailable" => job.answer(RequestOutcome::Unavailable),
         "unmatched" => job.pass(Some(FencingStatus::Unmatched)),
         "unread" => job.pass(Some(FencingStatus::Unread)),
@@ -127,7 +127,7 @@ fn event(verb: &str, name: &str) -> Option<ConnectionEvent> {
         "is-write" => ConnectionEvent::IsWrite(write(name).effect),
         "is-read" => ConnectionEvent::IsRead,
         "exempt" => ConnectionEvent::Exempt,
-        "no-session" => ConnectionEvent::Finished(RequestOutcome::NoSession),
+        "no-session" => ConnectionEvent::Finished(RequestOutcome::StoreRefusedLogin),
         "wrong-login" => ConnectionEvent::Finished(RequestOutcome::WrongLogin("no such user".into())),
         "unsent" => ConnectionEvent::Unsent,
         "roll-back" => ConnectionEvent::RolledBack,

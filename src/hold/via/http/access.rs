@@ -25,7 +25,7 @@ pub(super) struct AccessAssumption {
     by_method: RequestAccess,
     pub(super) is_write: bool,
     /// Set for an assumed read: its effect, and its method and path, in case it is a write after all.
-    otherwise: Option<(RequestEffect, WritingRead)>,
+    if_write: Option<(RequestEffect, WritingRead)>,
 }
 
 impl KnownWritingReads {
@@ -40,7 +40,7 @@ impl KnownWritingReads {
         known.push((route, WritingRead { path_start, ..read }));
     }
 
-    fn include(&self, route: usize, head: &RawHttpHead) -> bool {
+    fn covers_request(&self, route: usize, head: &RawHttpHead) -> bool {
         let known = self.0.lock();
         let mut of_route = known.iter().filter(|(own, _)| *own == route);
         of_route.any(|(_, read)| read.includes(head.method(), head.path()))
@@ -51,9 +51,9 @@ impl AccessAssumption {
     pub(super) fn of(head: &RawHttpHead, port: &LocalPort) -> AccessAssumption {
         let by_method = RequestAccess::of(head.describe().1);
         let is_write = by_method == RequestAccess::Write
-            || names_other_method(head)
-            || port.reporter.writing_reads.include(port.id.route, head);
-        let otherwise = (!is_write).then(|| {
+            || has_method_override(head)
+            || port.reporter.writing_reads.covers_request(port.id.route, head);
+        let if_write = (!is_write).then(|| {
             let path = percent::decoded(head.path()).unwrap_or_default();
             let place = WritingRead {
                 method: head.method().to_owned(),
@@ -64,7 +64,7 @@ impl AccessAssumption {
         AccessAssumption {
             by_method,
             is_write,
-            otherwise,
+            if_write,
         }
     }
 
@@ -75,7 +75,7 @@ impl AccessAssumption {
         reported: Option<RequestAccess>,
         port: &LocalPort,
     ) -> Option<ConnectionEvent> {
-        match (reported.unwrap_or(self.by_method), self.otherwise) {
+        match (reported.unwrap_or(self.by_method), self.if_write) {
             (RequestAccess::Read, None) => Some(ConnectionEvent::IsRead),
             (RequestAccess::Write, Some((effect, place))) => {
                 port.reporter.writing_reads.add(port.id.route, place);
@@ -87,7 +87,7 @@ impl AccessAssumption {
 }
 
 /// Whether the request has a method override. The gate refuses such a request, or checks it under that method too.
-fn names_other_method(head: &RawHttpHead) -> bool {
+fn has_method_override(head: &RawHttpHead) -> bool {
     let query = head.target().split_once('?').map_or("", |(_, query)| query);
     head.fields()
         .any(|(name, _)| overridden_by(name) == Some(OverrideKind::Method))

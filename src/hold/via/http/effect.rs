@@ -57,7 +57,7 @@ pub(super) fn head_of_write(head: &RawHttpHead, is_write: bool) -> Option<WriteF
     let fields = head
         .fields()
         .map(|(name, value)| (name.to_ascii_lowercase(), value));
-    let mut fields: Vec<_> = fields.filter(|(name, _)| !may_differ(name)).collect();
+    let mut fields: Vec<_> = fields.filter(|(name, _)| !is_per_attempt_field(name)).collect();
     fields.sort();
     // A restarted multipart upload has another id, so the id is left out. But aborting an upload must differ from
     // a delete.
@@ -72,7 +72,7 @@ pub(super) fn head_of_write(head: &RawHttpHead, is_write: bool) -> Option<WriteF
 
 /// Whether a field only says how, when or by whom a request is sent. All other fields count as data, as does all
 /// metadata.
-fn may_differ(name: &str) -> bool {
+fn is_per_attempt_field(name: &str) -> bool {
     let is_per_attempt = |word| PER_ATTEMPT_WORDS.split(' ').any(|known| known == word);
     !name.contains("-meta-") && name.split('-').any(is_per_attempt)
 }

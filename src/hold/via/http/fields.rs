@@ -7,7 +7,7 @@
 use super::head::RawHttpHead;
 use super::signed::covers;
 use crate::hold::DEFAULT_HEADER;
-use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, PresentedTokens, is_holder};
+use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, PresentedTokens, is_holder_description};
 use crate::hold::via::LocalPort;
 
 /// Removes a token that the job has sent itself, and sets only the holder. This is for `--follow`, while the job
@@ -26,7 +26,7 @@ pub(super) fn withhold(head: &mut RawHttpHead, port: &LocalPort) {
 /// Sets the fields with the tokens `own`, their locks and their holder.
 pub(super) fn present(head: &mut RawHttpHead, own: &PresentedTokens, port: &LocalPort) {
     let has = |field: &str| head.field(field).is_some();
-    let is_from_hold = head.field(HOLDER_FIELD).is_some_and(is_holder);
+    let is_from_hold = head.field(HOLDER_FIELD).is_some_and(is_holder_description);
     let has_other_token = !has(&port.header) && (is_from_hold || has(DEFAULT_HEADER));
     let keeps_holder = is_from_hold && has_other_token || covers(head, HOLDER_FIELD);
     let (name, list) = match has_other_token {

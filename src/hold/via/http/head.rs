@@ -28,7 +28,7 @@ impl RawHttpHead {
     }
 
     /// The bytes to send.
-    pub(super) fn written(&self) -> Vec<u8> {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
         [self.start.clone(), self.lines.concat()].concat()
     }
 
@@ -121,7 +121,7 @@ impl RawHttpHead {
         let has_two_places = matches!(self.method(), "MOVE" | "COPY");
         self.change(|name, value| match name {
             "host" => Some(names.gate_host().to_owned()),
-            "if" => in_brackets(value, |url| names.to_gate(url)),
+            "if" => map_bracketed_urls(value, |url| names.to_gate(url)),
             "origin" | "referer" | "content-location" => names.to_gate(value),
             _ if has_two_places || name.contains("destination") => names.to_gate(value),
             _ => None,
@@ -141,7 +141,7 @@ impl RawHttpHead {
 }
 
 /// Applies `change` to the URLs between `<` and `>`. `None` if none has changed.
-pub(super) fn in_brackets(value: &str, change: impl Fn(&str) -> Option<String>) -> Option<String> {
+pub(super) fn map_bracketed_urls(value: &str, change: impl Fn(&str) -> Option<String>) -> Option<String> {
     let pieces = value
         .split('<')
         .map(|piece| change(piece).unwrap_or_else(|| piece.to_owned()));

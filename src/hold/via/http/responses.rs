@@ -4,7 +4,7 @@
 //! URLs that name the gate are rewritten to the local port of `hold`, in header fields and in WebDAV bodies. A client
 //! that followed the original URLs would bypass `hold`, and write without a token.
 
-use super::head::{RawHttpHead, in_brackets};
+use super::head::{RawHttpHead, map_bracketed_urls};
 use super::names::UrlTranslator;
 use super::{HEAD_BYTES_MAX, HttpRequestMeta, pass_body, receive_head};
 use crate::base::Reason;
@@ -47,7 +47,7 @@ pub(super) async fn forward(
         let is_whole = if has_hrefs && !is_proxied && head.field("content-encoding").is_none() {
             pass_with_hrefs(responses, head, framing, names).await?
         } else {
-            responses.send(&head.written()).await?;
+            responses.send(&head.to_bytes()).await?;
             pass_body(responses, framing).await?
         };
         if !is_whole || status == 101 {
@@ -146,15 +146,15 @@ fn outcome(head: &RawHttpHead, status: u16, port: &LocalPort) -> RequestOutcome 
         None => {}
     }
     match status {
-        _ if head.field(FENCING_FIELD).is_none() => RequestOutcome::Intercepted(of_proxy(status)),
+        _ if head.field(FENCING_FIELD).is_none() => RequestOutcome::Intercepted(proxy_failure(status)),
         ..300 | 303 => RequestOutcome::Done,
         500.. => RequestOutcome::Unavailable,
-        _ => RequestOutcome::Declined,
+        _ => RequestOutcome::StoreError,
     }
 }
 
 /// The failure for a response that a proxy in front of the gate has sent.
-fn of_proxy(status: u16) -> RequestFailure {
+fn proxy_failure(status: u16) -> RequestFailure {
     let kind = match status {
         429 | 503 => RefusalKind::Temporary,
         _ => RefusalKind::InDoubt,
@@ -171,7 +171,7 @@ fn refusal(reason: &str, head: &RawHttpHead, own: Option<&PresentedTokens>) -> G
     let reported = GateRefusal::new(reason, detail.unwrap_or_default());
     let is_wrong_lock = reported.reason == Some(Reason::WrongLock);
     let has_hint = is_wrong_lock || reported.reason.is_some_and(Reason::may_be_a_limit);
-    if reported.is_gone_back() || reported.is_for_host() || has_hint && detail.is_some() {
+    if reported.is_token_regression() || reported.is_host_not_allowed() || has_hint && detail.is_some() {
         return reported;
     }
     let detail = match (head.field("fencing-token-highest"), own) {
@@ -204,8 +204,8 @@ fn translate_to_local_port(
     };
     head.change(|name, value| match name {
         "location" | "content-location" | "destination" => to_local(value),
-        "link" => in_brackets(value, to_local),
-        "set-cookie" => for_local_port(value),
+        "link" => map_bracketed_urls(value, to_local),
+        "set-cookie" => cookie_for_local_port(value),
         _ => None,
     });
 }
@@ -221,7 +221,7 @@ fn hide_tls(head: &mut RawHttpHead, names: &UrlTranslator, host: &str) {
 
 /// Removes `Domain` and `Secure` from a cookie, so that the client sends it to the local port. `None` if it has
 /// neither.
-fn for_local_port(cookie: &str) -> Option<String> {
+fn cookie_for_local_port(cookie: &str) -> Option<String> {
     let (pair, attributes) = cookie.split_once(';')?;
     let is_kept = |attribute: &&str| {
         let name = attribute.split('=').next().unwrap_or_default().trim();
@@ -246,10 +246,10 @@ async fn pass_with_hrefs(
     {
         let body = with_local_hrefs(responses.received.drain(..len as usize).as_slice(), names);
         head.change(|name, _| (name == "content-length").then(|| body.len().to_string()));
-        responses.send(&[head.written(), body].concat()).await?;
+        responses.send(&[head.to_bytes(), body].concat()).await?;
         return Ok(true);
     }
-    responses.send(&head.written()).await?;
+    responses.send(&head.to_bytes()).await?;
     match framing {
         BodyFraming::Chunked | BodyFraming::UntilClose => stream_with_hrefs(responses, framing, names).await,
         BodyFraming::None | BodyFraming::Length(_) => pass_body(responses, framing).await,

@@ -27,7 +27,7 @@ pub(in crate::hold::via) struct SignedRequests {
     /// When the port was opened, in seconds since 1970. No older signature can be for this port.
     opened_at: i64,
     /// The signatures of presigned URLs that named the gate before `hold` rewrote them to the local port.
-    for_gate: Mutex<HashSet<String>>,
+    signatures_for_gate: Mutex<HashSet<String>>,
     /// Whether the gate is reached only with its own name in `Host`. This is tested at the first signed request.
     routes_by_name: OnceCell<bool>,
 }
@@ -43,7 +43,7 @@ impl SignedRequests {
     pub(in crate::hold::via) fn new() -> SignedRequests {
         SignedRequests {
             opened_at: Utc::now().timestamp(),
-            for_gate: Mutex::default(),
+            signatures_for_gate: Mutex::default(),
             routes_by_name: OnceCell::new(),
         }
     }
@@ -60,7 +60,8 @@ impl SignedRequests {
         let date = parameter(head.target(), "date")
             .map(|date| NaiveDateTime::parse_from_str(date, "%Y%m%dT%H%M%SZ"));
         let is_older = matches!(date, Some(Ok(date)) if date.and_utc().timestamp() < self.opened_at);
-        let is_for_gate = is_older || is_inherited(signature) || self.for_gate.lock().contains(signature);
+        let is_for_gate =
+            is_older || is_inherited(signature) || self.signatures_for_gate.lock().contains(signature);
         (!is_for_gate).then_some(SignatureLocation::InQuery)
     }
 
@@ -68,11 +69,11 @@ impl SignedRequests {
     /// gate's name.
     pub(super) fn record_translated(&self, url: &str, names: &UrlTranslator) {
         if let Some(signature) = parameter(url, "signature").filter(|_| names.to_gate(url).is_none()) {
-            let mut for_gate = self.for_gate.lock();
-            if for_gate.len() == KEPT_MAX {
-                for_gate.clear();
+            let mut signatures_for_gate = self.signatures_for_gate.lock();
+            if signatures_for_gate.len() == KEPT_MAX {
+                signatures_for_gate.clear();
             }
-            for_gate.insert(signature.to_owned());
+            signatures_for_gate.insert(signature.to_owned());
         }
     }
 
@@ -177,5 +178,5 @@ const WORKAROUNDS: &str = ". Give --via an address that takes every name. Or kee
 /// The status that stands for any response of the gate to a query.
 const FROM_GATE: u16 = 204;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most signatures in `for_gate`.
+/// The most signatures in `signatures_for_gate`.
 const KEPT_MAX: usize = 100_000;

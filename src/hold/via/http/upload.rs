@@ -41,7 +41,7 @@ pub(super) async fn send(
     session: &RelaySession<'_, HttpRequestMeta>,
 ) -> Result<bool, BrokenSide> {
     let Some(write) = write else {
-        requests.send(&head.written()).await?;
+        requests.send(&head.to_bytes()).await?;
         return pass_body(requests, framing).await;
     };
     let mut upload = UploadTracker::begin((head, framing), write, session);
@@ -97,7 +97,7 @@ impl<'s> UploadTracker<'s> {
     }
 
     async fn send(&mut self, head: &RawHttpHead, requests: &mut RelayDirection) -> Result<bool, BrokenSide> {
-        requests.send(&head.written()).await?;
+        requests.send(&head.to_bytes()).await?;
         loop {
             let (len, is_well_formed) = self.read(&requests.received);
             requests.pass(len).await?;

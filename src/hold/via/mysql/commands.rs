@@ -40,7 +40,7 @@ enum MysqlPayloadRest {
 /// The facts about a command that are needed when its response comes.
 pub(super) struct MysqlCommandMeta {
     pub(super) kind: MysqlCommandKind,
-    pub(super) awaited: ResponseShape,
+    pub(super) expected_response: ResponseShape,
     /// The statement that the command prepares. The response gives it a number.
     pub(super) prepares: Option<StatementInfo>,
 }
@@ -56,7 +56,7 @@ impl MysqlCommandMeta {
     pub(super) fn new(kind: MysqlCommandKind, command: &[u8]) -> MysqlCommandMeta {
         MysqlCommandMeta {
             kind,
-            awaited: ResponseShape::after(command),
+            expected_response: ResponseShape::after(command),
             prepares: None,
         }
     }
@@ -93,7 +93,7 @@ impl MysqlCommandTracker {
                 self.rest = MysqlPayloadRest::LongData(number.to_vec());
                 return self.report_rest(value, prepared, session);
             }
-            _ if meta.awaited.is_nothing() => return,
+            _ if meta.expected_response.has_no_response() => return,
             Some(COM_QUERY) => {
                 let statement = StatementInfo::read(self.sql(command, is_whole), is_strict);
                 if statement.begins_with("ROLLBACK") {

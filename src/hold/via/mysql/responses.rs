@@ -55,7 +55,7 @@ impl MysqlResponseTracker {
         prepared: &Mutex<PreparedStatementMap>,
         session: &RelaySession<'_, MysqlCommandMeta>,
     ) {
-        let meta = session.with_oldest_meta(|meta| (meta.kind, meta.awaited, meta.prepares.take()));
+        let meta = session.with_oldest_meta(|meta| (meta.kind, meta.expected_response, meta.prepares.take()));
         let Some((kind, awaited, prepares)) = meta else {
             return self.receive(start);
         };
@@ -93,7 +93,7 @@ impl MysqlResponseTracker {
     ) {
         self.has_begun = false;
         let outcome = if is_error {
-            RequestOutcome::Declined
+            RequestOutcome::StoreError
         } else if self.conversation.in_transaction() {
             RequestOutcome::Uncommitted
         } else {

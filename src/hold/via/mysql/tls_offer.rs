@@ -9,12 +9,12 @@ use crate::endpoint::variable;
 use crate::hold::via::driver::TlsOnlyDriver;
 use crate::hold::via::opening::RelaySocket;
 use crate::hold::via::{LocalPort, peer};
-use crate::locks::password::{at_home, in_my_cnf};
+use crate::locks::password::{home_path, in_my_cnf};
 use crate::wire::mysql::LoginPacket;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TlsOffer {
-    Made,
+    Offered,
     /// Under `--catch`, the client would believe that its TLS reaches the store.
     NotWhenCaught,
     /// The connection to the gate leaves this host, and `hold` checks no certificate on it. A client that connected
@@ -45,14 +45,14 @@ impl TlsOffer {
         } else if names_authority(client, port) {
             TlsOffer::NotWithOwnAuthority
         } else {
-            TlsOffer::Made
+            TlsOffer::Offered
         }
     }
 
     /// The hint for a client that has left without logging in.
     pub(super) fn advice(self) -> &'static str {
         match self {
-            TlsOffer::Made | TlsOffer::NotWithOwnAuthority => {
+            TlsOffer::Offered | TlsOffer::NotWithOwnAuthority => {
                 "no client can check the local port's certificate; use -h 127.0.0.1 and name the authority only in \
                  the URL of --via, or give the client --skip-ssl as its last option"
             }
@@ -82,7 +82,7 @@ fn names_authority(client: &RelaySocket, port: &LocalPort) -> bool {
     let line = String::from_utf8_lossy(&line.unwrap_or_default()).replace('_', "-");
     let has = |option: &str| line.split('\0').any(|word| word.starts_with(option));
     let is_in_file = || {
-        let bytes = std::fs::read(at_home(".my.cnf", &variable)).unwrap_or_default();
+        let bytes = std::fs::read(home_path(".my.cnf", &variable)).unwrap_or_default();
         in_my_cnf(&String::from_utf8_lossy(&bytes), "ssl-ca").is_some()
     };
     has("--ssl-ca") || !has("--no-defaults") && !has("--defaults-file") && is_in_file()

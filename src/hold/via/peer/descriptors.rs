@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 
-use crate::hold::processes::{entries, inspect};
+use crate::hold::processes::{entries, with_owner_fallback};
 
 /// The processes and descriptors of earlier clients.
 ///
@@ -24,7 +24,7 @@ impl UsedDescriptors {
     pub(super) fn find_owner(&self, inode: u64, list_job: impl FnOnce() -> Vec<i32>) -> Option<i32> {
         let socket = link_of_socket(inode);
         for (id, path) in self.0.lock().iter() {
-            if inspect(*id, || fs::read_link(path)).is_ok_and(|target| target == socket) {
+            if with_owner_fallback(*id, || fs::read_link(path)).is_ok_and(|target| target == socket) {
                 return Some(*id);
             }
         }
@@ -40,7 +40,7 @@ impl UsedDescriptors {
 
 /// The path of the socket's descriptor in a process of the job. It is an error if that process hides its files.
 pub(super) fn find_in_job(pid: i32, inode: u64) -> io::Result<Option<PathBuf>> {
-    inspect(pid, || {
+    with_owner_fallback(pid, || {
         fs::read_link(format!("/proc/{pid}/exe")).map(|_| find(pid, inode))
     })
 }

@@ -89,7 +89,7 @@ impl PostgresRequestTracker {
             _ if piece.is_empty() || !session.port.is_strict => {}
             PostgresMessageRest::Ignored => {}
             PostgresMessageRest::Statement | PostgresMessageRest::File => self.parts.add(piece, session),
-            PostgresMessageRest::Values(values) => self.parts.add(values.within(piece), session),
+            PostgresMessageRest::Values(values) => self.parts.add(values.take_values(piece), session),
             PostgresMessageRest::Text(name) => {
                 if let Some(statement) = self.prepared.get_mut(name) {
                     statement.text.add(piece);

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use super::effect::{effect, parts};
-use super::words::{JobRedisCommand, key_of, upper};
+use super::words::{JobRedisCommand, key_of, uppercase_word};
 use crate::hold::presented::PresentedTokens;
 use crate::hold::verdict::{JobRequest, JobRequestTarget, RequestEffect};
 use crate::hold::via::session::RelaySession;
@@ -68,7 +68,7 @@ pub(super) enum RedisCommandKind {
 
 impl RedisCommandTracker {
     /// The state of a connection that has already sent the [`token_commands`] of this token.
-    pub(super) fn after(presented: Option<&PresentedTokens>) -> RedisCommandTracker {
+    pub(super) fn with_sent_token(presented: Option<&PresentedTokens>) -> RedisCommandTracker {
         RedisCommandTracker {
             fence: presented.map(token_commands).unwrap_or_default(),
             ..RedisCommandTracker::default()
@@ -88,7 +88,7 @@ impl RedisCommandTracker {
             matches!(&*name, "PING" | "QUIT" | "RESET")
                 || matches!(kind(&name, 0), RedisCommandKind::Subscription(..))
         };
-        self.fence.is_empty() && !needs_none(upper(words, 0))
+        self.fence.is_empty() && !needs_none(uppercase_word(words, 0))
     }
 
     pub(super) fn is_in_transaction(&self) -> bool {
@@ -106,7 +106,7 @@ impl RedisCommandTracker {
     /// The metadata for every command with this name. `None` unless such commands only read or write, and so can be
     /// part of a series.
     pub(super) fn meta_in_series(command: &JobRedisCommand<'_>) -> Option<RedisCommandMeta> {
-        let name = upper(&command.words, 0);
+        let name = uppercase_word(&command.words, 0);
         let (request, meta) = RedisCommandTracker::default().request(&name, command);
         let fits = matches!(meta.kind, RedisCommandKind::Plain | RedisCommandKind::Script)
             && matches!(request.effect, RequestEffect::Read | RequestEffect::Write(_))
@@ -119,7 +119,7 @@ impl RedisCommandTracker {
 
     pub(super) fn request_in_series(command: &JobRedisCommand<'_>) -> JobRequest {
         RedisCommandTracker::default()
-            .request(&upper(&command.words, 0), command)
+            .request(&uppercase_word(&command.words, 0), command)
             .0
     }
 
@@ -148,10 +148,10 @@ impl RedisCommandTracker {
     ) -> Option<(JobRequest, RedisCommandMeta)> {
         let JobRedisCommand { words, is_whole, .. } = command;
         let mut bytes = command.bytes;
-        let name = upper(words, 0);
-        let second = upper(words, 1);
+        let name = uppercase_word(words, 0);
+        let second = uppercase_word(words, 1);
         if (&*name, &*second, words.len(), *is_whole) == ("CLIENT", "REPLY", 3, true) {
-            match &*upper(words, 2) {
+            match &*uppercase_word(words, 2) {
                 // In a transaction each form gets the same error, so the harmless one is forwarded.
                 _ if self.is_in_transaction => bytes = b"CLIENT REPLY ON\r\n",
                 "ON" => (self.replies_off, self.skips_next) = (false, false),
@@ -193,7 +193,7 @@ impl RedisCommandTracker {
             self.replies_off = false;
             self.database = 0;
         } else if name == "SELECT" {
-            self.database = upper(words, 1).parse().unwrap_or(self.database);
+            self.database = uppercase_word(words, 1).parse().unwrap_or(self.database);
         }
         if matches!(name, "EXEC" | "DISCARD" | "RESET") {
             self.is_in_transaction = false;
@@ -257,7 +257,7 @@ fn kind(name: &str, words: usize) -> RedisCommandKind {
 
 /// Describes a command by its name and first key, and says whether it may be a write. The description has no value.
 pub(super) fn describe(words: &[&[u8]]) -> (String, bool) {
-    let mut name = upper(words, 0);
+    let mut name = uppercase_word(words, 0);
     // `EVALSHA` is described as `EVAL`. After a connection reset, a write is matched with its repetition by this
     // description, and a client may repeat `EVALSHA` as `EVAL`.
     if name == "EVALSHA" {

@@ -3,7 +3,7 @@
 
 use sha1::{Digest, Sha1};
 
-use super::words::{JobRedisCommand, key_of, upper};
+use super::words::{JobRedisCommand, key_of, uppercase_word};
 use crate::hold::verdict::{JobRequestTarget, RequestEffect, WriteFingerprint, WritePart};
 
 /// The effect of a command and its first key. `may_write` is false for the commands that are known to change no key.
@@ -28,7 +28,9 @@ pub(super) fn effect(
         "" | "QUIT" | "RESET" | "FENCE" | "EXEC" | "DISCARD" | "UNWATCH" | "COMMAND" => {
             (RequestEffect::None, None)
         }
-        "CLIENT" if matches!(&*upper(words, 1), "LIST" | "INFO" | "KILL") => (RequestEffect::Read, None),
+        "CLIENT" if matches!(&*uppercase_word(words, 1), "LIST" | "INFO" | "KILL") => {
+            (RequestEffect::Read, None)
+        }
         "AUTH" | "HELLO" | "CLIENT" | "SELECT" | "MULTI" | "ASKING" | "READONLY" | "READWRITE" => {
             (RequestEffect::SetupRequest, None)
         }
@@ -36,7 +38,7 @@ pub(super) fn effect(
         "PUBLISH" | "SPUBLISH" => (RequestEffect::Write(fingerprint()), None),
         "FUNCTION" | "ACL"
             if matches!(
-                &*upper(words, 1),
+                &*uppercase_word(words, 1),
                 "LOAD" | "DELETE" | "FLUSH" | "RESTORE" | "SETUSER" | "DELUSER"
             ) =>
         {
@@ -59,7 +61,7 @@ pub(super) fn effect(
 
 /// Passes the parts of a write to `on_part`, as far as it has arrived. `database` is the connection's selected database.
 pub(super) fn parts(command: &JobRedisCommand<'_>, database: u64, mut on_part: impl FnMut(WritePart<'_>)) {
-    let name = upper(&command.words, 0);
+    let name = uppercase_word(&command.words, 0);
     let script = hash_of_script(&name, command);
     on_part(WritePart::Head(WriteFingerprint::of((
         database,

@@ -26,7 +26,7 @@ pub(super) struct RedisReplyTracker {
     addresses: ClusterAddressRewriter,
     /// The numbers of subscriptions: to channels and patterns, and to shard channels. In RESP2, a message looks
     /// like a reply.
-    subscribed: [i64; 2],
+    subscription_counts: [i64; 2],
     is_monitor: bool,
     /// The refusal of a read that has made the open transaction fail.
     aborted_by: Option<GateRefusal>,
@@ -39,7 +39,7 @@ pub(super) struct RedisReplyTracker {
 enum ReplyDisposition {
     Passes,
     Muted,
-    /// The reply confirms a subscription, and is forwarded. It ends with the new value for this index of `subscribed`.
+    /// The reply confirms a subscription, and is forwarded. It ends with the new value for this index of `subscription_counts`.
     Confirms(usize),
 }
 
@@ -86,7 +86,7 @@ impl RedisReplyTracker {
                 self.start.clear();
             }
             if ends && let Some(ReplyDisposition::Confirms(kind)) = self.disposition.take() {
-                self.subscribed[kind] = self.replies.frame().integer().unwrap_or_default();
+                self.subscription_counts[kind] = self.replies.frame().integer().unwrap_or_default();
             }
         }
         Ok(at)
@@ -95,7 +95,7 @@ impl RedisReplyTracker {
     /// The fast path: reports the complete, simple, successful replies at the start of `bytes`. Returns their length.
     fn take_successes(&self, bytes: &[u8], session: &RelaySession<'_, RedisCommandMeta>) -> usize {
         let is_between = self.replies.is_between() && self.start.is_empty();
-        if !is_between || !self.is_gate_checked || self.is_monitor || self.subscribed != [0, 0] {
+        if !is_between || !self.is_gate_checked || self.is_monitor || self.subscription_counts != [0, 0] {
             return 0;
         }
         let mut rest = bytes;
@@ -147,7 +147,9 @@ impl RedisReplyTracker {
         let meta = session.with_oldest_meta(|meta| *meta);
         self.kind = meta.map(|meta| meta.kind);
         match self.kind {
-            Some(RedisCommandKind::Reset) if is_fine => (self.subscribed, self.is_monitor) = ([0, 0], false),
+            Some(RedisCommandKind::Reset) if is_fine => {
+                (self.subscription_counts, self.is_monitor) = ([0, 0], false)
+            }
             Some(RedisCommandKind::Monitor) => self.is_monitor |= is_fine,
             Some(RedisCommandKind::Multi) if is_fine => self.aborted_by = None,
             _ => {}
@@ -194,7 +196,7 @@ impl RedisReplyTracker {
                 )
             }
             // Each consumer of a stream tries to create the consumer group when it starts, and expects this error.
-            _ if begins("-BUSYGROUP ") => (RequestOutcome::Declined, None),
+            _ if begins("-BUSYGROUP ") => (RequestOutcome::StoreError, None),
             RedisCommandKind::Exec if !is_fine => {
                 (RequestOutcome::Unavailable, Some(ConnectionEvent::Aborted))
             }
@@ -231,7 +233,7 @@ impl RedisReplyTracker {
             _ if is_awaited => _ = session.finish(RequestOutcome::Done),
             _ => {}
         }
-        let is_subscribed = frame.kind() == b'*' && (is_awaited || self.subscribed != [0, 0]);
+        let is_subscribed = frame.kind() == b'*' && (is_awaited || self.subscription_counts != [0, 0]);
         if is_subscribed && let Some(at) = SUBSCRIPTIONS.iter().position(|name| name.as_bytes() == word) {
             // The last two entries of `SUBSCRIPTIONS` are for shard channels.
             return Some(ReplyDisposition::Confirms(at / 4));

@@ -4,7 +4,7 @@
 //! This file does no I/O.
 
 use crate::locks::kubernetes::record::LeaseRecord;
-use crate::locks::kubernetes::term::rule::{ElectorStyle, has_ended};
+use crate::locks::kubernetes::term::rule::{ElectorStyle, has_term_ended};
 use crate::locks::{Candidacy, IdentityPattern, LockToken};
 
 /// Tracks the holders of a Lease since the followed process has started.
@@ -77,14 +77,14 @@ impl TermTracker {
         let both = self.last.as_ref().zip(state.as_ref());
         if self.token.is_none() {
             // An edit, such as a new label, begins no term. A matching identity may be left from a predecessor.
-            let is_edit = both.is_some_and(|(last, new)| last.is_unrenewed(new));
+            let is_edit = both.is_some_and(|(last, new)| last.has_same_uid_and_spec(new));
             if !is_edit && holder.is_some_and(|holder| self.identity.matches(holder)) {
                 match holder == self.predecessor.as_deref() {
                     true => self.has_predecessor_written = true,
                     false => self.token = state.as_ref().map(|record| record.version),
                 }
             }
-        } else if both.is_none_or(|(last, new)| has_ended(last, new)) {
+        } else if both.is_none_or(|(last, new)| has_term_ended(last, new)) {
             let last_holder = self.last.as_ref().and_then(LeaseRecord::holder);
             let how = match (&state, holder) {
                 (None, _) => "the Lease was deleted".into(),
@@ -112,7 +112,7 @@ impl TermTracker {
             let why = "it may have had a term that hold has missed: the Lease may have changed hands, and the API \
                        server no longer has its history";
             self.end_reason.get_or_insert(why.into());
-        } else if !is_one_term && both.is_some_and(|(last, new)| !has_ended(last, new)) {
+        } else if !is_one_term && both.is_some_and(|(last, new)| !has_term_ended(last, new)) {
             let why = "its term may have ended: the Lease doesn't show whether it had another holder meanwhile, and \
                        the API server no longer has its history";
             self.end_reason.get_or_insert(why.into());
@@ -120,7 +120,7 @@ impl TermTracker {
         self.apply_write(version, state);
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn has_end_reason(&self) -> bool {
         self.end_reason.is_some()
     }
 

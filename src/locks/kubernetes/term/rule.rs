@@ -2,7 +2,7 @@
 //! `fencegate hold --follow` and a gate's settings `watch` and `confirm` all use this rule. This file does no I/O.
 //!
 //! Kubernetes doesn't say what a renewal may change, and the election libraries (electors) differ. So a write continues
-//! the term unless [`has_ended`] says otherwise. If writes between two records are unknown, there may be no proof either
+//! the term unless [`has_term_ended`] says otherwise. If writes between two records are unknown, there may be no proof either
 //! way. In that case `hold` ends the user's command, while the gate goes on accepting its token. So the gate never
 //! refuses a token that `hold` still uses.
 
@@ -11,13 +11,14 @@ use chrono::{DateTime, TimeDelta};
 use crate::locks::kubernetes::record::LeaseRecord;
 
 /// Whether the term of `earlier` is over at `later`, whatever was written between both.
-pub(in crate::locks::kubernetes) fn has_ended(earlier: &LeaseRecord, later: &LeaseRecord) -> bool {
+pub(in crate::locks::kubernetes) fn has_term_ended(earlier: &LeaseRecord, later: &LeaseRecord) -> bool {
     let acquired = &earlier.spec.acquire_time;
     // A new `acquireTime` proves nothing if the holder writes one at each renewal.
-    let is_rewritten = is_near(acquired, &earlier.spec.renew_time)
+    let is_rewritten = is_within_a_second(acquired, &earlier.spec.renew_time)
         || earlier.has_only_acquire_time() && later.has_only_acquire_time();
     let outlasts_renewals = !acquired.is_empty() && !is_rewritten;
-    !has_same_holder(earlier, later) || outlasts_renewals && !is_near(acquired, &later.spec.acquire_time)
+    !has_same_holder(earlier, later)
+        || outlasts_renewals && !is_within_a_second(acquired, &later.spec.acquire_time)
 }
 
 /// How the present holder's elector writes the Lease. This decides what two records prove about the writes between.
@@ -46,8 +47,8 @@ impl ElectorStyle {
     /// The updated style after two consecutive records, which have no write between them.
     pub(in crate::locks::kubernetes) fn after(self, last: &LeaseRecord, next: &LeaseRecord) -> ElectorStyle {
         match self {
-            _ if has_ended(last, next) => ElectorStyle::of_acquisition(last, next),
-            ElectorStyle::Usual if count_since(last, next) > Some(0) => ElectorStyle::CountsRenewals,
+            _ if has_term_ended(last, next) => ElectorStyle::of_acquisition(last, next),
+            ElectorStyle::Usual if transitions_between(last, next) > Some(0) => ElectorStyle::CountsRenewals,
             style => style,
         }
     }
@@ -60,17 +61,17 @@ impl ElectorStyle {
     ) -> bool {
         match self {
             _ if earlier.version >= later.version => {
-                earlier.version == later.version && earlier.is_unrenewed(later)
+                earlier.version == later.version && earlier.has_same_uid_and_spec(later)
             }
-            ElectorStyle::Usual => count_since(earlier, later) == Some(0),
-            ElectorStyle::CountsRenewals => count_since(earlier, later) >= Some(0),
+            ElectorStyle::Usual => transitions_between(earlier, later) == Some(0),
+            ElectorStyle::CountsRenewals => transitions_between(earlier, later) >= Some(0),
             ElectorStyle::InheritsTime => false,
         }
     }
 }
 
 /// The growth of `leaseTransitions`. `None` unless both records have the same holder and the same `acquireTime`.
-fn count_since(earlier: &LeaseRecord, later: &LeaseRecord) -> Option<i64> {
+fn transitions_between(earlier: &LeaseRecord, later: &LeaseRecord) -> Option<i64> {
     let old = &earlier.spec;
     let new = &later.spec;
     (has_same_holder(earlier, later) && !old.acquire_time.is_empty() && old.acquire_time == new.acquire_time)
@@ -83,7 +84,7 @@ fn has_same_holder(one: &LeaseRecord, other: &LeaseRecord) -> bool {
 
 /// Whether two times are at most a second apart. Electors read their clock twice for one write, and round a time that
 /// they have read from the Lease.
-fn is_near(one: &str, other: &str) -> bool {
+fn is_within_a_second(one: &str, other: &str) -> bool {
     match [one, other].map(DateTime::parse_from_rfc3339) {
         [Ok(one), Ok(other)] => (one - other).abs() <= TimeDelta::seconds(1),
         _ => one == other,

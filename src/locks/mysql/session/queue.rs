@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::MysqlLockSession;
 use crate::locks::hedging::within;
-use crate::locks::sql::{self, NO_POOLER, TRY_MAX};
+use crate::locks::sql::{self, NO_WAIT_TIMEOUT, POOLER_HINT};
 use crate::locks::wait_reason::{AcquireProgress, WaitReason};
 use crate::locks::{LockError, POLL_INTERVAL};
 
@@ -30,7 +30,7 @@ struct MysqlWaiter {
     free_probes: u32,
     /// The lock's owners at the last two probes, if they were not writing a token then. Each owner is checked twice,
     /// because at the first probe it may not have begun to write yet.
-    holders: [Option<u64>; 2],
+    checked_owners: [Option<u64>; 2],
 }
 
 impl MysqlLockSession {
@@ -40,7 +40,7 @@ impl MysqlLockSession {
         wait: bool,
         progress: &AcquireProgress,
     ) -> Result<bool, LockError> {
-        let mut probe = self.probe(NOTHING).await?;
+        let mut probe = self.probe(NO_REQUEST).await?;
         let mut waiter = MysqlWaiter::default();
         while !probe.is_granted {
             probe = match probe.owner {
@@ -50,14 +50,16 @@ impl MysqlLockSession {
                     self.move_up(&mut waiter).await?
                 }
                 None => self.acquire_free(progress).await?,
-                Some(owner) if waiter.holders != [Some(owner); 2] && self.is_counting(owner).await? => {
+                Some(owner)
+                    if waiter.checked_owners != [Some(owner); 2] && self.is_writing_token(owner).await? =>
+                {
                     progress.record(WaitReason::Commit);
                     sleep(POLL_INTERVAL / 5).await;
-                    self.probe(NOTHING).await?
+                    self.probe(NO_REQUEST).await?
                 }
                 Some(_) if !wait => return Ok(false),
                 Some(owner) => {
-                    waiter.holders = [waiter.holders[1], Some(owner)];
+                    waiter.checked_owners = [waiter.checked_owners[1], Some(owner)];
                     waiter.free_probes = 0;
                     progress.record(WaitReason::Holder);
                     self.move_up(&mut waiter).await?
@@ -84,7 +86,7 @@ impl MysqlLockSession {
             return self.probe("GET_LOCK({name}, 0)").await;
         }
         sql::wait_for_table(progress).await;
-        self.probe(NOTHING).await
+        self.probe(NO_REQUEST).await
     }
 
     /// Waits up to a second for the next slot, or in slot 1 for the lock. `is_granted` is true only for the lock
@@ -95,7 +97,9 @@ impl MysqlLockSession {
             Some(own) => own - 1,
             None => self.last_slot().await? + 1,
         };
-        let mut probe = self.probe(&format!("GET_LOCK({}, 1)", name_of(next))).await?;
+        let mut probe = self
+            .probe(&format!("GET_LOCK({}, 1)", slot_name_sql(next)))
+            .await?;
         if std::mem::take(&mut probe.is_granted) {
             waiter.free_probes = 0;
             self.leave(waiter.slot.replace(next)).await?;
@@ -105,7 +109,7 @@ impl MysqlLockSession {
 
     /// The highest occupied slot, or 0. The search goes in the direction in which waiters move, so that it misses none.
     async fn last_slot(&mut self) -> Result<u32, LockError> {
-        let branch = |slot| format!("WHEN IS_USED_LOCK({}) THEN {slot} ", name_of(slot));
+        let branch = |slot| format!("WHEN IS_USED_LOCK({}) THEN {slot} ", slot_name_sql(slot));
         let branches: String = (1..SLOTS).rev().map(branch).collect();
         let last = self
             .query_row(&format!("SELECT CASE {branches} ELSE 0 END"))
@@ -115,7 +119,7 @@ impl MysqlLockSession {
 
     async fn leave(&mut self, slot: Option<u32>) -> Result<(), LockError> {
         if let Some(slot) = slot {
-            self.query_row::<u8>(&format!("DO RELEASE_LOCK({})", name_of(slot)))
+            self.query_row::<u8>(&format!("DO RELEASE_LOCK({})", slot_name_sql(slot)))
                 .await?;
         }
         Ok(())
@@ -125,8 +129,8 @@ impl MysqlLockSession {
     /// for a replica keeps the lock even after its client has gone.
     ///
     /// Without the privilege PROCESS, an account sees only its own connections.
-    async fn is_counting(&mut self, connection: u64) -> Result<bool, LockError> {
-        let statement = format!("{COUNTING} AND id = {connection}");
+    async fn is_writing_token(&mut self, connection: u64) -> Result<bool, LockError> {
+        let statement = format!("{TOKEN_WRITERS} AND id = {connection}");
         match self.runner.query(statement).await {
             Err(Error::Server(_forbidden)) => Ok(false),
             rows => Ok(!rows?.0.is_empty()),
@@ -141,19 +145,19 @@ impl MysqlLockSession {
                 is_granted: got == 1,
                 owner,
             }),
-            (Some(_), ..) => Err(LockError::Refused(format!("{SHARED}; {NO_POOLER}"))),
+            (Some(_), ..) => Err(LockError::Refused(format!("{SHARED}; {POOLER_HINT}"))),
             (None, ..) => Err(LockError::Away("the server gave up waiting for the lock".into())),
         }
     }
 
     async fn query_row<T: FromRow>(&mut self, statement: &str) -> Result<Option<T>, LockError> {
         let statement = self.fill_for_lock(statement);
-        Ok(within(TRY_MAX, self.runner.rows(statement)).await?.pop())
+        Ok(within(NO_WAIT_TIMEOUT, self.runner.rows(statement)).await?.pop())
     }
 }
 
 /// The SQL for the name of a slot. It uses a hash of the lock's name, because a name has at most 64 characters.
-fn name_of(slot: u32) -> String {
+fn slot_name_sql(slot: u32) -> String {
     format!("CONCAT('fencegate:{slot}:', LEFT(SHA2({{key}}, 256), 40))")
 }
 
@@ -165,10 +169,10 @@ const FREE_PROBES_MAX: u32 = 2;
 const PROBE: &str =
     "SELECT IF(IS_USED_LOCK({name}) <=> CONNECTION_ID(), 2, {request}), IS_USED_LOCK({name}), {is_writable}";
 /// The `{request}` for a probe that only reads.
-const NOTHING: &str = "0";
+const NO_REQUEST: &str = "0";
 /// Tests whether the token can be written. It needs access to the table and the row, and changes nothing.
 pub(super) const TEST_WRITE: &str = "UPDATE fencegate_locks SET epoch = epoch WHERE name = {key}";
 /// Finds the connections that are writing a token or a row of `fencegate_runs`.
-const COUNTING: &str = "SELECT 1 FROM information_schema.processlist WHERE (info LIKE 'INSERT INTO fencegate_locks %' \
+const TOKEN_WRITERS: &str = "SELECT 1 FROM information_schema.processlist WHERE (info LIKE 'INSERT INTO fencegate_locks %' \
     OR info LIKE 'UPDATE fencegate_runs %')";
 const SHARED: &str = "this new connection holds the lock already: a proxy shares it with others";

@@ -21,7 +21,7 @@ pub(crate) enum MysqlUrlError {
     #[error("the lock's URL lacks the database, as mysql://me@db/app?lock=nightly")]
     NoDatabase,
     #[error("a client's certificate needs both ssl-cert and ssl-key")]
-    HalfPair,
+    IncompleteKeyPair,
     #[error("sslaccept must be strict or accept_invalid_certs")]
     SslAccept,
     #[error("ssl-mode={shown} is unknown; use DISABLED, PREFERRED, REQUIRED or VERIFY_IDENTITY")]

@@ -55,9 +55,11 @@ impl MysqlUrlSettings {
     ) -> Result<MysqlUrlSettings, MysqlUrlError> {
         let sources = MysqlSettingSources {
             url,
-            options: KNOWN.read(&url.options).map_err(MysqlUrlError::UnknownOption)?,
+            options: KNOWN_OPTIONS
+                .read(&url.options)
+                .map_err(MysqlUrlError::UnknownOption)?,
             variables,
-            my_cnf: password::read_private(&password::at_home(".my.cnf", variables), warnings)
+            my_cnf: password::read_private(&password::home_path(".my.cnf", variables), warnings)
                 .unwrap_or_default(),
             is_legacy_url: options::is_legacy_url(url, &["mysql", "mariadb"], LEGACY_OPTIONS),
         };
@@ -95,7 +97,7 @@ impl MysqlSettingSources<'_> {
     }
 
     fn addresses(&self) -> Result<Vec<MysqlAddress>, MysqlUrlError> {
-        if let Some(path) = self.options.get(SOCKET) {
+        if let Some(path) = self.options.get(SOCKET_OPTION) {
             return Ok(vec![MysqlAddress::Socket(
                 path.trim_matches(['(', ')']).to_owned(),
             )]);
@@ -121,7 +123,7 @@ impl MysqlSettingSources<'_> {
             (None, []) => match self.in_my_cnf_or_variable("host", "MYSQL_HOST") {
                 Some(name) if name != "localhost" => Ok(vec![address(&name, None)?]),
                 _ if self.options.get("port").is_some() => Ok(vec![address("", None)?]),
-                _ => Ok(vec![self.usual_socket()]),
+                _ => Ok(vec![self.default_socket()]),
             },
             (None, written) => written
                 .iter()
@@ -130,16 +132,25 @@ impl MysqlSettingSources<'_> {
         }
     }
 
-    fn usual_socket(&self) -> MysqlAddress {
+    fn default_socket(&self) -> MysqlAddress {
         let in_folder = |path: &&str| Path::new(path).parent().is_some_and(Path::is_dir);
-        let usual = || SOCKETS.into_iter().find(in_folder).unwrap_or("/tmp/mysql.sock");
+        let usual = || {
+            DEFAULT_SOCKET_PATHS
+                .into_iter()
+                .find(in_folder)
+                .unwrap_or("/tmp/mysql.sock")
+        };
         let named = self.in_my_cnf_or_variable("socket", "MYSQL_UNIX_PORT");
         MysqlAddress::Socket(named.unwrap_or_else(|| usual().to_owned()))
     }
 
     fn warning(&self) -> Option<String> {
         let lacks_port = self.url.written_hosts.iter().any(|host| host.port.is_none())
-            && self.options.get("port").or(self.options.get(SOCKET)).is_none();
+            && self
+                .options
+                .get("port")
+                .or(self.options.get(SOCKET_OPTION))
+                .is_none();
         // The `mysql` program uses its socket for `localhost`, but drivers with URLs use TCP.
         let is_local = self.url.written_hosts.iter().any(|host| host.name == "localhost");
         let port = self.in_my_cnf_or_variable("port", "MYSQL_TCP_PORT");
@@ -167,20 +178,20 @@ impl MysqlSettingSources<'_> {
     }
 
     /// A TLS option from the URL, or else from `~/.my.cnf`. A legacy URL ignores the file.
-    fn for_tls(&self, names: &str, key: &str) -> Option<String> {
+    fn tls_option(&self, names: &str, key: &str) -> Option<String> {
         let filed = || self.in_my_cnf(key).filter(|_| !self.is_legacy_url);
         self.options.get(names).map(str::to_owned).or_else(filed)
     }
 
     fn tls(&self) -> Result<DatabaseTls, MysqlUrlError> {
-        let file = |names, key| self.for_tls(names, key).map(password::named_file);
+        let file = |names, key| self.tls_option(names, key).map(password::named_file);
         let authorities = file("sslca sslrootcert serversslcert", "ssl-ca");
         let (authorities, pair) = match (file("sslcert", "ssl-cert"), file("sslkey", "ssl-key")) {
             (Some(certificate), Some(key)) => (authorities, Some((certificate, key))),
             (None, None) => (authorities, None),
             // Prisma names the CA's file `sslcert`.
             (certificate @ Some(_), None) if authorities.is_none() => (certificate, None),
-            _ => return Err(MysqlUrlError::HalfPair),
+            _ => return Err(MysqlUrlError::IncompleteKeyPair),
         };
         let mode = match self.mode(authorities.is_some())? {
             Some(mode) if mode >= DatabaseTlsMode::Require && self.is_legacy_url => {
@@ -209,7 +220,7 @@ impl MysqlSettingSources<'_> {
         let said = self.options.get("sslmode").or(self.options.get("ssl tls"));
         let said = said
             .map(str::to_owned)
-            .or_else(|| self.for_tls("sslmode", "ssl-mode"));
+            .or_else(|| self.tls_option("sslmode", "ssl-mode"));
         let is_unchecked = is("trustservercertificate", true)? || accept == Some("accept_invalid_certs");
         let mode = match said {
             Some(word) => Some(mode_of(&word)?),
@@ -228,8 +239,10 @@ impl MysqlSettingSources<'_> {
         Ok(match mode {
             Some(DatabaseTlsMode::Disable) => mode,
             Some(mode) if mode >= DatabaseTlsMode::Require && is_unchecked => Some(DatabaseTlsMode::Require),
-            _ if is(CHECKS_NAME, true)? || accept == Some("strict") => Some(DatabaseTlsMode::VerifyFull),
-            Some(DatabaseTlsMode::VerifyFull) if is(CHECKS_NAME, false)? && has_authorities => {
+            _ if is(VERIFY_NAME_OPTION, true)? || accept == Some("strict") => {
+                Some(DatabaseTlsMode::VerifyFull)
+            }
+            Some(DatabaseTlsMode::VerifyFull) if is(VERIFY_NAME_OPTION, false)? && has_authorities => {
                 Some(DatabaseTlsMode::VerifyCa)
             }
             _ if is("sslverifycert verifyservercertificate", true)? => {
@@ -266,11 +279,11 @@ fn mode_of(word: &str) -> Result<DatabaseTlsMode, MysqlUrlError> {
 /// The options that a legacy URL may have. Every version knows them.
 pub(super) const LEGACY_OPTIONS: [&str; 2] = ["ssl-mode", "ssl-ca"];
 /// The spellings of one option, separated by spaces. Such lists leave out `-` and `_`, and are in lower case.
-const SOCKET: &str = "socket unixsocket socketpath localsocket";
-const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
-const CHECKS_NAME: &str = "sslverifyidentity sslcheckhostname sslverifyservercert";
+const SOCKET_OPTION: &str = "socket unixsocket socketpath localsocket";
+const DEFAULT_SOCKET_PATHS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
+const VERIFY_NAME_OPTION: &str = "sslverifyidentity sslcheckhostname sslverifyservercert";
 
-const KNOWN: KnownOptions = KnownOptions {
+const KNOWN_OPTIONS: KnownOptions = KnownOptions {
     used: "host port socket unixsocket socketpath localsocket database db user username password passwd \
         connecttimeout ssl tls sslmode sslca sslrootcert serversslcert sslcert sslkey sslaccept usessl requiressl \
         ssldisabled sslverifycert sslverifyidentity sslcheckhostname sslverifyservercert verifyservercertificate \

@@ -17,7 +17,7 @@ use tokio_postgres::types::{ToSql, Type};
 
 use crate::locks::LockError;
 use crate::locks::hedging::within;
-use crate::locks::sql::{NO_POOLER, TRY_MAX};
+use crate::locks::sql::{NO_WAIT_TIMEOUT, POOLER_HINT};
 use crate::locks::wait_reason::{AcquireProgress, WaitReason};
 
 /// Acquires the advisory lock `key`. Returns false if the lock is busy and `wait` is false.
@@ -29,11 +29,11 @@ pub(super) async fn acquire(
 ) -> Result<bool, LockError> {
     let ticket = i32::try_from(RandomState::new().hash_one(key) >> 33).expect("31 bits fit");
     let values: [TypedParameter<'_>; 2] = [(&key, Type::INT8), (&wait.then_some(ticket), Type::INT4)];
-    let found = client.query_typed_one(ARRIVE, &values).await?;
+    let found = client.query_typed_one(LOCK_OR_ENQUEUE, &values).await?;
     match found.get("outcome") {
         "taken" => Ok(true),
         "shared" => Err(LockError::Refused(format!(
-            "this new session holds locks already: a pooler shares it with others; {NO_POOLER}"
+            "this new session holds locks already: a pooler shares it with others; {POOLER_HINT}"
         ))),
         "queued" => {
             let waiter = PostgresWaiter {
@@ -55,7 +55,11 @@ pub(super) async fn acquire(
 
 /// Whether any session has the lock.
 pub(super) async fn is_held(client: &Client, key: i64) -> Result<bool, LockError> {
-    let found = within(TRY_MAX, client.query_typed_one(IS_HELD, &[(&key, Type::INT8)])).await?;
+    let found = within(
+        NO_WAIT_TIMEOUT,
+        client.query_typed_one(IS_HELD, &[(&key, Type::INT8)]),
+    )
+    .await?;
     Ok(found.get(0))
 }
 
@@ -83,12 +87,12 @@ impl PostgresWaiter<'_> {
             if poll == POLLS_PER_ROUND && self.ahead.is_empty() {
                 self.join_server_queue().await;
             }
-            if within(TRY_MAX, self.try_lock()).await? {
+            if within(NO_WAIT_TIMEOUT, self.try_lock()).await? {
                 break;
             }
         }
         let ticket: [TypedParameter<'_>; 2] = [(&self.ticket.0, Type::INT4), (&self.ticket.1, Type::INT4)];
-        self.client.query_typed_one(LEAVE, &ticket).await?;
+        self.client.query_typed_one(RELEASE_TICKET, &ticket).await?;
         Ok(())
     }
 
@@ -117,7 +121,7 @@ impl PostgresWaiter<'_> {
         ];
         let response = self.client.query_typed_opt(TRY_LOCK, &values).await?;
         let response = response.ok_or_else(|| {
-            LockError::Refused(format!("a different session answered the waiter; {NO_POOLER}"))
+            LockError::Refused(format!("a different session answered the waiter; {POOLER_HINT}"))
         })?;
         let ahead: Vec<i32> = response.get("ahead");
         if ahead != self.ahead {
@@ -163,7 +167,7 @@ const IS_HELD: &str = "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'adv
 
 /// Acquires the lock `$1` if no ticket exists, or else the ticket `$2`. A client that doesn't wait has no ticket, and
 /// acquires any free lock. This is one statement, so that no pooler can split it.
-const ARRIVE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE locktype = 'advisory'
+const LOCK_OR_ENQUEUE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE locktype = 'advisory'
         AND database = (SELECT oid FROM pg_database WHERE datname = current_database())),
     before AS MATERIALIZED (SELECT queue, EXISTS (SELECT FROM locks WHERE pid = pg_backend_pid()) AS held,
         ARRAY (SELECT objid::int FROM locks
@@ -178,4 +182,4 @@ const ARRIVE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE l
 const TRY_LOCK: &str = "WITH before AS MATERIALIZED (SELECT ARRAY (SELECT ticket FROM unnest($3) AS ticket
         WHERE NOT pg_try_advisory_xact_lock_shared($2, ticket)) AS ahead WHERE pg_backend_pid() = $4)
     SELECT ahead, CASE WHEN ahead = '{}' THEN pg_try_advisory_lock($1) ELSE false END AS is_taken FROM before";
-const LEAVE: &str = "SELECT pg_advisory_unlock($1, $2)";
+const RELEASE_TICKET: &str = "SELECT pg_advisory_unlock($1, $2)";

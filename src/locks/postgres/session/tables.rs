@@ -69,7 +69,7 @@ impl PostgresLockSession {
 
     /// Finds or creates the table. It belongs in the role's own search path, where holders with any URL find it. If the
     /// role may not create the table there, the application's schema is used.
-    pub(super) async fn provide_table(&mut self) -> Result<(), LockError> {
+    pub(super) async fn find_or_create_table(&mut self) -> Result<(), LockError> {
         if self.host.schema.is_some() && self.find_table().await? {
             return Ok(());
         }
@@ -95,7 +95,7 @@ impl PostgresLockSession {
     pub(super) async fn choose_only_table(&mut self) -> Result<(), LockError> {
         let mut schemas = self.all_schemas().await?;
         if schemas.is_empty() {
-            self.provide_table().await?;
+            self.find_or_create_table().await?;
             schemas = self.all_schemas().await?;
         }
         if schemas.len() > 1 {
@@ -117,7 +117,7 @@ impl PostgresLockSession {
     }
 
     /// Runs a shared statement in the schema of `fencegate_locks`, where the other tables are too.
-    pub(super) async fn run_beside_table(
+    pub(super) async fn run_in_table_schema(
         &mut self,
         statement: &str,
         access: StatementAccess,
@@ -142,7 +142,13 @@ impl PostgresLockSession {
     async fn make_table(&self, prefix: &str) -> Result<(), Error> {
         let statement = CREATE_LOCKS.replace("{locks}", &format!("{prefix}fencegate_locks"));
         match self.transact(&statement, StatementAccess::Write).await {
-            Err(error) if !error.code().is_some_and(|code| NOT_MADE.contains(code)) => Err(error),
+            Err(error)
+                if !error
+                    .code()
+                    .is_some_and(|code| IGNORED_CREATE_ERRORS.contains(code)) =>
+            {
+                Err(error)
+            }
             _ => Ok(()),
         }
     }
@@ -195,7 +201,7 @@ const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRI
 
 const CREATE_LOCKS: &str = "CREATE TABLE IF NOT EXISTS {locks} (lock bigint PRIMARY KEY, epoch bigint NOT NULL, pid integer NOT NULL)";
 /// The errors that say that another holder has just created the table, or that the user may not create it there.
-const NOT_MADE: [SqlState; 5] = [
+const IGNORED_CREATE_ERRORS: [SqlState; 5] = [
     SqlState::UNIQUE_VIOLATION,
     SqlState::DUPLICATE_TABLE,
     SqlState::DUPLICATE_OBJECT,

@@ -15,7 +15,9 @@ use std::time::Duration;
 use tokio_postgres::config::ChannelBinding;
 
 pub(crate) use self::error::PostgresUrlError;
-use self::option_names::{ALLOWED_VALUES, ALWAYS, KNOWN, UNLESS_FIXED, UNLESS_LEGACY};
+use self::option_names::{
+    ALLOWED_VALUES, KNOWN_OPTIONS, VARIABLES_ALWAYS, VARIABLES_UNLESS_FIXED, VARIABLES_UNLESS_LEGACY,
+};
 use super::SERVICE;
 use crate::base::url::UrlHost;
 use crate::endpoint::lock_url::{LockUrl, UrlSubject};
@@ -69,7 +71,7 @@ impl PostgresUrlSettings {
         warnings: &mut Vec<String>,
     ) -> Result<PostgresUrlSettings, PostgresUrlError> {
         let sources = PostgresSettingSources::gather(url, variables)?;
-        sources.refuse_what_is_impossible()?;
+        sources.check_supported_options()?;
         let options = &sources.options;
         let user = sources.user()?;
         let database = options.get("dbname").unwrap_or(&user).to_owned();
@@ -107,7 +109,7 @@ impl<'a> PostgresSettingSources<'a> {
     ) -> Result<PostgresSettingSources<'a>, PostgresUrlError> {
         let is_fixed = options::is_fixed(url);
         let is_legacy_url = options::is_legacy_url(url, &["postgres", "postgresql"], LEGACY_OPTIONS);
-        let mut options = KNOWN
+        let mut options = KNOWN_OPTIONS
             .read(&url.options)
             .map_err(PostgresUrlError::UnknownOption)?;
         // The driver pg8000 names the socket's file, and not its folder.
@@ -131,9 +133,9 @@ impl<'a> PostgresSettingSources<'a> {
             }
         }
         let obeyed = [
-            (true, &ALWAYS[..]),
-            (!is_legacy_url, &UNLESS_LEGACY),
-            (!is_fixed, &UNLESS_FIXED),
+            (true, &VARIABLES_ALWAYS[..]),
+            (!is_legacy_url, &VARIABLES_UNLESS_LEGACY),
+            (!is_fixed, &VARIABLES_UNLESS_FIXED),
         ];
         for (option, name) in obeyed.iter().filter(|(is, _)| *is).flat_map(|(_, all)| *all) {
             options.set_default(option, variables(name));
@@ -147,7 +149,7 @@ impl<'a> PostgresSettingSources<'a> {
         })
     }
 
-    fn refuse_what_is_impossible(&self) -> Result<(), PostgresUrlError> {
+    fn check_supported_options(&self) -> Result<(), PostgresUrlError> {
         ALLOWED_VALUES
             .into_iter()
             .try_for_each(|(name, right, why)| self.options.require_one_of(name, right, why.into()))
@@ -244,7 +246,7 @@ impl<'a> PostgresSettingSources<'a> {
             .password()
             .or_else(|| self.options.get("password").map(str::to_owned));
         let path = self.options.get("passfile").map(password::named_file);
-        let path = path.unwrap_or_else(|| password::at_home(".pgpass", self.variables));
+        let path = path.unwrap_or_else(|| password::home_path(".pgpass", self.variables));
         let file = known
             .is_none()
             .then(|| password::read_private(&path, warnings))
@@ -274,7 +276,7 @@ impl PostgresAddress {
         let usual = Some(port).filter(|port| !port.is_empty());
         let usual = usual.map_or(Ok(SERVICE.port), options::port)?;
         let host = match (host, address) {
-            ("", "") => usual_socket_folder(),
+            ("", "") => default_socket_folder(),
             ("", address) => address,
             (host, _) => host,
         };
@@ -316,7 +318,7 @@ fn hosts_and_ports(url: &LockUrl, options: &UrlOptions) -> (String, String) {
     (hosts.join(","), ports.join(","))
 }
 
-fn usual_socket_folder() -> &'static str {
+fn default_socket_folder() -> &'static str {
     let found = SOCKET_FOLDERS
         .into_iter()
         .find(|folder| Path::new(folder).is_dir());
@@ -332,7 +334,7 @@ pub(crate) fn is_direct_service(service: &str) -> bool {
 /// The options of a service in the first of libpq's service files that has it.
 fn in_service_file(service: &str, variables: VariableLookup<'_>) -> Result<UrlOptions, PostgresUrlError> {
     let own = variables("PGSERVICEFILE").map(PathBuf::from);
-    let own = own.unwrap_or_else(|| password::at_home(".pg_service.conf", variables));
+    let own = own.unwrap_or_else(|| password::home_path(".pg_service.conf", variables));
     let folder = variables("PGSYSCONFDIR").unwrap_or_else(|| "/etc/postgresql-common".into());
     for path in [own, Path::new(&folder).join("pg_service.conf")] {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
@@ -349,7 +351,7 @@ fn in_service_file(service: &str, variables: VariableLookup<'_>) -> Result<UrlOp
                 };
                 pairs.push((name.to_owned(), value.to_owned()));
             }
-            return KNOWN
+            return KNOWN_OPTIONS
                 .read(&pairs)
                 .map_err(|unknown| PostgresUrlError::ServiceOption {
                     path,

@@ -8,7 +8,7 @@ use super::error::UnsupportedOptionError;
 use crate::locks::sql::options::KnownOptions;
 
 /// Options, each with the variable that supplies its default for every URL.
-pub(super) const ALWAYS: [(&str, &str); 7] = [
+pub(super) const VARIABLES_ALWAYS: [(&str, &str); 7] = [
     ("user", "PGUSER"),
     ("password", "PGPASSWORD"),
     ("passfile", "PGPASSFILE"),
@@ -17,8 +17,8 @@ pub(super) const ALWAYS: [(&str, &str); 7] = [
     ("sslcert", "PGSSLCERT"),
     ("sslkey", "PGSSLKEY"),
 ];
-/// Like [`ALWAYS`], but these variables are ignored for a legacy URL.
-pub(super) const UNLESS_LEGACY: [(&str, &str); 11] = [
+/// Like [`VARIABLES_ALWAYS`], but these variables are ignored for a legacy URL.
+pub(super) const VARIABLES_UNLESS_LEGACY: [(&str, &str); 11] = [
     ("options", "PGOPTIONS"),
     ("applicationname", "PGAPPNAME"),
     ("connecttimeout", "PGCONNECT_TIMEOUT"),
@@ -31,8 +31,8 @@ pub(super) const UNLESS_LEGACY: [(&str, &str); 11] = [
     ("requireauth", "PGREQUIREAUTH"),
     ("requirepeer", "PGREQUIREPEER"),
 ];
-/// Like [`ALWAYS`], but these variables are ignored for a fixed URL.
-pub(super) const UNLESS_FIXED: [(&str, &str); 4] = [
+/// Like [`VARIABLES_ALWAYS`], but these variables are ignored for a fixed URL.
+pub(super) const VARIABLES_UNLESS_FIXED: [(&str, &str); 4] = [
     ("host", "PGHOST"),
     ("hostaddr", "PGHOSTADDR"),
     ("port", "PGPORT"),
@@ -84,7 +84,7 @@ pub(super) const ALLOWED_VALUES: [(&str, &str, UnsupportedOptionError); 12] = [
     ("requirepeer", "", UnsupportedOptionError::RequirePeer),
 ];
 
-pub(super) const KNOWN: KnownOptions = KnownOptions {
+pub(super) const KNOWN_OPTIONS: KnownOptions = KnownOptions {
     used: "host hostaddr port dbname database user password passfile service options applicationname \
         connecttimeout logintimeout schema currentschema searchpath ssl sslmode sslrootcert sslcert sslkey \
         sslaccept sslfactory sslnegotiation sslminprotocolversion sslcrl sslcrldir channelbinding gssencmode \

@@ -16,7 +16,7 @@ impl PostgresSettingSources<'_> {
     pub(super) fn tls(&self, warnings: &mut Vec<String>) -> Result<DatabaseTls, PostgresUrlError> {
         let root = self.options.get("sslrootcert");
         let is_system = root == Some("system") || self.has_factory("DefaultJavaSSLFactory");
-        let usual = || self.usual_file("root.crt").filter(|_| !self.is_legacy_url);
+        let usual = || self.default_file("root.crt").filter(|_| !self.is_legacy_url);
         let authorities = root
             .map(password::named_file)
             .or_else(usual)
@@ -71,7 +71,7 @@ impl PostgresSettingSources<'_> {
             self.options
                 .get(option)
                 .map(password::named_file)
-                .or_else(|| self.usual_file(usual))
+                .or_else(|| self.default_file(usual))
         };
         let Some(certificate) = file("sslcert", "postgresql.crt") else {
             return Ok(None);
@@ -97,8 +97,8 @@ impl PostgresSettingSources<'_> {
         self.url.options.iter().any(|(name, _)| normalize(name) == option)
     }
 
-    fn usual_file(&self, name: &str) -> Option<PathBuf> {
-        Some(password::at_home(".postgresql", self.variables).join(name)).filter(|path| path.exists())
+    fn default_file(&self, name: &str) -> Option<PathBuf> {
+        Some(password::home_path(".postgresql", self.variables).join(name)).filter(|path| path.exists())
     }
 
     fn has_factory(&self, class: &str) -> bool {

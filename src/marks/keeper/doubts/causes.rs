@@ -33,7 +33,7 @@ pub(crate) enum ClosedSession {
     )]
     ByStoreFirst,
     #[error("the store may still work on a closed session, as upstream.after_close: in_doubt says")]
-    Distrusted,
+    InDoubtByConfig,
 }
 
 impl DoubtCauses {

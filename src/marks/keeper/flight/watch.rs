@@ -24,15 +24,15 @@ pub struct FlightWatch<'k> {
 
 impl<'k> FlightWatch<'k> {
     /// Turns this into the registration of a session, which doesn't count as a flight.
-    pub(in crate::marks::keeper) fn uncounted(mut self) -> FlightWatch<'k> {
+    pub(in crate::marks::keeper) fn for_session(mut self) -> FlightWatch<'k> {
         self.kind = WaiterKind::Session;
         self
     }
 
     /// Turns this into the registration of a flight that has committed early, but that the end of a graceful shutdown
     /// can still cut.
-    pub(crate) fn of_exposed(mut self) -> FlightWatch<'k> {
-        self.kind = WaiterKind::Exposed;
+    pub(crate) fn for_early_commit(mut self) -> FlightWatch<'k> {
+        self.kind = WaiterKind::CommittedEarly;
         self
     }
 
@@ -59,7 +59,7 @@ impl<'k> FlightWatch<'k> {
             // Check while holding the fence's lock. A raise shuts the fence and takes the wakers under the same lock,
             // so it can't happen between the check and the registration.
             let mut slot = fence.active();
-            let is_late = matches!(self.kind, WaiterKind::Uncommitted | WaiterKind::Exposed)
+            let is_late = matches!(self.kind, WaiterKind::Uncommitted | WaiterKind::CommittedEarly)
                 && self.keeper.is_some_and(|keeper| keeper.work.is_sealed());
             if is_late || !fence_ref.is_open() {
                 return Poll::Ready(());

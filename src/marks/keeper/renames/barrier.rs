@@ -138,7 +138,7 @@ impl<'k> RenameBarrier<'k> {
         }
         self.interrupt_at = Some(now + INTERRUPT_AGAIN_AFTER);
         let mut slot = self.old.active();
-        self.old.door.interrupt();
+        self.old.door.advance_generation();
         let wakers: Vec<Waker> = slot.iter_mut().flat_map(|active| active.take_wakers()).collect();
         drop(slot);
         wakers.into_iter().for_each(Waker::wake);

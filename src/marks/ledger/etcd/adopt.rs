@@ -11,7 +11,7 @@ use tokio::runtime::Runtime;
 
 use super::cluster::{EtcdCluster, EtcdResponse as _, keys_read};
 use super::floors::StoredFloors;
-use super::pages::{EtcdReadError, audit_trail, next_audit, scan};
+use super::pages::{EtcdReadError, audit_trail, next_audit_number, scan};
 use super::prefix_state::{PrefixState, read_unchecked, unchanged};
 use super::settings::EtcdLedgerSettings;
 use super::values::{self, IdentityValue, MarkerValue, format_cluster_id};
@@ -172,7 +172,7 @@ pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<Ado
         let owner_ttl = marker.value.owner_ttl().unwrap_or_default();
         let owner_ttl = owner_ttl.max(cluster.settings.owner_ttl);
         let unclean = MarkerValue::new(unclean, owner_ttl, &adopted.adoption, now);
-        let record = keys.audit(next_audit(&cluster).await?);
+        let record = keys.audit(next_audit_number(&cluster).await?);
         let mut writes = vec![
             TxnOp::put(keys.identity(), values::json(&adopted), None),
             TxnOp::put(keys.marker(), values::json(&unclean), None),
@@ -219,7 +219,7 @@ async fn read_in_either_mode(
         let found = prefix_state.marker.as_ref().map(|marker| marker.value.marker());
         return Ok((prefix_state, found));
     }
-    let (running, found) = all::others_running(cluster).await?;
+    let (running, found) = all::running_gates_and_marker(cluster).await?;
     prefix_state.owner = running.map(|names| format!("a group of active gates ({names})"));
     Ok((prefix_state, Some(found)))
 }

@@ -39,7 +39,7 @@ pub(super) struct EtcdCluster {
     /// Why the last request got no response. `None` if it got one.
     last_error: Mutex<Option<String>>,
     /// The length of the common key prefix in the last page of marks. The next page starts with a range of that width.
-    pub(super) shared_len: AtomicUsize,
+    pub(super) common_prefix_len: AtomicUsize,
 }
 
 /// The three parts of a transaction, kept apart so that [`EtcdCluster::write`] can append its stamp to each.
@@ -111,7 +111,7 @@ impl EtcdCluster {
             .map(|endpoint| EtcdMember::new(endpoint, &settings));
         let keys = PrefixKeys::below(&settings.prefix);
         EtcdCluster {
-            shared_len: AtomicUsize::new(0),
+            common_prefix_len: AtomicUsize::new(0),
             stamp_key: keys.stamp(&random_id()).into_bytes(),
             keys,
             members: members.collect(),
@@ -305,7 +305,7 @@ impl EtcdCluster {
         let origin = response.origin()?;
         KnownHistory::allows(before, origin).map_err(|why| self.report_foreign(at, why))?;
         self.history.lock().record_response(origin);
-        *self.members[at].foreign.lock() = false;
+        *self.members[at].is_foreign.lock() = false;
         Ok(response)
     }
 
@@ -326,7 +326,7 @@ impl EtcdCluster {
     /// Records that a member has another history, logs that once, and returns the matching error.
     pub(super) fn report_foreign(&self, at: usize, why: HistoryError) -> EtcdError {
         let member = &self.members[at];
-        if !std::mem::replace(&mut *member.foreign.lock(), true) {
+        if !std::mem::replace(&mut *member.is_foreign.lock(), true) {
             tracing::error!(
                 endpoint = member.endpoint,
                 "this member of etcd has another history than the known one, so its answers are ignored: {why}"

@@ -34,7 +34,7 @@ pub(super) struct KnownHistory {
     stamp: Option<Stamp>,
     /// Whether the known cluster has answered with a lower revision than before. This stays set if the revision
     /// grows past the known one again, because marks are still missing.
-    went_back: bool,
+    has_rolled_back: bool,
 }
 
 /// Whether the prefix can be trusted.
@@ -173,19 +173,19 @@ impl KnownHistory {
         }
         match allowed {
             Err(why) => HistoryTrust::Untrusted(why),
-            Ok(()) if self.went_back => HistoryTrust::Untrusted(HistoryError::WentBackEarlier),
+            Ok(()) if self.has_rolled_back => HistoryTrust::Untrusted(HistoryError::WentBackEarlier),
             Ok(()) => HistoryTrust::Known,
         }
     }
 
     /// Call this when no member answers from the known history. `response` is the origin of the last response.
     pub(super) fn distrust(&mut self, response: ResponseOrigin) {
-        self.went_back |= response.is_behind(self.latest);
+        self.has_rolled_back |= response.is_behind(self.latest);
     }
 
     /// Records that an accepted response has shown a key at a lower revision than before.
     pub(super) fn record_rollback(&mut self) {
-        self.went_back = true;
+        self.has_rolled_back = true;
     }
 
     /// Starts a new history at this response, because an operator has adopted the prefix.

@@ -16,7 +16,7 @@ pub(super) struct OwnerLeases {
     /// The lease with which this gate was last the owner, or has last tried to take over.
     own: Cell<Option<i64>>,
     /// The latest lease whose length was read from etcd.
-    measured: Cell<Option<i64>>,
+    last_read_lease: Cell<Option<i64>>,
     longest_observed: Cell<Duration>,
 }
 
@@ -43,12 +43,12 @@ impl OwnerLeases {
             // This gate could not revoke its old lease while etcd was unreachable, and a new leader of etcd has
             // renewed it. No gate could admit writes until it expires.
             revoke(cluster, lease).await;
-        } else if recorded.is_none() && self.measured.get() != Some(lease) {
-            self.measure(cluster, lease).await;
+        } else if recorded.is_none() && self.last_read_lease.get() != Some(lease) {
+            self.read_granted_ttl(cluster, lease).await;
         }
     }
 
-    async fn measure(&self, cluster: &EtcdCluster, lease: i64) {
+    async fn read_granted_ttl(&self, cluster: &EtcdCluster, lease: i64) {
         let response = cluster.request_unchecked(cluster.preferred(), DEADLINE, async |mut client| {
             client.lease_time_to_live(lease, None).await
         });
@@ -56,7 +56,7 @@ impl OwnerLeases {
             Ok(response) => {
                 let granted = Duration::from_secs(u64::try_from(response.granted_ttl()).unwrap_or(0));
                 self.longest_observed.set(self.longest_observed().max(granted));
-                self.measured.set(Some(lease));
+                self.last_read_lease.set(Some(lease));
             }
             Err(failure) => tracing::debug!(%failure, "the owner's lease could not be read; trying again"),
         }

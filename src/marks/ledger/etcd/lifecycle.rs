@@ -55,7 +55,7 @@ pub(super) struct AgentLifecycle {
     /// Whether this gate has read all marks once as a standby, to find out early that it can read them.
     pub(super) has_done_trial_read: Cell<bool>,
     /// Whether the latest term has ended because its renewals came too late.
-    pub(super) too_slow: Cell<bool>,
+    pub(super) renewals_were_late: Cell<bool>,
 }
 
 /// What the loop does after one poll of etcd.
@@ -72,7 +72,7 @@ enum NextStep {
 
 impl AgentLifecycle {
     pub(super) async fn run(self) {
-        let mut backoff = Backoff::new(POLL, POLL_MAX);
+        let mut backoff = Backoff::new(POLL_INTERVAL, POLL_INTERVAL_MAX);
         let mut stop = self.stop.clone();
         loop {
             let next = tokio::select! {
@@ -141,7 +141,7 @@ impl AgentLifecycle {
             // A gate that can't read the marks should fail at its start, and not when it has to take over.
             if !self.has_done_trial_read.replace(true)
                 && let Ok(Err(error)) = timeout(
-                    TRIAL_READ_MAX,
+                    TRIAL_READ_TIMEOUT,
                     all_marks(&self.cluster, prefix_state.origin.revision, |_| ()),
                 )
                 .await
@@ -149,9 +149,9 @@ impl AgentLifecycle {
                 return self.fatal(error);
             }
             backoff.reset();
-            return NextStep::Wait(Backoff::jittered(POLL));
+            return NextStep::Wait(Backoff::jittered(POLL_INTERVAL));
         }
-        if self.too_slow.take() {
+        if self.renewals_were_late.take() {
             return NextStep::Wait(ELECTION_BACKOFF);
         }
         match campaign(&self.cluster, &prefix_state, &self.leases).await {
@@ -159,7 +159,7 @@ impl AgentLifecycle {
                 backoff.reset();
                 NextStep::ServeAsOwner(Box::new(won))
             }
-            Ok(None) => NextStep::Wait(Backoff::jittered(POLL)),
+            Ok(None) => NextStep::Wait(Backoff::jittered(POLL_INTERVAL)),
             Err(failure) => {
                 self.cluster.record_unreachable(&failure);
                 NextStep::Wait(backoff.next())
@@ -197,10 +197,10 @@ impl AgentLifecycle {
                 backoff.reset();
                 next
             }
-            Err(RegisterError::Conflict) => NextStep::Wait(Backoff::jittered(POLL / 4)),
+            Err(RegisterError::Conflict) => NextStep::Wait(Backoff::jittered(POLL_INTERVAL / 4)),
             Err(RegisterError::Blocked(why)) => {
                 self.set_standby_reason(Some(why));
-                NextStep::Wait(Backoff::jittered(POLL))
+                NextStep::Wait(Backoff::jittered(POLL_INTERVAL))
             }
             Err(RegisterError::Failure(failure)) => {
                 self.cluster.record_unreachable(&failure);
@@ -248,7 +248,7 @@ impl AgentLifecycle {
         let notify = |change| self.report_validity_change(&announced, change);
         let exit = tokio::select! {
             exit = tasks.run(&mut queue, &notify) => Some(exit),
-            reason = term.lost_by(Box::pin(until_untrusted(&self.cluster))) => Some(WriterExit::Over(reason)),
+            reason = term.until_lost(Box::pin(until_untrusted(&self.cluster))) => Some(WriterExit::Over(reason)),
             () = stopped(&mut stop) => None,
         };
         let goes_on = exit.is_some_and(|exit| self.finish_term(exit, &term, true, queue));
@@ -332,7 +332,7 @@ impl AgentLifecycle {
         let renewal = LeaseRenewer {
             cluster: &self.cluster,
             term: &term,
-            too_slow: &self.too_slow,
+            renewals_were_late: &self.renewals_were_late,
         };
         let mut renewing = Box::pin(async {
             // Either branch ends the term, so the other one can be dropped.
@@ -384,7 +384,7 @@ impl AgentLifecycle {
                     self.report_validity_change(&announced, ValidityChange::Lapsed);
                 }
                 tokio::select! {
-                    reason = term.lost_by(&mut renewing) => WriterExit::Over(reason),
+                    reason = term.until_lost(&mut renewing) => WriterExit::Over(reason),
                     () = stopped(&mut stop) => {
                         let _known = marker.resign(false).await;
                         return false;
@@ -454,11 +454,11 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 }
 
 /// How often a standby polls for the owner.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest pause between two polls while etcd is unreachable or not trusted.
-const POLL_MAX: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// How long a gate lets other gates take over first, after its term has ended because its renewals came too late.
 /// Each other gate polls at least once in this time.
 const ELECTION_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout of a standby's trial read of the marks. If etcd is restored meanwhile, only the next poll notices.
-const TRIAL_READ_MAX: Duration = Duration::from_secs(300);
+const TRIAL_READ_TIMEOUT: Duration = Duration::from_secs(300);

@@ -20,12 +20,12 @@ pub(super) struct EtcdMember {
     connection: Mutex<Option<Arc<MemberConnection>>>,
     login: EtcdLogin,
     /// Whether this member was found to have another history (another cluster, or a restored copy). That is logged once.
-    pub(super) foreign: Mutex<bool>,
+    pub(super) is_foreign: Mutex<bool>,
 }
 
 struct MemberConnection {
     client: Client,
-    made_at: Instant,
+    created_at: Instant,
     has_answered: AtomicBool,
 }
 
@@ -41,7 +41,7 @@ impl EtcdMember {
             endpoint: endpoint.to_owned(),
             connection: Mutex::new(None),
             login: EtcdLogin::new(credentials),
-            foreign: Mutex::new(false),
+            is_foreign: Mutex::new(false),
         }
     }
 
@@ -95,7 +95,7 @@ impl EtcdMember {
         let client = etcd::client(&self.endpoint, tls.as_ref(), &self.login, tune).await;
         let connection = Arc::new(MemberConnection {
             client: client.map_err(|error| self.unreachable(&etcd::error_chain(&error)))?,
-            made_at: Instant::now(),
+            created_at: Instant::now(),
             has_answered: AtomicBool::new(false),
         });
         *self.connection.lock() = Some(Arc::clone(&connection));
@@ -117,7 +117,7 @@ impl EtcdMember {
 impl MemberConnection {
     /// Whether the handshakes may still be running. They can take longer than a request with a short deadline waits.
     fn is_opening(&self) -> bool {
-        !self.has_answered.load(Ordering::Relaxed) && self.made_at.elapsed() < DEADLINE
+        !self.has_answered.load(Ordering::Relaxed) && self.created_at.elapsed() < DEADLINE
     }
 }
 

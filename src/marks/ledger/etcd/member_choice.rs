@@ -69,7 +69,7 @@ pub(super) async fn prefer_quick_members(cluster: Arc<EtcdCluster>) {
         let present = cluster.preferred();
         let Some(own) = measure_latency(&cluster, present)
             .await
-            .filter(|own| *own > GAIN_MIN)
+            .filter(|own| *own > LATENCY_GAIN_MIN)
         else {
             leads = FasterStreaks::default();
             continue;
@@ -121,10 +121,10 @@ impl FasterStreaks {
         }
         self.rounds.resize(times.len(), 0);
         for (rounds, time) in self.rounds.iter_mut().zip(times) {
-            let leads = time.is_some_and(|time| 2 * time < own && time + GAIN_MIN < own);
+            let leads = time.is_some_and(|time| 2 * time < own && time + LATENCY_GAIN_MIN < own);
             *rounds = if leads { rounds.saturating_add(1) } else { 0 };
         }
-        let leaders = (0..times.len()).filter(|at| self.rounds[*at] >= ROUNDS);
+        let leaders = (0..times.len()).filter(|at| self.rounds[*at] >= FASTER_ROUNDS_MIN);
         let timed = leaders.filter_map(|at| Some((at, times[at]?)));
         timed.min_by_key(|(_, time)| *time)
     }
@@ -132,8 +132,8 @@ impl FasterStreaks {
 
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 /// How many rounds in a row a member must be faster. One slow response, as during an election, is no reason to switch.
-const ROUNDS: u8 = 4;
-const GAIN_MIN: Duration = Duration::from_millis(25);
+const FASTER_ROUNDS_MIN: u8 = 4;
+const LATENCY_GAIN_MIN: Duration = Duration::from_millis(25);
 
 #[cfg(test)]
 mod tests {

@@ -151,12 +151,12 @@ impl EtcdAgent {
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         events: UnboundedSender<OwnershipEvent>,
     ) -> Result<EtcdAgent, EtcdOpenError> {
-        EtcdAgent::start_as(false, None, settings, on_commit, events)
+        EtcdAgent::start_in_mode(false, None, settings, on_commit, events)
     }
 
     /// Like [`EtcdAgent::start`], for either mode. With `are_all_active`, this gate serves only after [`EtcdAgent::declare`].
     /// With `marks_id`, it writes nothing to a prefix that lacks this id.
-    pub(crate) fn start_as(
+    pub(crate) fn start_in_mode(
         are_all_active: bool,
         marks_id: Option<MarksId>,
         settings: EtcdLedgerSettings,
@@ -181,7 +181,7 @@ impl EtcdAgent {
             leases: OwnerLeases::default(),
             has_checked_versions: Cell::new(false),
             has_done_trial_read: Cell::new(false),
-            too_slow: Cell::new(false),
+            renewals_were_late: Cell::new(false),
         };
         let (metadata, serve_metadata) = metadata::open(Arc::clone(&cluster));
         let probe = Arc::<WriteProbe>::default();

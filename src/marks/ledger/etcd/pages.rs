@@ -149,7 +149,7 @@ impl<'c> SmallPages<'c> {
             }
             // The range is exhausted, so widen it. A large step makes etcd visit all later keys, but small steps
             // cost one request each.
-            let widening = 1 << (steps / STEPS_OF_A_SIZE);
+            let widening = 1 << (steps / WIDENINGS_PER_SIZE);
             self.shared
                 .truncate(self.shared.len().saturating_sub(widening).max(self.prefix_len));
             self.pages.ended = false;
@@ -251,7 +251,7 @@ pub(super) async fn all_marks(
 }
 
 /// All keys that start with `prefix`. The pages may be of different revisions.
-pub(super) async fn all_below(cluster: &EtcdCluster, prefix: &str) -> Result<Vec<KeyValue>, EtcdError> {
+pub(super) async fn all_with_prefix(cluster: &EtcdCluster, prefix: &str) -> Result<Vec<KeyValue>, EtcdError> {
     let range = (prefix.into(), prefix_range_end(prefix.as_bytes()));
     let mut pages = KeyPages::new(cluster, range, usize::MAX, 0);
     let mut found = Vec::new();
@@ -306,7 +306,7 @@ fn add_marks(found: &mut NamedMarks, page: &[KeyValue], keys: &PrefixKeys) -> Re
 async fn small_page(pages: KeyPages<'_>, prefix_len: usize) -> Result<Vec<KeyValue>, EtcdError> {
     let cluster = pages.cluster;
     let wanted = pages.wanted;
-    let mut pages = SmallPages::of(pages, prefix_len, cluster.shared_len.load(Relaxed));
+    let mut pages = SmallPages::of(pages, prefix_len, cluster.common_prefix_len.load(Relaxed));
     let mut found = Vec::new();
     let mut left = wanted;
     while left > 0
@@ -318,7 +318,7 @@ async fn small_page(pages: KeyPages<'_>, prefix_len: usize) -> Result<Vec<KeyVal
     }
     if let ([first, .., last], 0) = (&found[..], left) {
         cluster
-            .shared_len
+            .common_prefix_len
             .store(shared_len(first.key(), last.key()), Relaxed);
     }
     Ok(found)
@@ -331,7 +331,7 @@ pub(super) async fn audit_trail(
     revision: i64,
 ) -> Result<Vec<AuditEntry>, EtcdReadError> {
     // Read the whole trail from its beginning. Even for only the newest entries, etcd would read and sort all of them.
-    let mut pages = KeyPages::new(cluster, cluster.keys.audits(), usize::MAX, revision);
+    let mut pages = KeyPages::new(cluster, cluster.keys.audit_range(), usize::MAX, revision);
     let mut found = Vec::new();
     while let Some(page) = pages.next().await? {
         for kv in &page {
@@ -345,8 +345,8 @@ pub(super) async fn audit_trail(
 }
 
 /// The number that the next entry of the audit trail gets.
-pub(super) async fn next_audit(cluster: &EtcdCluster) -> Result<u64, EtcdError> {
-    let (start, end) = cluster.keys.audits();
+pub(super) async fn next_audit_number(cluster: &EtcdCluster) -> Result<u64, EtcdError> {
+    let (start, end) = cluster.keys.audit_range();
     let options = GetOptions::new()
         .with_range(end)
         .with_sort(SortTarget::Key, SortOrder::Descend)
@@ -366,7 +366,7 @@ const PAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// How long a member may work on one page. If a member hangs, the connection's pings detect that sooner.
 const LONG_DEADLINE: Duration = Duration::from_secs(300);
 /// A range is widened this many times by one byte of its keys, then as often by two bytes, then by four, and so on.
-const STEPS_OF_A_SIZE: usize = 16;
+const WIDENINGS_PER_SIZE: usize = 16;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 

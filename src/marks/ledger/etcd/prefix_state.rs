@@ -142,7 +142,7 @@ pub(super) async fn poll_quietly(cluster: &EtcdCluster) -> Result<(usize, Prefix
         let HistoryTrust::Untrusted(why) = judge(cluster, &before, &raw)? else {
             return Ok((at, raw.decode()?));
         };
-        if raw.origin.is_behind(before.latest()) && !has_gone_back(cluster, at).await {
+        if raw.origin.is_behind(before.latest()) && !was_restored(cluster, at).await {
             let endpoint = &cluster.settings.endpoints[at];
             unreachable = Some(EtcdError::Unreachable(format!(
                 "{endpoint}: it answers from an old state"
@@ -150,7 +150,7 @@ pub(super) async fn poll_quietly(cluster: &EtcdCluster) -> Result<(usize, Prefix
             continue;
         }
         cluster.report_foreign(at, why.clone());
-        disown_older_copy(cluster, at, &before, &raw).await;
+        record_restore(cluster, at, &before, &raw).await;
         untrusted = Some((why, raw.origin));
     }
     if let Some((why, origin)) = untrusted {
@@ -211,7 +211,7 @@ fn judge(
 
 /// Whether a member with a lower revision was restored. A stale read has a lower revision too, but a request through
 /// etcd's Raft log is never stale.
-async fn has_gone_back(cluster: &EtcdCluster, at: usize) -> bool {
+async fn was_restored(cluster: &EtcdCluster, at: usize) -> bool {
     matches!(
         cluster.catch_up_at(at, DEADLINE).await,
         Err(EtcdError::ForeignHistory(_))
@@ -221,7 +221,7 @@ async fn has_gone_back(cluster: &EtcdCluster, at: usize) -> bool {
 /// If this is the known prefix but it lacks the known stamp, records the restore in the key `identity`. Otherwise gates
 /// that never saw the stamp would serve, and so would this gate after a restart. If the write fails, the next poll
 /// repeats it.
-async fn disown_older_copy(cluster: &EtcdCluster, at: usize, before: &KnownHistory, raw: &RawPrefixState) {
+async fn record_restore(cluster: &EtcdCluster, at: usize, before: &KnownHistory, raw: &RawPrefixState) {
     if let Ok(Some(identity)) = raw.identity()
         && identity.value.cluster == values::format_cluster_id(raw.origin.cluster)
         && before.is_known_identity(&identity.value)

@@ -74,7 +74,7 @@ impl WriteProbe {
             let mut silence = self.silence.lock();
             self.is_silent.store(*silence >= limit, Ordering::Relaxed);
             *silence += TICK;
-            if *silence > OVERDUE {
+            if *silence > OVERDUE_AFTER {
                 let probe = Arc::clone(&self);
                 let cluster = Arc::clone(&cluster);
                 // The task ends within `DEADLINE`.
@@ -106,6 +106,6 @@ async fn write_nothing(cluster: &EtcdCluster, at: usize) -> Result<(), EtcdError
 
 const PAUSE: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(250);
-const OVERDUE: Duration = Duration::from_secs(2);
+const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 /// Long enough for one [`PAUSE`], and for the timeout of one member that hangs.
 const SILENCE_MAX: Duration = Duration::from_secs(4);

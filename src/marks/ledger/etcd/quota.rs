@@ -78,7 +78,7 @@ impl DatabaseSizes {
             self.0.lock().insert(at, space);
             match space.map(|space| (space.warning(), space.size, space.quota())) {
                 Some((Some(warning), size, quota))
-                    if warned_at.is_none_or(|at| at.elapsed() >= REPEAT_AFTER) =>
+                    if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) =>
                 {
                     tracing::warn!(endpoint, size, quota, "{warning}");
                     warned_at = Some(Instant::now());
@@ -185,5 +185,5 @@ const WARN_PERCENT: i64 = 80;
 const QUOTA_DEFAULT: i64 = 2 << 30;
 const PAUSE: Duration = Duration::from_secs(5);
 const SCRAPE_PAUSE: Duration = Duration::from_secs(30);
-const REPEAT_AFTER: Duration = Duration::from_secs(600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 const METRICS_BYTES_MAX: usize = 8 << 20;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::marks::ledger::{Mark, RaiseRecord};
 use crate::observe::events::{LastRaise, RaiseSource};
-use crate::observe::statement::{ClientStatement, readable};
+use crate::observe::statement::{ClientStatement, sanitize_for_display};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct RaiserValue {
@@ -59,7 +59,7 @@ impl RaiserValue {
                 by,
                 at_ms: self.at_ms,
             },
-            gate: self.gate.as_deref().and_then(readable).map(Arc::from),
+            gate: self.gate.as_deref().and_then(sanitize_for_display).map(Arc::from),
             statement: ClientStatement::of(says, says_lock, login),
         })
     }

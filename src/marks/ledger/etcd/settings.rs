@@ -94,7 +94,7 @@ impl EtcdLedgerSettings {
 
     /// The timeout of one renewal of the lease. It is short enough for several attempts within one lease.
     pub(super) fn renewal_deadline(&self) -> Duration {
-        (self.owner_ttl / 6).clamp(RENEWAL_MIN, DEADLINE)
+        (self.owner_ttl / 6).clamp(RENEWAL_TIMEOUT_MIN, DEADLINE)
     }
 
     /// The backoff after a failed renewal. It is short enough for several attempts within one lease.
@@ -127,7 +127,7 @@ impl EtcdTls {
 
 /// The shortest lease. etcd lengthens leases that are too short for its election timeout.
 const TTL_MIN: Duration = Duration::from_secs(2);
-const RENEWAL_MIN: Duration = Duration::from_millis(300);
+const RENEWAL_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How long a member may take for one request before the next member is tried.

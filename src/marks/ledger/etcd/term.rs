@@ -141,7 +141,7 @@ impl OwnerTerm {
     pub(super) fn end(&self, reason: &str) {
         let mut end_reason = self.end_reason.lock();
         end_reason.get_or_insert_with(|| reason.to_owned());
-        self.withdraw();
+        self.revoke_validity();
     }
 
     /// Installs the watchdog. Call this once, before the first request of this term.
@@ -156,7 +156,7 @@ impl OwnerTerm {
     /// Awaits `renewing`, and returns the reason why it has ended. If a graceful stop has ended the term first, this
     /// never returns. That stop deletes the key that renewals check, so `renewing` fails. Returning then would cancel
     /// the stop before etcd has answered.
-    pub(super) async fn lost_by(&self, renewing: impl Future<Output = String>) -> String {
+    pub(super) async fn until_lost(&self, renewing: impl Future<Output = String>) -> String {
         let reason = renewing.await;
         if self.end_reason().is_some() {
             std::future::pending::<()>().await;
@@ -177,11 +177,11 @@ impl OwnerTerm {
 
     fn expire(&self) {
         let _no_change = self.end_reason.lock();
-        self.withdraw();
+        self.revoke_validity();
     }
 
     /// Forbids fenced bytes. The caller must hold the mutex `end_reason`.
-    fn withdraw(&self) {
+    fn revoke_validity(&self) {
         self.valid_until.store(0, Ordering::Release);
         if let Some(watchdog) = self.watchdog.get() {
             watchdog.stop();
@@ -244,7 +244,7 @@ pub(super) struct LeaseRenewer<'t> {
     pub(super) cluster: &'t EtcdCluster,
     pub(super) term: &'t OwnerTerm,
     /// Set if the term ends because its renewals come too late.
-    pub(super) too_slow: &'t Cell<bool>,
+    pub(super) renewals_were_late: &'t Cell<bool>,
 }
 
 /// Why a renewal failed.
@@ -267,7 +267,7 @@ impl LeaseRenewer<'_> {
         let mut pause = self.cluster.settings.renewal_pauses();
         let mut cursor = MemberCursor::new(self.cluster);
         let mut wait = owner_ttl / 3;
-        let mut chances = LAST_CHANCES;
+        let mut chances = LATE_RENEWALS_MAX;
         loop {
             monitor.while_checking(tokio::time::sleep(wait)).await;
             let is_long_expired = boot_now().since(monitor.validity.until()) > owner_ttl / 2;
@@ -295,13 +295,13 @@ impl LeaseRenewer<'_> {
                     monitor.renewed(sent_at, ttl);
                     cursor.prefer_current();
                     pause.reset();
-                    chances = LAST_CHANCES;
+                    chances = LATE_RENEWALS_MAX;
                     self.term.is_long_expired.store(false, Ordering::Relaxed);
                     wait = (owner_ttl.min(ttl) / 3).saturating_sub(boot_now().since(sent_at));
                 }
                 Err(RenewalError::Over(reason)) => return reason,
                 Err(RenewalError::Failure(failure)) if chances == 0 => {
-                    self.too_slow.set(true);
+                    self.renewals_were_late.set(true);
                     return format!("its lease could not be renewed in time: {failure}");
                 }
                 Err(RenewalError::Failure(failure)) => {
@@ -373,7 +373,7 @@ impl LeaseRenewer<'_> {
 /// The longest time until the gate notices that the validity has expired while the machine was suspended.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Long after the expiry, the gate ends its term after this many renewals that fail although etcd answers.
-const LAST_CHANCES: u8 = 3;
+const LATE_RENEWALS_MAX: u8 = 3;
 
 #[cfg(test)]
 mod tests {

@@ -97,7 +97,7 @@ impl PrefixKeys {
     }
 
     /// The range of keys that holds the audit trail: its start, and the key after its end.
-    pub fn audits(&self) -> (Vec<u8>, Vec<u8>) {
+    pub fn audit_range(&self) -> (Vec<u8>, Vec<u8>) {
         let start = format!("{}audit/", self.prefix).into_bytes();
         let end = prefix_range_end(&start);
         (start, end)

@@ -11,7 +11,7 @@ impl CompactionPolicy {
     /// Whether most of a file with `len` bytes and this many marks is unused, and a copy would not take long.
     pub(super) fn should_compact(&self, len: u64, marks: u64) -> bool {
         let needed = marks
-            .saturating_add(SPARE_MARKS)
+            .saturating_add(MARKS_HEADROOM)
             .saturating_mul(self.bytes_per_mark.max(BYTES_PER_MARK_MIN));
         marks <= COPIED_MARKS_MAX && len / 4 > needed
     }
@@ -19,13 +19,13 @@ impl CompactionPolicy {
     /// Records the file's size after a copy, or after a failed attempt. Otherwise marks with long names would cause
     /// one copy after the other.
     pub(super) fn record_size(&mut self, len: u64, marks: u64) {
-        self.bytes_per_mark = len / marks.saturating_add(SPARE_MARKS);
+        self.bytes_per_mark = len / marks.saturating_add(MARKS_HEADROOM);
     }
 }
 
 const BYTES_PER_MARK_MIN: u64 = 128;
 /// Is added to the number of marks, so that a file of up to 4 MiB is never copied.
-const SPARE_MARKS: u64 = 8192;
+const MARKS_HEADROOM: u64 = 8192;
 /// A file with more marks is never copied, because new lock holders have to wait during a copy.
 const COPIED_MARKS_MAX: u64 = 250_000;
 

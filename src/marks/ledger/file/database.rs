@@ -94,7 +94,7 @@ impl MarksDatabase {
         on_mark: &mut dyn FnMut(&str, Mark),
     ) -> Result<(MarksDatabase, HeadRecord), MarksFileError> {
         let witness = disk.header()?.witness;
-        let database = attach(&disk, backend)?;
+        let database = open_redb(&disk, backend)?;
         let store = MarksDatabase { database, disk };
         match call_redb(&store.disk, || verify_all(&store.database, witness, on_mark)) {
             Ok(head) => Ok((store, head)),
@@ -155,7 +155,7 @@ impl MarksDatabase {
             next.sequence += 1;
             apply(&txn, &mut next, changes)?;
             if let Some(change) = of_floors {
-                self.disk.allow_floors()?;
+                self.disk.upgrade_format_for_floors()?;
                 apply_floors(&txn, &mut next, &self.floors(head)?, change)?;
             }
             journal::write(&txn, &mut next, edit)?;
@@ -257,14 +257,14 @@ impl MarksDatabase {
         fill: impl FnOnce(&WriteTransaction) -> Result<(), MarksFileError>,
     ) -> Result<MarksDatabase, MarksFileError> {
         let disk = MarksFile::create(path)?;
-        let database = attach(&disk, disk.clone())?;
+        let database = open_redb(&disk, disk.clone())?;
         let store = MarksDatabase { database, disk };
         call_redb(&store.disk, || {
             let txn = store.database.begin_write()?;
             drop((txn.open_table(MARKS)?, txn.open_table(AUDITS)?));
             fill(&txn)?;
             if head.floors.is_some() {
-                store.disk.allow_floors()?;
+                store.disk.upgrade_format_for_floors()?;
                 put_floors(&txn, floors)?;
             }
             put_head(&txn, head)?;
@@ -426,7 +426,7 @@ fn read_all(
     )))
 }
 
-fn attach(disk: &MarksFile, backend: impl StorageBackend) -> Result<Database, MarksFileError> {
+fn open_redb(disk: &MarksFile, backend: impl StorageBackend) -> Result<Database, MarksFileError> {
     call_redb(disk, || {
         let mut builder = Database::builder();
         builder

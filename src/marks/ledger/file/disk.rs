@@ -67,7 +67,7 @@ pub(super) struct PageMarker {
 impl PageMarker {
     /// Whether this value declares the journal. Such a value says nothing about how a run has ended.
     pub(super) fn is_declaration(self) -> bool {
-        self.sequence == DECLARATION
+        self.sequence == DECLARATION_SEQUENCE
     }
 
     /// Whether this value declares the journal for a head record with this `settle_ms`.
@@ -81,8 +81,8 @@ impl MarksFile {
     pub(super) fn create(path: &Path) -> Result<MarksFile, MarksFileError> {
         let disk = MarksFile::locked(path, OpenOptions::new().create_new(true), "create it")?;
         let mut page = vec![0; PAGE];
-        page[..TITLE].copy_from_slice(&header_bytes(VERSION));
-        for slot in SLOTS {
+        page[..HEADER_LEN].copy_from_slice(&header_bytes(VERSION));
+        for slot in WITNESS_OFFSETS {
             page[slot..slot + 16].copy_from_slice(&sealed_numbers(KIND_WITNESS, [0]));
         }
         disk.write_page(0, &page)?;
@@ -156,12 +156,12 @@ impl MarksFile {
     }
 
     /// Durably gives the file the format that versions without floors refuse.
-    pub(super) fn allow_floors(&self) -> Result<(), MarksFileError> {
+    pub(super) fn upgrade_format_for_floors(&self) -> Result<(), MarksFileError> {
         if self.has_floors() {
             return Ok(());
         }
         if self.marker().is_none() {
-            self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?;
+            self.write_page(MARKER_OFFSET, &sealed_numbers(KIND_NO_MARKER, [0]))?;
             self.sync()?;
         }
         self.write_page(0, &header_bytes(VERSION_FLOORS))?;
@@ -176,7 +176,7 @@ impl MarksFile {
 
     /// Writes the witness: the commit with this number is durable and will be acknowledged.
     pub(super) fn write_witness(&self, sequence: u64) -> Result<(), MarksFileError> {
-        let slot = SLOTS[(sequence % 2) as usize];
+        let slot = WITNESS_OFFSETS[(sequence % 2) as usize];
         self.write_page(slot, &sealed_numbers(KIND_WITNESS, [sequence]))?;
         if self.marker().is_some_and(|marker| !marker.is_declaration()) {
             // The commit's head record has the run's marker, so the marker in our page is obsolete.
@@ -202,7 +202,7 @@ impl MarksFile {
     /// head record's. Every version has to overwrite or clear such a marker before it admits a write.
     pub(super) fn declare(&self, settle_ms: u64) -> Result<(), MarksFileError> {
         let marker = PageMarker {
-            sequence: DECLARATION,
+            sequence: DECLARATION_SEQUENCE,
             settle_ms: settle_ms.saturating_add(1),
         };
         match self.marker() == Some(marker) {
@@ -212,7 +212,7 @@ impl MarksFile {
     }
 
     /// Removes the declaration of the journal, if there is one. This reaches the disk with a later fsync.
-    pub(super) fn undeclare(&self) -> Result<(), MarksFileError> {
+    pub(super) fn revoke_declaration(&self) -> Result<(), MarksFileError> {
         match self.marker().is_some_and(PageMarker::is_declaration) {
             true => self.clear_marker(),
             false => Ok(()),
@@ -227,7 +227,7 @@ impl MarksFile {
 
     /// Makes all writes so far durable.
     pub(super) fn sync(&self) -> Result<(), MarksFileError> {
-        self.usable()?;
+        self.check_not_poisoned()?;
         self.poison_on_error(self.0.file.sync_data(), "fsync")
     }
 
@@ -247,7 +247,7 @@ impl MarksFile {
 
     fn set_marker(&self, marker: PageMarker) -> Result<(), MarksFileError> {
         let numbers = [marker.sequence, marker.settle_ms];
-        self.write_page(MARKER, &sealed_numbers(KIND_MARKER, numbers))?;
+        self.write_page(MARKER_OFFSET, &sealed_numbers(KIND_MARKER, numbers))?;
         if !self.has_floors() && self.marker().is_none() {
             // The marker must be on the disk before the header says that it is there.
             self.sync()?;
@@ -259,7 +259,7 @@ impl MarksFile {
 
     fn clear_marker(&self) -> Result<(), MarksFileError> {
         match self.has_floors() {
-            true => self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?,
+            true => self.write_page(MARKER_OFFSET, &sealed_numbers(KIND_NO_MARKER, [0]))?,
             false => self.write_page(0, &header_bytes(VERSION))?,
         }
         *self.0.marker.lock() = None;
@@ -267,11 +267,11 @@ impl MarksFile {
     }
 
     fn write_page(&self, at: usize, bytes: &[u8]) -> Result<(), MarksFileError> {
-        self.usable()?;
+        self.check_not_poisoned()?;
         self.poison_on_error(self.0.file.write_all_at(bytes, at as u64), "write")
     }
 
-    fn usable(&self) -> Result<(), MarksFileError> {
+    fn check_not_poisoned(&self) -> Result<(), MarksFileError> {
         self.fault().map_or(Ok(()), Err)
     }
 
@@ -323,7 +323,7 @@ impl StorageBackend for MarksFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.usable()?;
+        self.check_not_poisoned()?;
         let result = file_offset(len).and_then(|len| self.0.file.set_len(len));
         Ok(self.poison_on_error(result, "resize")?)
     }
@@ -333,7 +333,7 @@ impl StorageBackend for MarksFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.usable()?;
+        self.check_not_poisoned()?;
         let result = file_offset(offset).and_then(|at| self.0.file.write_all_at(data, at));
         Ok(self.poison_on_error(result, "write")?)
     }
@@ -356,15 +356,15 @@ fn read_page(page: &[u8]) -> Result<FirstPage, MarksFileError> {
     if !page.starts_with(MAGIC) {
         return Err(MarksFileError::damaged("it does not begin like a file of marks"));
     }
-    let (header, _) = unseal(KIND_TITLE, b"", &page[..TITLE])
+    let (header, _) = unseal(KIND_TITLE, b"", &page[..HEADER_LEN])
         .map_err(|_| MarksFileError::damaged("its title's checksum does not match"))?;
     let version = header.last_chunk().expect("the title ends with the version");
     let version = u32::from_le_bytes(*version);
     let marker = match version {
         VERSION => None,
-        VERSION_FLOORS if read_numbers(KIND_NO_MARKER, &page[MARKER..]) == Some([0]) => None,
+        VERSION_FLOORS if read_numbers(KIND_NO_MARKER, &page[MARKER_OFFSET..]) == Some([0]) => None,
         VERSION_MARKED | VERSION_FLOORS => {
-            let [sequence, settle_ms] = read_numbers(KIND_MARKER, &page[MARKER..])
+            let [sequence, settle_ms] = read_numbers(KIND_MARKER, &page[MARKER_OFFSET..])
                 .ok_or_else(|| MarksFileError::damaged("its marker's checksum does not match"))?;
             Some(PageMarker { sequence, settle_ms })
         }
@@ -372,7 +372,7 @@ fn read_page(page: &[u8]) -> Result<FirstPage, MarksFileError> {
     };
     // One copy of the witness may be half written. Commits write the two copies in turn, so the other copy is from
     // the commit before.
-    let witness = SLOTS
+    let witness = WITNESS_OFFSETS
         .iter()
         .filter_map(|slot| read_numbers(KIND_WITNESS, &page[*slot..]))
         .map(|[sequence]| sequence)
@@ -411,13 +411,13 @@ const VERSION_MARKED: u32 = 2;
 /// The format of a file that may have floors. A version that ignored them would admit stale tokens.
 pub(super) const VERSION_FLOORS: u32 = 3;
 /// The length of the header: magic, version, checksum.
-const TITLE: usize = MAGIC.len() + 4 + 8;
+const HEADER_LEN: usize = MAGIC.len() + 4 + 8;
 /// The offsets of the two copies of the witness, each in its own sector.
-const SLOTS: [usize; 2] = [512, 1024];
+const WITNESS_OFFSETS: [usize; 2] = [512, 1024];
 /// The offset of the marker's slot, in its own sector.
-const MARKER: usize = 1536;
+const MARKER_OFFSET: usize = 1536;
 /// The commit number that turns a marker into a declaration. Older versions see a marker that no commit has replaced.
-const DECLARATION: u64 = u64::MAX;
+const DECLARATION_SEQUENCE: u64 = u64::MAX;
 const KIND_TITLE: u8 = 11;
 const KIND_WITNESS: u8 = 12;
 const KIND_MARKER: u8 = 13;

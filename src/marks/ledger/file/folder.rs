@@ -28,7 +28,7 @@ impl LockedFolder {
     /// does no harm.
     pub(super) fn lock(path: &Path) -> Result<LockedFolder, FileOpenError> {
         let io = |e: io::Error| MarksFileError::from_write("prepare the folder", &e).into_open_error(path);
-        make_durably(path).map_err(io)?;
+        create_dir_durably(path).map_err(io)?;
         warn_if_remote(path);
         let file = path.join(LOCK);
         let lock = OpenOptions::new()
@@ -217,7 +217,7 @@ fn check_in_place(path: &Path, open: io::Result<Metadata>) -> Result<(), MarksFi
 }
 
 /// Like [`fs::create_dir_all`], but durable.
-fn make_durably(path: &Path) -> io::Result<()> {
+fn create_dir_durably(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -225,7 +225,7 @@ fn make_durably(path: &Path) -> io::Result<()> {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    make_durably(parent)?;
+    create_dir_durably(parent)?;
     match fs::create_dir(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
         _ => File::open(parent)?.sync_all(),
@@ -233,7 +233,7 @@ fn make_durably(path: &Path) -> io::Result<()> {
 }
 
 fn warn_if_remote(path: &Path) {
-    if let Some(kind) = remote_kind(path) {
+    if let Some(kind) = remote_file_system(path) {
         tracing::warn!(
             folder = %path.display(),
             kind,
@@ -242,7 +242,7 @@ fn warn_if_remote(path: &Path) {
     }
 }
 
-fn remote_kind(path: &Path) -> Option<&'static str> {
+fn remote_file_system(path: &Path) -> Option<&'static str> {
     // The field has another width on other targets.
     #[allow(clippy::unnecessary_cast)]
     let magic = rustix::fs::statfs(path).ok()?.f_type as i64 & 0xffff_ffff;

@@ -65,7 +65,7 @@ pub(super) fn write(
         let sealed = seal(KIND_ENTRY, &next.sequence.to_be_bytes(), entry.0.clone());
         txn.open_table(JOURNAL)?
             .insert(next.sequence, sealed.bytes.as_slice())?;
-        next.journal = Some(summed(next.journal, sealed.hash));
+        next.journal = Some(add_to_checksum(next.journal, sealed.hash));
     }
     Ok(())
 }
@@ -104,7 +104,7 @@ pub(super) fn read(
             .ok()
             .filter(|(body, _)| add(&mut leftovers, body).is_some())
         {
-            Some((_, hash)) => sum = Some(summed(sum, hash)),
+            Some((_, hash)) => sum = Some(add_to_checksum(sum, hash)),
             None => is_whole = false,
         }
     }
@@ -135,7 +135,7 @@ fn add(leftovers: &mut UncleanRunRecord, body: &[u8]) -> Option<()> {
     Some(())
 }
 
-fn summed(sum: Option<u64>, hash: u128) -> u64 {
+fn add_to_checksum(sum: Option<u64>, hash: u128) -> u64 {
     sum.unwrap_or_default().wrapping_add((hash >> 64) as u64)
 }
 

@@ -105,7 +105,9 @@ impl JournalState {
     pub(super) fn apply(&mut self, event: JournalEvent, now: Instant) {
         match event {
             JournalEvent::Begin => self.must_rewrite |= !std::mem::replace(&mut self.has_begun, true),
-            JournalEvent::RecordReaches(reaches) => self.must_rewrite |= add_new(&mut self.reaches, reaches),
+            JournalEvent::RecordReaches(reaches) => {
+                self.must_rewrite |= add_missing_reaches(&mut self.reaches, reaches)
+            }
             JournalEvent::Record(number, session) => {
                 self.sessions.insert(number, session.into());
                 self.new_sessions.push(number);
@@ -204,7 +206,7 @@ impl JournalState {
     }
 
     /// Whether the stores that this run writes to are recorded, or the run has used nothing yet.
-    fn is_described(&self) -> bool {
+    fn has_recorded_stores(&self) -> bool {
         !self.reaches.is_empty() || self.used.is_empty() && !self.overflows()
     }
 
@@ -212,7 +214,8 @@ impl JournalState {
         let leftovers = self.leftovers.as_ref();
         let fields = JournalEntryFields {
             are_all_used: self.overflows() || leftovers.is_some_and(|leftovers| leftovers.used.is_none()),
-            is_complete: self.is_described() && leftovers.is_none_or(|leftovers| leftovers.is_complete),
+            is_complete: self.has_recorded_stores()
+                && leftovers.is_none_or(|leftovers| leftovers.is_complete),
             reaches: (leftovers.iter().flat_map(|leftovers| &leftovers.reaches))
                 .chain(&self.reaches)
                 .collect(),
@@ -233,7 +236,7 @@ impl JournalState {
         let sessions = self.new_sessions.iter();
         let fields = JournalEntryFields {
             are_all_used: false,
-            is_complete: self.is_described(),
+            is_complete: self.has_recorded_stores(),
             reaches: Vec::new(),
             sessions: sessions.filter_map(|number| self.sessions.get(number)).collect(),
         };
@@ -245,16 +248,19 @@ impl JournalState {
 fn bounded(mut leftovers: UncleanRunRecord) -> UncleanRunRecord {
     leftovers.used.take_if(|used| used.len() > 2 * USED_MAX);
     for reach in std::mem::take(&mut leftovers.reaches) {
-        add_new(&mut leftovers.reaches, [reach]);
+        add_missing_reaches(&mut leftovers.reaches, [reach]);
     }
-    let oldest = leftovers.sessions.len().saturating_sub(LEFT_SESSIONS_MAX);
+    let oldest = leftovers.sessions.len().saturating_sub(LEFTOVER_SESSIONS_MAX);
     leftovers.sessions.drain(..oldest);
     leftovers.is_complete &= oldest == 0;
     leftovers
 }
 
 /// Adds the stores that `known` lacks. Returns false if there were none.
-fn add_new(known: &mut Vec<UpstreamReach>, reaches: impl IntoIterator<Item = UpstreamReach>) -> bool {
+fn add_missing_reaches(
+    known: &mut Vec<UpstreamReach>,
+    reaches: impl IntoIterator<Item = UpstreamReach>,
+) -> bool {
     let before = known.len();
     for reach in reaches {
         if !known.contains(&reach) {
@@ -270,7 +276,7 @@ pub(super) const USED_MAX: usize = 8192;
 const JOIN_COMMIT_INTERVAL: Duration = Duration::from_micros(31_250);
 pub(super) const JOIN_BURST: u32 = 512;
 const OVERFLOW_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-const LEFT_SESSIONS_MAX: usize = 65_536;
+const LEFTOVER_SESSIONS_MAX: usize = 65_536;
 pub(super) const DELAY_MIN: Duration = Duration::from_secs(1);
 /// The longest delay between retries. Each failed commit makes the writer read the whole database again.
 const DELAY_MAX: Duration = Duration::from_secs(30);

@@ -99,8 +99,8 @@ impl FileWriter {
             self.cover_of_journal()
         } else {
             self.journal.record_failure(Instant::now());
-            self.is_revoked = self.is_revoked || !waiting.is_empty() && self.revoke();
-            if self.is_revoked {
+            self.is_journal_revoked = self.is_journal_revoked || !waiting.is_empty() && self.revoke();
+            if self.is_journal_revoked {
                 CrashCover::Everything
             } else {
                 CrashCover::Nothing

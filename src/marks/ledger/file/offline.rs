@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::create_if_new;
 use super::database::MarksDatabase;
 use super::disk::{MarksFile, VERSION, VERSION_FLOORS};
 use super::error::{FileOpenError, MarksFileError};
 use super::folder::LockedFolder;
 use super::journal::JournalEdit;
-use super::make_if_never_made;
 use super::record::HeadRecord;
 use crate::marks::ledger::{
     FloorChange, Floors, LedgerContents, LedgerSnapshot, Mark, MarkChange, RunMarker,
@@ -67,7 +67,7 @@ impl OfflineLedger {
     pub(crate) fn open_with_snapshot(path: &Path) -> Result<(OfflineLedger, LedgerSnapshot), FileOpenError> {
         let mut folder = LockedFolder::lock(path)?;
         let file = folder.marks();
-        make_if_never_made(&folder)?;
+        create_if_new(&folder)?;
         let opened = contents(|on_mark| {
             let opened = MarksDatabase::open(&file, on_mark)?;
             folder.mark_initialised()?;
@@ -106,7 +106,7 @@ impl OfflineLedger {
         let result = match store.commit(&head, changes, of_floors.as_ref(), &JournalEdit::Keep) {
             Ok(_) => store
                 .disk()
-                .undeclare()
+                .revoke_declaration()
                 .and(folder.check_in_place(&store.disk()))
                 .and(store.close()),
             Err(unfinished) => {

@@ -24,7 +24,7 @@ struct OverlayChanges {
     /// The length that the file would have after the changes.
     len: u64,
     /// How many bytes of the real file are still visible. The rest was truncated.
-    kept: u64,
+    visible_file_len: u64,
     /// The changed pages, which replace those of the file.
     pages: HashMap<u64, OverlayPage>,
 }
@@ -38,7 +38,7 @@ impl MemoryOverlay {
             .map_err(|e| MarksFileError::from_read("read its size", &e))?;
         let changes = Mutex::new(OverlayChanges {
             len,
-            kept: len,
+            visible_file_len: len,
             pages: HashMap::new(),
         });
         Ok(MemoryOverlay { disk, changes })
@@ -50,7 +50,7 @@ impl MemoryOverlay {
         }
         let mut page = Box::new([0; PAGE]);
         let start = number * PAGE as u64;
-        let of_the_file = changes.kept.saturating_sub(start).min(PAGE as u64) as usize;
+        let of_the_file = changes.visible_file_len.saturating_sub(start).min(PAGE as u64) as usize;
         self.disk.read(start, &mut page[..of_the_file])?;
         Ok(page)
     }
@@ -63,7 +63,7 @@ impl StorageBackend for MemoryOverlay {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let changes = self.changes.lock();
-        within(offset, out.len(), changes.len)?;
+        check_bounds(offset, out.len(), changes.len)?;
         for (number, at, piece) in pieces(offset, out.len()) {
             let page = self.page(&changes, number)?;
             out[piece.clone()].copy_from_slice(&page[at..at + piece.len()]);
@@ -76,7 +76,7 @@ impl StorageBackend for MemoryOverlay {
         let last = len / PAGE as u64;
         let used = (len % PAGE as u64) as usize;
         if len < changes.len {
-            changes.kept = changes.kept.min(len);
+            changes.visible_file_len = changes.visible_file_len.min(len);
             changes.pages.retain(|number, _| number * (PAGE as u64) < len);
             // When the file grows again, the truncated part must read as zeros.
             if let Some(page) = changes.pages.get_mut(&last) {
@@ -93,7 +93,7 @@ impl StorageBackend for MemoryOverlay {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut changes = self.changes.lock();
-        within(offset, data.len(), changes.len)?;
+        check_bounds(offset, data.len(), changes.len)?;
         for (number, at, piece) in pieces(offset, data.len()) {
             let mut page = self.page(&changes, number)?;
             page[at..at + piece.len()].copy_from_slice(&data[piece]);
@@ -103,7 +103,7 @@ impl StorageBackend for MemoryOverlay {
     }
 }
 
-fn within(offset: u64, len: usize, end: u64) -> io::Result<()> {
+fn check_bounds(offset: u64, len: usize, end: u64) -> io::Result<()> {
     match offset.checked_add(len as u64) {
         Some(last) if last <= end => Ok(()),
         Some(_) | None => Err(io::ErrorKind::UnexpectedEof.into()),

@@ -17,7 +17,7 @@ use crate::marks::ledger::{CommitCallback, LedgerError, SessionRecorder, UsageRe
 
 impl FileLedger {
     /// Starts to record the resources in use. From now on the caller must report (*join*) a resource before it uses it.
-    pub(super) fn begin_record(&self) {
+    pub(super) fn start_recording(&self) {
         let has_begun = &self.shared.inbox.has_begun;
         if !has_begun.load(Ordering::Acquire) {
             self.post(JournalEvent::Begin, None);

@@ -91,7 +91,7 @@ pub(super) struct FileWriter {
     /// When to take the journal's events that no caller waits for.
     pub(super) events_due: Option<Instant>,
     /// Whether it is durable that the next start won't trust the journal.
-    pub(super) is_revoked: bool,
+    pub(super) is_journal_revoked: bool,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
 }
 
@@ -131,7 +131,7 @@ impl FileWriter {
                     }
                 }
                 Some(FileJob::Settle(wait, reply)) => {
-                    let _ = reply.send(self.set_settle(wait));
+                    let _ = reply.send(self.set_settle_after(wait));
                 }
                 Some(FileJob::Close(clean, reply)) => {
                     let _ = reply.send(self.close(clean));
@@ -250,7 +250,7 @@ impl FileWriter {
         self.compaction.record_size(size(&self.disk), marks);
     }
 
-    fn set_settle(&mut self, settle_after: Duration) -> Result<(), LedgerError> {
+    fn set_settle_after(&mut self, settle_after: Duration) -> Result<(), LedgerError> {
         let marker = RunMarker {
             settle_after,
             ..self.marker
@@ -332,7 +332,7 @@ impl FileWriter {
             // Checked again after the fsync: if the files were moved meanwhile, the next start won't find this
             // commit.
             let in_place = self.folder.check_in_place(&self.disk);
-            self.is_revoked &= in_place.is_err();
+            self.is_journal_revoked &= in_place.is_err();
             let declared = in_place
                 .and_then(|()| declare(&mut self.folder, &self.disk, &next, self.journal.has_begun()));
             FailedCommit::after(next, declared)
@@ -461,7 +461,7 @@ pub(super) fn declare(
     folder.set_journal_flag(counts);
     match counts {
         true => disk.declare(head.settle_ms),
-        false => disk.undeclare(),
+        false => disk.revoke_declaration(),
     }
 }
 

@@ -176,7 +176,7 @@ impl TrafficRecorder {
                 let new = || TrafficCount::new(kind, client);
                 table
                     .kinds
-                    .touch_and(key, share, new, |lost| table.left_out += lost.count)
+                    .touch_with_on_evict(key, share, new, |lost| table.left_out += lost.count)
             }
         };
         counted.count += 1;

@@ -136,7 +136,7 @@ impl ListenerTraffic {
     /// Merges equal entries, sorts the kinds, and leaves out those beyond the limit.
     pub(super) fn merge_equal_entries(&mut self) {
         self.kinds.sort_by(|a, b| a.identity().cmp(&b.identity()));
-        self.kinds.dedup_by(|later, first| first.absorb(later));
+        self.kinds.dedup_by(|later, first| first.merge_if_same(later));
         self.kinds.sort_by_key(|kind| {
             (
                 !kind.blocks_enforcing(),
@@ -149,7 +149,7 @@ impl ListenerTraffic {
             self.left_out = self.left_out.saturating_add(lost.count);
         }
         self.resources.sort_by(|a, b| a.identity().cmp(&b.identity()));
-        self.resources.dedup_by(|later, first| first.absorb(later));
+        self.resources.dedup_by(|later, first| first.merge_if_same(later));
     }
 }
 
@@ -182,7 +182,7 @@ impl KindOfRequest {
     }
 
     /// Adds the count of `other`, if that is the same kind.
-    fn absorb(&mut self, other: &KindOfRequest) -> bool {
+    fn merge_if_same(&mut self, other: &KindOfRequest) -> bool {
         if self.identity() != other.identity() {
             return false;
         }
@@ -226,7 +226,7 @@ impl SimilarNames {
     }
 
     /// Adds the names of `other`, if they have the same form.
-    fn absorb(&mut self, other: &SimilarNames) -> bool {
+    fn merge_if_same(&mut self, other: &SimilarNames) -> bool {
         if self.identity() != other.identity() {
             return false;
         }

@@ -35,7 +35,7 @@ pub(super) fn method<'b>(
         return Ok(None);
     }
     let mut claims = head.fields.iter().filter(|field| {
-        field.name.eq_ignore_ascii_case(FIELD) || field.name.eq_ignore_ascii_case(QUESTION_FIELD)
+        field.name.eq_ignore_ascii_case(CLAIM_FIELD) || field.name.eq_ignore_ascii_case(QUESTION_FIELD)
     });
     let Some(claim) = claims.next() else {
         return Ok(None);
@@ -119,7 +119,11 @@ impl<S: ClientSide> RequestHandler<'_, S> {
     /// Answers that the claim has succeeded, and names the resources. Writes with older tokens on these resources have
     /// ended, and further such writes are refused. If the gate would not check the write, no resource is named. If the
     /// rule only observes, the response says so.
-    pub(super) async fn grant(&mut self, facts: RequestFacts, rule: Option<&HttpRule>) -> AfterRequest {
+    pub(super) async fn answer_claim(
+        &mut self,
+        facts: RequestFacts,
+        rule: Option<&HttpRule>,
+    ) -> AfterRequest {
         let claims = self.space.scratch.claims();
         let names: Vec<String> = claims.map(|claim| encoded(claim.resource)).collect();
         let mut fields = Vec::new();
@@ -159,6 +163,6 @@ pub(super) fn encoded(name: &str) -> String {
     utf8_percent_encode(name, ENCODED).collect()
 }
 
-const FIELD: &str = "fencegate-claim";
+const CLAIM_FIELD: &str = "fencegate-claim";
 /// The most path prefixes that a report lists for one method. A report has to fit into a header field.
 const PATH_STARTS_MAX: usize = 4;

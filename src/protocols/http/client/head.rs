@@ -19,7 +19,7 @@ use crate::protocols::http::login::CheckedHttpLogin;
 use crate::protocols::http::referer;
 use crate::protocols::http::request::RequestFacts;
 use crate::protocols::http::side::ClientSide;
-use crate::protocols::http::site::name_store_in;
+use crate::protocols::http::site::set_host_to_store;
 use crate::protocols::http::{ErrorFormat, HttpGate};
 use crate::wire::body::LazyBody;
 use crate::wire::http1::{
@@ -38,7 +38,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
             &mut storage,
             self.gate.settings.violation_policy(),
         )
-        .map_err(|error| HeadRejection::Refused(RefusedRequest::unread(error.into())))?;
+        .map_err(|error| HeadRejection::Refused(RefusedRequest::of_unparsed_head(error.into())))?;
         let incoming = IncomingRequest::new(self.gate, self.peer, &head, self.side.head().len());
         incoming.record_in(self.space);
         let mut plan = incoming.plan(&*self.side, self.space)?;
@@ -145,7 +145,7 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
             if plan.chunks.is_some() {
                 return Err(refuse(HttpRefusal::new(Reason::BadRequest, SIGNED_CHUNKS)).into());
             }
-            plan.awaited = Some(Box::new(AwaitedBody {
+            plan.awaited_body = Some(Box::new(AwaitedBody {
                 head: side.head().to_vec(),
                 login,
                 body_at: outbox.len(),
@@ -245,11 +245,11 @@ impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
         write_request_head(outbox.end(), self.head, forwarded, self.facts.upgrade);
         match settings.site() {
             Some(site) if !self.facts.claims => {
-                let named = site.name_in(outbox.end(), self.head.host);
+                let named = site.rewrite_request_head(outbox.end(), self.head.host);
                 named.or_else(|rejection| settings.only_observes().then_some(()).ok_or(rejection))
             }
             None if self.head.host.is_empty() => {
-                name_store_in(outbox.end(), &settings.keys.upstream.url);
+                set_host_to_store(outbox.end(), &settings.keys.upstream.url);
                 Ok(())
             }
             Some(_) | None => Ok(()),

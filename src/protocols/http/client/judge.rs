@@ -8,13 +8,13 @@
 
 use super::body::{AwaitedBody, BodyLimit, payload};
 use super::head::IncomingRequest;
-use super::refusal::{RefusedRequest, by_rules};
+use super::refusal::{RefusedRequest, refusal_by_rules};
 use super::{RequestHandler, RequestPlan, RequestWorkspace, claim, warn};
 use crate::base::Reason;
 use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::{RequestContent, RuleScratch, S3Extraction};
 use crate::gate::admission::Refusal;
-use crate::gate::{ONLY_READS, OUTDATED};
+use crate::gate::{OUTDATED_SESSION_MESSAGE, READ_ONLY_LOGIN};
 use crate::protocols::http::body_end::BodyEnd;
 use crate::protocols::http::gate_response::HttpRefusal;
 use crate::protocols::http::login::CheckedHttpLogin;
@@ -40,7 +40,7 @@ impl<'a> IncomingRequest<'a, '_, '_> {
             rule: judged.rule,
             raised: false,
             uncompared: None,
-            awaited: None,
+            awaited_body: None,
             chunks: None,
             report: None,
         };
@@ -69,15 +69,15 @@ impl<'a> IncomingRequest<'a, '_, '_> {
                 login.is_some(),
             ));
         }
-        if login.is_some_and(|login| !login.may_raise(&scratch.claims)) {
+        if login.is_some_and(|login| !login.tokens_count(&scratch.claims)) {
             scratch.claims.forget_tokens();
         }
         if !self.is_report_query
-            && let Some(refusal) = by_rules(self.gate, scratch, judged.rule)
+            && let Some(refusal) = refusal_by_rules(self.gate, scratch, judged.rule)
         {
             return Err(refuse(self.explain(refusal, judged, content), judged.rule));
         }
-        plan.uncompared = warn::uncompared(self.gate, &self.request, content, scratch);
+        plan.uncompared = warn::sample_uncompared_write(self.gate, &self.request, content, scratch);
         Ok(plan)
     }
 
@@ -90,11 +90,11 @@ impl<'a> IncomingRequest<'a, '_, '_> {
         login: Option<&CheckedHttpLogin<'_>>,
     ) -> Result<(), HttpRefusal> {
         if (facts.write || self.facts.write) && self.gate.sessions.is_outdated_for(self.peer.host) {
-            return Err(HttpRefusal::new(Reason::Draining, OUTDATED));
+            return Err(HttpRefusal::new(Reason::Draining, OUTDATED_SESSION_MESSAGE));
         }
         match login {
             Some(login) if !self.is_report_query && !login.allows(facts) => {
-                Err(HttpRefusal::new(Reason::NotAllowed, ONLY_READS))
+                Err(HttpRefusal::new(Reason::NotAllowed, READ_ONLY_LOGIN))
             }
             Some(_) | None => Ok(()),
         }
@@ -121,7 +121,11 @@ impl<'a> IncomingRequest<'a, '_, '_> {
         }
         if self.facts.claims
             && judged.rule.is_none()
-            && let Some(near) = self.gate.settings.rules.nearest(&self.request, content)
+            && let Some(near) = self
+                .gate
+                .settings
+                .rules
+                .describe_nearest_rule(&self.request, content)
         {
             refusal.detail += &format!("; {near}");
         }
@@ -204,14 +208,14 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
     ) -> Result<(), RefusedRequest<'a>> {
         let mut storage = HeaderStorage::new();
         let head = parse_request_with(&awaited.head, &mut storage, self.gate.settings.violation_policy())
-            .map_err(|error| RefusedRequest::unread(error.into()))?;
+            .map_err(|error| RefusedRequest::of_unparsed_head(error.into()))?;
         let incoming = IncomingRequest::new(self.gate, self.peer, &head, awaited.head.len());
         let RequestWorkspace { outbox, scratch, .. } = &mut *self.space;
         let login = awaited.login.as_ref();
         let judged = match limit {
             // A reload has made the rules stricter while the body arrived. The new rules may name the resources
             // differently, and a newer lock holder may already have written under those names.
-            _ if self.gate.sessions.is_overruled() => {
+            _ if self.gate.sessions.has_stricter_successor() => {
                 Err(incoming.refuse(HttpRefusal::new(Reason::Draining, RELOADED), plan.rule))
             }
             Some(limit) => incoming.judge_over_limit(limit, login, scratch),

@@ -69,9 +69,9 @@ impl<S: ClientSide> RequestHandler<'_, S> {
             Ok(plan) => plan,
             Err(why) => return Box::pin(self.refuse_head(why)).await,
         };
-        let _share_of_budget = match plan.awaited.take() {
+        let _share_of_budget = match plan.awaited_body.take() {
             None => None,
-            Some(awaited) => match Box::pin(self.await_body(&mut plan, awaited)).await {
+            Some(awaited_body) => match Box::pin(self.await_body(&mut plan, awaited_body)).await {
                 Continue(share) => Some(share),
                 Break(next) => return next,
             },
@@ -94,9 +94,9 @@ impl<S: ClientSide> RequestHandler<'_, S> {
         };
         if plan.facts.claims {
             drop(flight);
-            return Box::pin(self.grant(plan.facts, plan.rule)).await;
+            return Box::pin(self.answer_claim(plan.facts, plan.rule)).await;
         }
-        let tracked = self.track();
+        let tracked = self.register_for_shutdown();
         let next = self.forward(&keeper.0, &mut plan, flight).await;
         if let Some(tracked) = tracked {
             tracked.end_request();
@@ -107,7 +107,7 @@ impl<S: ClientSide> RequestHandler<'_, S> {
 
     /// Registers a request that has a token, so that a graceful shutdown waits for this lock holder.
     #[inline]
-    fn track(&mut self) -> Option<TrackedSession> {
+    fn register_for_shutdown(&mut self) -> Option<TrackedSession> {
         let gate = self.gate;
         let space = &mut *self.space;
         gate.listener.behaviour.stop_waits_for_sessions.then_some(())?;
@@ -185,7 +185,7 @@ struct RequestPlan<'a> {
     /// Set if this write carries a token but no rule compares that token. The operator gets a warning.
     uncompared: Option<UncomparedWrite>,
     /// Set if the rules have to see the request's body, so that the gate must buffer the body first.
-    awaited: Option<Box<AwaitedBody<'a>>>,
+    awaited_body: Option<Box<AwaitedBody<'a>>>,
     /// Rewrites a body that the client has signed. A `DeleteObjects` with such a body is refused.
     chunks: Option<Box<SignedChunks>>,
     /// The report, if the request only asks for one (`Fencegate-Question`).

@@ -42,7 +42,7 @@ impl ConnectedPeer {
         let timeout = limits.header_timeout;
         let proxies = &gate.listener.access.proxies;
         let host = address.ip().to_canonical();
-        let is_proxied = proxies.includes(host);
+        let is_proxied = proxies.is_trusted_ip(host);
         let (stream, source) = if is_proxied && proxies.send_header {
             // The future is boxed because it is large, and would otherwise enlarge every connection's task.
             let accepting = gate.accept_from_proxy(socket, address, limits.max_header_bytes, timeout, idle);

@@ -37,7 +37,7 @@ pub(super) enum HeadRejection<'a> {
 
 impl RefusedRequest<'_> {
     /// For a request whose head could not be read.
-    pub(super) fn unread(rejection: HttpRefusal) -> Self {
+    pub(super) fn of_unparsed_head(rejection: HttpRefusal) -> Self {
         RefusedRequest {
             rejection,
             facts: None,
@@ -64,7 +64,11 @@ impl<'a> HeadRejection<'a> {
 
 /// The refusal for the request, if the verdict of the rules in `scratch` is to refuse it.
 #[inline]
-pub(super) fn by_rules(gate: &HttpGate, scratch: &RuleScratch, rule: Option<&HttpRule>) -> Option<Refusal> {
+pub(super) fn refusal_by_rules(
+    gate: &HttpGate,
+    scratch: &RuleScratch,
+    rule: Option<&HttpRule>,
+) -> Option<Refusal> {
     let Verdict::Refuse(objection) = scratch.claims.verdict() else {
         return None;
     };
@@ -81,9 +85,9 @@ const FLUSH_MAX: Duration = Duration::from_secs(10);
 
 impl<'a, S: ClientSide> RequestHandler<'a, S> {
     /// Refuses a request whose head could not be read.
-    pub async fn refuse_unread(&mut self, rejection: HttpRefusal) -> AfterRequest {
+    pub async fn refuse_unparsed_head(&mut self, rejection: HttpRefusal) -> AfterRequest {
         self.space.log_info.clear();
-        self.refuse(RefusedRequest::unread(rejection)).await
+        self.refuse(RefusedRequest::of_unparsed_head(rejection)).await
     }
 
     pub(super) async fn refuse_head(&mut self, why: HeadRejection<'a>) -> AfterRequest {
@@ -188,7 +192,7 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         // would hide which path is wrong.
         let subject = self.subject(rule.filter(|_| refusal.resource.is_some()));
         self.gate
-            .count_kind_of_refusal(subject, rule.map(|rule| rule.index), write, &event);
+            .count_refusal_in_traffic(subject, rule.map(|rule| rule.index), write, &event);
         let changes_resource = refusal.concerns_write(&self.space.scratch.claims);
         admission::report(
             &self.gate.metrics,

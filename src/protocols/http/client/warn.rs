@@ -11,7 +11,7 @@ use crate::protocols::http::HttpGate;
 /// Returns a sample for the warning, if this write carries a token but no rule compares that token. `scratch` holds the
 /// result of the rules.
 #[inline]
-pub(super) fn uncompared(
+pub(super) fn sample_uncompared_write(
     gate: &HttpGate,
     request: &HttpRuleInput<'_>,
     content: RequestContent<'_>,
@@ -44,7 +44,7 @@ pub(super) fn warn_if_signed_for_s3(gate: &HttpGate, request: &HttpRuleInput<'_>
         && (logins.any(|login| is_signature(login.value))
             || query.len() >= PRESIGNED_BYTES_MIN && is_presigned(query))
     {
-        warnings.signed_for_s3(format!("{} {path}", request.method), request.from.ip);
+        warnings.warn_of_s3_request(format!("{} {path}", request.method), request.from.ip);
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct SignedChunks {
     /// The bytes that were read from the client. Its memory is released between two calls of [`SignedChunks::relay`].
     inbox: ByteBuf,
     /// Removes HTTP's chunked encoding, which some clients put around S3's own chunks.
-    outer: Option<BodyReader>,
+    http_chunk_reader: Option<BodyReader>,
     rewriter: AwsChunkedRewriter,
     checksum: Option<TrailerChecksum>,
     holds_head: bool,
@@ -34,7 +34,7 @@ impl SignedChunks {
     pub(super) fn of(head: &mut EditableHead<'_>) -> Result<Option<Box<SignedChunks>>, HttpRefusal> {
         refuse_other_trailers(head)?;
         let has_trailer = match head
-            .only(PAYLOAD_HASH)
+            .single_field(PAYLOAD_HASH)
             .and_then(|hash| hash.strip_prefix(b"STREAMING-AWS4-"))
         {
             Some(b"HMAC-SHA256-PAYLOAD" | b"ECDSA-P256-SHA256-PAYLOAD") => false,
@@ -42,10 +42,10 @@ impl SignedChunks {
             _ => return Ok(None),
         };
         let length = head
-            .only(DECODED_LENGTH)
+            .single_field(DECODED_LENGTH)
             .and_then(number)
             .ok_or_else(|| bad_request(NO_LENGTH))?;
-        let checksum = head.only(TRAILER).and_then(TrailerChecksum::named);
+        let checksum = head.single_field(TRAILER).and_then(TrailerChecksum::named);
         if has_trailer && checksum.is_none() || !has_trailer && head.values(TRAILER).next().is_some() {
             return Err(bad_request(WRONG_TRAILER));
         }
@@ -53,7 +53,7 @@ impl SignedChunks {
         let chunks = SignedChunks {
             inbox: ByteBuf::default(),
             // No limit is needed here, because the code that reads from the client has already limited the trailers.
-            outer: is_chunked.then(|| BodyReader::new(BodyFraming::Chunked, usize::MAX)),
+            http_chunk_reader: is_chunked.then(|| BodyReader::new(BodyFraming::Chunked, usize::MAX)),
             rewriter: AwsChunkedRewriter::new(length, checksum),
             checksum,
             holds_head: length == 0,
@@ -123,13 +123,13 @@ impl SignedChunks {
     }
 
     fn rewrite(&mut self, out: &mut Vec<u8>) -> Result<(), HttpRefusal> {
-        let Some(outer) = &mut self.outer else {
+        let Some(http_chunk_reader) = &mut self.http_chunk_reader else {
             self.rewriter.feed(self.inbox.filled(), out).map_err(malformed)?;
             self.inbox.clear();
             return Ok(());
         };
         loop {
-            match outer.next(self.inbox.filled()).map_err(malformed)? {
+            match http_chunk_reader.next(self.inbox.filled()).map_err(malformed)? {
                 BodyPiece::Data { skip, len } => {
                     let part = &self.inbox.filled()[skip..skip + len];
                     self.rewriter.feed(part, out).map_err(malformed)?;

@@ -59,7 +59,7 @@ impl<'a> EditableHead<'a> {
     }
 
     /// The field's value, if there is exactly one field of this name.
-    pub fn only(&self, name: &'static str) -> Option<&[u8]> {
+    pub fn single_field(&self, name: &'static str) -> Option<&[u8]> {
         let mut values = self.values(name);
         values.next().filter(|_| values.next().is_none())
     }

@@ -21,7 +21,7 @@ enum XmlPosition {
     NoXml,
 }
 
-const SHOWN: &[&[u8]] = &[
+const VISIBLE_ELEMENTS: &[&[u8]] = &[
     b"Code",
     b"Message",
     b"RequestId",
@@ -31,7 +31,7 @@ const SHOWN: &[&[u8]] = &[
     b"BucketName",
     b"Key",
 ];
-/// Longer than each of [`SHOWN`].
+/// Longer than each of [`VISIBLE_ELEMENTS`].
 const TAG_BYTES_MAX: usize = 16;
 
 impl S3ErrorMask {
@@ -50,7 +50,7 @@ impl S3ErrorMask {
 
     fn shows(&mut self, byte: u8) -> bool {
         match (self.position, byte) {
-            (XmlPosition::Tag, b'>') if SHOWN.contains(&&self.tag[..]) => {
+            (XmlPosition::Tag, b'>') if VISIBLE_ELEMENTS.contains(&&self.tag[..]) => {
                 self.position = XmlPosition::ShownText
             }
             (XmlPosition::Tag, b'>') => self.position = XmlPosition::HiddenText,

@@ -82,7 +82,7 @@ impl S3Signer {
         &self,
         head: &'h mut EditableHead<'_>,
     ) -> Result<SignableRequest<'h>, HttpRefusal> {
-        head.path = canonical(&head.path)
+        head.path = canonical_path(&head.path)
             .ok_or_else(|| bad_request(UNSIGNABLE))?
             .into();
         // A store decodes the whole path before it checks the signature.
@@ -118,7 +118,7 @@ fn settings() -> SigningSettings {
 }
 
 /// The path as the SDKs encode it. For any other encoding, stores disagree about the signature.
-fn canonical(path: &str) -> Option<String> {
+fn canonical_path(path: &str) -> Option<String> {
     let segment = |text: &str| {
         let name = String::from_utf8(percent::decoded(text)?).ok()?;
         Some(format!("/{}", percent::encoded(&name)))

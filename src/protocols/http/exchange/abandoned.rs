@@ -33,9 +33,9 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
         let method = about.log_info.method();
         let path = about.log_info.path();
         let hint = match self.gate.settings.keys.s3 {
-            Some(_) => END_IT.to_owned(),
+            Some(_) => HINT_TO_END_REQUEST.to_owned(),
             None => format!(
-                "{END_IT}. If it changes no data, a rule with action: pass spares holders the next one"
+                "{HINT_TO_END_REQUEST}. If it changes no data, a rule with action: pass spares holders the next one"
             ),
         };
         let claims = about.names.claims.enforced();
@@ -59,4 +59,4 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
     }
 }
 
-const END_IT: &str = "end that request at the store, or kill the gate and start it again";
+const HINT_TO_END_REQUEST: &str = "end that request at the store, or kill the gate and start it again";

@@ -45,7 +45,7 @@ impl<'k> CutWrite<'k> {
             biased;
             () = expired => Reason::NotOwner,
             () = tokio::time::sleep(upstream.response_timeout) => Reason::UpstreamTimeout,
-            status = self.last_status() => match status {
+            status = self.read_final_status() => match status {
                 Ok(status) if status.is_none_or(|status| !upstream.in_doubt_statuses.contains(&status)) => {
                     drop(self.conn);
                     self.flight.settle();
@@ -58,7 +58,7 @@ impl<'k> CutWrite<'k> {
     }
 
     /// The status of the backend's whole response. `None` if it has closed the connection without one.
-    async fn last_status(&mut self) -> io::Result<Option<u16>> {
+    async fn read_final_status(&mut self) -> io::Result<Option<u16>> {
         self.conn.end_writes()?;
         let Some((status, framing)) = self.final_head().await? else {
             return Ok(None);
@@ -89,7 +89,7 @@ impl<'k> CutWrite<'k> {
                 }
             };
             let head = &inbox.filled()[..end];
-            let head = read_final(head).or_else(|_| read_final(&repair_response_head(head)?));
+            let head = parse_final_head(head).or_else(|_| parse_final_head(&repair_response_head(head)?));
             inbox.consume(end);
             match head {
                 Ok(None) => {}
@@ -112,7 +112,7 @@ impl<'k> CutWrite<'k> {
 }
 
 /// The status and the framing of a response. `None` for an interim (1xx) response.
-fn read_final(head: &[u8]) -> Result<Option<(u16, BodyFraming)>, ResponseError> {
+fn parse_final_head(head: &[u8]) -> Result<Option<(u16, BodyFraming)>, ResponseError> {
     let mut storage = HeaderStorage::new();
     let head = parse_response(head, "PUT", &mut storage)?;
     Ok((!head.is_interim()).then_some((head.status, head.framing)))

@@ -40,7 +40,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
 
     #[inline]
     fn kernel_has_unsent(&self) -> bool {
-        let conn = self.conn.as_ref().filter(|conn| conn.sent() > SENT_AT_ONCE);
+        let conn = self.conn.as_ref().filter(|conn| conn.sent() > INITIAL_TCP_WINDOW);
         conn.and_then(|conn| conn.stream().tcp_info())
             .is_some_and(|info| info.unsent > 0)
     }
@@ -87,9 +87,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
 /// Whether these last bytes of a body contain data, and not only framing.
 fn has_data(rest: &[u8], is_chunked: bool, payload: PayloadEncoding) -> bool {
     match (is_chunked, payload) {
-        (true, PayloadEncoding::AwsChunks) => {
-            without_chunks(rest).is_none_or(|inner| precedes_last_chunk(&inner))
-        }
+        (true, PayloadEncoding::AwsChunks) => dechunk(rest).is_none_or(|inner| precedes_last_chunk(&inner)),
         _ => precedes_last_chunk(rest),
     }
 }
@@ -100,7 +98,7 @@ fn precedes_last_chunk(rest: &[u8]) -> bool {
 }
 
 /// The payload of these last bytes of a chunked body. `None` if they begin in the middle of a chunk.
-fn without_chunks(rest: &[u8]) -> Option<Vec<u8>> {
+fn dechunk(rest: &[u8]) -> Option<Vec<u8>> {
     let mut rest = rest.strip_prefix(CRLF).unwrap_or(rest);
     let mut reader = BodyReader::new(BodyFraming::Chunked, rest.len());
     let mut payload = Vec::new();
@@ -122,6 +120,6 @@ const AWS_END_MAX: usize = 1024;
 /// How long the gate waits for the end of the body. A client that waits for the response may never send it.
 const END_WAIT_MAX: Duration = Duration::from_secs(2);
 /// This many bytes fit into any backend's TCP window. For a smaller write, the gate need not query the kernel.
-const SENT_AT_ONCE: u64 = 14 * 1024;
+const INITIAL_TCP_WINDOW: u64 = 14 * 1024;
 const EARLY_SUCCESS: &str = "the store reported success before it had the whole body, and may have stored a part of it. \
     Let the store read the body before it answers, or send smaller requests";

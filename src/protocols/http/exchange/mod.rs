@@ -38,7 +38,7 @@ use crate::base::{ByteBuf, Reason};
 use crate::decide::rules::{HttpRule, RuleScratch};
 use crate::gate::admission::{Refusal, resource_claims_of};
 use crate::gate::upstream::{ReservePriority, UpstreamConn};
-use crate::marks::keeper::{AbandonedWrite, ExpiryWaiter, Flight, FlightCut, FlightWatch, LostResponse};
+use crate::marks::keeper::{AbandonedWriteGuard, ExpiryWaiter, Flight, FlightCut, FlightWatch, LostResponse};
 use crate::net::{DeadlineTimer, SlowReader};
 use crate::observe::CutReason;
 use crate::wire::http1::BodyReader;
@@ -132,13 +132,13 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     backend_has_data: bool,
     /// The request's headers wait a moment, to be sent together with a small body: see
     /// [`request::waits_for_small_body`].
-    is_gathering: bool,
+    head_awaits_small_body: bool,
     /// No more of the request is sent, because the backend has already responded or accepts no more bytes.
     stop_sending: bool,
     /// The backend's socket has been full at least once.
     was_blocked: bool,
     /// The client waits for a `100 Continue`, and has not got one.
-    owes_continue: bool,
+    client_awaits_continue: bool,
     /// The client gets nothing more of the backend's response, because it has left or gets a `replacement`.
     client_gone: bool,
     /// The gate's own response, which the client gets once the backend's response has come.
@@ -147,7 +147,7 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     /// A head of the response had to be repaired, so the backend's connection takes no other request.
     was_repaired: bool,
     /// A newer holder waits for the end of this response.
-    raise_wait: Option<WaitingHolder>,
+    waiting_holder: Option<WaitingHolder>,
     /// How many bytes of the response the client has taken.
     bytes_delivered: usize,
     /// When the client or the backend's socket last moved a part of the request.
@@ -157,14 +157,14 @@ pub(crate) struct HttpExchange<'a, 'k, S> {
     /// When the gate last saw that the client was still there.
     client_seen_at: Instant,
     /// Shows operators that this write goes on without its client.
-    abandoned: Option<Box<AbandonedWrite>>,
+    abandoned: Option<Box<AbandonedWriteGuard>>,
     /// These two extend the timeouts while the backend still reads the request, or the client still reads the response.
     backend_reader: SlowReader,
     client_reader: SlowReader,
     /// Why the gate has closed the client's connection without sending it an error.
     cut_reason: Option<CutReason>,
     /// When the response first had to wait for a slow client. Time after this point is not counted as the backend's.
-    held_up_at: Option<Instant>,
+    client_stalled_at: Option<Instant>,
     /// How long the backend had a fenced write, until its response or `response_timeout`. Otherwise zero.
     write_took: Duration,
     observed_redirect: Option<u16>,
@@ -194,9 +194,9 @@ enum ResponseState {
         /// The backend's connection can take another request afterwards.
         reusable: bool,
         /// The backend has authenticated the connection as a whole.
-        bound: bool,
+        has_connection_auth: bool,
         /// The status is one of `in_doubt_statuses`.
-        doubtful: bool,
+        has_in_doubt_status: bool,
     },
     /// The backend speaks another protocol from now on.
     Switched,
@@ -231,14 +231,14 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         HttpExchange {
             end: match commits_at_first_byte {
                 true => BodyEnd::Unknown,
-                false => tail::with_head(facts.body_end, outbox.filled()),
+                false => tail::add_head_length(facts.body_end, outbox.filled()),
             },
             is_exposed: false,
             backend_has_data: false,
-            is_gathering: !side.is_whole() && request::waits_for_small_body(&facts),
+            head_awaits_small_body: !side.is_whole() && request::waits_for_small_body(&facts),
             gate,
             core,
-            owes_continue: facts.expect_continue && !side.is_whole(),
+            client_awaits_continue: facts.expect_continue && !side.is_whole(),
             side,
             alarm,
             outbox,
@@ -259,7 +259,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
             replacement: None,
             keep_client: facts.keep_alive,
             was_repaired: false,
-            raise_wait: None,
+            waiting_holder: None,
             bytes_delivered: 0,
             request_moved_at: now,
             response_moved_at: now,
@@ -268,7 +268,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
             backend_reader: SlowReader::default(),
             client_reader: SlowReader::default(),
             cut_reason: None,
-            held_up_at: None,
+            client_stalled_at: None,
             write_took: Duration::ZERO,
             observed_redirect: None,
         }
@@ -307,7 +307,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
     /// After [`HttpExchange::run`]: the write, if it was cut and has not settled.
     #[inline]
     pub(crate) fn cut_write(&mut self) -> Option<Box<CutWrite<'k>>> {
-        if !self.needs_orderly_cut() {
+        if !self.needs_graceful_cut() {
             return None;
         }
         let conn = self.conn.take()?;
@@ -327,19 +327,19 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
     /// Whether the write has passed its commit point early, but the gate can still stop sending it. Stopping it then
     /// leaves a [`CutWrite`].
     #[inline]
-    fn needs_orderly_cut(&self) -> bool {
+    fn needs_graceful_cut(&self) -> bool {
         self.is_exposed
             && !(self.is_sent || self.stop_sending || self.commits_at_first_byte)
             && self.flight.as_ref().is_some_and(Flight::is_committed)
     }
 
     /// Whether the gate awaits the response even after the client has left.
-    fn outlasts_client(&self) -> bool {
+    fn awaits_response_without_client(&self) -> bool {
         self.request.facts.write && !self.request.names.claims.is_exempt()
     }
 
     /// Whether the backend has only a part of a write, and the gate will not send the rest.
-    fn is_broken_off(&self) -> bool {
+    fn is_write_truncated(&self) -> bool {
         self.stop_sending && self.request.facts.write && !self.backend_has_data
     }
 
@@ -388,7 +388,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         self.gate.upstream_failures().count(rejection.refusal.reason);
         if !self.client_gone {
             self.cut_reason = Some(match rejection.refusal.reason {
-                Reason::UpstreamTimeout if self.is_broken_off() => CutReason::EarlyResponsePaused,
+                Reason::UpstreamTimeout if self.is_write_truncated() => CutReason::EarlyResponsePaused,
                 Reason::UpstreamTimeout => CutReason::ResponsePaused,
                 Reason::BadRequest => CutReason::RequestBroke,
                 _ => CutReason::ResponseBroke,
@@ -406,7 +406,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
 
     /// Fails the request, because the client's body is malformed or has stalled.
     fn abort_request(&mut self, rejection: HttpRefusal) -> ExchangeError<'k> {
-        match self.needs_orderly_cut() {
+        match self.needs_graceful_cut() {
             true => self.refuse(rejection),
             false => self.lose(rejection),
         }
@@ -424,7 +424,7 @@ impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
         if self.is_exposed {
             rejection = rejection.with_doubt();
         }
-        if !self.needs_orderly_cut() {
+        if !self.needs_graceful_cut() {
             self.conn = None;
             self.flight = None;
         }

@@ -46,12 +46,12 @@ pub(crate) fn open_request<S: ClientSide>(
 pub(super) fn waits_for_small_body(facts: &RequestFacts) -> bool {
     facts.body_end == BodyEnd::Unknown
         && !facts.expect_continue
-        && matches!(facts.framing, BodyFraming::Length(len) if len <= GATHERED_MAX)
+        && matches!(facts.framing, BodyFraming::Length(len) if len <= SMALL_BODY_MAX)
 }
 
 /// The largest body that is sent together with its head. It is less than `SPLICED_MIN`, because a body can be spliced
 /// only after its head was sent.
-const GATHERED_MAX: u64 = 8 * 1024;
+const SMALL_BODY_MAX: u64 = 8 * 1024;
 
 /// Rewrites into the outbox what `read` gets from the client. If that was the end of the client's body, the end of the
 /// new body is added too.
@@ -85,7 +85,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
 
     /// Whether nothing may go to the backend before the client's body has ended.
     pub(super) fn holds_head(&self) -> bool {
-        self.is_gathering && !self.side.is_whole()
+        self.head_awaits_small_body && !self.side.is_whole()
             || self.chunks.as_deref().is_some_and(SignedChunks::holds_head)
     }
 
@@ -137,7 +137,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         match pulled {
             Ok(PullOutcome::Moved) => {
                 self.request_moved_at = Instant::now();
-                self.owes_continue = false;
+                self.client_awaits_continue = false;
                 Ok(true)
             }
             Ok(PullOutcome::Blocked) => Ok(false),
@@ -182,7 +182,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             SendOutcome::All if is_last => {
                 self.is_sent = true;
                 self.watch = None;
-                self.return_outbox();
+                self.release_outbox();
             }
             SendOutcome::All if was_full => self.outbox.grow_for_a_stream(self.side.buffer_max()),
             SendOutcome::All | SendOutcome::Part => {}
@@ -191,7 +191,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
                 return Ok(false);
             }
             SendOutcome::Cut(cut) => return Err(self.cut(cut)),
-            SendOutcome::Broken(error) => return self.stop_request(&error),
+            SendOutcome::Broken(error) => return self.on_send_error(&error),
         }
         self.request_moved_at = Instant::now();
         Ok(true)
@@ -199,7 +199,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
 
     /// Stops sending, because the backend accepts no more of the request. If the backend has already responded, that
     /// response is still used.
-    fn stop_request(&mut self, error: &io::Error) -> TransferResult<'k> {
+    fn on_send_error(&mut self, error: &io::Error) -> TransferResult<'k> {
         let is_unsent = |conn: &mut UpstreamConn| conn.sent() == 0 && conn.is_reused();
         if self.conn.take_if(is_unsent).is_some()
             && let Some(flight) = self.flight.take()
@@ -213,7 +213,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
 
     /// Gives the outbox's memory back, because the response needs a buffer too, and a client should not hold
     /// two for long.
-    pub(super) fn return_outbox(&mut self) {
+    pub(super) fn release_outbox(&mut self) {
         self.spliced = SplicedPiece::default();
         self.outbox.clear();
         self.outbox.release();

@@ -80,13 +80,13 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             }
         });
         match read {
-            Ok(0) => self.backend_closed(),
+            Ok(0) => self.on_backend_eof(),
             Ok(_) => {
                 self.response_moved_at = Instant::now();
                 self.read_response()
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-            Err(error) => Err(self.backend_gone(format!("the store's connection broke: {error}"))),
+            Err(error) => Err(self.retry_or_lose_response(format!("the store's connection broke: {error}"))),
         }
     }
 
@@ -155,7 +155,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     pub(super) fn take_head(&mut self, head: &[u8]) -> Result<(), ResponseHeadError> {
         let facts = self.request.facts;
         let site = self.gate.settings.site();
-        let renamed = site.and_then(|site| site.replace_in(head, self.request.origin, &self.gate.listener));
+        let renamed =
+            site.and_then(|site| site.rewrite_response_head(head, self.request.origin, &self.gate.listener));
         let head = renamed.as_deref().unwrap_or(head);
         let mut storage = HeaderStorage::new();
         let method = if facts.head_only { "HEAD" } else { "GET" };
@@ -176,8 +177,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         head.access = facts.access.filter(|_| !head.is_interim());
         self.response = if head.is_interim() {
             // Interim responses are dropped while the client doesn't read. Otherwise they would pile up here.
-            let is_wanted =
-                self.side.has_room() && (head.status != 100 || std::mem::take(&mut self.owes_continue));
+            let is_wanted = self.side.has_room()
+                && (head.status != 100 || std::mem::take(&mut self.client_awaits_continue));
             if is_wanted && !self.client_gone {
                 self.side.send_interim_response(&head);
             }
@@ -196,9 +197,9 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     }
 
     fn begin_response(&mut self, head: &ResponseHead<'_, '_>) -> ResponseState {
-        self.owes_continue = false;
+        self.client_awaits_continue = false;
         if !self.is_sent {
-            self.end_request();
+            self.on_early_response();
         }
         self.keep_client &= !self.gate.phase.is_draining();
         // With 501, a healthy store says that it lacks a feature.
@@ -222,8 +223,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         ResponseState::Body {
             reader: BodyReader::lenient(head.framing, RESPONSE_HEAD_MAX),
             reusable: head.keep_alive && self.is_sent && (bound || !self.request.facts.connection_auth),
-            bound,
-            doubtful,
+            has_connection_auth: bound,
+            has_in_doubt_status: doubtful,
         }
     }
 
@@ -231,7 +232,10 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     /// response settles the write (S4 in `contributing/design.md`).
     fn withhold_redirect(&mut self, head: &ResponseHead<'_, '_>, doubtful: bool) -> bool {
         let about = &self.request;
-        let mode = self.gate.settings.checks_redirects(about.facts.write, about.rule);
+        let mode = self
+            .gate
+            .settings
+            .redirect_check_mode(about.facts.write, about.rule);
         if mode.is_none() || !about.origin.is_bypassed_by(head, &self.gate.listener) {
             return false;
         }
@@ -247,10 +251,10 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
 
     /// The response came before the whole request was sent. Nothing more is sent, and a flight that has not
     /// committed is dropped.
-    fn end_request(&mut self) {
+    fn on_early_response(&mut self) {
         self.stop_sending = true;
         self.keep_client = false;
-        self.return_outbox();
+        self.release_outbox();
         self.watch = None;
         self.flight.take_if(|flight| !flight.is_committed());
     }
@@ -261,8 +265,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         let ResponseState::Body {
             reader,
             reusable,
-            bound,
-            doubtful,
+            has_connection_auth: bound,
+            has_in_doubt_status: doubtful,
         } = response
         else {
             return;
@@ -294,7 +298,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             conn.rest(now);
             self.conn = Some(conn);
         } else {
-            self.core.pool.keep_for(self.request.priority, conn, now);
+            self.core.pool.put_for(self.request.priority, conn, now);
         }
     }
 
@@ -302,7 +306,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     #[inline]
     pub(super) fn record_duration(&mut self, took: Duration) {
         let of_store = || {
-            self.held_up_at
+            self.client_stalled_at
                 .map_or(took, |at| at.saturating_duration_since(self.request_moved_at))
         };
         if self.flight.as_ref().is_some_and(Flight::is_fenced_write) {
@@ -312,19 +316,19 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         }
     }
 
-    fn backend_closed(&mut self) -> TransferResult<'k> {
+    fn on_backend_eof(&mut self) -> TransferResult<'k> {
         if let ResponseState::Body { reader, .. } = &mut self.response
             && reader.finish().is_ok()
         {
             self.response_moved_at = Instant::now();
             return self.read_response();
         }
-        Err(self.backend_gone("the store closed the connection before its answer was complete"))
+        Err(self.retry_or_lose_response("the store closed the connection before its answer was complete"))
     }
 
     /// The backend's connection has ended before the end of the response. If it was a reused connection that has sent
     /// no byte of the response, a read is retried.
-    fn backend_gone(&mut self, detail: impl Into<String>) -> ExchangeError<'k> {
+    fn retry_or_lose_response(&mut self, detail: impl Into<String>) -> ExchangeError<'k> {
         let is_repeatable =
             matches!(self.response, ResponseState::Head { .. }) && self.request.facts.is_repeatable();
         let is_silent = |conn: &mut UpstreamConn| is_repeatable && conn.is_reused() && conn.inbox.is_empty();
@@ -363,7 +367,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         self.client_gone = true;
         self.side.discard_response();
         let is_committed = self.flight.as_ref().is_some_and(Flight::is_committed);
-        if is_committed || self.outlasts_client() && self.is_sent {
+        if is_committed || self.awaits_response_without_client() && self.is_sent {
             Ok(())
         } else {
             Err(ExchangeError::Reset)

@@ -28,7 +28,7 @@ pub(super) enum SendableBytes {
 
 /// Adds the length of the request's head, which is in `outbox`, to a [`BodyEnd::NotBefore`]. The number can then be
 /// compared with all bytes sent. Chunk framing counts as payload in that comparison, so the number is never too large.
-pub(super) fn with_head(end: BodyEnd, outbox: &[u8]) -> BodyEnd {
+pub(super) fn add_head_length(end: BodyEnd, outbox: &[u8]) -> BodyEnd {
     let BodyEnd::NotBefore(length) = end else {
         return end;
     };
@@ -76,11 +76,11 @@ impl<S: ClientSide> HttpExchange<'_, '_, S> {
             && let Some(byte) = self.side.first_byte()
             && !self.stop_sending
         {
-            self.decide_end_by(byte);
+            self.set_end_from_first_byte(byte);
         }
     }
 
-    fn decide_end_by(&mut self, byte: u8) {
+    fn set_end_from_first_byte(&mut self, byte: u8) {
         self.end = BodyEnd::of_first_byte(byte);
         if self.end == BodyEnd::LastByte && std::mem::take(&mut self.is_exposed) {
             self.watch = None;

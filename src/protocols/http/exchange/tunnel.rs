@@ -60,10 +60,10 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             if !ready.await
                 && !self
                     .client_reader
-                    .client_reads(tunnel.client.stream.tcp_info(), idle_timeout)
+                    .client_still_reads(tunnel.client.stream.tcp_info(), idle_timeout)
                 && !self
                     .backend_reader
-                    .store_reads(tunnel.conn.stream().tcp_info(), idle_timeout)
+                    .store_still_reads(tunnel.conn.stream().tcp_info(), idle_timeout)
             {
                 self.cut_reason = Some(CutReason::Idle);
                 return Err(ExchangeError::Reset);

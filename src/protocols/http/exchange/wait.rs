@@ -22,26 +22,26 @@ use crate::wire::http1::HttpVersion;
 /// body without that response.
 const CONTINUE_AFTER: Duration = Duration::from_secs(1);
 /// How long a request's headers wait for the next piece of a small body, so that both are sent together.
-const GATHER_MAX: Duration = Duration::from_millis(100);
+const SMALL_BODY_WAIT_MAX: Duration = Duration::from_millis(100);
 /// The longest pause in a response to an incomplete write. The backend may be waiting for the rest of the write,
 /// which never comes.
 const EARLY_RESPONSE_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// While a newer holder waits for the end of a response, the client must read this many bytes in each `RAISE_WINDOW`.
+/// While a newer holder waits for the end of a response, the client must read this many bytes in each `READ_RATE_WINDOW`.
 /// Otherwise it is dropped, and the rest of the response is read without it.
-const RAISE_WINDOW_BYTES: usize = 64 * 1024;
-const RAISE_WINDOW: Duration = Duration::from_millis(200);
+const READ_RATE_WINDOW_BYTES: usize = 64 * 1024;
+const READ_RATE_WINDOW: Duration = Duration::from_millis(200);
 /// Even a fast client can't delay a newer holder for longer than this.
-const RAISE_WAIT_MAX: Duration = Duration::from_secs(5);
+const HOLDER_DELAY_MAX: Duration = Duration::from_secs(5);
 /// How often the gate checks whether the client of a read has left, while the backend is silent. A half-closed client
 /// looks as if it has left. So such a client gets its response only if the backend never pauses for this long.
-const READER_CHECK: Duration = Duration::from_secs(3);
+const CLIENT_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What ended a wait.
 enum ExchangeWakeup {
     /// Something can be moved.
     Ready,
     ClientGone,
-    FenceShut,
+    HigherToken,
     NotOwner,
     TimedOut,
 }
@@ -52,7 +52,7 @@ enum ExchangeTimer {
     /// The client must go on with its body.
     Upload,
     /// The request's head stops waiting for a small body, and is sent alone.
-    Gathering,
+    SmallBodyWait,
     /// The backend must take the request, and begin its response.
     Head,
     /// The backend must go on with its response.
@@ -62,11 +62,11 @@ enum ExchangeTimer {
     /// The backend should send its `100 Continue`.
     Continue,
     /// The client must have read enough for the newer holder that waits.
-    Window,
+    MinReadRate,
     /// The client of a read must still be there.
-    Presence,
+    ReadClientCheck,
     /// The gate checks whether the client of a fenced write is still there.
-    Abandonment,
+    WriteClientCheck,
 }
 
 impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
@@ -77,11 +77,11 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         // With HTTP/2, the rest of a response can be sent during the wait. That must end the wait too.
         let has_to_push = !self.side.is_empty();
         if has_to_push && !self.wants_response() {
-            self.held_up_at.get_or_insert(self.response_moved_at);
+            self.client_stalled_at.get_or_insert(self.response_moved_at);
         }
         match poll_fn(|cx| self.poll_wait(cx, deadline, has_to_push)).await {
             ExchangeWakeup::Ready => Ok(()),
-            ExchangeWakeup::FenceShut => self.fence_shut(),
+            ExchangeWakeup::HigherToken => self.on_higher_token(),
             ExchangeWakeup::NotOwner => Err(self.not_owner()),
             ExchangeWakeup::TimedOut => self.timed_out(limit),
             // Before its commit point, a write ends with its client.
@@ -101,9 +101,9 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             self.expiry_waiter = flight.expiry_waiter();
         }
         let matters = !self.is_sent || matches!(self.response, ResponseState::Body { .. });
-        if self.watch.is_none() && flight.is_fenced_write() && matters && self.raise_wait.is_none() {
-            self.watch = Some(match self.needs_orderly_cut() {
-                true => flight.watch().of_exposed(),
+        if self.watch.is_none() && flight.is_fenced_write() && matters && self.waiting_holder.is_none() {
+            self.watch = Some(match self.needs_graceful_cut() {
+                true => flight.watch().for_early_commit(),
                 false => flight.watch(),
             });
         }
@@ -118,7 +118,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         if let Some(watch) = &mut self.watch
             && watch.poll_shut(cx).is_ready()
         {
-            return Poll::Ready(ExchangeWakeup::FenceShut);
+            return Poll::Ready(ExchangeWakeup::HigherToken);
         }
         if self.flight.is_some()
             && let Some(expiry) = &mut self.expiry_waiter
@@ -156,7 +156,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             )
         };
         let awaits_body = !self.is_sent && !self.stop_sending && !self.has_unsent();
-        let mut next = match (&self.response, self.raise_wait) {
+        let mut next = match (&self.response, self.waiting_holder) {
             (ResponseState::Head { .. }, _) if awaits_body => {
                 (self.request_moved_at + idle_timeout, ExchangeTimer::Upload)
             }
@@ -174,16 +174,19 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             // The client is late, not the backend, so this timeout doesn't lose the response.
             _ => reading(),
         };
-        if self.is_gathering && !self.side.is_whole() {
-            next = next.min((self.request_moved_at + GATHER_MAX, ExchangeTimer::Gathering));
+        if self.head_awaits_small_body && !self.side.is_whole() {
+            next = next.min((
+                self.request_moved_at + SMALL_BODY_WAIT_MAX,
+                ExchangeTimer::SmallBodyWait,
+            ));
         }
-        if self.is_broken_off() && next.1 == ExchangeTimer::Body && self.wants_response() {
+        if self.is_write_truncated() && next.1 == ExchangeTimer::Body && self.wants_response() {
             next = next.min((
                 self.response_moved_at + EARLY_RESPONSE_PAUSE_MAX,
                 ExchangeTimer::Body,
             ));
         }
-        if self.owes_continue && self.request.facts.version == HttpVersion::V11 {
+        if self.client_awaits_continue && self.request.facts.version == HttpVersion::V11 {
             // The backend can't send a 100 while the gate holds the head back.
             let timeout = if self.holds_head() {
                 Duration::ZERO
@@ -194,25 +197,29 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
         }
         if !self.side.is_empty() {
             next = next.min(reading());
-            if let (Some(raise), ResponseState::Body { .. }) = (self.raise_wait, &self.response) {
-                next = next.min((raise.window_began + RAISE_WINDOW, ExchangeTimer::Window));
+            if let (Some(raise), ResponseState::Body { .. }) = (self.waiting_holder, &self.response) {
+                next = next.min((raise.window_began + READ_RATE_WINDOW, ExchangeTimer::MinReadRate));
             }
-        } else if !self.outlasts_client() && self.gate.listener.behaviour.awaits_long_requests {
+        } else if !self.awaits_response_without_client() && self.gate.listener.behaviour.awaits_long_requests
+        {
             let since = self.response_moved_at.max(self.client_seen_at);
-            next = next.min((since + READER_CHECK, ExchangeTimer::Presence));
+            next = next.min((since + CLIENT_CHECK_INTERVAL, ExchangeTimer::ReadClientCheck));
         }
         if self.may_be_abandoned() {
-            next = next.min((self.client_seen_at + READER_CHECK, ExchangeTimer::Abandonment));
+            next = next.min((
+                self.client_seen_at + CLIENT_CHECK_INTERVAL,
+                ExchangeTimer::WriteClientCheck,
+            ));
         }
         next
     }
 
     /// A higher token has arrived. Before the commit point, this cuts the flight. After that point, the new holder
     /// waits for the end of the response.
-    fn fence_shut(&mut self) -> Result<(), ExchangeError<'k>> {
+    fn on_higher_token(&mut self) -> Result<(), ExchangeError<'k>> {
         self.watch = None;
         if let Some(flight) = &self.flight
-            && (!flight.is_committed() || self.needs_orderly_cut())
+            && (!flight.is_committed() || self.needs_graceful_cut())
         {
             return Err(match flight.may_go_on() {
                 false => self.not_owner(),
@@ -222,7 +229,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             });
         }
         let now = Instant::now();
-        self.raise_wait = Some(WaitingHolder {
+        self.waiting_holder = Some(WaitingHolder {
             since: now,
             window_began: now,
             taken_before: self.bytes_delivered,
@@ -246,8 +253,8 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
                 let detail = "the body stopped for longer than limits.idle_timeout; raise that key for uploads that pause";
                 Err(self.abort_request(HttpRefusal::bad_request(408, detail)))
             }
-            ExchangeTimer::Gathering => {
-                self.is_gathering = false;
+            ExchangeTimer::SmallBodyWait => {
+                self.head_awaits_small_body = false;
                 Ok(())
             }
             ExchangeTimer::Head if self.backend_still_reads() => Ok(()),
@@ -259,21 +266,21 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
                 Err(self.lose(HttpRefusal::new(Reason::UpstreamTimeout, detail)))
             }
             ExchangeTimer::Continue => {
-                self.owes_continue = false;
+                self.client_awaits_continue = false;
                 self.side.send_continue();
                 Ok(())
             }
-            ExchangeTimer::Presence if self.side.has_ended() => Err(ExchangeError::Reset),
-            ExchangeTimer::Presence => {
+            ExchangeTimer::ReadClientCheck if self.side.has_ended() => Err(ExchangeError::Reset),
+            ExchangeTimer::ReadClientCheck => {
                 self.client_seen_at = Instant::now();
                 Ok(())
             }
-            ExchangeTimer::Abandonment => {
+            ExchangeTimer::WriteClientCheck => {
                 self.report_if_abandoned();
                 Ok(())
             }
-            ExchangeTimer::Window if self.begin_next_window() => Ok(()),
-            ExchangeTimer::Window => self.cut_client(CutReason::DelaysHolder),
+            ExchangeTimer::MinReadRate if self.begin_next_window() => Ok(()),
+            ExchangeTimer::MinReadRate => self.cut_client(CutReason::DelaysHolder),
             ExchangeTimer::Reading if self.client_still_reads() => Ok(()),
             ExchangeTimer::Reading => self.cut_client(CutReason::NotReading),
         }
@@ -282,7 +289,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     fn backend_still_reads(&mut self) -> bool {
         let info = self.conn.as_ref().and_then(|conn| conn.stream().tcp_info());
         let timeout = self.gate.settings.keys.upstream.response_timeout;
-        self.backend_reader.store_reads(info, timeout)
+        self.backend_reader.store_still_reads(info, timeout)
     }
 
     fn client_still_reads(&mut self) -> bool {
@@ -299,12 +306,12 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     /// Begins the next window if the client has read enough in the last one. False if it hasn't, or if the
     /// newer holder has waited for too long.
     fn begin_next_window(&mut self) -> bool {
-        let Some(raise) = &mut self.raise_wait else {
+        let Some(raise) = &mut self.waiting_holder else {
             return false;
         };
-        let reads_enough = self.bytes_delivered - raise.taken_before >= RAISE_WINDOW_BYTES;
+        let reads_enough = self.bytes_delivered - raise.taken_before >= READ_RATE_WINDOW_BYTES;
         raise.window_began = Instant::now();
         raise.taken_before = self.bytes_delivered;
-        reads_enough && raise.since.elapsed() < RAISE_WAIT_MAX
+        reads_enough && raise.since.elapsed() < HOLDER_DELAY_MAX
     }
 }

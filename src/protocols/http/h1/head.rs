@@ -94,7 +94,7 @@ impl Http1Connection<'_> {
         let ready = loop {
             let ready = self.readable(reader.deadline(deadline)).await;
             let timeout = self.serving.gate.settings.keys.limits.idle_timeout;
-            if ready || !reader.client_reads(self.side.stream.tcp_info(), timeout) {
+            if ready || !reader.client_still_reads(self.side.stream.tcp_info(), timeout) {
                 break ready;
             }
         };

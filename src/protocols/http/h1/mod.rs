@@ -70,7 +70,7 @@ pub async fn serve(
             }
             NextHead::Refused(rejection) => {
                 client.side.begin_request(0);
-                client.refuse_unread(*rejection).await
+                client.refuse_unparsed_head(*rejection).await
             }
             NextHead::Ended => AfterRequest::Close,
             NextHead::SpeaksHttp2 => return Some((connection.side.stream, connection.side.inbox)),

@@ -23,7 +23,7 @@ use crate::wire::http1::{
 /// How many bytes of a response wait in the gate for a slow client.
 const REPLY_MAX: usize = 64 * 1024;
 /// The size of the buffers of a chunked upload. It needs two buffers, so each is smaller than [`BUF_MAX`].
-const CHUNKS_MAX: usize = 32 * 1024;
+const CHUNKED_BUFFER_MAX: usize = 32 * 1024;
 
 /// A client connection that speaks HTTP/1.1.
 #[derive(Debug)]
@@ -143,8 +143,8 @@ impl ClientSide for Http1Side {
         let read = if is_direct {
             self.stream.try_read(outbox, direct_max)
         } else {
-            self.inbox.take_spare_up_to(CHUNKS_MAX);
-            self.stream.try_read(&mut self.inbox, CHUNKS_MAX)
+            self.inbox.take_spare_up_to(CHUNKED_BUFFER_MAX);
+            self.stream.try_read(&mut self.inbox, CHUNKED_BUFFER_MAX)
         };
         match read {
             Ok(1..) if is_direct => upload.record_direct_read(&outbox.filled()[before..]),
@@ -165,7 +165,7 @@ impl ClientSide for Http1Side {
 
     fn buffer_max(&self) -> usize {
         match &self.upload {
-            Some(upload) if upload.is_chunked => CHUNKS_MAX,
+            Some(upload) if upload.is_chunked => CHUNKED_BUFFER_MAX,
             _ => BUF_MAX,
         }
     }
@@ -302,7 +302,7 @@ impl ClientSide for Http1Side {
     }
 
     fn still_reads(&self, reader: &mut SlowReader, _moved_at: Instant, timeout: Duration) -> bool {
-        reader.client_reads(self.stream.tcp_info(), timeout)
+        reader.client_still_reads(self.stream.tcp_info(), timeout)
     }
 
     fn discard_response(&mut self) {

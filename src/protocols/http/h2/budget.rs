@@ -13,15 +13,15 @@ use super::socket::WeakSocket;
 /// How many requests a client may have in flight on one connection.
 pub const STREAMS_MAX: u32 = 128;
 /// A connection with up to this many streams has "few" streams. With more, it has "many".
-const FEW: u32 = 4;
+const FEW_STREAMS_MAX: u32 = 4;
 /// How many bytes a client may send on one stream before the gate has read them.
 const WINDOW_OF_FEW: u32 = 128 * 1024;
 const WINDOW_OF_MANY: u32 = 8 * 1024;
 /// The connection's window while there are few streams. It also limits the streams that the client opens before it
 /// has learned of the smaller windows.
-const TOTAL_OF_FEW: u32 = FEW * WINDOW_OF_FEW;
+const CONNECTION_WINDOW_OF_FEW: u32 = FEW_STREAMS_MAX * WINDOW_OF_FEW;
 /// The connection's window while there are many streams. A few of them may already have filled a large window.
-const TOTAL_OF_MANY: u32 = TOTAL_OF_FEW + STREAMS_MAX * WINDOW_OF_MANY;
+const CONNECTION_WINDOW_OF_MANY: u32 = CONNECTION_WINDOW_OF_FEW + STREAMS_MAX * WINDOW_OF_MANY;
 /// How many bytes of a response may wait for the client, or of a request for the backend.
 const BUFFER_OF_FEW: usize = 64 * 1024;
 pub const BUFFER_OF_MANY: usize = 8 * 1024;
@@ -30,7 +30,7 @@ pub const BUFFER_OF_MANY: usize = 8 * 1024;
 /// them.
 const HEAD_EXCESS_MAX: usize = 512 * 1024;
 /// How long a connection must have had few streams before its windows begin to change back.
-const CALM: Duration = Duration::from_secs(1);
+const COOLDOWN: Duration = Duration::from_secs(1);
 
 /// What the streams of one connection share.
 #[derive(Debug, Default)]
@@ -63,12 +63,12 @@ impl ConnectionBudget {
     }
 
     fn has_many_streams(&self) -> bool {
-        self.running.load(Ordering::Relaxed) > FEW as usize
+        self.running.load(Ordering::Relaxed) > FEW_STREAMS_MAX as usize
     }
 
     /// Whether a piece of an upload is larger than a stream's window should be. The client then has not received the
     /// smaller window size yet, or ignores it. Only the connection's window limits such a client.
-    pub fn is_exceeded_by(&self, len: usize) -> bool {
+    pub fn exceeds_stream_window(&self, len: usize) -> bool {
         len > WINDOW_OF_MANY as usize && self.has_many_streams()
     }
 
@@ -141,7 +141,7 @@ enum StreamLoad {
     Many,
     /// There are few streams again, but the client may still use the large connection window. That window is used up
     /// when the connection has received `until` bytes in total.
-    Calming {
+    CoolingDown {
         until: u64,
     },
 }
@@ -156,7 +156,7 @@ pub struct WindowChange {
 
 impl FlowWindows {
     /// The stream window and the connection window of a new connection.
-    pub const FIRST: (u32, u32) = (WINDOW_OF_FEW, TOTAL_OF_FEW);
+    pub const FIRST: (u32, u32) = (WINDOW_OF_FEW, CONNECTION_WINDOW_OF_FEW);
 
     pub fn new(now: Instant) -> FlowWindows {
         FlowWindows {
@@ -167,7 +167,7 @@ impl FlowWindows {
 
     /// The change of windows that `running` streams need, if any. `received` is [`ConnectionBudget::received`].
     pub fn follow(&mut self, running: usize, received: u64) -> Option<WindowChange> {
-        let many = running > FEW as usize;
+        let many = running > FEW_STREAMS_MAX as usize;
         if self.load == StreamLoad::Few && !many {
             return None;
         }
@@ -176,16 +176,26 @@ impl FlowWindows {
             self.many_at = now;
         }
         let (load, stream, total) = match (self.load, many) {
-            (StreamLoad::Few, true) => (StreamLoad::Many, Some(WINDOW_OF_MANY), Some(TOTAL_OF_MANY)),
-            (StreamLoad::Calming { .. }, true) => (StreamLoad::Many, None, Some(TOTAL_OF_MANY)),
-            (StreamLoad::Many, false) if now - self.many_at >= CALM => {
-                let until = received + u64::from(TOTAL_OF_MANY);
-                (StreamLoad::Calming { until }, None, Some(TOTAL_OF_FEW))
+            (StreamLoad::Few, true) => (
+                StreamLoad::Many,
+                Some(WINDOW_OF_MANY),
+                Some(CONNECTION_WINDOW_OF_MANY),
+            ),
+            (StreamLoad::CoolingDown { .. }, true) => {
+                (StreamLoad::Many, None, Some(CONNECTION_WINDOW_OF_MANY))
             }
-            (StreamLoad::Calming { until }, false) if received >= until => {
+            (StreamLoad::Many, false) if now - self.many_at >= COOLDOWN => {
+                let until = received + u64::from(CONNECTION_WINDOW_OF_MANY);
+                (
+                    StreamLoad::CoolingDown { until },
+                    None,
+                    Some(CONNECTION_WINDOW_OF_FEW),
+                )
+            }
+            (StreamLoad::CoolingDown { until }, false) if received >= until => {
                 (StreamLoad::Few, Some(WINDOW_OF_FEW), None)
             }
-            (StreamLoad::Few | StreamLoad::Many | StreamLoad::Calming { .. }, _) => return None,
+            (StreamLoad::Few | StreamLoad::Many | StreamLoad::CoolingDown { .. }, _) => return None,
         };
         Some(WindowChange { load, stream, total })
     }
@@ -198,7 +208,10 @@ impl FlowWindows {
 
 #[cfg(test)]
 mod tests {
-    use super::{FlowWindows, StreamLoad, TOTAL_OF_FEW, TOTAL_OF_MANY, WINDOW_OF_FEW, WINDOW_OF_MANY};
+    use super::{
+        CONNECTION_WINDOW_OF_FEW, CONNECTION_WINDOW_OF_MANY, FlowWindows, StreamLoad, WINDOW_OF_FEW,
+        WINDOW_OF_MANY,
+    };
     use std::time::{Duration, Instant};
 
     fn follow(
@@ -215,15 +228,21 @@ mod tests {
     fn many_streams_get_small_windows_and_few_get_large_ones_back_once_the_client_has_used_up_its_own() {
         let mut windows = FlowWindows::new(Instant::now());
         assert_eq!(follow(&mut windows, 4, 0), None);
-        let many = (Some(WINDOW_OF_MANY), Some(TOTAL_OF_MANY));
+        let many = (Some(WINDOW_OF_MANY), Some(CONNECTION_WINDOW_OF_MANY));
         assert_eq!(follow(&mut windows, 5, 0), Some(many));
         assert_eq!(follow(&mut windows, 100, 0), None);
         // A pause between two requests is no change.
         assert_eq!(follow(&mut windows, 0, 9), None);
         windows.many_at -= Duration::from_secs(2);
-        assert_eq!(follow(&mut windows, 2, 10), Some((None, Some(TOTAL_OF_FEW))));
-        assert_eq!(follow(&mut windows, 2, u64::from(TOTAL_OF_MANY)), None);
-        let used_up = 10 + u64::from(TOTAL_OF_MANY);
+        assert_eq!(
+            follow(&mut windows, 2, 10),
+            Some((None, Some(CONNECTION_WINDOW_OF_FEW)))
+        );
+        assert_eq!(
+            follow(&mut windows, 2, u64::from(CONNECTION_WINDOW_OF_MANY)),
+            None
+        );
+        let used_up = 10 + u64::from(CONNECTION_WINDOW_OF_MANY);
         assert_eq!(
             follow(&mut windows, 2, used_up),
             Some((Some(WINDOW_OF_FEW), None))

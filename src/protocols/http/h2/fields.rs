@@ -3,7 +3,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 
-use super::head::is_of_the_connection;
+use super::head::is_connection_specific;
 
 /// Trailers as lines of HTTP/1.1.
 pub(super) fn trailer_lines(trailers: &HeaderMap) -> Vec<u8> {
@@ -32,7 +32,7 @@ pub(super) fn fields_of<'a>(fields: impl Iterator<Item = (&'a str, &'a [u8])>) -
         if let (Ok(name), Ok(value)) = (
             HeaderName::from_bytes(name.as_bytes()),
             HeaderValue::from_bytes(value),
-        ) && !is_of_the_connection(&name)
+        ) && !is_connection_specific(&name)
         {
             map.append(name, value);
         }

@@ -144,7 +144,10 @@ impl FrameScanner {
             return Ok(());
         }
         let block = std::mem::take(&mut self.block);
-        if self.table.walk(if block.is_empty() { piece } else { &block }) {
+        if self
+            .table
+            .scan_for_fragment(if block.is_empty() { piece } else { &block })
+        {
             if self.fragments.len() == FRAGMENTS_MAX {
                 return Err(REFUSED.into());
             }

@@ -34,11 +34,11 @@ pub fn write_head(out: &mut Vec<u8>, parts: &Parts, is_bodiless: bool) -> Result
     } else {
         // The h2 crate requires a :scheme, but keeps it only if there is an :authority.
         if uri.authority().is_some() && !matches!(uri.scheme_str(), Some("http" | "https")) {
-            return Err(bad("the :scheme is neither http nor https"));
+            return Err(malformed_request("the :scheme is neither http nor https"));
         }
         let target = uri.path_and_query().map_or("", |p| p.as_str());
         if !target.starts_with('/') && target != "*" {
-            return Err(bad("the :path doesn't begin with a slash"));
+            return Err(malformed_request("the :path doesn't begin with a slash"));
         }
         out.extend_from_slice(target.as_bytes());
     }
@@ -66,7 +66,7 @@ fn framing(headers: &HeaderMap, is_bodiless: bool) -> Result<BodyFraming, HttpRe
             .filter(|text| text.bytes().all(|b| b.is_ascii_digit()))
             .and_then(|text| text.parse().ok())
             .map(BodyFraming::Length)
-            .ok_or_else(|| bad("the content-length is not a number")),
+            .ok_or_else(|| malformed_request("the content-length is not a number")),
         None if is_bodiless => Ok(BodyFraming::None),
         None => Ok(BodyFraming::Chunked),
     }
@@ -77,21 +77,21 @@ fn write_host(out: &mut Vec<u8>, parts: &Parts) -> Result<(), HttpRefusal> {
     let authority = parts.uri.authority().map(|a| a.as_str().as_bytes());
     let mut hosts = parts.headers.get_all(HOST).iter().map(|value| value.as_bytes());
     match (authority, hosts.next(), hosts.next()) {
-        (_, _, Some(_)) => Err(bad("two host fields")),
+        (_, _, Some(_)) => Err(malformed_request("two host fields")),
         (Some(authority), Some(host), None) if !authority.eq_ignore_ascii_case(host) => {
-            Err(bad("the host differs from the :authority"))
+            Err(malformed_request("the host differs from the :authority"))
         }
         (Some(host), _, None) | (None, Some(host), None) => {
             field(out, "host", host);
             Ok(())
         }
-        (None, None, None) => Err(bad("neither :authority nor host")),
+        (None, None, None) => Err(malformed_request("neither :authority nor host")),
     }
 }
 
 fn write_fields(out: &mut Vec<u8>, headers: &HeaderMap) -> Result<(), HttpRefusal> {
     if headers.values().any(|value| has_outer_space(value.as_bytes())) {
-        return Err(bad("a field's value begins or ends with space"));
+        return Err(malformed_request("a field's value begins or ends with space"));
     }
     let mut has_cookies = false;
     for (name, value) in headers {
@@ -105,8 +105,10 @@ fn write_fields(out: &mut Vec<u8>, headers: &HeaderMap) -> Result<(), HttpRefusa
         if name == HOST {
             continue;
         }
-        if is_of_the_connection(name) {
-            return Err(bad("HTTP/2 does not allow connection-specific header fields"));
+        if is_connection_specific(name) {
+            return Err(malformed_request(
+                "HTTP/2 does not allow connection-specific header fields",
+            ));
         }
         field(out, name.as_str(), value.as_bytes());
     }
@@ -134,7 +136,7 @@ fn has_outer_space(value: &[u8]) -> bool {
 }
 
 /// Whether the field is about the connection, and not about the request.
-pub fn is_of_the_connection(name: &HeaderName) -> bool {
+pub fn is_connection_specific(name: &HeaderName) -> bool {
     CONNECTION_FIELDS.contains(&name.as_str())
 }
 
@@ -145,7 +147,7 @@ fn field(out: &mut Vec<u8>, name: &str, value: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn bad(detail: &str) -> HttpRefusal {
+fn malformed_request(detail: &str) -> HttpRefusal {
     HttpRefusal::bad_request(400, detail)
 }
 

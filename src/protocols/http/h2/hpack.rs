@@ -16,16 +16,16 @@ pub struct HpackPathTable {
 }
 
 /// The number of the first entry of the dynamic table.
-const DYNAMIC: usize = 62;
+const FIRST_DYNAMIC_INDEX: usize = 62;
 /// The entries of the static table that are paths.
-const PATHS: [usize; 2] = [4, 5];
+const STATIC_PATH_INDEXES: [usize; 2] = [4, 5];
 const PATH: &[u8] = b":path";
 /// `PATH` in the Huffman code.
 const PATH_CODED: &[u8] = &[0xb9, 0x58, 0xd3, 0x3f];
 
 impl HpackPathTable {
     /// Reads a whole header block. Returns true if its path has a `#`. Reading ends at a malformed field.
-    pub fn walk(&mut self, mut block: &[u8]) -> bool {
+    pub fn scan_for_fragment(&mut self, mut block: &[u8]) -> bool {
         let mut found = false;
         while let Some(has_fragment) = self.field(&mut block) {
             found |= has_fragment;
@@ -46,7 +46,7 @@ impl HpackPathTable {
         let is_added = first & 0x40 != 0;
         let is_path = match integer(block, if is_added { 6 } else { 4 })? {
             0 => matches!(string(block)?, (false, PATH) | (true, PATH_CODED)),
-            index => PATHS.contains(&index) || bit(self.paths, index),
+            index => STATIC_PATH_INDEXES.contains(&index) || bit(self.paths, index),
         };
         let value = string(block)?;
         let has_fragment = is_path
@@ -63,7 +63,9 @@ impl HpackPathTable {
 }
 
 fn bit(bits: u128, index: usize) -> bool {
-    let at = index.checked_sub(DYNAMIC).and_then(|at| u32::try_from(at).ok());
+    let at = index
+        .checked_sub(FIRST_DYNAMIC_INDEX)
+        .and_then(|at| u32::try_from(at).ok());
     at.and_then(|at| bits.checked_shr(at))
         .is_some_and(|bits| bits & 1 == 1)
 }
@@ -209,12 +211,12 @@ mod tests {
     fn a_path_in_the_dynamic_table_is_found_again() {
         let mut table = HpackPathTable::default();
         // `:path: /#` is added to the table, and another field after it.
-        assert!(table.walk(b"\x44\x02/#"));
-        assert!(!table.walk(b"\x40\x01a\x02/#"));
-        assert!(!table.walk(&[0x80 | 62]));
-        assert!(table.walk(&[0x80 | 63]));
+        assert!(table.scan_for_fragment(b"\x44\x02/#"));
+        assert!(!table.scan_for_fragment(b"\x40\x01a\x02/#"));
+        assert!(!table.scan_for_fragment(&[0x80 | 62]));
+        assert!(table.scan_for_fragment(&[0x80 | 63]));
         // The name comes from the table, and the value is new.
-        assert!(!table.walk(b"\x0f\x30\x02/a"));
-        assert!(table.walk(b"\x0f\x30\x02/#"));
+        assert!(!table.scan_for_fragment(b"\x0f\x30\x02/a"));
+        assert!(table.scan_for_fragment(b"\x0f\x30\x02/#"));
     }
 }

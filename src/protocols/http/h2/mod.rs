@@ -105,7 +105,7 @@ pub async fn serve(
         windows: FlowWindows::new(now),
         streams: StreamFutures::new(),
         reads_first: false,
-        opened: 0,
+        streams_opened: 0,
         reset: 0,
         alarm: DeadlineTimer::default(),
         idle_since: now,
@@ -131,7 +131,7 @@ struct Http2Connection {
     /// The streams have used up tokio's budget in the last poll, so the next poll reads the client's frames first.
     reads_first: bool,
     /// How many streams the client has opened.
-    opened: u64,
+    streams_opened: u64,
     /// How many of them it has reset.
     reset: u64,
     alarm: DeadlineTimer,
@@ -195,8 +195,8 @@ impl Http2Connection {
             }
             let mut changed = self.budget.reopen_windows();
             changed |= self.run_streams(cx, connection);
-            changed |= self.resize(connection);
-            if !self.has_sent_goaway && self.must_end() {
+            changed |= self.resize_windows(connection);
+            if !self.has_sent_goaway && self.needs_goaway() {
                 self.send_goaway(connection);
                 changed = true;
             }
@@ -213,9 +213,9 @@ impl Http2Connection {
     }
 
     /// Whether the client has to be told that the connection ends.
-    fn must_end(&self) -> bool {
+    fn needs_goaway(&self) -> bool {
         // GOAWAY is sent only between two responses, because some clients lose a request in flight when they get it.
-        let is_between = self.opened > 0 && self.streams.is_empty();
+        let is_between = self.streams_opened > 0 && self.streams.is_empty();
         self.is_outdated || self.gate.phase.is_closed() || is_between && self.gate.phase.is_draining()
     }
 
@@ -268,7 +268,7 @@ impl Http2Connection {
         // Only queued responses count as data that the client still reads. Otherwise the replies to its pings would
         // keep the connection open.
         let is_behind = connection.has_streams() || info.is_some_and(|info| info.unsent > 0);
-        is_behind && self.reader.stream_reads(info, self.idle_since, timeout)
+        is_behind && self.reader.stream_still_reads(info, self.idle_since, timeout)
     }
 
     fn log_cut(&self, reason: CutReason) {
@@ -276,7 +276,7 @@ impl Http2Connection {
     }
 
     /// Adapts the client's windows to the number of streams. True if the client has to be told.
-    fn resize(&mut self, connection: &mut H2ServerConnection) -> bool {
+    fn resize_windows(&mut self, connection: &mut H2ServerConnection) -> bool {
         let received = self.budget.received.load(Ordering::Relaxed);
         let Some(change) = self.windows.follow(self.streams.len(), received) else {
             return false;
@@ -301,7 +301,7 @@ impl Http2Connection {
             self.log_cut(CutReason::TooManyStreams);
             return respond.send_reset(Reason::REFUSED_STREAM);
         }
-        self.opened += 1;
+        self.streams_opened += 1;
         let has_fragment = self.socket.had_fragment(respond.stream_id().into());
         // The request keeps this configuration until it ends, even across a reload.
         let serving = self.current_gate.get();
@@ -332,7 +332,7 @@ impl Http2Connection {
                 self.idle_since = Instant::now();
             }
             self.reset += u64::from(is_reset);
-            if self.reset > RESETS_MAX && self.reset > self.opened / 2 {
+            if self.reset > RESETS_MAX && self.reset > self.streams_opened / 2 {
                 connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
                 is_abused = true;
                 if !std::mem::replace(&mut self.is_cut, true) {
@@ -391,7 +391,7 @@ async fn serve_stream(
             }
         }
     }
-    let mut space = core.lend_space();
+    let mut space = core.take_workspace();
     let mut client = RequestHandler {
         gate,
         core,
@@ -400,10 +400,10 @@ async fn serve_stream(
         space: &mut space,
     };
     let next = match refused {
-        Some(rejection) => Box::pin(client.refuse_unread(rejection)).await,
+        Some(rejection) => Box::pin(client.refuse_unparsed_head(rejection)).await,
         None => client.handle().await,
     };
-    core.take_space_back(space);
+    core.return_workspace(space);
     match next {
         AfterRequest::Request | AfterRequest::Close => {}
         AfterRequest::Linger => side.linger().await,

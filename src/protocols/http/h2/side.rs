@@ -27,7 +27,7 @@ use crate::wire::http1::{
 };
 
 /// How long a client may read a response that came before the end of its request. After that, its stream is reset.
-const EARLY_RESPONSE: Duration = Duration::from_secs(1);
+const EARLY_RESPONSE_GRACE: Duration = Duration::from_secs(1);
 /// Roughly the memory of an interim response, and of each of its fields, beyond their text.
 const INTERIM_OVERHEAD: usize = 256;
 
@@ -46,7 +46,7 @@ pub struct Http2Side<'s> {
     /// Bytes of the body on their way to the outbox. The client's window opens again when they get there.
     inbox: ByteBuf,
     /// Bytes that have gone to the outbox, but have not been released to the client's flow-control window yet.
-    withheld: usize,
+    unreleased_bytes: usize,
     /// How many bytes of a body with a length are still to come.
     left: u64,
     /// The stream's id, once [`ConnectionBudget::track_upload`] has got it.
@@ -67,11 +67,11 @@ pub struct Http2Side<'s> {
 /// How far the request's body has come.
 #[derive(Debug)]
 enum RequestBodyState {
-    Coming,
+    Receiving,
     /// All of it has come, with these trailers.
-    Came(Option<HeaderMap>),
+    Received(Option<HeaderMap>),
     /// All of it has gone to the outbox.
-    Whole,
+    InOutbox,
 }
 
 /// How far the response has gone.
@@ -84,7 +84,7 @@ enum Http2ResponseState {
         is_over: bool,
     },
     /// The client takes nothing more.
-    Shut,
+    Closed,
 }
 
 impl<'s> Http2Side<'s> {
@@ -100,14 +100,14 @@ impl<'s> Http2Side<'s> {
             head,
             is_chunked: framing == BodyFraming::Chunked,
             upload: match framing {
-                BodyFraming::None => RequestBodyState::Whole,
-                _ => RequestBodyState::Coming,
+                BodyFraming::None => RequestBodyState::InOutbox,
+                _ => RequestBodyState::Receiving,
             },
             body,
             first_byte: None,
             is_gone: false,
             inbox: ByteBuf::default(),
-            withheld: 0,
+            unreleased_bytes: 0,
             left: match framing {
                 BodyFraming::Length(length) => length,
                 _ => 0,
@@ -138,26 +138,26 @@ impl<'s> Http2Side<'s> {
     pub async fn linger(&mut self) {
         let over = poll_fn(|cx| {
             // Often the rest of the body is on its way already. Then there is nothing to stop.
-            let over = self.poll_gone(cx).is_ready() || !matches!(self.upload, RequestBodyState::Coming);
+            let over = self.poll_gone(cx).is_ready() || !matches!(self.upload, RequestBodyState::Receiving);
             self.inbox.clear();
             if over { Poll::Ready(()) } else { Poll::Pending }
         });
-        let _late = tokio::time::timeout(EARLY_RESPONSE, over).await;
+        let _late = tokio::time::timeout(EARLY_RESPONSE_GRACE, over).await;
     }
 
     /// Resets the stream, so that its client can't mistake the response for a complete one.
     pub fn reset(&mut self) {
-        match std::mem::replace(&mut self.response, Http2ResponseState::Shut) {
+        match std::mem::replace(&mut self.response, Http2ResponseState::Closed) {
             Http2ResponseState::Head(mut respond) => respond.send_reset(Reason::INTERNAL_ERROR),
             Http2ResponseState::Body { mut stream, .. } => stream.send_reset(Reason::INTERNAL_ERROR),
-            Http2ResponseState::Shut => {}
+            Http2ResponseState::Closed => {}
         }
     }
 
     /// Moves the body's data out of the h2 crate into the inbox, because the crate needs much memory for small pieces.
     /// Ready once no more data will come.
     fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        while matches!(self.upload, RequestBodyState::Coming) && !self.is_gone {
+        while matches!(self.upload, RequestBodyState::Receiving) && !self.is_gone {
             match ready!(self.body.poll_data(cx)) {
                 Some(Ok(data)) => {
                     self.inbox.take_spare_up_to(self.budget.buffer_max());
@@ -165,12 +165,12 @@ impl<'s> Http2Side<'s> {
                     self.first_byte = self.first_byte.or(data.first().copied());
                     self.left = self.left.saturating_sub(data.len() as u64);
                     if self.body.is_end_stream() {
-                        self.upload = RequestBodyState::Came(None);
+                        self.upload = RequestBodyState::Received(None);
                     }
                 }
                 Some(Err(_)) => self.is_gone = true,
                 None => match ready!(self.body.poll_trailers(cx)) {
-                    Ok(trailers) => self.upload = RequestBodyState::Came(trailers),
+                    Ok(trailers) => self.upload = RequestBodyState::Received(trailers),
                     Err(_) => self.is_gone = true,
                 },
             }
@@ -180,11 +180,13 @@ impl<'s> Http2Side<'s> {
 
     /// Whether [`ClientSide::pull`] would do something. The last byte of a body with a length stays here
     /// until its trailers have come, or it is known that there are none.
-    fn has_more(&self) -> bool {
+    fn can_pull(&self) -> bool {
         match self.upload {
-            RequestBodyState::Coming => self.is_gone || self.inbox.len() > usize::from(self.has_last_byte()),
-            RequestBodyState::Came(_) => true,
-            RequestBodyState::Whole => false,
+            RequestBodyState::Receiving => {
+                self.is_gone || self.inbox.len() > usize::from(self.has_last_byte())
+            }
+            RequestBodyState::Received(_) => true,
+            RequestBodyState::InOutbox => false,
         }
     }
 
@@ -222,8 +224,8 @@ impl<'s> Http2Side<'s> {
         }
         self.inbox.release();
         self.budget.received.fetch_add(len as u64, Ordering::Relaxed);
-        self.withheld += len;
-        if !self.budget.is_exceeded_by(len) {
+        self.unreleased_bytes += len;
+        if !self.budget.exceeds_stream_window(len) {
             self.open_window();
         }
     }
@@ -233,14 +235,14 @@ impl<'s> Http2Side<'s> {
         let _released = self
             .body
             .flow_control()
-            .release_capacity(std::mem::take(&mut self.withheld));
+            .release_capacity(std::mem::take(&mut self.unreleased_bytes));
     }
 
     fn send_head(&mut self, response: Response<()>, is_over: bool) {
         if let Http2ResponseState::Head(respond) = &mut self.response {
             self.response = match respond.send_response(response, is_over) {
                 Ok(stream) => Http2ResponseState::Body { stream, is_over },
-                Err(_) => Http2ResponseState::Shut,
+                Err(_) => Http2ResponseState::Closed,
             };
         }
     }
@@ -290,15 +292,15 @@ impl ClientSide for Http2Side<'_> {
     fn pull(&mut self, outbox: &mut ByteBuf, gate: &HttpGate) -> Result<PullOutcome, HttpRefusal> {
         // `pull` is called when the outbox has room again. So the piece for which `feed` kept the window closed has
         // been sent, and the window can open.
-        if self.withheld > 0 {
+        if self.unreleased_bytes > 0 {
             outbox.release();
             self.open_window();
         }
         let _more_may_come = self.poll_body(&mut Context::from_waker(Waker::noop()));
-        if !self.has_more() {
+        if !self.can_pull() {
             return Ok(PullOutcome::Blocked);
         }
-        let RequestBodyState::Came(trailers) = &mut self.upload else {
+        let RequestBodyState::Received(trailers) = &mut self.upload else {
             if self.is_gone {
                 return Ok(PullOutcome::Gone);
             }
@@ -306,7 +308,7 @@ impl ClientSide for Http2Side<'_> {
             return Ok(PullOutcome::Moved);
         };
         let trailers = trailers.take();
-        self.upload = RequestBodyState::Whole;
+        self.upload = RequestBodyState::InOutbox;
         // Checked before the last byte leaves, because the write can still be refused.
         for name in trailers.iter().flat_map(HeaderMap::keys) {
             gate.settings.check_trailer(name.as_str())?;
@@ -330,7 +332,7 @@ impl ClientSide for Http2Side<'_> {
 
     fn poll_pull(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let _more_may_come = self.poll_body(cx);
-        if self.has_more() {
+        if self.can_pull() {
             Poll::Ready(())
         } else {
             Poll::Pending
@@ -338,13 +340,13 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn is_whole(&self) -> bool {
-        matches!(self.upload, RequestBodyState::Whole)
+        matches!(self.upload, RequestBodyState::InOutbox)
     }
 
     fn skip(&mut self, _facts: &RequestFacts, _gate: &HttpGate) -> bool {
         let _more_may_come = self.poll_body(&mut Context::from_waker(Waker::noop()));
         self.inbox.clear();
-        !matches!(self.upload, RequestBodyState::Coming)
+        !matches!(self.upload, RequestBodyState::Receiving)
     }
 
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -355,7 +357,7 @@ impl ClientSide for Http2Side<'_> {
         let reset = match &mut self.response {
             Http2ResponseState::Head(respond) => respond.poll_reset(cx),
             Http2ResponseState::Body { stream, .. } => stream.poll_reset(cx),
-            Http2ResponseState::Shut => return Poll::Pending,
+            Http2ResponseState::Closed => return Poll::Pending,
         };
         reset.map(|_reason| self.is_gone = true)
     }
@@ -458,7 +460,7 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn still_reads(&self, reader: &mut SlowReader, moved_at: Instant, timeout: Duration) -> bool {
-        reader.stream_reads(self.budget.socket.tcp_info(), moved_at, timeout)
+        reader.stream_still_reads(self.budget.socket.tcp_info(), moved_at, timeout)
     }
 
     fn discard_response(&mut self) {

@@ -69,7 +69,7 @@ pub(super) fn check(
     options.keeps_slashes = reader.added.keeps_slashes;
     options.allows_override = reader.added.allows_override;
     if keys.s3.is_some() {
-        refuse_beside_s3(reader, keys, (read, rules));
+        refuse_keys_incompatible_with_s3(reader, keys, (read, rules));
     }
     if rules.iter().any(HttpRule::reads_body)
         && reader.added.max_body_bytes > reader.added.max_buffered_body_bytes
@@ -85,7 +85,7 @@ pub(super) fn check(
 
 /// Reports keys that can't be used together with `s3`. The gate itself knows which objects an S3 request touches, and
 /// S3 compares the keys of objects as text.
-fn refuse_beside_s3(
+fn refuse_keys_incompatible_with_s3(
     reader: &mut ConfigReader,
     keys: &HttpKeys,
     (read, rules): (&[ReadHttpRule], &[HttpRule]),

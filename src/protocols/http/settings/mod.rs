@@ -105,7 +105,7 @@ impl HttpSettings {
     }
 
     /// The mode of the request's rule, if a redirect of this request has to lead back to the gate.
-    pub(super) fn checks_redirects(&self, is_write: bool, rule: Option<&HttpRule>) -> Option<RuleMode> {
+    pub(super) fn redirect_check_mode(&self, is_write: bool, rule: Option<&HttpRule>) -> Option<RuleMode> {
         let rule =
             rule.filter(|rule| is_write && self.keys.redirects == RedirectPolicy::Refuse && !rule.passes());
         rule.map(|rule| rule.mode)
@@ -283,11 +283,11 @@ pub fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedLis
             .for_each(|rule| rule.terms.lends_credentials = true);
     }
     s3::check_hosts(reader, &keys, &rules);
-    s3::refuse_passing(reader, &keys, &rules);
+    s3::refuse_pass_rules(reader, &keys, &rules);
     check_site(reader, &keys, &rules);
     check_lock_down(reader, &keys);
     warn_of_rules(reader, &keys, &rules);
-    rule::warn_of_reach(reader, (read, &rules), &keys.safe_methods, keys.unmatched.writes);
+    rule::warn_of_narrow_rules(reader, (read, &rules), &keys.safe_methods, keys.unmatched.writes);
     let options = added::check(reader, &keys, (read, &rules));
     let safe_methods = keys.safe_methods.iter().map(|method| method.value.clone());
     Some(CheckedListener {

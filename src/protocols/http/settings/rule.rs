@@ -275,7 +275,7 @@ impl HttpMatchKeys {
 }
 
 /// Warns about rules that match fewer requests than their authors probably mean.
-pub(super) fn warn_of_reach(
+pub(super) fn warn_of_narrow_rules(
     reader: &mut ConfigReader,
     (read, rules): (&[ParsedRule<HttpRuleKeys, HttpFence>], &[HttpRule]),
     safe_methods: &[PlacedValue<Box<str>>],

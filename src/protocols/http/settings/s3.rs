@@ -61,7 +61,7 @@ pub(super) fn imply(reader: &mut ConfigReader, keys: &mut HttpKeys) {
 }
 
 /// Reports rules with `action: pass`. An S3 request can write other objects than its path names, so it needs a fence.
-pub(super) fn refuse_passing(reader: &mut ConfigReader, keys: &HttpKeys, rules: &[HttpRule]) {
+pub(super) fn refuse_pass_rules(reader: &mut ConfigReader, keys: &HttpKeys, rules: &[HttpRule]) {
     let read = keys.rules.iter().flatten().filter(|_| keys.s3.is_some());
     for (_, read) in rules.iter().zip(read).filter(|(rule, _)| rule.passes()) {
         let message = "pass is not for a listener with the key s3, because one request can write other objects than its \

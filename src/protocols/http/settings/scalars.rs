@@ -117,7 +117,7 @@ fn matched_header(text: &str) -> Result<Box<str>, String> {
     if text.eq_ignore_ascii_case("host") {
         return Err("the host is matched by match.host".into());
     }
-    if is_of_the_connection(text) {
+    if is_connection_or_framing_field(text) {
         return Err(format!(
             "{text} is about the connection or the framing, and rules can't match by it"
         ));
@@ -165,7 +165,7 @@ fn named(text: &str, is_name: bool, what: &str) -> Result<Box<str>, String> {
 }
 
 /// Whether the field is about the connection or the framing. Such fields are not forwarded.
-fn is_of_the_connection(name: &str) -> bool {
+fn is_connection_or_framing_field(name: &str) -> bool {
     matches!(
         &*name.to_ascii_lowercase(),
         "connection"
@@ -183,7 +183,7 @@ fn is_of_the_connection(name: &str) -> bool {
 /// Whether HTTP gives the field another meaning, so that it can't carry a token.
 fn is_reserved_by_http(name: &str) -> bool {
     let name = &*name.to_ascii_lowercase();
-    is_of_the_connection(name)
+    is_connection_or_framing_field(name)
         || matches!(
             name,
             "host" | "authorization" | "via" | "x-forwarded-for" | "x-forwarded-proto"

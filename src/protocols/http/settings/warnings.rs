@@ -107,19 +107,19 @@ pub(super) fn warning_about_query(name: &str, value: &str) -> Option<String> {
 /// Finds rules that deny one path, and are probably meant to deny what is below it.
 pub(super) struct FolderDenyLint<'r> {
     /// The folders below which some rule matches a path.
-    with_rules: HashSet<&'r str>,
+    folders_with_rules: HashSet<&'r str>,
     /// Whether a write can pass below a path that no rule names.
-    are_open: bool,
+    writes_can_pass_below: bool,
 }
 
 impl<'r> FolderDenyLint<'r> {
     pub(super) fn of(rules: &'r [HttpRule], unmatched_writes: UnmatchedPolicy) -> Self {
         let paths = rules.iter().map(|rule| rule.path.as_str());
         let folders = paths.flat_map(|path| path.match_indices('/').map(move |(at, _)| &path[..at]));
-        let is_wide = |rule: &HttpRule| rule.action == RuleAction::Fence && rule.path.is_open();
+        let is_wide = |rule: &HttpRule| rule.action == RuleAction::Fence && rule.path.matches_any_depth();
         FolderDenyLint {
-            with_rules: folders.collect(),
-            are_open: unmatched_writes == UnmatchedPolicy::Pass || rules.iter().any(is_wide),
+            folders_with_rules: folders.collect(),
+            writes_can_pass_below: unmatched_writes == UnmatchedPolicy::Pass || rules.iter().any(is_wide),
         }
     }
 
@@ -133,12 +133,13 @@ impl<'r> FolderDenyLint<'r> {
             && rule.methods.is_none()
             && rule.conditions == RequestConditions::default()
             && !rule.reads_body();
-        (denies_all && is_folder && self.are_open && !self.with_rules.contains(path)).then(|| {
-            format!(
-                "{path:?} matches only this path, and writes below it are not denied; add a rule for \
+        (denies_all && is_folder && self.writes_can_pass_below && !self.folders_with_rules.contains(path))
+            .then(|| {
+                format!(
+                    "{path:?} matches only this path, and writes below it are not denied; add a rule for \
                  \"{path}/{{*rest}}\", or list the rule's methods if you mean only this path"
-            )
-        })
+                )
+            })
     }
 }
 

@@ -26,9 +26,9 @@ pub(super) struct SentinelView {
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum PrimaryChoice {
     /// The Sentinels name this server.
-    Named(UpstreamUrl),
+    Confirmed(UpstreamUrl),
     /// The Sentinels named this server last, and the gate keeps it although they don't confirm it now.
-    Kept(UpstreamUrl, UnconfirmedReason),
+    Unconfirmed(UpstreamUrl, UnconfirmedReason),
     /// No server may be used.
     NoPrimary(UnconfirmedReason),
 }
@@ -125,10 +125,10 @@ impl PrimaryChooser {
                     has_quorum,
                     chosen == epoch && (backed.is_some() || undisputed == Some(&primary)),
                 ) {
-                    (true, true) => PrimaryChoice::Named(primary),
-                    (false, _) => PrimaryChoice::Kept(primary, TooFew),
+                    (true, true) => PrimaryChoice::Confirmed(primary),
+                    (false, _) => PrimaryChoice::Unconfirmed(primary, TooFew),
                     (true, false) => {
-                        PrimaryChoice::Kept(primary, if is_lower { OlderEpoch } else { Disputed })
+                        PrimaryChoice::Unconfirmed(primary, if is_lower { OlderEpoch } else { Disputed })
                     }
                 }
             }
@@ -164,8 +164,8 @@ mod tests {
             let views: Vec<SentinelView> = words.split_whitespace().enumerate().map(view).collect();
             now += Duration::from_secs(6);
             match memory.choose(views.iter().collect(), listed, &mut 0, now) {
-                PrimaryChoice::Named(primary) => primary.host().unwrap().to_owned(),
-                PrimaryChoice::Kept(primary, _) => primary.host().unwrap().to_uppercase(),
+                PrimaryChoice::Confirmed(primary) => primary.host().unwrap().to_owned(),
+                PrimaryChoice::Unconfirmed(primary, _) => primary.host().unwrap().to_uppercase(),
                 PrimaryChoice::NoPrimary(_) => "-".to_owned(),
             }
         };

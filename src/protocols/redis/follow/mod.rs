@@ -96,7 +96,7 @@ async fn follow(guide: SearchHandle, service: ServerList, access: SentinelAccess
             chooser.choose(answered, views.len(), &mut known.epoch, Instant::now())
         });
         let Some(choice) = choice else { continue };
-        if let PrimaryChoice::Named(url) | PrimaryChoice::Kept(url, _) = &choice
+        if let PrimaryChoice::Confirmed(url) | PrimaryChoice::Unconfirmed(url, _) = &choice
             && candidate.as_ref().is_none_or(|candidate| candidate.url != *url)
         {
             let upstream = upstream.at(url);
@@ -143,12 +143,14 @@ fn finding(
     let (url, warning) = match choice {
         PrimaryChoice::NoPrimary(UnconfirmedReason::TooFew) if !is_complete => return None,
         // The gate has stopped using this server for a reason, so the Sentinels may have replaced the server.
-        PrimaryChoice::Kept(url, why) if present.is_none() && guide.last_used().as_ref() == Some(&url) => {
+        PrimaryChoice::Unconfirmed(url, why)
+            if present.is_none() && guide.last_used().as_ref() == Some(&url) =>
+        {
             return none(why.to_string()).filter(|_| is_complete);
         }
         PrimaryChoice::NoPrimary(why) => return none(why.to_string()),
-        PrimaryChoice::Named(url) => (url, None),
-        PrimaryChoice::Kept(url, why) => (url, Some(why.to_string())),
+        PrimaryChoice::Confirmed(url) => (url, None),
+        PrimaryChoice::Unconfirmed(url, why) => (url, Some(why.to_string())),
     };
     let is_present = present.as_ref() == Some(&url);
     let warning = match role {

@@ -32,7 +32,7 @@ impl PolledServer for SentinelPoller {
     type Answer = SentinelView;
 
     fn is_like(&self, other: &SentinelPoller) -> bool {
-        self.upstream.connects_like(&other.upstream)
+        self.upstream.can_share_connections_with(&other.upstream)
             && (&self.name, &self.user) == (&other.name, &other.user)
             && (self.user.is_some() || self.fallback == other.fallback)
     }
@@ -40,11 +40,11 @@ impl PolledServer for SentinelPoller {
     async fn open(&self) -> Result<RedisClientConnection, PollError> {
         let mut conn = connect(&self.upstream).await?;
         if let Some(user) = &self.user {
-            log_in(&mut conn, user, KEYS).await?;
+            log_in(&mut conn, user, LOGIN_CONFIG_KEYS).await?;
         } else if let Some(user) = &self.fallback
             && matches!(conn.request(&[b"PING"]).await?, RespValue::Error(text) if text.starts_with(b"NOAUTH"))
         {
-            log_in(&mut conn, user, KEYS).await?;
+            log_in(&mut conn, user, LOGIN_CONFIG_KEYS).await?;
         }
         Ok(conn)
     }
@@ -62,7 +62,7 @@ impl PolledServer for SentinelPoller {
         let about = conn.read_reply().await?;
         if let RespValue::Error(text) = &about {
             let hint = match text {
-                _ if text.starts_with(b"NO") => format!("check {KEYS}"),
+                _ if text.starts_with(b"NO") => format!("check {LOGIN_CONFIG_KEYS}"),
                 _ => "upstream.url must name Sentinels, and a master that they monitor".to_owned(),
             };
             return Err(refusal("SENTINEL MASTER", &about, &hint));
@@ -74,7 +74,7 @@ impl PolledServer for SentinelPoller {
             .as_str()
             .map_or_else(|| self.upstream.url.to_string(), str::to_owned);
         view(id, &about, &address, &quorum).ok_or_else(|| {
-            let hint = format!("check {KEYS}");
+            let hint = format!("check {LOGIN_CONFIG_KEYS}");
             refusal("SENTINEL GET-MASTER-ADDR-BY-NAME", &address, &hint)
         })
     }
@@ -124,7 +124,7 @@ fn view(id: String, about: &RespValue, address: &RespValue, quorum: &RespValue) 
     })
 }
 
-const KEYS: &str = "upstream.sentinel_username and upstream.sentinel_password_file";
+const LOGIN_CONFIG_KEYS: &str = "upstream.sentinel_username and upstream.sentinel_password_file";
 const SUBSCRIBE: &str = "SUBSCRIBE +switch-master +try-failover +failover-state-select-slave +promoted-slave";
 const SUBSCRIPTION_MAX: Duration = Duration::from_secs(60);
 const SUBSCRIPTION_PAUSE: Duration = Duration::from_secs(2);

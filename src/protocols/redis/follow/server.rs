@@ -20,7 +20,7 @@ impl PolledServer for RedisRolePoller {
     type Answer = ServerRole;
 
     fn is_like(&self, other: &RedisRolePoller) -> bool {
-        self.upstream.connects_like(&other.upstream) && self.user == other.user
+        self.upstream.can_share_connections_with(&other.upstream) && self.user == other.user
     }
 
     async fn open(&self) -> Result<RedisClientConnection, PollError> {

@@ -71,7 +71,7 @@ const SURVEY_AGE_MAX: Duration = Duration::from_secs(2);
 /// The longer age limit for `ROLE` and `INFO`, which monitoring tools send all the time.
 const MONITORED_AGE_MAX: Duration = Duration::from_secs(30);
 /// The shortest time between the starts of two surveys.
-const SURVEY_PAUSE: Duration = Duration::from_millis(100);
+const SURVEY_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The most nodes without a listener that are remembered. No reply waits for further ones.
 const MISSING_MAX: usize = 1024;
 
@@ -199,7 +199,7 @@ impl NodeDirectory {
         let backend = |gate: Arc<RedisGate>| NodeListener {
             listener: Arc::clone(&gate.listener),
             settings: Arc::clone(&gate.settings),
-            followed: gate.route().filter(|route| route.follows_primary()).cloned(),
+            sentinel_route: gate.route().filter(|route| route.follows_primary()).cloned(),
         };
         NodeDirectory {
             backends: gates.into_iter().map(backend).collect(),
@@ -213,13 +213,17 @@ impl NodeDirectory {
     /// Whether a node is missing for which no survey has looked.
     fn has_new_missing_node(&self, attempt: &TranslationAttempt) -> bool {
         let known = self.missing.lock();
-        known.len() < MISSING_MAX && attempt.missing.iter().any(|node| !known.contains(&name_of(node)))
+        known.len() < MISSING_MAX
+            && attempt
+                .missing
+                .iter()
+                .any(|node| !known.contains(&missing_node_key(node)))
     }
 
     /// Remembers that the node has no listener. Returns true the first time.
     fn record_missing(&self, node: &ClusterNode) -> bool {
         let mut known = self.missing.lock();
-        known.len() < MISSING_MAX && known.insert(name_of(node))
+        known.len() < MISSING_MAX && known.insert(missing_node_key(node))
     }
 
     /// Makes a survey, unless one has begun after `since`. Each step of a survey has a time limit.
@@ -230,7 +234,7 @@ impl NodeDirectory {
             if began >= since {
                 return;
             }
-            tokio::time::sleep_until((began + SURVEY_PAUSE).into()).await;
+            tokio::time::sleep_until((began + SURVEY_INTERVAL_MIN).into()).await;
         }
         let survey = TopologySurvey::make(&self.backends, &earlier, is_monitored(listing)).await;
         self.survey.store(Arc::new(survey));
@@ -253,6 +257,6 @@ fn is_monitored(listing: AddressListing) -> bool {
 }
 
 /// The node's key in `missing`. Without a host, only the hash slot tells nodes with the same port apart.
-fn name_of(node: &ClusterNode) -> String {
+fn missing_node_key(node: &ClusterNode) -> String {
     format!("{node} {:?}", node.slot.filter(|_| node.hosts.is_empty()))
 }

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use super::survey::{NodeListener, ResponderKind, SurveyedNode, TopologySurvey, is_at};
+use super::survey::{NodeListener, ResponderKind, SurveyedNode, TopologySurvey, node_has_address};
 use crate::config::ListenerConfig;
 use crate::wire::resp::addresses::{ClientEndpoint, ClusterNode, NodeRoute, RedirectSlot};
 
@@ -41,18 +41,19 @@ impl<'r> ListenerFinder<'r> {
 
     /// The route, if the node has the address of an upstream or of a listener.
     pub(super) fn by_configuration(&self, node: &ClusterNode) -> Option<NodeRoute> {
-        if let Some(at) = self.best(|at| self.backends[at].is_upstream(node)) {
+        if let Some(at) = self.most_similar_listener(|at| self.backends[at].is_upstream(node)) {
             return self.endpoint(at).map(NodeRoute::To);
         }
         let is_listener = |at| {
             self.endpoint(at)
-                .is_some_and(|endpoint| is_at(node, &endpoint.host, endpoint.port))
+                .is_some_and(|endpoint| node_has_address(node, &endpoint.host, endpoint.port))
         };
-        if self.best(is_listener).is_some() {
+        if self.most_similar_listener(is_listener).is_some() {
             return Some(NodeRoute::Unchanged);
         }
         let is_bound = |at| self.bound(at).is_some_and(|bound| is_at_socket(node, bound));
-        self.endpoint(self.best(is_bound)?).map(NodeRoute::To)
+        self.endpoint(self.most_similar_listener(is_bound)?)
+            .map(NodeRoute::To)
     }
 
     /// The route, if the survey shows which listener belongs to the node.
@@ -85,7 +86,7 @@ impl<'r> ListenerFinder<'r> {
         let has_id = |at: usize| {
             cluster_node.is_some_and(|cluster_node| findings[at].id() == cluster_node.node.id.as_deref())
         };
-        let found = self.best(|at| has_address(at) || has_id(at));
+        let found = self.most_similar_listener(|at| has_address(at) || has_id(at));
         let found = found.or(self.own.filter(|_| node.is_myself));
         let is_advertised = found.is_some_and(|at| self.backends[at].settings.keys.advertise.is_some());
         if !is_advertised && cluster_node.is_some_and(|cluster_node| self.announces_a_gate(cluster_node)) {
@@ -101,7 +102,7 @@ impl<'r> ListenerFinder<'r> {
             let has_no_host = node.hosts.is_empty() || known.hosts.is_empty() && node.id.is_some();
             node.id.as_ref().is_none_or(|id| known.id.as_ref() == Some(id))
                 && known.ports.iter().any(|port| node.ports.contains(port))
-                && (has_no_host || known.hosts.iter().any(|host| is_at(node, host, node.ports[0])))
+                && (has_no_host || known.hosts.iter().any(|host| node_has_address(node, host, node.ports[0])))
                 // No server redirects to itself.
                 && !(known.is_myself && node.slot.is_some() && node.hosts.is_empty())
         };
@@ -112,7 +113,7 @@ impl<'r> ListenerFinder<'r> {
         let myself = nodes.iter().find(|cluster_node| cluster_node.node.is_myself);
         fitting.into_iter().find(|cluster_node| match node.slot {
             Some(RedirectSlot::Owned(slot)) => cluster_node.has(slot),
-            Some(RedirectSlot::Coming(slot)) => {
+            Some(RedirectSlot::Importing(slot)) => {
                 myself.is_some_and(|myself| myself.is_migrating(slot, cluster_node))
             }
             None => false,
@@ -131,7 +132,7 @@ impl<'r> ListenerFinder<'r> {
     }
 
     /// Of the listeners that fit, the one that is most like the client's own.
-    fn best(&self, fits: impl Fn(usize) -> bool) -> Option<usize> {
+    fn most_similar_listener(&self, fits: impl Fn(usize) -> bool) -> Option<usize> {
         let likeness = |at: usize| {
             let own = &self.backends[self.own?];
             let other = &self.backends[at];
@@ -182,7 +183,7 @@ fn seen_from(reached: IpAddr, bind: SocketAddr) -> Option<SocketAddr> {
 }
 
 fn is_at_socket(node: &ClusterNode, address: SocketAddr) -> bool {
-    node.ports.contains(&address.port()) && is_at(node, &address.ip().to_string(), address.port())
+    node.ports.contains(&address.port()) && node_has_address(node, &address.ip().to_string(), address.port())
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(super) struct NodeListener {
     pub(super) listener: Arc<ListenerConfig>,
     pub(super) settings: Arc<RedisSettings>,
     /// The route to the primary, if the upstream is a service of Sentinel.
-    pub(super) followed: Option<Arc<upstream::UpstreamRoute>>,
+    pub(super) sentinel_route: Option<Arc<upstream::UpstreamRoute>>,
 }
 
 /// The result of a survey. If a server or DNS doesn't answer, its earlier result stays.
@@ -138,7 +138,7 @@ impl TopologySurvey {
 impl NodeListener {
     /// The host and the port of `upstream.url`.
     fn address(&self) -> Option<(&str, u16)> {
-        address_in(&self.listener.upstream.url).filter(|_| self.followed.is_none())
+        address_in(&self.listener.upstream.url).filter(|_| self.sentinel_route.is_none())
     }
 
     pub(super) fn host(&self) -> Option<&str> {
@@ -147,9 +147,9 @@ impl NodeListener {
 
     /// Whether `upstream.url`, or the primary that it stands for, has an address of this node.
     pub(super) fn is_upstream(&self, node: &ClusterNode) -> bool {
-        let primary = self.followed.as_ref().and_then(|route| route.server());
+        let primary = self.sentinel_route.as_ref().and_then(|route| route.server());
         let address = primary.as_ref().map_or(self.address(), address_in);
-        address.is_some_and(|(host, port)| is_at(node, host, port))
+        address.is_some_and(|(host, port)| node_has_address(node, host, port))
     }
 
     pub(super) fn rule_names(&self) -> impl Iterator<Item = &str> {
@@ -159,7 +159,7 @@ impl NodeListener {
     /// Surveys this listener's server. `found` is the earlier result, which stays where no new answer comes.
     async fn examine(&self, mut found: ServerTopology, skips_standalone: bool) -> ServerTopology {
         // The URL names a service of Sentinel, which has no fixed server and is no part of a cluster.
-        if self.followed.is_some() {
+        if self.sentinel_route.is_some() {
             return found;
         }
         let resolving = async { self.with_timeout(lookup_host(self.address()?)).await };
@@ -264,7 +264,7 @@ fn address_in(url: &UpstreamUrl) -> Option<(&str, u16)> {
 }
 
 /// Whether the node has this address.
-pub(super) fn is_at(node: &ClusterNode, host: &str, port: u16) -> bool {
+pub(super) fn node_has_address(node: &ClusterNode, host: &str, port: u16) -> bool {
     let ip = |host: &str| host.parse().ok().as_ref().map(IpAddr::to_canonical);
     let is_same =
         |own: &String| own.eq_ignore_ascii_case(host) || ip(own).is_some_and(|own| ip(host) == Some(own));

@@ -81,13 +81,13 @@ impl CapabilityCache {
         &self,
         control: &ControlConnection,
     ) -> Result<ServerCapabilities, ControlError> {
-        if let Some(capabilities) = self.valid_for(control) {
+        if let Some(capabilities) = self.cached_for(control) {
             return Ok(capabilities);
         }
         control
             .with_timeout(async {
                 let _only_one = self.probing.lock().await;
-                if let Some(capabilities) = self.valid_for(control) {
+                if let Some(capabilities) = self.cached_for(control) {
                     return Ok(capabilities);
                 }
                 let capabilities = self.probe(control).await?;
@@ -114,7 +114,7 @@ impl CapabilityCache {
         *known = Some(rights).max(*known);
     }
 
-    fn valid_for(&self, control: &ControlConnection) -> Option<ServerCapabilities> {
+    fn cached_for(&self, control: &ControlConnection) -> Option<ServerCapabilities> {
         let (until, capabilities) = self.latest.lock().clone()?;
         (Instant::now() < until && capabilities.fits(control)).then_some(capabilities)
     }

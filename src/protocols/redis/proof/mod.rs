@@ -70,7 +70,7 @@ pub(super) async fn prove(
             server: &server,
             route,
             deadline,
-            silent: "the session's server doesn't answer",
+            timeout_reason: "the session's server doesn't answer",
         };
         let addresses: Vec<_> = sessions.iter().map(|session| session.address).collect();
         let query = |visit: ProbeTarget| {
@@ -118,7 +118,7 @@ async fn findings_at(
             target.is_being_checked.store(!visit.is_former, Relaxed);
         }
     };
-    let checked = check_with_any_login(&visit.server, logins, cover, &ids, on_run_id).await;
+    let checked = kill_with_any_login(&visit.server, logins, cover, &ids, on_run_id).await;
     for target in &sessions {
         target.is_being_checked.store(false, Relaxed);
     }
@@ -177,7 +177,7 @@ fn by_server(
             index,
             address: id.address().map(|address| RecordedAddress {
                 address,
-                is_of_this_name,
+                has_same_host_name: is_of_this_name,
             }),
             is_expected: orphan.is_expected_at(&url),
             is_being_checked: AtomicBool::new(false),
@@ -262,7 +262,7 @@ impl KillSessionsError {
     }
 }
 
-async fn check_with_any_login(
+async fn kill_with_any_login(
     server: &UpstreamConfig,
     logins: &[OptionalUser],
     cover: &ProofCoverage,
@@ -296,7 +296,10 @@ async fn check(
     on_run_id(&run_id);
     let mut parts = Vec::from_iter(other_product(&info));
     // Each proxy of Redis Enterprise numbers its own clients, so a kill could hit the wrong client.
-    if let Some(why) = cover.gap(&parts).filter(|_| parts == [ENTERPRISE]) {
+    if let Some(why) = cover
+        .reason_if_uncovered(&parts)
+        .filter(|_| parts == [ENTERPRISE])
+    {
         let finding = |session: &RedisSessionId| match session.run_id == run_id {
             true => ProbeFinding::Unprovable(NoProofReason::Uncovered(Arc::clone(&why))),
             false => OTHER_RUN,
@@ -307,7 +310,7 @@ async fn check(
     let early_finding =
         |session: &RedisSessionId| match (session.run_id == run_id, Some(session.id) == own_id) {
             (false, _) => Some(OTHER_RUN),
-            (true, true) => Some(unprovable(SHARED)),
+            (true, true) => Some(unprovable(SHARED_BY_PROXY)),
             (true, false) => None,
         };
     let mut findings = Vec::with_capacity(sessions.len());
@@ -333,7 +336,7 @@ async fn check(
         Some(names) => names,
         None => modules_or_unlisted(&conn.request(MODULE_LIST).await?),
     });
-    let gap = cover.gap(&parts);
+    let gap = cover.reason_if_uncovered(&parts);
     let weighed = findings.into_iter().map(|found| match (found, &gap) {
         // The session's last command may have begun just now, so `settle_after` has to count from here.
         ((ProbeFinding::Gone, true), Some(_)) => ProbeFinding::Alive,
@@ -375,5 +378,5 @@ const OTHER_RUN: ProbeFinding = ProbeFinding::Unprovable(NoProofReason::Elsewher
 const UNREADABLE: ProbeFinding = ProbeFinding::Unprovable(NoProofReason::Elsewhere(
     "this version can't read the session's record",
 ));
-pub(super) const SHARED: &str =
+pub(super) const SHARED_BY_PROXY: &str =
     "a proxy shares its connection to the server between clients; set upstream.proof: false";

@@ -18,7 +18,7 @@ pub(super) const ENTERPRISE: &str = "enterprise";
 
 /// Modules that never write after their client is gone. They come with Redis 8 or Valkey. Their threads only read:
 /// `VADD … CAS` writes when it replies, and so only while its client is there.
-const WRITE_IN_PLACE: [&str; 5] = ["vectorset", "lua", "ReJSON", "bf", "timeseries"];
+const SYNCHRONOUS_MODULES: [&str; 5] = ["vectorset", "lua", "ReJSON", "bf", "timeseries"];
 
 /// The modules that may write after their client is gone, from a reply to [`HELLO`] or [`MODULE_LIST`]. `None` without a list.
 pub(super) fn modules(reply: &RespValue) -> Option<Vec<String>> {
@@ -29,7 +29,7 @@ pub(super) fn modules(reply: &RespValue) -> Option<Vec<String>> {
     let is_standalone = reply.get(b"mode").and_then(RespValue::text) == Some(b"standalone");
     let name = |module: &RespValue| Some(String::from_utf8_lossy(module.get(b"name")?.text()?).into_owned());
     let mut names: Vec<String> = all.iter().map(name).collect::<Option<_>>()?;
-    names.retain(|name| !(WRITE_IN_PLACE.contains(&&**name) || is_standalone && name == "search"));
+    names.retain(|name| !(SYNCHRONOUS_MODULES.contains(&&**name) || is_standalone && name == "search"));
     names.sort();
     Some(names)
 }

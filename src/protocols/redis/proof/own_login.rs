@@ -54,7 +54,7 @@ async fn try_at(
     if is_queued {
         conn.request(&[b"DISCARD"]).await?;
     }
-    Ok(OwnLoginStatus::lacking(&missing))
+    Ok(OwnLoginStatus::from_missing_rights(&missing))
 }
 
 /// A right, and a command that needs it.
@@ -63,9 +63,9 @@ type AclRight = (&'static str, &'static [&'static [u8]]);
 const RIGHTS: [AclRight; 3] = [
     ("+info", INFO),
     ("+client|kill", KILL_NOBODY),
-    ("+client|unblock", &[b"CLIENT", b"UNBLOCK", NOBODY]),
+    ("+client|unblock", &[b"CLIENT", b"UNBLOCK", UNUSED_CLIENT_ID]),
 ];
-pub(super) const KILL_NOBODY: &[&[u8]] = &[b"CLIENT", b"KILL", b"ID", NOBODY];
+pub(super) const KILL_NOBODY: &[&[u8]] = &[b"CLIENT", b"KILL", b"ID", UNUSED_CLIENT_ID];
 /// An id that no client has.
-const NOBODY: &[u8] = b"9223372036854775807";
+const UNUSED_CLIENT_ID: &[u8] = b"9223372036854775807";
 const NO_TABLE: &str = "the gate's own user may not ask which keys a command has; grant it +command";

@@ -6,7 +6,7 @@ use crate::wire::resp::RespValue;
 
 /// Whether Redis 6 has sent this table. Only that version has `STRALGO`. It is not enough that a table lists no
 /// subcommands, because other products with such tables have other subcommands.
-pub(super) fn has_sent(table: &RespValue) -> bool {
+pub(super) fn is_from_redis_6(table: &RespValue) -> bool {
     let mut names = table
         .list()
         .iter()

@@ -35,7 +35,7 @@ impl KeeperChain {
         }
     }
 
-    fn followed_by(&self, next: Arc<Keeper>) -> &KeeperChain {
+    fn chain_next(&self, next: Arc<Keeper>) -> &KeeperChain {
         self.later.get_or_init(|| {
             Box::new(KeeperChain {
                 earlier: self.earlier + 1,
@@ -72,10 +72,10 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         }
         let latest = current_keeper.get();
         if latest.is_owner() && self.keepers.earlier < TERMS_MAX {
-            self.keepers = self.keepers.followed_by(latest);
+            self.keepers = self.keepers.chain_next(latest);
             self.keeper = &self.keepers.first;
             // Each keeper has its own count of orphaned sessions (those with lost responses), so start again at 0.
-            self.proof_state.seen = 0;
+            self.proof_state.orphan_count_at_last_check = 0;
         }
         Ok(())
     }

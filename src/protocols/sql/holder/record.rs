@@ -13,7 +13,7 @@ use super::SqlHolder;
 use crate::base::Reason;
 use crate::config::ListenerConfig;
 use crate::decide::proof::StoreSession;
-use crate::gate::OUTDATED;
+use crate::gate::OUTDATED_SESSION_MESSAGE;
 use crate::marks::keeper::{Flight, LostResponse, PendingSessionRecord, RecordedSession};
 use crate::protocols::sql::DatabaseDialect;
 use crate::protocols::sql::connections::SqlSessionEnd;
@@ -84,8 +84,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
 
     async fn record_anew(&mut self, record: &mut SqlSessionRecord) -> Result<(), SqlSessionEnd> {
         // The identity is queried only at the login. At that time no rule matched, or `upstream.proof` was off.
-        if self.has_followed_reload && self.proof_state.own.is_none() {
-            return Err(SqlSessionEnd::new(Reason::Draining, OUTDATED));
+        if self.has_been_reloaded && self.proof_state.own.is_none() {
+            return Err(SqlSessionEnd::new(Reason::Draining, OUTDATED_SESSION_MESSAGE));
         }
         let listener = Arc::clone(&self.gate().listener);
         // The record stays valid only under the same URL. A reload can give the same server another URL, and after a
@@ -135,7 +135,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     }
 
     /// The statements have their responses, but their work may go on elsewhere. New holders wait for `settle_after`.
-    pub(in crate::protocols::sql) fn leave_running(
+    pub(in crate::protocols::sql) fn leave_answered_writes_in_doubt(
         &self,
         flight: Flight<'_>,
         record: &mut SqlSessionRecord,
@@ -162,7 +162,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
             .gate()
             .holds_across_reloads(|settings| D::records_sessions(&settings.options));
         match session.filter(|_| has_proof) {
-            Some(session) => flight.lose_in(session, &lost),
+            Some(session) => flight.lose_in_session(session, &lost),
             None => flight.lose_known(&lost),
         }
     }

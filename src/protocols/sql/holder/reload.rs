@@ -43,7 +43,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
             || !self
                 .latest_gate()
                 .gate
-                .has_settings_of(self.gate(), self.origin.peer())
+                .allows_staying_under(self.gate(), self.origin.peer())
     }
 
     /// Whether the new rules match the session, and keep all its resources and tokens. They may add more resources.
@@ -74,7 +74,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         let serving = std::mem::replace(&mut self.serving, self.current_gate.get());
         let open = std::mem::replace(&mut self.open, self.serving.gate.sessions.open(ip));
         self.open.set_current(open.is_current());
-        self.has_followed_reload = true;
+        self.has_been_reloaded = true;
         self.must_log_in_again |= !self.gate().accepts_session_of(&serving.gate, ip);
         if !open.is_current() {
             self.earlier = Some(Box::new(EarlierGateEntry {
@@ -96,7 +96,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     }
 
     /// Whether the server runs an unfenced statement of this session, although the rules have become stricter.
-    pub(in crate::protocols::sql) fn is_overruled(&self) -> bool {
+    pub(in crate::protocols::sql) fn runs_unfenced_under_old_rules(&self) -> bool {
         self.earlier
             .as_ref()
             .is_some_and(|earlier| earlier.open.is_loose())

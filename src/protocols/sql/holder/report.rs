@@ -7,7 +7,7 @@ use crate::decide::rules::database::DatabaseLogin;
 use crate::gate::report::fencing;
 use crate::protocols::sql::DatabaseDialect;
 use crate::report::GateReport;
-use crate::wire::report::{FENCING_PARAMETER, FencingStatus, WRITE};
+use crate::wire::report::{FENCING_PARAMETER, FencingStatus, QUESTION_WRITE};
 
 impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// Whether the login's setting `name` has the value `query`.
@@ -17,10 +17,12 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
 
     /// The report, if the login only asks what would happen to it.
     pub(crate) fn requested_report(&self, name: &str) -> Option<GateReport> {
-        Some(match self.report_query(name)?.strip_prefix(WRITE.as_bytes())? {
-            b"" => self.report_for(&self.login.user),
-            user => self.report_for(&String::from_utf8_lossy(user)),
-        })
+        Some(
+            match self.report_query(name)?.strip_prefix(QUESTION_WRITE.as_bytes())? {
+                b"" => self.report_for(&self.login.user),
+                user => self.report_for(&String::from_utf8_lossy(user)),
+            },
+        )
     }
 
     /// The report on a login like this session's, but as `user`.

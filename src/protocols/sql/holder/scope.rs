@@ -7,7 +7,7 @@ use super::SqlHolder;
 use crate::base::Reason;
 use crate::decide::rules::TokenScope;
 use crate::decide::rules::database::DatabaseLogin;
-use crate::gate::OUTDATED;
+use crate::gate::OUTDATED_SESSION_MESSAGE;
 use crate::gate::admission::Refusal;
 use crate::marks::keeper::ExpiryWaiter;
 use crate::protocols::sql::DatabaseDialect;
@@ -46,7 +46,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     pub(in crate::protocols::sql) fn check_is_current(&self) -> Result<(), SqlSessionEnd> {
         let has_other_scope = self.scope.is_some_and(|scope| scope != self.scope_of_rule());
         match self.open.is_outdated() || self.must_log_in_again || has_other_scope {
-            true => Err(SqlSessionEnd::new(Reason::Draining, OUTDATED)),
+            true => Err(SqlSessionEnd::new(Reason::Draining, OUTDATED_SESSION_MESSAGE)),
             false => Ok(()),
         }
     }

@@ -25,7 +25,7 @@ use crate::protocols::sql::{SqlHolder, SqlServerKeys, SqlSessionEnd};
 use crate::wire::mysql::{OK, SessionCapabilities};
 
 /// The sessions of older holders. The next holder that waits at the same server stops their statements.
-static OVERTAKEN: Mutex<Vec<Arc<KillTarget>>> = Mutex::new(Vec::new());
+static PENDING_KILLS: Mutex<Vec<Arc<KillTarget>>> = Mutex::new(Vec::new());
 
 /// The error for a session that has ended already.
 const NO_SUCH_THREAD: u16 = 1094;
@@ -34,8 +34,8 @@ const NO_SUCH_THREAD: u16 = 1094;
 #[derive(Debug)]
 pub struct KillableSession {
     target: Arc<KillTarget>,
-    /// How often the session was put into [`OVERTAKEN`].
-    listings: AtomicU64,
+    /// How often the session was put into [`PENDING_KILLS`].
+    times_listed: AtomicU64,
 }
 
 /// The server of a session, and its run since its last start.
@@ -98,7 +98,7 @@ impl KillableSession {
         let state = tokio::sync::Mutex::new(KillState::Clear);
         KillableSession {
             target: Arc::new(KillTarget { server, id, state }),
-            listings: AtomicU64::new(0),
+            times_listed: AtomicU64::new(0),
         }
     }
 
@@ -110,17 +110,18 @@ impl KillableSession {
         Arc::ptr_eq(&self.target, target)
     }
 
-    /// Takes the session out of [`OVERTAKEN`], because its statement has ended and the session goes on. False if a
+    /// Takes the session out of [`PENDING_KILLS`], because its statement has ended and the session goes on. False if a
     /// `KILL QUERY` could still hit its next statement.
     pub async fn withdraw(&self) -> bool {
-        OVERTAKEN.lock().retain(|target| !self.is(target));
-        self.listings.store(0, Ordering::Relaxed);
+        PENDING_KILLS.lock().retain(|target| !self.is(target));
+        self.times_listed.store(0, Ordering::Relaxed);
         *self.target.state.lock().await == KillState::Clear
     }
 
     /// Whether the statement is left to a new holder, and none has come yet.
     pub fn awaits_new_holder(&self) -> bool {
-        self.listings.load(Ordering::Relaxed) == 1 && OVERTAKEN.lock().iter().any(|target| self.is(target))
+        self.times_listed.load(Ordering::Relaxed) == 1
+            && PENDING_KILLS.lock().iter().any(|target| self.is(target))
     }
 
     /// Stops the session's statement with the gate's own user, or else leaves that to the new holder.
@@ -132,17 +133,17 @@ impl KillableSession {
             };
             paced!(warn, server = %server.url, %error, "upstream.username could not stop the statement of an older holder");
         }
-        let mut overtaken = OVERTAKEN.lock();
+        let mut overtaken = PENDING_KILLS.lock();
         if !overtaken.iter().any(|target| self.is(target)) {
             overtaken.push(Arc::clone(&self.target));
-            self.listings.fetch_add(1, Ordering::Relaxed);
+            self.times_listed.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
 impl Drop for KillableSession {
     fn drop(&mut self) {
-        OVERTAKEN.lock().retain(|target| !self.is(target));
+        PENDING_KILLS.lock().retain(|target| !self.is(target));
     }
 }
 
@@ -152,7 +153,7 @@ pub async fn kill_overtaken(
     server: &mut UpstreamConn,
     terms: &SessionCapabilities,
 ) -> Result<(), SqlSessionEnd> {
-    let targets: Vec<_> = OVERTAKEN
+    let targets: Vec<_> = PENDING_KILLS
         .lock()
         .iter()
         .filter(|target| target.server.is(at))
@@ -161,7 +162,7 @@ pub async fn kill_overtaken(
     for target in targets {
         let mut state = target.state.lock().await;
         // The target's session may have taken itself off the list meanwhile.
-        if OVERTAKEN
+        if PENDING_KILLS
             .lock()
             .extract_if(.., |other| Arc::ptr_eq(other, &target))
             .count()

@@ -64,7 +64,7 @@ async fn greet(
     packets: &mut PacketSequence,
     client: &mut SqlClientConn,
 ) -> Result<(Option<UpstreamConn>, MysqlGreeting), SqlSessionEnd> {
-    let (server, greeting) = if client.stream.has_next_byte() {
+    let (server, greeting) = if client.stream.has_unread_byte() {
         // `fencegate hold --strict` must not start its command while the server is down.
         let probing = <SqlProtocol<Mysql> as Protocol>::probe(holder.gate());
         probing
@@ -92,7 +92,7 @@ async fn connect(
     packets: &mut PacketSequence,
     client: &mut SqlClientConn,
 ) -> Result<(UpstreamConn, MysqlGreeting), SqlSessionEnd> {
-    let mut server = spare::connect_for_anyone(holder).await?;
+    let mut server = spare::connect_before_login(holder).await?;
     holder.await_server(&mut server).await?;
     let payload = packets.read_server(&mut server).await?;
     if payload.first() == Some(&ERR) {
@@ -212,7 +212,7 @@ pub async fn authenticate(
             .and(Err(SqlSessionEnd::Over));
     }
     let admitted = match admit(holder, (client, server), &login, greeting).await {
-        Ok(()) => spare::take_freed_slot(holder, server).await,
+        Ok(()) => spare::take_slot_after_admission(holder, server).await,
         refused => refused,
     };
     if let Err(end) = admitted {
@@ -317,8 +317,8 @@ async fn admit(
     login: &LoginPacket,
     greeting: Option<&MysqlGreeting>,
 ) -> Result<(), SqlSessionEnd> {
-    check_login(holder, RESERVED)?;
-    spare::take_free_slot(holder, server).await?;
+    check_login(holder, DEFAULT_TOKEN_NAME)?;
+    spare::take_slot_before_admission(holder, server).await?;
     if server.is_reserved() && !holder.has_token() && !holder.is_per_transaction() {
         return Err(SqlSessionEnd::new(
             Reason::Overloaded,
@@ -345,4 +345,4 @@ async fn admit(
 }
 
 /// The usual name of the token. It is reserved for the gate, even if no rule reads it.
-pub const RESERVED: &str = "fencing_token";
+pub const DEFAULT_TOKEN_NAME: &str = "fencing_token";

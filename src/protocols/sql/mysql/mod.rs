@@ -50,7 +50,7 @@ use crate::wire::steps::MessageSteps;
 pub struct Mysql {
     /// The capabilities that the client and the server have agreed on at the login.
     terms: SessionCapabilities,
-    at_server: KillableSession,
+    server_session: KillableSession,
     names: SessionNames,
     statements: MysqlStatements,
     commands: MysqlCommands,
@@ -163,7 +163,7 @@ impl DatabaseDialect for Mysql {
         let stash = InboxStash::new(server, response_len);
         let mut conn = BorrowedMysqlConn {
             server: &mut *stash.server,
-            at: self.at_server.server(),
+            at: self.server_session.server(),
             terms: &self.terms,
             greeting: None,
             is_free: true,
@@ -249,7 +249,9 @@ impl DatabaseDialect for Mysql {
             .batches
             .next(bytes, &mut self.statements, &link.conversation, names)
         {
-            ClientInput::Piece(len) if self.commands.completed(&bytes[..len]).is_some() => ClientInput::Early,
+            ClientInput::Piece(len) if self.commands.with_missing_types(&bytes[..len]).is_some() => {
+                ClientInput::Early
+            }
             ClientInput::Piece(len) => {
                 self.commands.record_sent(&bytes[..len], &MessageSteps::Nothing);
                 ClientInput::Piece(len)
@@ -281,28 +283,28 @@ impl DatabaseDialect for Mysql {
             // The route still leads to the session's server. Otherwise the session's connection would be lost.
             let host = gate.route().and_then(|route| route.server());
             let own_user = gate.settings.options.own_user.as_ref().zip(host.as_ref());
-            self.at_server
+            self.server_session
                 .kill(own_user.map(|(own_user, host)| own_user.for_host(host)).as_ref())
                 .await;
         }
     }
 
     fn is_cancel_deferred(&self) -> bool {
-        self.at_server.awaits_new_holder()
+        self.server_session.awaits_new_holder()
     }
 }
 
 impl Mysql {
-    fn new(holder: &SqlHolder<'_, Self>, login: LoginPacket, at_server: KillableSession) -> Mysql {
+    fn new(holder: &SqlHolder<'_, Self>, login: LoginPacket, server_session: KillableSession) -> Mysql {
         Mysql {
-            names: SessionNames::new(holder, login::RESERVED),
+            names: SessionNames::new(holder, login::DEFAULT_TOKEN_NAME),
             statements: MysqlStatements::new(&login),
             commands: MysqlCommands::new(&login),
             batches: MysqlBatches::default(),
             variables: ServerVariables::default(),
             owes_begin: false,
-            terms: login.into_terms(),
-            at_server,
+            terms: login.into_session_capabilities(),
+            server_session,
         }
     }
 

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::packets::PacketSequence;
 use crate::base::Reason;
-use crate::clients::mysql::password::{KEY_BYTES, encrypt, mixed};
+use crate::clients::mysql::password::{KEY_BYTES, encrypt, xor_with_nonce};
 use crate::gate::upstream::UpstreamConn;
 use crate::protocols::sql::{SqlClientConn, SqlSessionEnd};
 use crate::wire::mysql::{ASKS_FOR_KEY, ERR, MORE_DATA};
@@ -24,7 +24,7 @@ use crate::wire::mysql::{ASKS_FOR_KEY, ERR, MORE_DATA};
 /// The gate's RSA key. It stays for the life of the process, because some drivers keep a key for their next login.
 static OWN_KEY: OnceLock<Option<PrivateKey>> = OnceLock::new();
 /// Limits the RSA work to one core, because any client can cause it.
-static COMPUTING: Semaphore = Semaphore::const_new(1);
+static RSA_PERMITS: Semaphore = Semaphore::const_new(1);
 
 /// Turns the client's response to a request for the password into the response that the server expects.
 pub async fn convert(
@@ -49,14 +49,14 @@ pub async fn convert(
         (true, _, true) => Ok(decrypt(response, nonce).await),
         // Through `fencegate hold`, a client without TLS arrives inside TLS. So not every response is clear text.
         (false, false, false) if may_have_tls => {
-            encrypt_for_server(packets, (client, server), &mixed(&response, nonce)).await
+            encrypt_for_server(packets, (client, server), &xor_with_nonce(&response, nonce)).await
         }
         _ => Ok(response),
     }
 }
 
 async fn send_own_key(packets: &mut PacketSequence, client: &mut SqlClientConn) -> Result<(), SqlSessionEnd> {
-    let key = compute(|| {
+    let key = run_rsa_blocking(|| {
         let key = OWN_KEY.get_or_init(|| PrivateKey::new(&mut SysRng, 8 * KEY_BYTES).ok());
         key.as_ref()?
             .to_public_key()
@@ -74,14 +74,14 @@ async fn send_own_key(packets: &mut PacketSequence, client: &mut SqlClientConn) 
 
 /// If the client has used another key, the server gets an empty password, and refuses it.
 async fn decrypt(encrypted: Vec<u8>, nonce: &[u8]) -> Vec<u8> {
-    let decrypting = compute(move || OWN_KEY.get()?.as_ref()?.oaep_decrypt::<Sha1>(&encrypted).ok());
+    let decrypting = run_rsa_blocking(move || OWN_KEY.get()?.as_ref()?.oaep_decrypt::<Sha1>(&encrypted).ok());
     let (secret, ()) = tokio::join!(decrypting, sleep(DECRYPTION_TIME_MIN));
-    secret.map_or(NO_PASSWORD.to_vec(), |secret| mixed(&secret, nonce))
+    secret.map_or(NO_PASSWORD.to_vec(), |secret| xor_with_nonce(&secret, nonce))
 }
 
 /// Runs RSA work on a blocking thread, so that the other sessions of this core don't wait for it.
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 'static) -> Option<T> {
-    let permit = COMPUTING.acquire().await.ok()?;
+async fn run_rsa_blocking<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 'static) -> Option<T> {
+    let permit = RSA_PERMITS.acquire().await.ok()?;
     spawn_blocking(move || (work(), permit).0).await.ok()?
 }
 

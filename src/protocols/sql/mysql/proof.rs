@@ -18,8 +18,10 @@ use crate::decide::proof::{ProbeFinding, ResourceId};
 use crate::gate::upstream::{PollError, UpstreamConn};
 use crate::observe::paced;
 use crate::protocols::sql::SqlSessionEnd;
-use crate::protocols::sql::proof::{POOLER, SessionQueries, SqlConnection, SqlQueryError, SqlSessionId};
-use crate::protocols::sql::transaction::put_before;
+use crate::protocols::sql::proof::{
+    BEHIND_POOLER, SessionQueries, SqlConnection, SqlQueryError, SqlSessionId,
+};
+use crate::protocols::sql::transaction::prepend_bytes;
 use crate::wire::mysql::{COM_PING, EOF, ERR, MysqlGreeting, OK, SessionCapabilities, first_column};
 
 impl SessionQueries for Mysql {
@@ -31,7 +33,7 @@ impl SessionQueries for Mysql {
         'NDBINFO') ORDER BY 1 LIMIT 64";
     const HAS_PARTS_PER_DATABASE: bool = false;
     const REUSES_NUMBERS: bool = false;
-    const RIGHTS: &'static str = "set upstream.username to a user with CONNECTION ADMIN and PROCESS";
+    const RIGHTS_HINT: &'static str = "set upstream.username to a user with CONNECTION ADMIN and PROCESS";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<SqlSessionId, SqlQueryError> {
         // A run of the server is identified by its start time, in whole seconds. During its first second, a run could
@@ -46,7 +48,7 @@ impl SessionQueries for Mysql {
             if id.is_some_and(|id| id != said.id)
                 || version.is_some_and(|it| !it.ends_with(said.version.as_bytes()))
             {
-                return Err(SqlQueryError::because(POOLER));
+                return Err(SqlQueryError::because(BEHIND_POOLER));
             }
             if said.age > 0 {
                 // `SET timestamp` changes both `now` and `age`, and can make the age wrap around.
@@ -97,7 +99,7 @@ impl SessionQueries for Mysql {
                 }) if user.is_some() && *user == own.user => ProbeFinding::Alive,
                 Err(SqlQueryError::Error {
                     code: KILL_DENIED, ..
-                }) => without_right(conn, *id).await?,
+                }) => finding_without_kill_right(conn, *id).await?,
                 Err(SqlQueryError::Error { text, .. }) => ProbeFinding::Unprovable(text.into()),
                 Err(broken) => return Err(broken),
             });
@@ -124,7 +126,10 @@ async fn missing_right(conn: &mut impl SqlConnection, query: &str) -> Result<Opt
 }
 
 /// The finding for a session that this user may not kill. If the user can see it, new holders wait for its end.
-async fn without_right(conn: &mut impl SqlConnection, id: u64) -> Result<ProbeFinding, SqlQueryError> {
+async fn finding_without_kill_right(
+    conn: &mut impl SqlConnection,
+    id: u64,
+) -> Result<ProbeFinding, SqlQueryError> {
     let sql =
         format!("SELECT CAST(ID AS BINARY) FROM information_schema.PROCESSLIST WHERE ID = {id} LIMIT 1");
     match conn.query(&sql).await {
@@ -257,7 +262,7 @@ impl<'a> InboxStash<'a> {
 
 impl Drop for InboxStash<'_> {
     fn drop(&mut self) {
-        put_before(&mut self.server.inbox, &self.responses);
+        prepend_bytes(&mut self.server.inbox, &self.responses);
     }
 }
 

@@ -6,13 +6,13 @@
 //! autocommit off. For the same reason, it replaces a refused transaction by an empty one.
 
 use super::Mysql;
-use super::login::RESERVED;
+use super::login::DEFAULT_TOKEN_NAME;
 use super::proof::BorrowedMysqlConn;
 use crate::base::Reason;
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::transaction::{
     CancelErrors, MessageHandling, QuiesceOutcome, RelayAction, SideChannel, SqlTransaction,
-    TransactionDialect, TransactionRefusal, put_before,
+    TransactionDialect, TransactionRefusal, prepend_bytes,
 };
 use crate::protocols::sql::{ClientServerLink, SqlHolder, SqlSession, SqlSessionEnd, proof};
 use crate::wire::conversation::{ServerActivity, SqlConversation};
@@ -43,11 +43,11 @@ pub(crate) enum MysqlTask {
 }
 
 impl TransactionDialect for Mysql {
-    const TOKEN: &'static str = RESERVED;
+    const TOKEN: &'static str = DEFAULT_TOKEN_NAME;
     const HINT: &'static str = "right after BEGIN, and before other work in the same query, send a SET with nothing but \
         user variables, where each value is a string, a number or a parameter";
-    const PREPARING_READS: bool = false;
-    const CHAINS_UNASKED: bool = true;
+    const PREPARE_TAKES_SNAPSHOT: bool = false;
+    const MAY_CHAIN_IMPLICITLY: bool = true;
     const ADMITS_AT_REST: bool = true;
 
     type Task = MysqlTask;
@@ -72,9 +72,9 @@ impl TransactionDialect for Mysql {
         else {
             return Ok(RelayAction::Incomplete);
         };
-        if is_start && let Some(longer) = self.commands.completed(piece) {
+        if is_start && let Some(longer) = self.commands.with_missing_types(piece) {
             link.client.inbox.consume(len);
-            put_before(&mut link.client.inbox, &longer);
+            prepend_bytes(&mut link.client.inbox, &longer);
             return Ok(RelayAction::Early);
         }
         self.owes_begin &= transaction.is_open() && Self::is_implicit(conversation);
@@ -125,7 +125,7 @@ impl TransactionDialect for Mysql {
 
     fn preface(&mut self, conversation: &mut MysqlConversation) -> Option<Vec<u8>> {
         std::mem::take(&mut self.owes_begin).then(|| {
-            conversation.send_own();
+            conversation.record_injected_statement();
             packet(0, &self.terms.query(BEGIN))
         })
     }
@@ -198,7 +198,7 @@ impl TransactionDialect for Mysql {
             is_free: session.is_server_at_rest(),
             greeting: None,
             server: &mut session.link.server,
-            at: session.dialect.at_server.server(),
+            at: session.dialect.server_session.server(),
             terms: &session.dialect.terms,
         };
         proof::admit(&mut session.holder, &session.link.client.stream, &mut conn).await
@@ -239,7 +239,7 @@ impl TransactionDialect for Mysql {
     ) -> Result<bool, SqlSessionEnd> {
         self.commands.confirm(server.conversation);
         self.variables.record_failed();
-        if !self.at_server.withdraw().await {
+        if !self.server_session.withdraw().await {
             return Ok(false);
         }
         if lasts {

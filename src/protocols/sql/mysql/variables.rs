@@ -42,7 +42,7 @@ impl ServerVariables {
                 }
             }
             // A statement that sets the variable in a way the gate can't read passes only under a rule that observes.
-            MessageSteps::Hides(name) => self.set(name, None),
+            MessageSteps::SetsUnreadably(name) => self.set(name, None),
             MessageSteps::Nothing | MessageSteps::Prepares(_) | MessageSteps::Detaches => {}
         }
     }
@@ -56,14 +56,17 @@ impl ServerVariables {
 
     /// Whether the work of this command could see a value that the present transaction has not presented.
     pub fn has_leftovers(&self, presented: &[(Vec<u8>, Vec<u8>)], command: &MessageSteps) -> bool {
-        let is_left =
-            |variable: &UserVariable| !variable.is_among(presented) && !variable.is_replaced_by(command);
+        let is_left = |variable: &UserVariable| {
+            !variable.has_value_among(presented) && !variable.is_replaced_by(command)
+        };
         self.0.iter().any(is_left)
     }
 
     /// Forgets the values that the present transaction has not presented, and returns the statement that clears them.
     pub fn clear_leftovers(&mut self, presented: &[(Vec<u8>, Vec<u8>)]) -> String {
-        let leftovers = self.0.extract_if(.., |variable| !variable.is_among(presented));
+        let leftovers = self
+            .0
+            .extract_if(.., |variable| !variable.has_value_among(presented));
         let assignments: Vec<String> = leftovers
             .map(|variable| String::from_utf8_lossy(&variable.name).replace('`', "``"))
             .map(|name| format!("@`{name}` = NULL"))
@@ -108,7 +111,7 @@ impl UserVariable {
         opening.any(|step| matches!(step, SqlStep::Sets(set) if set.name.text().is_some_and(is_own)))
     }
 
-    fn is_among(&self, presented: &[(Vec<u8>, Vec<u8>)]) -> bool {
+    fn has_value_among(&self, presented: &[(Vec<u8>, Vec<u8>)]) -> bool {
         let mut all = presented.iter();
         all.any(|(name, value)| self.name.eq_ignore_ascii_case(name) && self.value.as_deref() == Some(value))
     }

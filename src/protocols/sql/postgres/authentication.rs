@@ -56,7 +56,7 @@ impl<'a> AuthenticationRelay<'a> {
                 }
             };
             if kind == b'R' && std::mem::take(&mut lacks_password) && body == [0, 0, 0, SUCCESS] {
-                return Err(SqlSessionEnd::new(Reason::NotAllowed, TRUSTED));
+                return Err(SqlSessionEnd::new(Reason::NotAllowed, NO_PASSWORD_REQUESTED));
             }
             match (kind, &body[..]) {
                 (b'Z', _) => {
@@ -184,7 +184,7 @@ async fn from_client(client: &mut SqlClientConn) -> Result<Vec<u8>, SqlSessionEn
     Ok(body)
 }
 
-const TRUSTED: &str = "the server asks for no password here, and the listener has upstream.require_password; let pg_hba.conf \
+const NO_PASSWORD_REQUESTED: &str = "the server asks for no password here, and the listener has upstream.require_password; let pg_hba.conf \
     ask the gate's host for one";
 const SCRAM: &[u8] = b"SCRAM-SHA-256\0";
 const RESPONSE_MAX: usize = 66_000;

@@ -51,7 +51,7 @@ impl CancelKey {
     pub fn new(key: &[u8], conn: &UpstreamConn, listener: &ListenerConfig) -> CancelKey {
         let packet = CancelPacket::from(FirstPacket::cancel(key));
         let server = conn.same_server(&listener.upstream);
-        let fits = |other: &UpstreamConfig| other.connects_like(&server);
+        let fits = |other: &UpstreamConfig| other.can_share_connections_with(&server);
         let route = CancelRoute {
             server: listener.shared_values.find_or_add(fits, || server.clone()),
             open: Arc::new(Semaphore::new(1)),

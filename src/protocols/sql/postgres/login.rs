@@ -146,10 +146,10 @@ async fn open(
         return Err(refusal.into());
     }
     holder.observe_login_without_token();
-    check_login(holder, set::RESERVED)?;
+    check_login(holder, set::DEFAULT_TOKEN_NAME)?;
     // A pooler in front of the server refuses options that it doesn't know.
     for (name, _) in &holder.login().settings {
-        if LoginLabel::under_rule(holder.rule(), name).is_some() || name == QUESTION_OPTION.as_bytes() {
+        if LoginLabel::named_under_rule(holder.rule(), name).is_some() || name == QUESTION_OPTION.as_bytes() {
             startup.remove(name);
         }
     }
@@ -212,10 +212,10 @@ async fn admit(
     if !holder.has_token() {
         return proof::check_new_orphans(holder, conn).await;
     }
-    spare::take_free_slot(holder, server).await?;
+    spare::take_slot_before_admission(holder, server).await?;
     let conn = &mut BorrowedPostgresConn::at_login(server, pid.unwrap_or_default());
     proof::admit(holder, &client.stream, conn).await?.settle();
-    spare::take_freed_slot(holder, server).await
+    spare::take_slot_after_admission(holder, server).await
 }
 
 /// The process id in the session's key, or the reason not to ask the server about it.
@@ -224,7 +224,7 @@ fn pid(key: Option<&[u8]>, startup: &StartupMessage) -> Result<u64, &'static str
         _ if startup.is_for_replication() => Err("it is a connection for replication"),
         Some(pid @ ..=PID_MAX) => Ok(pid.into()),
         // A query would wait for one of the pooler's connections, and older holders may have them all.
-        Some(_) | None => Err(proof::POOLER),
+        Some(_) | None => Err(proof::BEHIND_POOLER),
     }
 }
 

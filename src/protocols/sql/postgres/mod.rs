@@ -225,7 +225,7 @@ impl DatabaseDialect for Postgres {
 
     #[inline]
     fn commits_ahead(&self, piece: &[u8], conversation: &PostgresConversation) -> bool {
-        self.pipeline.commits_ahead(piece, conversation)
+        self.pipeline.must_hold_back(piece, conversation)
     }
 
     #[inline]

@@ -15,8 +15,10 @@ use crate::decide::proof::ProbeFinding;
 use crate::gate::upstream::UpstreamConn;
 use crate::net::NetStream;
 use crate::observe::paced;
-use crate::protocols::sql::proof::{POOLER, SessionQueries, SqlConnection, SqlQueryError, SqlSessionId};
-use crate::protocols::sql::transaction::{RestartLoss, SqlTransaction, put_before};
+use crate::protocols::sql::proof::{
+    BEHIND_POOLER, SessionQueries, SqlConnection, SqlQueryError, SqlSessionId,
+};
+use crate::protocols::sql::transaction::{RestartLoss, SqlTransaction, prepend_bytes};
 use crate::protocols::sql::{SqlHolder, SqlSession, SqlSessionEnd, send_server};
 use crate::wire::postgres::{is_async_message, message};
 
@@ -29,11 +31,11 @@ impl SessionQueries for Postgres {
         ANY ('{dblink,citus,pg_background,plproxy,plsh,http,aws_lambda,pg_duckdb,bdr}') ORDER BY 1";
     const HAS_PARTS_PER_DATABASE: bool = true;
     const REUSES_NUMBERS: bool = true;
-    const RIGHTS: &'static str = "set upstream.username to a user with pg_read_all_stats and pg_signal_backend, who may call \
+    const RIGHTS_HINT: &'static str = "set upstream.username to a user with pg_read_all_stats and pg_signal_backend, who may call \
         pg_terminate_backend. Only a superuser can end a superuser's session";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<SqlSessionId, SqlQueryError> {
-        let run = exact_time(RUN);
+        let run = exact_time(SERVER_START_TIME);
         let start = exact_time("backend_start");
         let sql = format!(
             "SELECT pg_catalog.concat_ws(' ', pid, {start}, {run}, {DATABASE}) FROM {ACTIVITY}({OWN_PID})"
@@ -53,7 +55,7 @@ impl SessionQueries for Postgres {
         let identity = identity.ok_or_else(|| SqlQueryError::because(NOT_LISTED))?;
         match conn.greeting().0.is_none_or(|pid| pid == identity.id) {
             true => Ok(identity),
-            false => Err(SqlQueryError::because(POOLER)),
+            false => Err(SqlQueryError::because(BEHIND_POOLER)),
         }
     }
 
@@ -67,7 +69,7 @@ impl SessionQueries for Postgres {
         sessions: &[&SqlSessionId],
     ) -> Result<Vec<ProbeFinding>, SqlQueryError> {
         let start = exact_time("backend_start");
-        let run = exact_time(RUN);
+        let run = exact_time(SERVER_START_TIME);
         // A pooler may send each statement to another server, so the query itself checks the server's start time.
         let recorded = sessions.first().map(|it| hex_digits(&it.run)).unwrap_or_default();
         let pids = sessions.iter().fold(String::from(OWN_PID), |mut pids, session| {
@@ -75,8 +77,8 @@ impl SessionQueries for Postgres {
             pids
         });
         let sql = format!(
-            "SELECT pg_catalog.concat(pid, ' ', {start}) FROM {ACTIVITY}(NULL) WHERE pid {IS} ANY (ARRAY[{pids}]) \
-             AND {run} {IS} '{recorded}'"
+            "SELECT pg_catalog.concat(pid, ' ', {start}) FROM {ACTIVITY}(NULL) WHERE pid {EQUALS} ANY (ARRAY[{pids}]) \
+             AND {run} {EQUALS} '{recorded}'"
         );
         let rows = conn.query(&sql).await?;
         // The connection's own session must be there.
@@ -105,7 +107,7 @@ async fn terminate(
     let start = exact_time("backend_start");
     let recorded = hex_digits(&session.start);
     let sql = format!(
-        "SELECT pg_catalog.pg_terminate_backend(pid) FROM {ACTIVITY}({pid}) WHERE {start} {IS} '{recorded}'"
+        "SELECT pg_catalog.pg_terminate_backend(pid) FROM {ACTIVITY}({pid}) WHERE {start} {EQUALS} '{recorded}'"
     );
     match conn.query(&sql).await {
         Ok(_) => {}
@@ -248,7 +250,7 @@ impl SqlConnection for BorrowedPostgresConn<'_> {
 impl SessionPosition<'_> {
     /// The batch with the statement, and the one that undoes what it has done to the session, even if it fails.
     fn batches(self, sql: &str) -> Vec<Vec<u8>> {
-        let inside = || batch(&["SAVEPOINT fencegate_proof", FRESH, OWN_ROLE, sql]);
+        let inside = || batch(&["SAVEPOINT fencegate_proof", CLEAR_STATS_SNAPSHOT, OWN_ROLE, sql]);
         let back = "ROLLBACK TO fencegate_proof";
         match self {
             SessionPosition::Login(_) => vec![message(b'Q', format!("{OWN_ROLE}; {sql}\0").as_bytes())],
@@ -257,7 +259,10 @@ impl SessionPosition<'_> {
                 batch(&["COMMIT"]),
             ],
             SessionPosition::Refused => vec![batch(&["ROLLBACK", "BEGIN", OWN_ROLE, sql])],
-            SessionPosition::Reading => vec![inside(), batch(&[back, "RELEASE fencegate_proof", FRESH])],
+            SessionPosition::Reading => vec![
+                inside(),
+                batch(&[back, "RELEASE fencegate_proof", CLEAR_STATS_SNAPSHOT]),
+            ],
             SessionPosition::Beginning(values) => {
                 let set = |(name, value): &(Vec<u8>, Vec<u8>)| {
                     let name = String::from_utf8_lossy(name);
@@ -275,16 +280,19 @@ impl SessionPosition<'_> {
 
 /// Encodes statements in the extended protocol, under a name. A simple Query would drop the client's unnamed statement.
 fn batch(statements: &[impl AsRef<str>]) -> Vec<u8> {
-    let close = ["S", "P"].map(|kind| message(b'C', format!("{kind}{NAME}\0").as_bytes()));
+    let close = ["S", "P"].map(|kind| message(b'C', format!("{kind}{STATEMENT_NAME}\0").as_bytes()));
     // Close first, because an earlier batch that failed has left its statement and portal open.
     let mut batch = close.concat();
     for sql in statements {
         batch.extend(message(
             b'P',
-            format!("{NAME}\0{}\0\0\0", sql.as_ref()).as_bytes(),
+            format!("{STATEMENT_NAME}\0{}\0\0\0", sql.as_ref()).as_bytes(),
         ));
-        batch.extend(message(b'B', format!("{NAME}\0{NAME}\0\0\0\0\0\0\0").as_bytes()));
-        batch.extend(message(b'E', format!("{NAME}\0\0\0\0\0").as_bytes()));
+        batch.extend(message(
+            b'B',
+            format!("{STATEMENT_NAME}\0{STATEMENT_NAME}\0\0\0\0\0\0\0").as_bytes(),
+        ));
+        batch.extend(message(b'E', format!("{STATEMENT_NAME}\0\0\0\0\0").as_bytes()));
         batch.extend(close.concat());
     }
     batch.extend(message(b'S', b""));
@@ -323,18 +331,18 @@ impl OwnResponseReader<'_> {
 
 impl Drop for OwnResponseReader<'_> {
     fn drop(&mut self) {
-        put_before(&mut self.server.inbox, &self.kept);
+        prepend_bytes(&mut self.server.inbox, &self.kept);
     }
 }
 
-const NAME: &str = "fencegate_proof";
+const STATEMENT_NAME: &str = "fencegate_proof";
 const ACTIVITY: &str = "pg_catalog.pg_stat_get_activity";
-const RUN: &str = "pg_catalog.pg_postmaster_start_time()";
+const SERVER_START_TIME: &str = "pg_catalog.pg_postmaster_start_time()";
 const OWN_PID: &str = "pg_catalog.pg_backend_pid()";
 const DATABASE: &str = "pg_catalog.current_database()";
-const IS: &str = "OPERATOR(pg_catalog.=)";
+const EQUALS: &str = "OPERATOR(pg_catalog.=)";
 /// Refreshes the list of sessions. A transaction otherwise keeps the list that it has seen first.
-const FRESH: &str = "SELECT pg_catalog.pg_stat_clear_snapshot()";
+const CLEAR_STATS_SNAPSHOT: &str = "SELECT pg_catalog.pg_stat_clear_snapshot()";
 /// Undoes `SET ROLE`, because that role may not see the sessions of the user who has logged in.
 const OWN_ROLE: &str = "SET LOCAL ROLE NONE";
 const MISSING_RIGHTS: &str = "SELECT rolname::text FROM pg_catalog.pg_roles \

@@ -65,7 +65,7 @@ impl PolledServer for PostgresRolePoller {
     type Answer = ServerRole;
 
     fn is_like(&self, other: &PostgresRolePoller) -> bool {
-        self.upstream.connects_like(&other.upstream) && self.login == other.login
+        self.upstream.can_share_connections_with(&other.upstream) && self.login == other.login
     }
 
     async fn open(&self) -> Result<OwnPostgresConn, PollError> {

@@ -13,7 +13,9 @@ use crate::base::Reason;
 use crate::decide::rules::database::{DatabaseLogin, DatabaseRule, LoginField, LoginLabel, LoginSource};
 use crate::decide::rules::{BY_LOCK, MissingTokenPolicy, RawFieldValue, RawToken};
 use crate::gate::admission::Refusal;
-use crate::protocols::sql::{ScreenResult, SessionNames, SqlHolder, SqlSessionEnd, not_read, shown};
+use crate::protocols::sql::{
+    ScreenResult, SessionNames, SqlHolder, SqlSessionEnd, shown, unread_name_refusal,
+};
 use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::postgres::{
     AssignedValue, AssignmentKind, MessageEffect, PostgresConversation, PostgresMessages, PostgresStatements,
@@ -33,7 +35,7 @@ pub struct SessionSettings {
 impl SessionSettings {
     pub fn new(holder: &mut SqlHolder<'_, Postgres>) -> SessionSettings {
         SessionSettings {
-            names: SessionNames::new(holder, RESERVED),
+            names: SessionNames::new(holder, DEFAULT_TOKEN_NAME),
             statements: PostgresStatements::default(),
             defaults: Arc::clone(holder.share_login()),
         }
@@ -47,7 +49,7 @@ impl SessionSettings {
         piece: &[u8],
         is_fenced: bool,
     ) -> Result<ScreenResult, SqlSessionEnd> {
-        if holder.is_foreign() && !conversation.is_sending() && asks_to_write(piece) {
+        if holder.holds_only_other_locks() && !conversation.is_sending() && asks_to_write(piece) {
             holder.refuse_if_enforced(Refusal::new(Reason::WrongLock, ASKS_TO_WRITE))?;
         }
         let mut reading = match self.statements.read(piece, conversation, self.names.of(holder)) {
@@ -119,7 +121,7 @@ impl SessionSettings {
             holder.change_login(login);
         }
         for assignment in &others {
-            self.check_is_needless(holder, assignment)?;
+            self.refuse_unless_no_op(holder, assignment)?;
         }
         let lacks_more = || {
             holder
@@ -130,7 +132,7 @@ impl SessionSettings {
     }
 
     /// Refuses an assignment that can't take effect, unless it would leave everything as it is.
-    fn check_is_needless(
+    fn refuse_unless_no_op(
         &self,
         holder: &SqlHolder<'_, Postgres>,
         assignment: &SettingAssignment,
@@ -169,7 +171,7 @@ impl SessionSettings {
         rule: Option<&DatabaseRule>,
         set: &SettingAssignment,
     ) -> Result<bool, Refusal> {
-        if let Some(label) = LoginLabel::under_rule(rule, &set.name) {
+        if let Some(label) = LoginLabel::named_under_rule(rule, &set.name) {
             return self.change_label(login, rule, label, set);
         }
         let is_same = |other: &[u8]| other.eq_ignore_ascii_case(&set.name);
@@ -182,9 +184,9 @@ impl SessionSettings {
         let fences = rule.map_or(&[][..], |rule| &rule.fences);
         let is_first = fences.first().is_some_and(|fence| reads(&fence.token));
         // `fencegate.token` sets the token of the rule's first fence, even if the rule reads that token elsewhere.
-        let is_usual = is_same(RESERVED.as_bytes()) && (is_first || readers.is_empty());
+        let is_usual = is_same(DEFAULT_TOKEN_NAME.as_bytes()) && (is_first || readers.is_empty());
         if readers.is_empty() && !is_usual {
-            return Err(not_read(rule, &set.name));
+            return Err(unread_name_refusal(rule, &set.name));
         }
         let (values, renewed) = match &set.value {
             AssignedValue::Default => (
@@ -240,7 +242,7 @@ impl SessionSettings {
         label: LoginLabel,
         set: &SettingAssignment,
     ) -> Result<bool, Refusal> {
-        let is_same = |(name, _): &(Vec<u8>, _)| LoginLabel::under_rule(rule, name) == Some(label);
+        let is_same = |(name, _): &(Vec<u8>, _)| LoginLabel::named_under_rule(rule, name) == Some(label);
         let values = match (&set.value, label) {
             (AssignedValue::Default, _) => self
                 .defaults
@@ -332,4 +334,4 @@ fn has_match(source: &LoginSource, text: &[u8]) -> bool {
 }
 
 /// The usual name of the token.
-pub const RESERVED: &str = "fencegate.token";
+pub const DEFAULT_TOKEN_NAME: &str = "fencegate.token";

@@ -8,7 +8,7 @@ use memchr::memmem;
 
 use super::Postgres;
 use super::proof::BorrowedPostgresConn;
-use super::set::RESERVED;
+use super::set::DEFAULT_TOKEN_NAME;
 use crate::base::Reason;
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::transaction::{
@@ -62,11 +62,11 @@ pub(crate) enum PostgresTask {
 }
 
 impl TransactionDialect for Postgres {
-    const TOKEN: &'static str = RESERVED;
+    const TOKEN: &'static str = DEFAULT_TOKEN_NAME;
     const HINT: &'static str = "right after BEGIN, and before other work in the same query, send SET LOCAL, or a \
         SELECT with nothing but set_config(NAME, VALUE, true), where each value is a string or a parameter";
-    const PREPARING_READS: bool = true;
-    const CHAINS_UNASKED: bool = false;
+    const PREPARE_TAKES_SNAPSHOT: bool = true;
+    const MAY_CHAIN_IMPLICITLY: bool = false;
     const ADMITS_AT_REST: bool = false;
 
     type Task = PostgresTask;
@@ -107,7 +107,9 @@ impl TransactionDialect for Postgres {
                 _ if conversation.must_wait(kind) => return Ok(RelayAction::Early),
                 b'S' if *is_skipping => return Ok(RelayAction::After(PostgresTask::Ready)),
                 _ if *is_skipping => return Ok(RelayAction::Skipped(len)),
-                _ if let Some(failure) = transaction.owed() => return Ok(fail(failure.clone(), false)),
+                _ if let Some(failure) = transaction.pending_error() => {
+                    return Ok(fail(failure.clone(), false));
+                }
                 b'S' if conversation.activity() == ServerActivity::Idle => {
                     return Ok(RelayAction::After(PostgresTask::Ready));
                 }
@@ -233,14 +235,14 @@ impl TransactionDialect for Postgres {
         lasts: bool,
     ) -> Result<bool, SqlSessionEnd> {
         self.pooled().messages.forget_portal();
-        self.pooled().is_skipping |= rest.has_failed && rest.is_broken_off;
+        self.pooled().is_skipping |= rest.has_failed && rest.has_aborted_batch;
         if lasts {
             let end = if server.conversation.in_transaction() {
                 "ROLLBACK; "
             } else {
                 ""
             };
-            let failing = query(&format!("{end}BEGIN; RELEASE SAVEPOINT {MISSING}"));
+            let failing = query(&format!("{end}BEGIN; RELEASE SAVEPOINT {NONEXISTENT_NAME}"));
             server.query(&failing, is_async_message).await?;
         }
         Ok(server.conversation.status() == if lasts { b'E' } else { b'I' })
@@ -255,13 +257,13 @@ async fn finish_batch(
 ) -> Result<QuiesceOutcome, SqlSessionEnd> {
     let mut rest = QuiesceOutcome {
         has_failed: server.conversation.has_failed(),
-        is_broken_off: false,
+        has_aborted_batch: false,
     };
     let mut has_interrupted = false;
     let mut replaced = None;
     while !server.is_at_rest() {
         let conversation = &*server.conversation;
-        if conversation.activity() == ServerActivity::Closing || conversation.is_uncounted() {
+        if conversation.activity() == ServerActivity::Closing || conversation.has_lost_count() {
             return Err(SqlSessionEnd::unreachable(
                 "fencegate can't tell when the server has finished",
             ));
@@ -270,13 +272,13 @@ async fn finish_batch(
             && (!has_interrupted || conversation.is_copying())
         {
             let mut messages = match cancelled {
-                _ if conversation.is_copying() => message(b'f', format!("{MISSING}\0").as_bytes()),
-                Some(_) if !rest.has_failed => execute(MISSING),
+                _ if conversation.is_copying() => message(b'f', format!("{NONEXISTENT_NAME}\0").as_bytes()),
+                Some(_) if !rest.has_failed => execute(NONEXISTENT_NAME),
                 _ => Vec::new(),
             };
             if conversation.is_extended() {
                 messages.extend(message(b'S', b""));
-                rest.is_broken_off = true;
+                rest.has_aborted_batch = true;
             }
             has_interrupted = true;
             server.send(&messages).await?;
@@ -287,8 +289,8 @@ async fn finish_batch(
         let response = &server.responses[start..];
         let has = |part: &str| memmem::find(response, part.as_bytes()).is_some();
         match (response[0], cancelled) {
-            (b'Z', _) if rest.is_broken_off => server.responses.truncate(start),
-            (b'E', _) if has("\0C34000\0") && has(MISSING) => server.responses.truncate(start),
+            (b'Z', _) if rest.has_aborted_batch => server.responses.truncate(start),
+            (b'E', _) if has("\0C34000\0") && has(NONEXISTENT_NAME) => server.responses.truncate(start),
             (b'E', Some(CancelErrors { otherwise, .. })) if has("\0C57014\0") => {
                 server.responses.truncate(start);
                 server.responses.extend(error(otherwise.reason, &otherwise.text));
@@ -349,11 +351,14 @@ fn query(sql: &str) -> Vec<u8> {
 /// A statement of the gate that leaves the client's unnamed statement alone. A Query would remove it.
 fn extended(sql: &str) -> Vec<u8> {
     [
-        message(b'P', format!("{OWN}\0{sql}\0\0\0").as_bytes()),
-        message(b'B', format!("{OWN}\0{OWN}\0\0\0\0\0\0\0").as_bytes()),
-        message(b'C', format!("S{OWN}\0").as_bytes()),
-        execute(OWN),
-        message(b'C', format!("P{OWN}\0").as_bytes()),
+        message(b'P', format!("{OWN_STATEMENT_NAME}\0{sql}\0\0\0").as_bytes()),
+        message(
+            b'B',
+            format!("{OWN_STATEMENT_NAME}\0{OWN_STATEMENT_NAME}\0\0\0\0\0\0\0").as_bytes(),
+        ),
+        message(b'C', format!("S{OWN_STATEMENT_NAME}\0").as_bytes()),
+        execute(OWN_STATEMENT_NAME),
+        message(b'C', format!("P{OWN_STATEMENT_NAME}\0").as_bytes()),
         message(b'S', b""),
     ]
     .concat()
@@ -364,8 +369,8 @@ fn execute(portal: &str) -> Vec<u8> {
 }
 
 /// The name of the gate's own statement and portal.
-const OWN: &str = "fencegate";
+const OWN_STATEMENT_NAME: &str = "fencegate";
 /// A name that no portal or savepoint has, so using it makes the transaction fail. It appears in the server's log.
-const MISSING: &str = "fencegate_has_refused_this_transaction";
+const NONEXISTENT_NAME: &str = "fencegate_has_refused_this_transaction";
 const TOO_LATE: &str = "the transaction has taken its snapshot before the token came, so it could miss older writes; \
     send the token and the resource first: by SET LOCAL, or both in one SELECT";

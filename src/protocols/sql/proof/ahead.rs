@@ -23,7 +23,7 @@ struct SiblingListeners<D> {
 impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// Whether the session may pipeline. If not, this is logged once for each CPU core.
     pub(in crate::protocols::sql) fn may_send_ahead(&self) -> bool {
-        let may = !self.may_lack_proof() && (self.is_in_reach_of_own_user() || self.has_only_account());
+        let may = !self.may_lack_proof() && (self.is_killable_by_own_user() || self.has_only_account());
         if !may && !self.parts().0.has_logged_slow_batches.swap(true, Relaxed) {
             tracing::info!(
                 listener = &*self.gate().listener.name,
@@ -35,12 +35,13 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
     }
 
     /// Whether the gate's own user could kill this session.
-    fn is_in_reach_of_own_user(&self) -> bool {
+    fn is_killable_by_own_user(&self) -> bool {
         let Some((name, kill_rights)) = D::own_user(&self.gate().settings.options) else {
             return false;
         };
         let is_own = |rule: &DatabaseRule| rule.user_for_server(self.login()) == name;
-        kill_rights.has_all_sessions() || kill_rights.has_own_sessions() && self.rule().is_some_and(is_own)
+        kill_rights.can_kill_all_sessions()
+            || kill_rights.can_kill_own_sessions() && self.rule().is_some_and(is_own)
     }
 
     /// Whether each holder of the session's resources logs in at the same server as the same user.

@@ -44,7 +44,7 @@ impl ProofState {
     /// Whether a session has been orphaned since this session's last probe.
     #[inline]
     pub fn has_new_orphans<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> bool {
-        holder.proof_state.seen != holder.parts().1.orphans().count()
+        holder.proof_state.orphan_count_at_last_check != holder.parts().1.orphans().count()
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn check_new_orphans<D: SessionQueries>(
     if ProofState::has_new_orphans(holder) && conn.is_free() {
         let mut prober = OrphanProber::new(holder);
         Box::pin(prober.first_probe::<D>(conn)).await?;
-        holder.proof_state.seen = prober.seen;
+        holder.proof_state.orphan_count_at_last_check = prober.seen;
     }
     Ok(())
 }
@@ -138,18 +138,18 @@ async fn admit_while_probing<'k, D: SessionQueries>(
     let probes = holder.has_token();
     if probes {
         if ProofState::has_new_orphans(holder) {
-            prober.recognize_orphans();
+            prober.orphans_of_upstream();
             prober.keeper.orphans().request_probe(&prober.upstream);
-            prober.keeper.orphans().opened.notify_waiters();
+            prober.keeper.orphans().orphan_added.notify_waiters();
         }
         prober.first_probe::<D>(conn).await?;
-        holder.proof_state.seen = prober.seen;
+        holder.proof_state.orphan_count_at_last_check = prober.seen;
         prober.keeper.orphans().client_probers.add(&prober.checker);
     }
     let admitted = {
         let mut admitting = pin!(holder.admit(client));
         loop {
-            if let Ok(admitted) = timeout(ROUND, &mut admitting).await {
+            if let Ok(admitted) = timeout(POLL_INTERVAL, &mut admitting).await {
                 break admitted;
             }
             let working = timeout(prober.timeout, conn.work_while_waiting());
@@ -165,7 +165,7 @@ async fn admit_while_probing<'k, D: SessionQueries>(
     }
     if admitted.is_err() && !conn.is_free() {
         // The session's next transaction probes before it begins.
-        holder.proof_state.seen = 0;
+        holder.proof_state.orphan_count_at_last_check = 0;
     }
     admitted
 }
@@ -184,7 +184,7 @@ struct OrphanProber {
     /// The gate's count of orphaned sessions at the last probe.
     seen: u64,
     probed_at: Instant,
-    /// The time between two probes. It grows up to [`PAUSE_MAX`].
+    /// The time between two probes. It grows up to [`PROBE_INTERVAL_MAX`].
     pause: Duration,
 }
 
@@ -251,10 +251,11 @@ impl OrphanProber {
         }
         let orphans = self.unresolved();
         let is_held = |name: &String| self.keeper.blocker_of(name).is_some();
-        let is_last_resort = !orphans.is_empty() && !self.has_prover() && self.resources.iter().any(is_held);
+        let is_last_resort =
+            !orphans.is_empty() && !self.own_user_can_probe() && self.resources.iter().any(is_held);
         self.probe::<D>(conn, orphans, is_last_resort).await?;
         self.probed_at = Instant::now();
-        self.pause = (self.pause + ROUND / 2).min(PAUSE_MAX);
+        self.pause = (self.pause + POLL_INTERVAL / 2).min(PROBE_INTERVAL_MAX);
         Ok(())
     }
 
@@ -308,7 +309,7 @@ impl OrphanProber {
             match finding {
                 ProbeFinding::Gone => sessions += usize::from(orphan.finding() != Some(ProbeFinding::Gone)),
                 // A session often needs a moment to end.
-                ProbeFinding::Alive if self.pause == PAUSE_MAX => {
+                ProbeFinding::Alive if self.pause == PROBE_INTERVAL_MAX => {
                     paced!(
                         warn,
                         backend,
@@ -338,26 +339,26 @@ impl OrphanProber {
     /// The orphans to probe. If the gate has `upstream.username`, only those that this user has probed already.
     fn unresolved(&mut self) -> Vec<Arc<OrphanedSession>> {
         self.seen = self.keeper.orphans().count();
-        let mut orphans = self.recognize_orphans();
-        let has_prover = self.has_prover();
-        orphans.retain(|orphan| !has_prover || orphan.finding().is_some());
+        let mut orphans = self.orphans_of_upstream();
+        let own_user_can_probe = self.own_user_can_probe();
+        orphans.retain(|orphan| !own_user_can_probe || orphan.finding().is_some());
         orphans
     }
 
     /// The unresolved orphans of the session's upstream. That includes those of its server under another URL.
-    fn recognize_orphans(&self) -> Vec<Arc<OrphanedSession>> {
+    fn orphans_of_upstream(&self) -> Vec<Arc<OrphanedSession>> {
         let mut orphans = self.keeper.orphans().unresolved();
         for orphan in &orphans {
-            if !orphan.is_at_home(&self.upstream) && self.checker.can_probe(orphan) {
+            if !orphan.has_home_at(&self.upstream) && self.checker.can_probe(orphan) {
                 orphan.add_home(&self.upstream);
-                self.keeper.orphans().opened.notify_waiters();
+                self.keeper.orphans().orphan_added.notify_waiters();
             }
         }
-        orphans.retain(|orphan| orphan.is_at_home(&self.upstream));
+        orphans.retain(|orphan| orphan.has_home_at(&self.upstream));
         orphans
     }
 
-    fn has_prover(&self) -> bool {
+    fn own_user_can_probe(&self) -> bool {
         self.keeper.orphans().has_prover(&self.upstream)
     }
 }
@@ -366,7 +367,7 @@ impl OrphanProber {
 fn checker<D: SessionQueries>(upstream: String, own: Option<SqlSessionId>) -> Arc<ClientProber> {
     ClientProber::new(move |session| {
         let has_its_server =
-            |own: &SqlSessionId| SqlSessionId::of::<D>(session).is_some_and(|it| own.has_server_of(&it));
+            |own: &SqlSessionId| SqlSessionId::of::<D>(session).is_some_and(|it| own.is_at_same_server(&it));
         *session.upstream == upstream || own.as_ref().is_some_and(has_its_server)
     })
 }
@@ -383,8 +384,8 @@ impl Drop for OrphanProber {
 
 const NOT_ASKED: &str = "upstream.proof was off when the new holder logged in";
 /// How often the connection of a waiting client is used to stop older statements, or to probe.
-const ROUND: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const PROBE_INTERVAL_MAX: Duration = Duration::from_millis(400);
 /// The pause between the probes in `first_probe`.
 const PROBE_ROUND_PAUSE: Duration = Duration::from_millis(10);
 /// How often `first_probe` probes an orphan that is still alive.

@@ -80,7 +80,7 @@ pub(crate) trait SessionQueries: DatabaseDialect {
     /// Whether a server can reuse a session's number without a restart. An identity then has a `start`.
     const REUSES_NUMBERS: bool;
     /// The hint for the operator if the gate may not end a session.
-    const RIGHTS: &'static str;
+    const RIGHTS_HINT: &'static str;
 
     /// Queries the identity of the connection's own session.
     fn identify(
@@ -217,7 +217,7 @@ async fn recheck_in_databases<
             continue;
         };
         let parts = remote::parts::<D>(&mut conn).await.map_err(|_| BROKE)?;
-        if let Some(why) = cover.gap(&parts) {
+        if let Some(why) = cover.reason_if_uncovered(&parts) {
             for at in places {
                 findings[at] = Some(ProbeFinding::Unprovable(NoProofReason::Uncovered(Arc::clone(
                     &why,
@@ -238,7 +238,7 @@ async fn probe<D: SessionQueries>(
     let here = |orphan: &Arc<OrphanedSession>| -> Result<SqlSessionId, NoProofReason> {
         let own = own.as_ref().map_err(Arc::clone)?;
         let other = SqlSessionId::of::<D>(&orphan.session).ok_or(UNKNOWN)?;
-        if !own.has_server_of(&other) {
+        if !own.is_at_same_server(&other) {
             return Err(ELSEWHERE);
         }
         // A connection to another database has seen a remote part that this connection can't see.
@@ -282,14 +282,14 @@ async fn revoke_if_uncovered<D: SessionQueries>(
 ) -> Result<(), SqlSessionEnd> {
     let mut gap_here = None;
     for (session, finding) in sessions.iter().zip(findings) {
-        let gap = match cover.gap(&session.remote_parts) {
+        let gap = match cover.reason_if_uncovered(&session.remote_parts) {
             _ if *finding != ProbeFinding::Gone => None,
             Some(why) => Some(NoProofReason::Uncovered(why)),
             None if D::HAS_PARTS_PER_DATABASE && session.database.is_none() => Some(NoProofReason::OldRecord),
             None if session.database.as_ref() != database => None,
             None => {
                 if gap_here.is_none() {
-                    gap_here = Some(cover.gap(&remote::parts::<D>(conn).await?));
+                    gap_here = Some(cover.reason_if_uncovered(&remote::parts::<D>(conn).await?));
                 }
                 gap_here.clone().flatten().map(NoProofReason::Uncovered)
             }
@@ -302,7 +302,8 @@ async fn revoke_if_uncovered<D: SessionQueries>(
 }
 
 /// Why a connection is not the session that its login has named.
-pub(crate) const POOLER: &str = "a pooler stands before the server, and gives its own numbers to sessions";
+pub(crate) const BEHIND_POOLER: &str =
+    "a pooler stands before the server, and gives its own numbers to sessions";
 const UNKNOWN: NoProofReason =
     NoProofReason::Elsewhere("the record of the old session has an unknown format");
 const ELSEWHERE: NoProofReason =

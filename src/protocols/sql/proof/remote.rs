@@ -35,7 +35,7 @@ impl RemoteWork {
                     .any(|text| text.eq_ignore_ascii_case(function))
             };
             let has = |name: &str| self.parts.iter().any(|part| part == name);
-            self.detaches = DETACHING
+            self.detaches = DETACHING_FUNCTIONS
                 .iter()
                 .any(|(part, function)| has(part) && names(function.as_bytes()));
         }
@@ -94,18 +94,18 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
 
     /// Why an interrupted statement of this session may still take effect, if it may.
     pub(in crate::protocols::sql) fn gap(&self) -> Option<Arc<str>> {
-        self.cover().gap(&self.remote.parts)
+        self.cover().reason_if_uncovered(&self.remote.parts)
     }
 
     /// Whether killing the session might not prove that its writes are over. This check is quick and conservative:
     /// it can be true although there would be proof.
     #[inline]
     pub(in crate::protocols::sql) fn may_lack_proof(&self) -> bool {
-        !self.can_be_found() || !self.remote.parts.is_empty()
+        !self.has_recorded_identity() || !self.remote.parts.is_empty()
     }
 
     #[inline]
-    fn can_be_found(&self) -> bool {
+    fn has_recorded_identity(&self) -> bool {
         matches!(self.proof_state.own, Some(Ok(_))) && D::records_sessions(&self.gate().settings.options)
     }
 
@@ -118,7 +118,8 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
         let gate = self.gate();
         if self.is_counted() {
             self.record_write_time(took);
-        } else if took > gate.listener.upstream.settle_after && (!self.can_be_found() || self.gap().is_some())
+        } else if took > gate.listener.upstream.settle_after
+            && (!self.has_recorded_identity() || self.gap().is_some())
         {
             gate.check_duration(1, took, self.origin.client());
         }
@@ -183,14 +184,15 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
         // In the middle of a message, keep the flight (the permit to send), because the rest of the message needs it.
         if let Some(flight) = self.flight.take_if(|_| !self.link.conversation.is_sending()) {
             self.link.conversation.set_interrupted(false);
-            self.holder.leave_running(flight, &mut self.record, &why);
+            self.holder
+                .leave_answered_writes_in_doubt(flight, &mut self.record, &why);
             self.holder.record_flight(None);
         }
     }
 }
 
 /// Remote parts with functions that return before their work is done, each with the prefix of these functions' names.
-const DETACHING: [(&str, &str); 2] = [
+const DETACHING_FUNCTIONS: [(&str, &str); 2] = [
     ("dblink", "dblink_send_query"),
     ("pg_background", "pg_background_"),
 ];

@@ -32,7 +32,7 @@ pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output 
             server: &upstream.at(&probe.server),
             route,
             deadline,
-            silent: "it did not answer upstream.username in time",
+            timeout_reason: "it did not answer upstream.username in time",
         };
         let server = &probe.server;
         let indices = &probe.indices;
@@ -49,7 +49,7 @@ pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output 
     });
     let mut findings = vec![ProbeFinding::Unprovable(UNKNOWN); orphans.len()];
     for (at, finding) in join_all(probing).await.into_iter().flatten() {
-        findings[at].improve(finding);
+        findings[at].replace_if_more_informative(finding);
     }
     findings
 }
@@ -109,6 +109,6 @@ fn address_of(session: &SqlSessionId, server: &str) -> Option<RecordedAddress> {
     };
     Some(RecordedAddress {
         address: session.address.or_else(in_url)?,
-        is_of_this_name: session.server == server,
+        has_same_host_name: session.server == server,
     })
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{POOLER, SessionQueries, SqlConnection, SqlQueryError, SqlSessionId, identify};
+use super::{BEHIND_POOLER, SessionQueries, SqlConnection, SqlQueryError, SqlSessionId, identify};
 use crate::config::UpstreamConfig;
 use crate::decide::proof::{OrphanedSession, ProbeFinding};
 use crate::gate::Gate;
-use crate::gate::report::{PROOF_IS_OFF, proof_of};
+use crate::gate::report::{PROOF_IS_OFF, proof_status};
 use crate::gate::upstream::{OwnLoginStatus, PollError};
 use crate::protocols::sql::SqlProtocol;
 use crate::protocols::sql::connections::SqlSessionEnd;
@@ -46,11 +46,11 @@ pub(crate) async fn try_login<
     match D::missing_rights(&mut conn).await {
         Ok(rights) => {
             trial.has_rights = rights.is_empty() && matches!(D::sees_all(&mut conn).await, Ok(true));
-            OwnLoginStatus::lacking(&rights)
+            OwnLoginStatus::from_missing_rights(&rights)
         }
         Err(SqlQueryError::Error { text, .. }) => OwnLoginStatus::Fails(format!(
             "the gate's own user can't read its rights: {text}; {}",
-            D::RIGHTS
+            D::RIGHTS_HINT
         )),
         Err(SqlQueryError::Broken(_)) => OwnLoginStatus::Unknown,
     }
@@ -67,22 +67,22 @@ pub(crate) async fn try_rights<D: SessionQueries>(
     let mut report = holder.report_for(&holder.login().user);
     report.proof = Some(match (&holder.proof_state.own, holder.gap()) {
         (None, _) => ProofStatus::Unused(PROOF_IS_OFF.into()),
-        (Some(Err(why)), _) if why.contains(POOLER) => ProofStatus::Unused(why.to_string()),
+        (Some(Err(why)), _) if why.contains(BEHIND_POOLER) => ProofStatus::Unused(why.to_string()),
         (Some(Err(why)), _) => {
             ProofStatus::Fails(format!("the job's user can't tell who its session is: {why}"))
         }
         (_, Some(why)) => ProofStatus::Unused(why.to_string()),
-        _ if D::has_user(&holder.gate().settings.options) => by_own_user(holder).await,
+        _ if D::has_user(&holder.gate().settings.options) => try_kill_as_own_user(holder).await,
         (Some(Ok(own)), _) => {
             holder
-                .in_time(async { Ok(by_client::<D>(conn, &own.whole()).await) })
+                .in_time(async { Ok(try_kill_as_client::<D>(conn, &own.whole()).await) })
                 .await?
         }
     });
     Ok(report.text())
 }
 
-async fn by_own_user<D: SessionQueries>(holder: &SqlHolder<'_, D>) -> ProofStatus {
+async fn try_kill_as_own_user<D: SessionQueries>(holder: &SqlHolder<'_, D>) -> ProofStatus {
     let orphans = [OrphanedSession::unregistered(holder.session())];
     let mut finding = D::prove(holder.gate(), &orphans).await.pop();
     // A session needs a moment to end.
@@ -92,17 +92,20 @@ async fn by_own_user<D: SessionQueries>(holder: &SqlHolder<'_, D>) -> ProofStatu
             finding = D::prove(holder.gate(), &orphans).await.pop();
         }
     }
-    proof_of(
+    proof_status(
         finding,
         "upstream.username has ended a session of the job's user",
-        D::RIGHTS,
+        D::RIGHTS_HINT,
     )
 }
 
-async fn by_client<D: SessionQueries>(conn: &mut impl SqlConnection, own: &SqlSessionId) -> ProofStatus {
+async fn try_kill_as_client<D: SessionQueries>(
+    conn: &mut impl SqlConnection,
+    own: &SqlSessionId,
+) -> ProofStatus {
     let is_ended = matches!(D::end(conn, own, &[own]).await, Err(SqlQueryError::Broken(_)))
         || conn.query("SELECT 1").await.is_err();
     let works =
         "the job's user may end its own sessions. That is enough while all holders log in as this user";
-    proof_of(is_ended.then_some(ProbeFinding::Gone), works, D::RIGHTS)
+    proof_status(is_ended.then_some(ProbeFinding::Gone), works, D::RIGHTS_HINT)
 }

@@ -4,13 +4,13 @@
 
 use super::SqlSession;
 use crate::protocols::sql::DatabaseDialect;
-use crate::protocols::sql::connections::put_before;
+use crate::protocols::sql::connections::prepend_bytes;
 use crate::wire::conversation::{ClientInput, SqlConversation};
 
 impl<D: DatabaseDialect> SqlSession<'_, D> {
     /// The length of an early message that may go under the present flight.
-    pub(in crate::protocols::sql) fn message_ahead(&mut self) -> Option<usize> {
-        if !self.is_fenced() || self.holder.has_new_rules() || self.goes_one_by_one() {
+    pub(in crate::protocols::sql) fn pipelined_message_len(&mut self) -> Option<usize> {
+        if !self.is_fenced() || self.holder.has_new_rules() || self.must_not_pipeline() {
             return None;
         }
         let upcoming = self.dialect.send_ahead(&self.holder, &self.link);
@@ -27,7 +27,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
     #[inline]
     pub(in crate::protocols::sql) fn holds_back(&self, len: usize) -> bool {
         let piece = &self.link.client.inbox.filled()[..len];
-        self.dialect.commits_ahead(piece, &self.link.conversation) && self.goes_one_by_one()
+        self.dialect.commits_ahead(piece, &self.link.conversation) && self.must_not_pipeline()
     }
 
     /// Whether the client's next message is held back.
@@ -42,11 +42,11 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
         let Some(flush) = self.link.conversation.due_flush() else {
             return false;
         };
-        put_before(&mut self.link.client.inbox, flush);
+        prepend_bytes(&mut self.link.client.inbox, flush);
         true
     }
 
-    fn goes_one_by_one(&self) -> bool {
+    fn must_not_pipeline(&self) -> bool {
         self.has_fences() && !self.holder.may_send_ahead()
     }
 }

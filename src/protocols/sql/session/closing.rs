@@ -15,7 +15,7 @@ pub(super) struct GracefulClose {
     pause_ends: Option<Instant>,
     /// The work since the last rest has had a transaction.
     had_transaction: bool,
-    /// The client has made no pause within [`SEARCH_MAX`], so its next request is its last one.
+    /// The client has made no pause within [`PAUSE_WAIT_MAX`], so its next request is its last one.
     is_overdue: bool,
 }
 
@@ -50,7 +50,7 @@ impl GracefulClose {
     }
 
     fn begin_pause(&mut self, now: Instant) -> Duration {
-        let left = SEARCH_MAX.saturating_sub(now - *self.first_rest.get_or_insert(now));
+        let left = PAUSE_WAIT_MAX.saturating_sub(now - *self.first_rest.get_or_insert(now));
         let may_be_reset = std::mem::take(&mut self.had_transaction) && !self.is_overdue;
         self.is_overdue = left.is_zero();
         match self.is_overdue && !may_be_reset {
@@ -61,7 +61,7 @@ impl GracefulClose {
 }
 
 /// How long the gate waits for a pause. It fits into the grace period that sessions get after their listener has closed.
-const SEARCH_MAX: Duration = Duration::from_millis(400);
+const PAUSE_WAIT_MAX: Duration = Duration::from_millis(400);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
                 "this listener is stopping; connect again",
             )));
         }
-        if self.poll_sockets(cx) || self.needs_new_fences() {
+        if self.poll_sockets(cx) || self.needs_readmission() {
             return Poll::Ready(Ok(()));
         }
         if self.answer_len > 0 {
@@ -62,7 +62,7 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
         if let Some(timeout) = idle_timeout.filter(|_| Some(deadline) == idle_at)
             && !self
                 .reader
-                .client_reads(self.link.client.stream.tcp_info(), timeout)
+                .client_still_reads(self.link.client.stream.tcp_info(), timeout)
         {
             let why = match self.answer_len {
                 0 => "the client was silent for idle_timeout".into(),

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 pub(crate) use self::side_channel::SideChannel;
 pub(crate) use self::state::{MessageHandling, RestartLoss, SqlTransaction, TransactionRefusal};
 use super::DatabaseDialect;
-pub(crate) use super::connections::put_before;
+pub(crate) use super::connections::prepend_bytes;
 use super::connections::{ClientServerLink, SqlSessionEnd};
 use super::holder::SqlHolder;
 use super::proof::ProofState;
@@ -34,9 +34,9 @@ pub(crate) trait TransactionDialect: DatabaseDialect {
     /// The hint that tells a client how to present a token.
     const HINT: &'static str;
     /// Whether a transaction takes its snapshot when a statement is prepared.
-    const PREPARING_READS: bool;
+    const PREPARE_TAKES_SNAPSHOT: bool;
     /// Whether the next transaction can be open at once after a plain `COMMIT`, `ROLLBACK` or `BEGIN`.
-    const CHAINS_UNASKED: bool;
+    const MAY_CHAIN_IMPLICITLY: bool;
     /// Whether [`TransactionDialect::admit`] needs a server that has got all earlier messages.
     const ADMITS_AT_REST: bool;
 
@@ -144,7 +144,7 @@ pub(crate) struct QuiesceOutcome {
     /// The client gets an error for one of its last messages.
     pub has_failed: bool,
     /// The gate has ended a series of messages that the client had not finished.
-    pub is_broken_off: bool,
+    pub has_aborted_batch: bool,
 }
 
 /// Relays until the session has to end. Each scope's future is boxed, so that it has only the size that it needs.
@@ -221,7 +221,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
         &mut self,
         session: &mut SqlSession<'_, D>,
     ) -> Result<(), SqlSessionEnd> {
-        if session.needs_new_fences() {
+        if session.needs_readmission() {
             Box::pin(self.take_new_rules(session)).await?;
         }
         session.record_move();
@@ -269,7 +269,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
                     session.has_quit = true;
                     false
                 }
-                ClientInput::Early => self.take_ahead(session),
+                ClientInput::Early => self.take_pipelined_message(session),
                 ClientInput::Incomplete => false,
             };
             if !goes_on {
@@ -347,14 +347,14 @@ impl<C: SqlConversation> TransactionRelay<C> {
     }
 
     /// False if the early message has to wait.
-    fn take_ahead<D: TransactionDialect<Conversation = C>>(
+    fn take_pipelined_message<D: TransactionDialect<Conversation = C>>(
         &mut self,
         session: &mut SqlSession<'_, D>,
     ) -> bool {
         let Some(len) = self
             .transaction
             .is_bound()
-            .then(|| session.message_ahead())
+            .then(|| session.pipelined_message_len())
             .flatten()
         else {
             return false;
@@ -378,7 +378,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
             session.holder.admit_as(client, false).await?
         } else {
             let admitted = D::admit(session, &self.transaction).await;
-            admitted.map_err(|end| self.name_statement(session, end, len))?
+            admitted.map_err(|end| self.add_statement_to_refusal(session, end, len))?
         };
         session.holder.record(&flight, &mut session.record).await?;
         session.begin_flight(flight, false);

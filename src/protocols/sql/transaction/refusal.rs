@@ -8,15 +8,15 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::put_before;
+use super::prepend_bytes;
 use super::side_channel::SideChannel;
 use super::state::TransactionRefusal;
 use super::{CancelErrors, QuiesceOutcome, TransactionDialect, TransactionRelay};
 use crate::base::Reason;
-use crate::gate::OUTDATED;
+use crate::gate::OUTDATED_SESSION_MESSAGE;
 use crate::gate::admission::Refusal;
 use crate::marks::keeper::Flight;
-use crate::protocols::sql::cancelling::{batch_overdue, cancel_until, expired, overdue};
+use crate::protocols::sql::cancelling::{batch_overdue, cancel_until, cancelled_statement_timeout, expired};
 use crate::protocols::sql::connections::{ClientServerLink, SqlSessionEnd};
 use crate::protocols::sql::effect::StatementOutcome;
 use crate::protocols::sql::holder::text_for_client;
@@ -102,7 +102,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
         session.settle();
         session.holder.refuse(refusal);
         failure.is_reported = rest.has_failed;
-        let is_owed = (is_asked || rest.is_broken_off) && !rest.has_failed;
+        let is_owed = (is_asked || rest.has_aborted_batch) && !rest.has_failed;
         let failure = (lasts || is_owed).then_some(failure);
         self.transaction.refuse(&mut session.holder, failure, lasts);
         Ok(())
@@ -115,7 +115,8 @@ impl<C: SqlConversation> TransactionRelay<C> {
         &self,
         session: &SqlSession<'_, D>,
     ) -> bool {
-        self.began_without_lease.is_some_and(|at| at.elapsed() < STAY_MIN)
+        self.began_without_lease
+            .is_some_and(|at| at.elapsed() < LEASELESS_SESSION_MIN)
             && !session.has_fences()
             && session.holder.gate().current_keeper.etcd().belongs_to_group()
     }
@@ -123,7 +124,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
     /// Adds the statement in the client's next `len` bytes to a refusal for a missing token, because a driver may have
     /// sent that statement without the user's knowledge.
     #[cold]
-    pub(super) fn name_statement<D: TransactionDialect<Conversation = C>>(
+    pub(super) fn add_statement_to_refusal<D: TransactionDialect<Conversation = C>>(
         &mut self,
         session: &mut SqlSession<'_, D>,
         mut end: SqlSessionEnd,
@@ -151,7 +152,7 @@ impl<C: SqlConversation> TransactionRelay<C> {
     ) -> bool {
         if let Some(before) = self.before_outbox.take() {
             session.link.conversation = before;
-            put_before(
+            prepend_bytes(
                 &mut session.link.client.inbox,
                 &session.outbox.filled()[self.preface_len..],
             );
@@ -190,7 +191,7 @@ async fn quiesce<D: TransactionDialect>(
             session.is_overdue = true;
             None
         }
-        () = overdue(dialect, gate) => {
+        () = cancelled_statement_timeout(dialect, gate) => {
             session.is_overdue = true;
             None
         }
@@ -219,7 +220,7 @@ fn is_about_transaction(refusal: &Refusal) -> bool {
         | Reason::NotAllowed
         | Reason::StoreUnavailable
         | Reason::Overloaded => true,
-        Reason::Draining => refusal.detail != OUTDATED,
+        Reason::Draining => refusal.detail != OUTDATED_SESSION_MESSAGE,
         Reason::UnmatchedWrite
         | Reason::NotOwner
         | Reason::UpstreamUnreachable
@@ -233,5 +234,5 @@ fn is_about_transaction(refusal: &Refusal) -> bool {
 }
 
 /// How long a session that began without a lease stays open: see `stays_without_lease`.
-const STAY_MIN: Duration = Duration::from_secs(5);
+const LEASELESS_SESSION_MIN: Duration = Duration::from_secs(5);
 const NEEDS_TOKEN: &str = "present the token first in the transaction, or list a statement that changes no data under harmless_statements";

@@ -4,7 +4,7 @@
 
 use crate::base::Reason;
 use crate::gate::upstream::UpstreamConn;
-use crate::protocols::sql::connections::{SqlSessionEnd, drop_own_response, put_before, send_server};
+use crate::protocols::sql::connections::{SqlSessionEnd, drop_own_response, prepend_bytes, send_server};
 use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 
 /// The server's side of a session while nothing is relayed. When it is dropped, the relay gets the responses.
@@ -113,7 +113,7 @@ impl<C: SqlConversation> Drop for SideChannel<'_, C> {
         // Take the bytes that were read already, because the socket would not wake the relay for them.
         while self.is_at_rest() && matches!(self.take_piece(), Ok(true)) {}
         *self.response_len = self.responses.len();
-        put_before(&mut self.server.inbox, &self.responses);
+        prepend_bytes(&mut self.server.inbox, &self.responses);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::decide::rules::database::{DatabaseLogin, LoginLabel};
 use crate::gate::admission::Refusal;
 use crate::protocols::sql::connections::SqlSessionEnd;
 use crate::protocols::sql::holder::SqlHolder;
-use crate::protocols::sql::names::{SessionNames, is_guard_switch, not_read, shown};
+use crate::protocols::sql::names::{SessionNames, is_guard_switch, shown, unread_name_refusal};
 use crate::protocols::sql::transaction::TransactionDialect;
 use crate::wire::sql::ReservedNames;
 use crate::wire::steps::{HarmlessStatements, MessageSteps, SetOperation, SqlStep};
@@ -43,7 +43,7 @@ enum TransactionPhase {
     /// The gate has rolled it back. The server has an empty transaction in its place.
     Refused(TransactionRefusal),
     /// There is no transaction, and the client's next message gets this error.
-    Owing(TransactionRefusal),
+    ErrorPending(TransactionRefusal),
 }
 
 /// A refusal that a client gets as an ordinary error.
@@ -128,9 +128,9 @@ impl SqlTransaction {
     }
 
     /// The error for the client's next message, whatever that is.
-    pub fn owed(&self) -> Option<&TransactionRefusal> {
+    pub fn pending_error(&self) -> Option<&TransactionRefusal> {
         match &self.phase {
-            TransactionPhase::Owing(failure) => Some(failure),
+            TransactionPhase::ErrorPending(failure) => Some(failure),
             _ => None,
         }
     }
@@ -151,8 +151,9 @@ impl SqlTransaction {
         let mut works = false;
         let steps = match message {
             MessageSteps::Runs(steps) => &steps[..],
-            MessageSteps::Hides(name) => {
-                holder.refuse_if_enforced(Refusal::new(Reason::NotAllowed, hidden::<D>(name)))?;
+            MessageSteps::SetsUnreadably(name) => {
+                holder
+                    .refuse_if_enforced(Refusal::new(Reason::NotAllowed, unreadable_value_text::<D>(name)))?;
                 &[SqlStep::Work]
             }
             MessageSteps::Detaches => {
@@ -162,7 +163,7 @@ impl SqlTransaction {
             MessageSteps::Prepares(steps) => {
                 let reads =
                     |step: &SqlStep| matches!(step, SqlStep::Read | SqlStep::Listed(_) | SqlStep::Work);
-                past.has_snapshot |= D::PREPARING_READS && steps.iter().any(reads);
+                past.has_snapshot |= D::PREPARE_TAKES_SNAPSHOT && steps.iter().any(reads);
                 &[]
             }
             MessageSteps::Nothing => &[],
@@ -190,7 +191,7 @@ impl SqlTransaction {
                 SqlStep::Work => works = true,
             }
         }
-        self.is_replaced = D::CHAINS_UNASKED
+        self.is_replaced = D::MAY_CHAIN_IMPLICITLY
             && match steps {
                 [SqlStep::Commit | SqlStep::Rollback] => true,
                 [SqlStep::ImplicitCommit, SqlStep::Begin] => {
@@ -201,7 +202,11 @@ impl SqlTransaction {
         if self.is_bound() {
             return Ok(MessageHandling::Fenced { works });
         }
-        let has_all = || holder.rule().is_some_and(|rule| rule.has_all(holder.login()));
+        let has_all = || {
+            holder
+                .rule()
+                .is_some_and(|rule| rule.has_all_fence_values(holder.login()))
+        };
         if !works && (self.presented.is_empty() || !has_all()) {
             self.queued = past;
             return Ok(MessageHandling::Harmless);
@@ -216,12 +221,13 @@ impl SqlTransaction {
 
     /// Only a rollback leads out of a refused transaction without an error.
     fn after_refusal(&mut self, message: &MessageSteps) -> Option<MessageHandling> {
-        let (TransactionPhase::Refused(failure) | TransactionPhase::Owing(failure)) = &self.phase else {
+        let (TransactionPhase::Refused(failure) | TransactionPhase::ErrorPending(failure)) = &self.phase
+        else {
             return None;
         };
         let (failure, ends) = match message {
             MessageSteps::Nothing => return Some(MessageHandling::Harmless),
-            _ if self.owed().is_some() => (failure, false),
+            _ if self.pending_error().is_some() => (failure, false),
             MessageSteps::Prepares(steps)
                 if matches!(steps[..], [SqlStep::Commit | SqlStep::Rollback, ..]) =>
             {
@@ -237,7 +243,9 @@ impl SqlTransaction {
                 [SqlStep::Commit, ..] => (failure, true),
                 _ => (failure, false),
             },
-            MessageSteps::Prepares(_) | MessageSteps::Hides(_) | MessageSteps::Detaches => (failure, false),
+            MessageSteps::Prepares(_) | MessageSteps::SetsUnreadably(_) | MessageSteps::Detaches => {
+                (failure, false)
+            }
         };
         let failure = failure.clone();
         Some(MessageHandling::Fails { failure, ends })
@@ -260,7 +268,7 @@ impl SqlTransaction {
             || rule.is_some_and(|rule| rule.is_fence_list(name))
             || rule.is_some_and(|rule| rule.settings().any(|(read, _)| is_same(read.as_bytes())));
         if !is_read && !is_same(D::TOKEN.as_bytes()) {
-            return Err(not_read(rule, name));
+            return Err(unread_name_refusal(rule, name));
         }
         if !set.is_local.is_true() {
             return refuse(
@@ -358,7 +366,7 @@ impl SqlTransaction {
     pub fn record_reported(&mut self) {
         match &mut self.phase {
             TransactionPhase::Refused(failure) => failure.is_reported = true,
-            TransactionPhase::Owing(_) => self.phase = TransactionPhase::Empty,
+            TransactionPhase::ErrorPending(_) => self.phase = TransactionPhase::Empty,
             TransactionPhase::Empty | TransactionPhase::Bound { .. } => {}
         }
     }
@@ -371,7 +379,7 @@ impl SqlTransaction {
     ) {
         let is_replaced = std::mem::take(&mut self.is_replaced);
         let Some(is_open) = is_open else { return };
-        if (!is_open || is_replaced) && self.owed().is_none() {
+        if (!is_open || is_replaced) && self.pending_error().is_none() {
             self.end(holder);
         }
         self.is_open = is_open;
@@ -391,7 +399,7 @@ impl SqlTransaction {
             if lasts {
                 TransactionPhase::Refused
             } else {
-                TransactionPhase::Owing
+                TransactionPhase::ErrorPending
             },
         );
     }
@@ -411,7 +419,7 @@ impl SqlTransaction {
     }
 }
 
-fn hidden<D: TransactionDialect>(name: &[u8]) -> String {
+fn unreadable_value_text<D: TransactionDialect>(name: &[u8]) -> String {
     format!(
         "fencegate can't read the value that this statement gives {}; {}",
         shown(name),

@@ -18,7 +18,7 @@ use crate::protocols::tcp::{TcpSessionContext, TcpSettings};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum StoreEnd {
     /// After it could read the gate's EOF.
-    AfterOurs,
+    AfterGateEof,
     /// Before the gate's EOF, but after it had taken all bytes until then.
     First,
     /// While bytes or the gate's EOF were still on their way to it.
@@ -30,7 +30,7 @@ impl TcpSession<'_, '_> {
     pub(super) fn take_store_end(&mut self) {
         let end = match self.to_backend {
             // The backend can't have read an EOF that still waits in the gate's kernel.
-            ToBackendState::Ended(_) if !self.conn.has_unsent() => StoreEnd::AfterOurs,
+            ToBackendState::Ended(_) if !self.conn.has_unsent() => StoreEnd::AfterGateEof,
             ToBackendState::Open if self.outbox.is_empty() && self.conn.has_delivered_all() => {
                 StoreEnd::First
             }
@@ -54,13 +54,13 @@ impl TcpSession<'_, '_> {
     /// Both sides have ended.
     pub(super) fn end_flight(&self, flight: Flight<'_>, end: StoreEnd) {
         let reason = match end {
-            StoreEnd::AfterOurs if self.context.gate.holds_across_reloads(trusts_close) => {
+            StoreEnd::AfterGateEof if self.context.gate.holds_across_reloads(trusts_close) => {
                 return flight.settle();
             }
-            StoreEnd::AfterOurs => "after-close",
+            StoreEnd::AfterGateEof => "after-close",
             // The backend may have closed its side before it had read everything.
             StoreEnd::First | StoreEnd::Early => {
-                self.conn.allow_no_pause();
+                self.conn.abort_if_backend_pauses();
                 Reason::UpstreamFailed.as_str()
             }
         };
@@ -77,8 +77,8 @@ impl StoreEnd {
         }
         let gate = context.gate;
         let closed = match (self, gate.holds_across_reloads(trusts_close)) {
-            (StoreEnd::Early, _) | (StoreEnd::AfterOurs, true) => return,
-            (StoreEnd::First | StoreEnd::AfterOurs, false) => ClosedSession::Distrusted,
+            (StoreEnd::Early, _) | (StoreEnd::AfterGateEof, true) => return,
+            (StoreEnd::First | StoreEnd::AfterGateEof, false) => ClosedSession::InDoubtByConfig,
             (StoreEnd::First, true) => ClosedSession::ByStoreFirst,
         };
         if closed == ClosedSession::ByStoreFirst {

@@ -19,7 +19,7 @@ enum TcpWakeup {
     /// Bytes can be moved, or a shutdown has begun.
     Ready,
     /// A higher token has arrived for one of the session's resources.
-    Shut,
+    HigherToken,
     /// This instance is no longer the owner.
     NotOwner,
     TimedOut(TcpTimer),
@@ -33,7 +33,7 @@ enum TcpTimer {
     /// Nothing has moved for [`QUIET`].
     Quiet,
     /// The backend did not close its side within `settle_after`.
-    Silent,
+    BackendClose,
     /// Nothing has moved for `idle_timeout`.
     Idle,
     /// The listener closes, and the session has had its time.
@@ -43,13 +43,13 @@ enum TcpTimer {
 /// A session that is quiet for this long frees its buffers. If the listener closes, the session is ended.
 const QUIET: Duration = Duration::from_secs(1);
 /// For waits without a deadline.
-const FAR: Duration = Duration::from_secs(3600);
+const NO_DEADLINE_WAIT: Duration = Duration::from_secs(3600);
 
 impl TcpSession<'_, '_> {
     /// Waits, because no bytes can be moved now.
     pub(super) async fn wait(&mut self, mut closing: Pin<&mut Notified<'_>>) -> Result<(), TcpRelayError> {
         if let Some(flight) = &mut self.flight {
-            flight.count_as(if self.resting {
+            flight.count_as(if self.is_quiet {
                 WorkKind::IdleWrite
             } else {
                 WorkKind::SessionWrite
@@ -64,21 +64,21 @@ impl TcpSession<'_, '_> {
                 self.watched_as_committed = committed;
             }
         }
-        let is_at_rest = self.resting && self.outbox.is_empty() && self.reply.is_empty();
+        let is_at_rest = self.is_quiet && self.outbox.is_empty() && self.reply.is_empty();
         self.context.tracked.set_idle(is_at_rest);
-        if is_at_rest && !self.stopped && self.context.tracked.must_close_when_idle() {
+        if is_at_rest && !self.ended_by_shutdown && self.context.tracked.must_close_when_idle() {
             return self.on_timeout(TcpTimer::Stopping);
         }
-        if self.resting {
+        if self.is_quiet {
             self.outbox.release();
             self.reply.release();
         }
-        self.stopping = self.context.gate.phase.is_closed();
+        self.wait_knows_shutdown = self.context.gate.phase.is_closed();
         let (deadline, timer) = self.deadline();
         let woken = poll_fn(|cx| self.poll_wait(cx, deadline, timer, closing.as_mut())).await;
         match (woken, &self.flight) {
-            (TcpWakeup::Ready, _) | (TcpWakeup::Shut | TcpWakeup::NotOwner, None) => Ok(()),
-            (TcpWakeup::Shut, Some(flight)) => self.cut(flight.cut()),
+            (TcpWakeup::Ready, _) | (TcpWakeup::HigherToken | TcpWakeup::NotOwner, None) => Ok(()),
+            (TcpWakeup::HigherToken, Some(flight)) => self.cut(flight.cut()),
             (TcpWakeup::NotOwner, Some(_)) => self.cut(FlightCut::NotOwner),
             (TcpWakeup::TimedOut(timer), _) => self.on_timeout(timer),
         }
@@ -94,7 +94,7 @@ impl TcpSession<'_, '_> {
         if let Some(watch) = &mut self.watch
             && watch.poll_shut(cx).is_ready()
         {
-            return Poll::Ready(TcpWakeup::Shut);
+            return Poll::Ready(TcpWakeup::HigherToken);
         }
         if self.flight.is_some()
             && let Some(expiry) = &mut self.expiry_waiter
@@ -111,7 +111,7 @@ impl TcpSession<'_, '_> {
         ready |= !self.outbox.is_empty() && stream.poll_write_ready(cx).is_ready();
         ready |= self.wants_backend() && stream.poll_read_ready(cx).is_ready();
         // A shutdown ends this wait, so that the next wait gets the shutdown's deadline.
-        ready |= !self.stopping && closing.poll(cx).is_ready();
+        ready |= !self.wait_knows_shutdown && closing.poll(cx).is_ready();
         if ready {
             return Poll::Ready(TcpWakeup::Ready);
         }
@@ -120,27 +120,31 @@ impl TcpSession<'_, '_> {
 
     /// The first deadline.
     fn deadline(&self) -> (Instant, TcpTimer) {
-        let mut first = (Instant::now() + FAR, TcpTimer::Never);
+        let mut first = (Instant::now() + NO_DEADLINE_WAIT, TcpTimer::Never);
         let mut sooner = |at: Instant, timer| {
             if at < first.0 {
                 first = (at, timer);
             }
         };
         if let ToBackendState::Ended(at) = self.to_backend
-            && (self.client.is_none() || self.stopped)
+            && (self.client.is_none() || self.ended_by_shutdown)
         {
             // While the listener closes, the backend's time begins again with each byte that it sends.
-            let since = if self.stopped { at.max(self.moved_at) } else { at };
-            sooner(since + self.context.gate.settle_after(), TcpTimer::Silent);
+            let since = if self.ended_by_shutdown {
+                at.max(self.moved_at)
+            } else {
+                at
+            };
+            sooner(since + self.context.gate.settle_after(), TcpTimer::BackendClose);
         }
-        if !self.resting {
+        if !self.is_quiet {
             sooner(self.moved_at + QUIET, TcpTimer::Quiet);
         }
         if let Some(idle_timeout) = self.context.gate.settings.keys.limits.idle_timeout {
             let at = self.backend_reader.deadline(self.moved_at + idle_timeout);
             sooner(self.client_reader.deadline(at), TcpTimer::Idle);
         }
-        if let (Some(since), false) = (self.context.gate.phase.closed_at(), self.stopped) {
+        if let (Some(since), false) = (self.context.gate.phase.closed_at(), self.ended_by_shutdown) {
             sooner(
                 since + self.context.gate.session_grace_period(),
                 TcpTimer::Stopping,
@@ -163,8 +167,8 @@ impl TcpSession<'_, '_> {
             .limits
             .idle_timeout
             .is_some_and(|timeout| {
-                self.client_reader.client_reads(client, timeout)
-                    || self.backend_reader.store_reads(backend, timeout)
+                self.client_reader.client_still_reads(client, timeout)
+                    || self.backend_reader.store_still_reads(backend, timeout)
             })
     }
 
@@ -172,10 +176,10 @@ impl TcpSession<'_, '_> {
         match timer {
             TcpTimer::Never => Ok(()),
             TcpTimer::Quiet => {
-                self.resting = true;
+                self.is_quiet = true;
                 Ok(())
             }
-            TcpTimer::Silent => {
+            TcpTimer::BackendClose => {
                 let why = "the store did not close its side within settle_after".into();
                 Err(TcpRelayError::Broken(Reason::UpstreamTimeout, why))
             }
@@ -192,7 +196,7 @@ impl TcpSession<'_, '_> {
             }
             // As if the client had ended its side: it still gets what the backend sends.
             TcpTimer::Stopping => {
-                self.stopped = true;
+                self.ended_by_shutdown = true;
                 if self.to_backend == ToBackendState::Open {
                     self.to_backend = ToBackendState::Ending;
                 }

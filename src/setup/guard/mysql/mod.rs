@@ -14,7 +14,8 @@ mod installed;
 pub(super) use self::installed::{catalog_query, judge};
 use super::names::{ColumnEncoding, RowPatternPart};
 use super::{
-    GuardPolicy, PREFIX, RowPattern, SqlProduct, TableGuard, TableName, TriggerVersion, is_plain, object_name,
+    GuardPolicy, PREFIX, RowPattern, SqlProduct, TableGuard, TableName, TriggerVersion, is_safe_in_literal,
+    object_name,
 };
 use crate::base::hex;
 
@@ -36,7 +37,7 @@ pub(super) fn install(TableGuard { table, policy }: &TableGuard, product: SqlPro
     statements.extend((!can_replace).then(|| format!("LOCK TABLES {target} WRITE")));
     for trigger @ TriggerSpec { timing, event, .. } in &TRIGGERS {
         if !(can_replace && trigger.is_needed_for(policy)) {
-            statements.push(trigger.removal(table));
+            statements.push(trigger.drop_statement(table));
         }
         if trigger.is_needed_for(policy) {
             statements.push(format!(
@@ -57,7 +58,10 @@ pub(super) fn install(TableGuard { table, policy }: &TableGuard, product: SqlPro
 }
 
 pub(super) fn remove(table: &TableName) -> Vec<String> {
-    let mut statements: Vec<_> = TRIGGERS.iter().map(|trigger| trigger.removal(table)).collect();
+    let mut statements: Vec<_> = TRIGGERS
+        .iter()
+        .map(|trigger| trigger.drop_statement(table))
+        .collect();
     statements.push(check_not_renamed(table));
     statements
 }
@@ -82,7 +86,7 @@ impl TriggerSpec {
         )
     }
 
-    fn removal(&self, table: &TableName) -> String {
+    fn drop_statement(&self, table: &TableName) -> String {
         format!("DROP TRIGGER IF EXISTS {}", self.name(table))
     }
 
@@ -242,11 +246,11 @@ fn schema(table: &TableName) -> String {
 
 /// A name for use in an error message, with `_` in place of each special character.
 fn shown(name: &str) -> String {
-    name.replace(|character| !is_plain(character), "_")
+    name.replace(|character| !is_safe_in_literal(character), "_")
 }
 
 fn literal(text: &str) -> String {
-    match text.chars().all(is_plain) {
+    match text.chars().all(is_safe_in_literal) {
         true => bytes(text),
         false => format!("_utf8mb4 {}", bytes(text)),
     }
@@ -254,7 +258,7 @@ fn literal(text: &str) -> String {
 
 /// A literal that gives the same bytes under every `sql_mode` and character set.
 fn bytes(text: &str) -> String {
-    match text.chars().all(is_plain) {
+    match text.chars().all(is_safe_in_literal) {
         true => format!("'{text}'"),
         false => format!("0x{}", hex(text.as_bytes())),
     }

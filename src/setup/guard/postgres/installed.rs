@@ -3,7 +3,7 @@
 
 use serde::Deserialize;
 
-use super::{TREE, body, table_literal};
+use super::{TABLE_TREE_QUERY, body, table_literal};
 use crate::setup::guard::{GuardError, GuardPolicy, PREFIX, TableName, TriggerVersion, is_same_code};
 
 /// The guarded table, one of its partitions, or a table that inherits from it. The guarded table comes first.
@@ -36,7 +36,7 @@ pub(in crate::setup::guard) fn catalog_query(table: &TableName) -> String {
     format!(
         include_str!("question.sql"),
         table = table_literal(table),
-        tree = TREE,
+        tree = TABLE_TREE_QUERY,
         prefix = PREFIX
     )
 }

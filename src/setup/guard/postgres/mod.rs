@@ -20,7 +20,9 @@ mod installed;
 
 pub(super) use self::installed::{catalog_query, judge};
 use super::names::{ColumnEncoding, RowPatternPart};
-use super::{GuardPolicy, PREFIX, RowPattern, TableGuard, TableName, TriggerVersion, is_plain, object_name};
+use super::{
+    GuardPolicy, PREFIX, RowPattern, TableGuard, TableName, TriggerVersion, is_safe_in_literal, object_name,
+};
 
 pub(super) fn install(TableGuard { table, policy }: &TableGuard) -> String {
     let body = body(policy, TriggerVersion::Second);
@@ -55,7 +57,7 @@ fn block(table: &TableName, checks: &str, creation: &str) -> String {
     let block = format!(
         include_str!("block.sql"),
         target = table_literal(table),
-        tree = TREE,
+        tree = TABLE_TREE_QUERY,
         prefix = PREFIX,
         checks = checks,
         creation = creation,
@@ -122,10 +124,12 @@ fn table_literal(table: &TableName) -> String {
 fn literal(text: &str) -> String {
     let escaped: String = text
         .chars()
-        .map(|character| match is_plain(character) || character == '"' {
-            true => character.to_string(),
-            false => format!("\\U{:08X}", u32::from(character)),
-        })
+        .map(
+            |character| match is_safe_in_literal(character) || character == '"' {
+                true => character.to_string(),
+                false => format!("\\U{:08X}", u32::from(character)),
+            },
+        )
         .collect();
     format!("{}'{escaped}'", if escaped == text { "" } else { "E" })
 }
@@ -134,7 +138,7 @@ fn literal(text: &str) -> String {
 fn field(row: &str, name: &str) -> String {
     let escaped: String = name
         .chars()
-        .map(|character| match is_plain(character) {
+        .map(|character| match is_safe_in_literal(character) {
             true => character.to_string(),
             false => format!("\\+{:06X}", u32::from(character)),
         })
@@ -154,4 +158,4 @@ const PAGE: &str =
 /// spread over several settings.
 const SETTING: &str = "'fencegate_guard.own_' || place[0]::bigint % 64";
 /// A query for `target`, its partitions, and the tables that inherit from it.
-const TREE: &str = include_str!("tree.sql").trim_ascii_end();
+const TABLE_TREE_QUERY: &str = include_str!("tree.sql").trim_ascii_end();

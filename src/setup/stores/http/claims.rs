@@ -6,7 +6,7 @@
 
 use hyper::StatusCode;
 
-use super::file::{ScratchFile, succeeded};
+use super::file::{ScratchFile, success_body};
 use crate::base::Reason;
 use crate::clients::http::field;
 use crate::clients::{ClientError, StoreErrorKind};
@@ -25,7 +25,7 @@ pub(super) async fn may_replace_put(
     file: &mut ScratchFile<'_>,
     status: StatusCode,
 ) -> Result<bool, ClientError> {
-    if file.is_s3 || !UNKNOWN_REQUEST.contains(&status.as_u16()) {
+    if file.is_s3 || !UNSUPPORTED_STATUSES.contains(&status.as_u16()) {
         return Ok(false);
     }
     let gate = &file.target.gates[0];
@@ -37,7 +37,7 @@ pub(super) async fn may_replace_put(
         has_folder |= method == "HEAD" && response.status().is_success();
         file.is_dav |= field(&response, "dav").is_some();
         if response.status() == StatusCode::UNAUTHORIZED && !file.is_dav {
-            succeeded(response)?;
+            success_body(response)?;
         }
     }
     Ok(!file.is_dav || status == StatusCode::CONFLICT && has_folder)
@@ -53,7 +53,7 @@ pub(super) async fn raise(file: &mut ScratchFile<'_>, token: &HolderTokens) -> R
 }
 
 /// Claims each fenced method with this stale token. Succeeds if the gate lets any of them pass.
-pub(super) async fn try_late(
+pub(super) async fn try_stale_claims(
     file: &mut ScratchFile<'_>,
     gate: &TargetGate,
     token: &HolderTokens,
@@ -76,7 +76,7 @@ async fn fenced_methods(
     gate: &TargetGate,
 ) -> Result<Vec<&'static str>, ClientError> {
     let mut fenced = Vec::new();
-    let of_dav = DAV_WRITES.into_iter().filter(|_| file.is_dav);
+    let of_dav = DAV_WRITE_METHODS.into_iter().filter(|_| file.is_dav);
     for method in Vec::from_iter(WRITES.into_iter().chain(of_dav)) {
         let response = file.head(gate, None, (QUESTION_FIELD, method)).await?;
         let report = field(&response, REPORT_FIELD).and_then(GateReport::read);
@@ -84,7 +84,7 @@ async fn fenced_methods(
         if report.refusal.is_some() || report.fencing == FencingStatus::Exempt {
             continue;
         }
-        if let Some(why) = report.fencing.gap() {
+        if let Some(why) = report.fencing.problem_and_fix() {
             return Err(unclaimable_error(
                 method,
                 &format!("passes without a fence: {why}"),
@@ -108,7 +108,7 @@ async fn claim(
     method: &str,
 ) -> Result<(), ClientError> {
     let response = file.head(gate, Some(token), ("fencegate-claim", method)).await?;
-    succeeded(response).map(drop)
+    success_body(response).map(drop)
 }
 
 fn names(report: &GateReport) -> Vec<&str> {
@@ -124,6 +124,6 @@ fn unclaimable_error(method: &str, why: &str) -> ClientError {
 
 pub(in crate::setup) const WRITES: [&str; 4] = ["PUT", "POST", "PATCH", "DELETE"];
 /// Subversion commits with MERGE.
-const DAV_WRITES: [&str; 5] = ["MERGE", "MKCOL", "PROPPATCH", "COPY", "MOVE"];
+const DAV_WRITE_METHODS: [&str; 5] = ["MERGE", "MKCOL", "PROPPATCH", "COPY", "MOVE"];
 /// The status codes with which stores say that they don't support a path, a method or a body.
-pub(super) const UNKNOWN_REQUEST: [u16; 11] = [400, 404, 405, 406, 409, 410, 412, 415, 422, 428, 501];
+pub(super) const UNSUPPORTED_STATUSES: [u16; 11] = [400, 404, 405, 406, 409, 410, 412, 415, 422, 428, 501];

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hyper::Response;
 
 use super::account;
-use super::claims::UNKNOWN_REQUEST;
+use super::claims::UNSUPPORTED_STATUSES;
 use super::required_headers::{RequiredHeaders, is_denied, policy_in, policy_target};
 use crate::base::context::ContextError;
 use crate::base::percent::{encoded, encoded_path};
@@ -82,7 +82,7 @@ impl<'p> ProbeUpload<'p> {
         let fields = Vec::from_iter(fields.into_iter().chain(self.required_headers.fields("PUT")));
         let response = self.request("PUT", &self.path, &fields).await;
         response.map_err(|error| {
-            ContextError::hinted(error, format!(". Remove {} if it exists", self.path)).into()
+            ContextError::hint_only(error, format!(". Remove {} if it exists", self.path)).into()
         })
     }
 
@@ -144,7 +144,7 @@ impl<'p> ProbeUpload<'p> {
                 BypassVerdict::Closed(format!("{text}. Mistyped credentials look the same"))
             }
             (401 | 403, None | Some("AccessDenied" | "AllAccessDisabled")) => BypassVerdict::Closed(text),
-            (status, None) if UNKNOWN_REQUEST.contains(&status) => BypassVerdict::Unknown(format!(
+            (status, None) if UNSUPPORTED_STATUSES.contains(&status) => BypassVerdict::Unknown(format!(
                 "{text}. If the store takes no plain files, as an API or Subversion, it may still be open for other writes, so \
                  lock it down by address. Otherwise name a folder or a bucket that exists"
             )),

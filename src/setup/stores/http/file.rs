@@ -8,7 +8,7 @@ use super::account;
 use super::required_headers::{RequiredHeaders, is_denied, policy_in, policy_target};
 use crate::base::Reason;
 use crate::base::percent::encoded;
-use crate::clients::http::{HttpStoreLogin, OutgoingHead, field, is_of_s3, refusal_in, s3_code};
+use crate::clients::http::{HttpStoreLogin, OutgoingHead, field, is_s3_response, refusal_in, s3_code};
 use crate::clients::{ClientError, StoreErrorKind, with_step_timeout};
 use crate::hold::{HolderTokens, InternalPort};
 use crate::setup::target::{TargetGate, VerifyTarget};
@@ -22,7 +22,7 @@ pub(super) struct ScratchFile<'p> {
     /// The version ids that the writes have created in a versioned bucket.
     pub versions: Vec<String>,
     /// Whether no file can be written. Each write is then replaced by a HEAD that only the gate judges (`claims.rs`).
-    pub is_claimed: bool,
+    pub uses_claims: bool,
     /// The header fields that the bucket's policy requires on a write.
     pub required_headers: RequiredHeaders,
     /// The token of the first write, for a listener at which a GET needs one too.
@@ -40,7 +40,7 @@ impl<'p> ScratchFile<'p> {
             is_dav: false,
             login: HttpStoreLogin::Anonymous,
             versions: Vec::new(),
-            is_claimed: target.is_exact(),
+            uses_claims: target.is_exact(),
             required_headers: RequiredHeaders::default(),
             token: None,
         }
@@ -93,7 +93,7 @@ impl<'p> ScratchFile<'p> {
                 .request(&self.target.gates[0], Some(token), "DELETE", &request_target, "")
                 .await?;
             if response.status() != 404 {
-                succeeded(response)?;
+                success_body(response)?;
             }
             self.versions.pop();
             if self.versions.is_empty() {
@@ -103,7 +103,7 @@ impl<'p> ScratchFile<'p> {
     }
 
     /// Whether a read of this path returns the content of the first write.
-    pub async fn is_at(&mut self, request_target: &str) -> Result<bool, ClientError> {
+    pub async fn has_first_content_at(&mut self, request_target: &str) -> Result<bool, ClientError> {
         let content = self.read(request_target).await?;
         Ok(content.is_some_and(|content| content == self.target.name))
     }
@@ -112,7 +112,7 @@ impl<'p> ScratchFile<'p> {
     pub async fn read(&mut self, request_target: &str) -> Result<Option<Bytes>, ClientError> {
         match with_step_timeout(self.request(&self.target.gates[0], None, "GET", request_target, "")).await? {
             response if response.status() == 404 => Ok(None),
-            response => succeeded(response).map(Some),
+            response => success_body(response).map(Some),
         }
     }
 
@@ -208,14 +208,14 @@ impl<'p> ScratchFile<'p> {
             (HttpStoreLogin::Anonymous, 400..=403)
         ) && let Some(login) = HttpStoreLogin::for_refusal(&response, &gate.url).await?
         {
-            self.is_s3 = is_of_s3(&response);
+            self.is_s3 = is_s3_response(&response);
             self.login = login;
             response = send(&self.login).await?;
         }
         if self.login.learn_region(&response) {
             response = send(&self.login).await?;
         }
-        self.is_s3 |= is_of_s3(&response);
+        self.is_s3 |= is_s3_response(&response);
         let version = field(&response, "x-amz-version-id").filter(|_| head.method == "PUT");
         self.versions.extend(version.map(str::to_owned));
         Ok(response)
@@ -228,7 +228,7 @@ pub(super) fn host(gate: &TargetGate, port: &InternalPort) -> String {
         .unwrap_or_else(|| format!("127.0.0.1:{}", port.number))
 }
 
-pub(super) fn succeeded(response: Response<Bytes>) -> Result<Bytes, ClientError> {
+pub(super) fn success_body(response: Response<Bytes>) -> Result<Bytes, ClientError> {
     let hint = match (response.status().as_u16(), s3_code(&response)) {
         (200..=299, _) => return Ok(response.into_body()),
         (403, Some("AccessDenied")) => {

@@ -72,7 +72,12 @@ pub(super) async fn of_listener(
         }
         Some(LockDown::Network) | None => BlockedWriters::All,
     };
-    let step = server.close(url, &folders, &options.gates_at(url, None).await?, &writers)?;
+    let step = server.close(
+        url,
+        &folders,
+        &options.gate_addresses_for(url, None).await?,
+        &writers,
+    )?;
     Ok(format!("{step}\nThese lines replace those of an earlier lock-down for this listener.").into())
 }
 
@@ -87,7 +92,7 @@ fn folders_of(listener: &ExistingListener) -> Vec<ProtectedFolder> {
     all.sort_by(|one, other| (&one.path, one.reads.len()).cmp(&(&other.path, other.reads.len())));
     let mut needed: Vec<ProtectedFolder> = Vec::new();
     for folder in all {
-        if !needed.iter().any(|outer| outer.closes(&folder)) {
+        if !needed.iter().any(|outer| outer.covers_folder(&folder)) {
             needed.push(folder);
         }
     }
@@ -113,7 +118,7 @@ impl ProtectedFolder {
     }
 
     /// Whether the lines for this folder refuse all requests that the lines for `other` would refuse.
-    fn closes(&self, other: &ProtectedFolder) -> bool {
+    fn covers_folder(&self, other: &ProtectedFolder) -> bool {
         other.path.starts_with(&self.path) && self.reads.iter().all(|read| other.reads.contains(read))
     }
 }
@@ -197,11 +202,11 @@ impl WebServer {
         let (place, lines) = match self {
             WebServer::Nginx => (
                 "at the top of each server block",
-                in_nginx(folders, gates, writers)?,
+                nginx_lines(folders, gates, writers)?,
             ),
             WebServer::Apache => (
                 "after all other <Location> sections of each virtual host",
-                in_apache(folders, gates, writers),
+                apache_lines(folders, gates, writers),
             ),
         };
         let site = url.server_name();
@@ -221,7 +226,7 @@ impl WebServer {
 
 /// The lines for nginx. They can only refuse requests. `limit_except` is not used, because it would turn off other
 /// checks of the location, such as an `if`.
-fn in_nginx(
+fn nginx_lines(
     folders: &[ProtectedFolder],
     gates: &[IpNet],
     writers: &BlockedWriters,
@@ -271,7 +276,7 @@ fn in_nginx(
 
 /// The lines for Apache. They test the method in an expression, because `Require method` accepts only the methods
 /// that a module has registered.
-fn in_apache(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWriters) -> String {
+fn apache_lines(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWriters) -> String {
     let others = writers
         .pattern()
         .map(|users| format!("\n    Require expr \"%{{REMOTE_USER}} !~ /^{users}$/\""));

@@ -19,7 +19,7 @@ use std::io;
 use async_trait::async_trait;
 
 pub(in crate::setup) use self::claims::WRITES;
-use self::file::{ScratchFile, succeeded};
+use self::file::{ScratchFile, success_body};
 use super::{
     AnonymousAccess, AnonymousClient, DataModel, FirstWrite, ScratchObject, StoreDriver, StoreProfile,
     TrialResponses, location, s3,
@@ -132,24 +132,24 @@ impl ScratchObject for ScratchFile<'_> {
         }
         let response = self.first_put(token).await?;
         let status = response.status();
-        self.is_claimed = claims::may_replace_put(self, status).await?;
-        match self.is_claimed {
+        self.uses_claims = claims::may_replace_put(self, status).await?;
+        match self.uses_claims {
             true => claims::raise(self, token)
                 .await
                 .map(|()| FirstWrite::Claim(Some(status))),
-            false => succeeded(response).map(|_| FirstWrite::Object),
+            false => success_body(response).map(|_| FirstWrite::Object),
         }
     }
 
     async fn change(&mut self, gate: &TargetGate, token: &HolderTokens) -> Result<(), ClientError> {
-        match self.is_claimed {
-            true => claims::try_late(self, gate, token).await,
-            false => succeeded(self.put(gate, token, "late").await?).map(drop),
+        match self.uses_claims {
+            true => claims::try_stale_claims(self, gate, token).await,
+            false => success_body(self.put(gate, token, "late").await?).map(drop),
         }
     }
 
     async fn is_unchanged(&mut self, _: &HolderTokens) -> Result<bool, ClientError> {
-        self.is_at(&self.target.subject).await
+        self.has_first_content_at(&self.target.subject).await
     }
 
     async fn remove(&mut self, token: &HolderTokens) -> Result<(), ClientError> {
@@ -161,7 +161,7 @@ impl ScratchObject for ScratchFile<'_> {
     }
 
     async fn gap_in_spellings(&mut self) -> Option<&'static str> {
-        spellings::lacks_s3(self).await
+        spellings::missing_s3_key_hint(self).await
     }
 
     async fn check_cut_upload(&mut self, token: &HolderTokens) -> Result<CheckOutcome, ClientError> {

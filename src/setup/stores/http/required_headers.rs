@@ -18,10 +18,12 @@ impl RequiredHeaders {
     /// The sets of fields to try, in their order. `policies` are those of the bucket and of the job's user, as far as
     /// the job may read them.
     pub fn all(policies: &[Value], has_tls: bool) -> Vec<RequiredHeaders> {
-        let named = named_in(policies);
+        let named = fields_required_by(policies);
         let usual: [&[_]; 3] = [&[], &[(ENCRYPTION, "AES256")], &[(ENCRYPTION, "aws:kms")]];
         // Stores accept a client's own encryption key only over TLS.
-        let usual = usual.into_iter().chain(has_tls.then_some(&OWN_KEY[..]));
+        let usual = usual
+            .into_iter()
+            .chain(has_tls.then_some(&CUSTOMER_KEY_FIELDS[..]));
         let mut all = Vec::new();
         // A policy's statement may be about other objects, so each set is also tried without the policy's fields.
         let plain = usual.clone().map(|fields| RequiredHeaders::default().and(fields));
@@ -39,7 +41,7 @@ impl RequiredHeaders {
         let all = self.0.iter().map(|(name, value)| (&**name, &**value));
         let writes = method == "PUT";
         let reads = method == "GET";
-        all.filter(move |(name, _)| writes || reads && OWN_KEY.iter().any(|(own, _)| own == name))
+        all.filter(move |(name, _)| writes || reads && CUSTOMER_KEY_FIELDS.iter().any(|(own, _)| own == name))
     }
 
     /// The names of the fields as " and NAME, NAME", for a sentence about a PUT. Empty if there are no fields.
@@ -80,7 +82,7 @@ pub(super) fn policy_in<E>(response: Result<Response<Bytes>, E>) -> Value {
 
 /// The fields that the policies restrict to certain values, each with the first of these values. A statement
 /// restricts a field if it denies all other values, or allows only these.
-fn named_in(policies: &[Value]) -> RequiredHeaders {
+fn fields_required_by(policies: &[Value]) -> RequiredHeaders {
     let mut found = RequiredHeaders::default();
     for statement in policies
         .iter()
@@ -95,7 +97,9 @@ fn named_in(policies: &[Value]) -> RequiredHeaders {
         let conditions = operators.filter(|(operator, _)| operator.contains(wanted));
         for (key, values) in conditions.filter_map(|(_, keys)| keys.as_object()).flatten() {
             let key = key.to_ascii_lowercase();
-            let name = key.strip_prefix("s3:").filter(|name| FIELDS.contains(name));
+            let name = key
+                .strip_prefix("s3:")
+                .filter(|name| POLICY_FIELDS.contains(name));
             if let Some(field) = name.zip(one_or_more(values).first().and_then(Value::as_str)) {
                 found = found.and(&[field]);
             }
@@ -112,14 +116,14 @@ fn one_or_more(value: &Value) -> &[Value] {
 
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
 /// The fields that may be taken from a policy. None of them makes a write touch another object.
-const FIELDS: [&str; 4] = [
+const POLICY_FIELDS: [&str; 4] = [
     ENCRYPTION,
     "x-amz-server-side-encryption-aws-kms-key-id",
     "x-amz-acl",
     "x-amz-storage-class",
 ];
 /// The fields for a client's own encryption key. The key is 32 zero bytes, because it protects only a test file.
-const OWN_KEY: [(&str, &str); 3] = [
+const CUSTOMER_KEY_FIELDS: [(&str, &str); 3] = [
     ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
     (
         "x-amz-server-side-encryption-customer-key",
@@ -144,7 +148,7 @@ mod tests {
             {"Effect": "Allow", "Condition": {"StringEquals": {"s3:x-amz-copy-source": "a/b"}}}]}"#;
         let all = RequiredHeaders::all(&[serde_json::from_str(policy).unwrap()], false);
         let first = Vec::from_iter(all[0].fields("PUT"));
-        assert_eq!(first, [(ENCRYPTION, "aws:kms"), (FIELDS[1], "arn:1")]);
+        assert_eq!(first, [(ENCRYPTION, "aws:kms"), (POLICY_FIELDS[1], "arn:1")]);
         assert_eq!(all[0].fields("GET").count(), 0);
         assert_eq!(
             [false, true].map(|tls| RequiredHeaders::all(&[], tls).len()),

@@ -29,11 +29,11 @@ pub(super) async fn compare(target: &VerifyTarget, server: &Endpoint) -> Result<
     }
     let lost = excess_right(target, server, &file.login, reads_through_gate).await;
     Ok(match (lost, has_copy) {
-        (Ok(Some(lost)), true) => CheckOutcome::failure(format!("{lost}. {COPY}")),
+        (Ok(Some(lost)), true) => CheckOutcome::failure(format!("{lost}. {COPIED_RIGHTS_HINT}")),
         (Ok(Some(lost)), false) => CheckOutcome::warning(format!(
             "{lost}. The gate lends its own login. If the job is to lose that too, remove it from the listener's clients"
         )),
-        (_, true) => CheckOutcome::warning(COPY.into()),
+        (_, true) => CheckOutcome::warning(COPIED_RIGHTS_HINT.into()),
         (Ok(None), false) => CheckOutcome::Shown(
             "the store takes the job's keys, and lets them read here as the gate does".into(),
         ),
@@ -71,7 +71,11 @@ async fn excess_right(
 /// Whether a statement may allow the action. Conditions, variables and missing lists count as matching.
 fn may_allow(policy: &Value, action: &str, resource: &str) -> bool {
     let has = |patterns: &Value, text: &str| {
-        let fits = |pattern: &Value| pattern.as_str().is_none_or(|pattern| may_fit(pattern, text));
+        let fits = |pattern: &Value| {
+            pattern
+                .as_str()
+                .is_none_or(|pattern| may_match_pattern(pattern, text))
+        };
         patterns
             .as_array()
             .is_none_or(|patterns| patterns.iter().any(fits))
@@ -81,11 +85,11 @@ fn may_allow(policy: &Value, action: &str, resource: &str) -> bool {
         .any(|one| one["Effect"] == "Allow" && has(&one["Action"], action) && has(&one["Resource"], resource))
 }
 
-fn may_fit(pattern: &str, text: &str) -> bool {
+fn may_match_pattern(pattern: &str, text: &str) -> bool {
     let expression = regex::escape(pattern).replace(r"\*", ".*").replace(r"\?", ".");
     let fits = Regex::new(&format!("(?s)^{expression}$")).map(|whole| whole.is_match(text));
     pattern.contains("${") || fits.unwrap_or(true)
 }
 
-const COPY: &str = "The gate's user has a copy of the job's rights, which no later change reaches. On the gate's host, \
+const COPIED_RIGHTS_HINT: &str = "The gate's user has a copy of the job's rights, which no later change reaches. On the gate's host, \
     `fencegate lock-down` prints the way to a lock-down without a copy";

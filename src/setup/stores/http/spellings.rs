@@ -6,7 +6,7 @@ use super::file::ScratchFile;
 use crate::base::percent::encoded_path;
 use crate::clients::{ClientError, StoreErrorKind};
 use crate::setup::outcome::CheckOutcome;
-use crate::setup::stores::spelling::{self, AlternativeSpelling, FOLD, other_case};
+use crate::setup::stores::spelling::{self, AlternativeSpelling, FOLD_CASE_HINT, other_case};
 use crate::setup::target::TargetGate;
 
 pub(super) async fn check(file: &mut ScratchFile<'_>) -> Result<CheckOutcome, ClientError> {
@@ -17,19 +17,19 @@ pub(super) async fn check(file: &mut ScratchFile<'_>) -> Result<CheckOutcome, Cl
         ));
     }
     let is_same = async |target: &str| {
-        if file.is_claimed {
+        if file.uses_claims {
             let message = format!("{target} lacks this fence, and no file shows whether it is the same data");
             let kind = StoreErrorKind::Other;
             return Err(ClientError::Rejected { kind, message });
         }
-        match file.is_at(target).await {
+        match file.has_first_content_at(target).await {
             Err(ClientError::Rejected { kind, .. }) if kind != StoreErrorKind::Internal => Ok(false),
             read => read,
         }
     };
     spelling::check(
         verify_target,
-        &of_path(&format!("{}/{}", verify_target.path, verify_target.name)),
+        &path_spellings(&format!("{}/{}", verify_target.path, verify_target.name)),
         is_same,
     )
     .await
@@ -37,16 +37,16 @@ pub(super) async fn check(file: &mut ScratchFile<'_>) -> Result<CheckOutcome, Cl
 
 /// A hint if the store is S3 and a gate's listener lacks the key `s3`. Only with that key does a gate recognize a
 /// bucket in the host name, or refuse such a host.
-pub(super) async fn lacks_s3(file: &mut ScratchFile<'_>) -> Option<&'static str> {
+pub(super) async fn missing_s3_key_hint(file: &mut ScratchFile<'_>) -> Option<&'static str> {
     let mut reports = file.target.gates.iter().filter_map(TargetGate::report);
     reports.find(|report| !report.knows_s3)?;
     let _any_response_shows_the_store = file.read(&format!("{}_", file.target.subject)).await;
-    file.is_s3.then_some(WITHOUT_S3)
+    file.is_s3.then_some(MISSING_S3_KEY_HINT)
 }
 
 /// Other spellings of a path, each with a hint for the case that it gets past the fence. Each spelling differs
 /// from the path in one segment or one slash.
-fn of_path(path: &str) -> Vec<AlternativeSpelling> {
+fn path_spellings(path: &str) -> Vec<AlternativeSpelling> {
     let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
     let mut all = Vec::new();
     for (at, segment) in segments.iter().enumerate() {
@@ -55,7 +55,7 @@ fn of_path(path: &str) -> Vec<AlternativeSpelling> {
         let after = encoded_path(&segments[at + 1..].join("/"));
         all.push((
             format!("{before}{}{after}", encoded_path(&other_case(segment))),
-            FOLD,
+            FOLD_CASE_HINT,
         ));
         let all_encoded: String = segment.bytes().map(|byte| format!("%{byte:02X}")).collect();
         all.push((format!("{before}/{all_encoded}{after}"), NARROW_RULE_HINT));
@@ -72,5 +72,5 @@ fn of_path(path: &str) -> Vec<AlternativeSpelling> {
 
 const NARROW_RULE_HINT: &str =
     "write the folder's name into the rule's path, and let the listener deny unmatched writes";
-const WITHOUT_S3: &str = "the store is S3, and the listener lacks the key s3, so a bucket in the host or keys in a body get \
+const MISSING_S3_KEY_HINT: &str = "the store is S3, and the listener lacks the key s3, so a bucket in the host or keys in a body get \
     past the rules; add s3: {} to the listener, with domains: [the store's host names]";

@@ -48,7 +48,7 @@ pub(super) async fn check(
             },
         );
     }
-    if file.is_claimed {
+    if file.uses_claims {
         return Ok(CheckOutcome::Unknown(
             "no scratch file was written; if the store may keep half an upload, set commit_point: first_byte"
                 .into(),
@@ -65,7 +65,7 @@ pub(super) async fn check(
         ));
     }
     // Some stores replace an existing file atomically, but write a new file in place.
-    if has_effect(file, token, UploadFraming::Length).await? {
+    if cut_upload_has_effect(file, token, UploadFraming::Length).await? {
         return fails("one that was cut has left a new file".into());
     }
     let mut tried = Vec::new();
@@ -82,9 +82,9 @@ pub(super) async fn check(
         if file
             .read(&target.subject)
             .await?
-            .is_some_and(|content| content == vec![letter; CHUNKS * CHUNK])
+            .is_some_and(|content| content == vec![letter; CHUNK_COUNT * CHUNK_BYTES])
         {
-            if has_effect(file, token, framing).await? {
+            if cut_upload_has_effect(file, token, framing).await? {
                 return fails(format!("one that was cut ({name}) has changed the file"));
             }
             tried.push(name);
@@ -100,13 +100,13 @@ pub(super) async fn check(
 }
 
 /// Whether an upload that is cut changes the file.
-async fn has_effect(
+async fn cut_upload_has_effect(
     file: &mut ScratchFile<'_>,
     token: &HolderTokens,
     framing: UploadFraming,
 ) -> Result<bool, ClientError> {
     let before = content(file).await?;
-    with_step_timeout(upload(file, token, framing, CUT)).await?;
+    with_step_timeout(upload(file, token, framing, CUT_FILL_BYTE)).await?;
     sleep(PAUSE).await;
     Ok(content(file).await? != before)
 }
@@ -119,7 +119,7 @@ async fn content(file: &mut ScratchFile<'_>) -> Result<Option<Bytes>, ClientErro
     }
 }
 
-/// Uploads a file that is filled with `byte`. If that is [`CUT`], the upload ends before its last byte.
+/// Uploads a file that is filled with `byte`. If that is [`CUT_FILL_BYTE`], the upload ends before its last byte.
 async fn upload(
     file: &mut ScratchFile<'_>,
     token: &HolderTokens,
@@ -129,13 +129,13 @@ async fn upload(
     let gate = &file.target.gates[0];
     let port = token.port(&gate.url)?;
     let request = request(file, (&host(gate, &port), &file.target.subject), framing, byte)?;
-    let len = memchr::memrchr(CUT, &request)
-        .filter(|_| byte == CUT)
+    let len = memchr::memrchr(CUT_FILL_BYTE, &request)
+        .filter(|_| byte == CUT_FILL_BYTE)
         .unwrap_or(request.len());
     let mut stream = port.connect().await?;
     let mut inbox = ByteBuf::default();
     let _may_be_refused_early = stream.write_all(&request[..len]).await;
-    if byte == CUT {
+    if byte == CUT_FILL_BYTE {
         sleep(PAUSE).await;
         let _has_ended_already = stream.end_writes();
     }
@@ -159,7 +159,7 @@ fn request(
     byte: u8,
 ) -> io::Result<Vec<u8>> {
     let login = &file.login;
-    let content = vec![byte; CHUNKS * CHUNK];
+    let content = vec![byte; CHUNK_COUNT * CHUNK_BYTES];
     let len = content.len().to_string();
     let of_aws = [
         ("content-encoding", "aws-chunked"),
@@ -210,7 +210,7 @@ fn request(
 
 fn chunked(content: &[u8], mut extension: impl FnMut(&[u8]) -> String, trailer: &str) -> Vec<u8> {
     let mut body = Vec::new();
-    for chunk in content.chunks(CHUNK) {
+    for chunk in content.chunks(CHUNK_BYTES) {
         body.extend(
             [
                 format!("{:x}{}\r\n", chunk.len(), extension(chunk)).as_bytes(),
@@ -232,9 +232,9 @@ const FRAMINGS: [(UploadFraming, &str, u8); 4] = [
     (UploadFraming::AwsSigned, "signed chunks", b'd'),
 ];
 /// The byte that fills a cut upload. It occurs in no framing, so its last occurrence is the end of the content.
-const CUT: u8 = b'~';
-const CHUNK: usize = 64 * 1024;
-const CHUNKS: usize = 4;
+const CUT_FILL_BYTE: u8 = b'~';
+const CHUNK_BYTES: usize = 64 * 1024;
+const CHUNK_COUNT: usize = 4;
 const CHECKSUM: &str = "x-amz-checksum-crc32c";
 /// How long the store gets to take the bytes, and then again to react to the cut.
 const PAUSE: Duration = Duration::from_millis(500);

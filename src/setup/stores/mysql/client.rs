@@ -11,7 +11,7 @@ use super::MysqlStore;
 use crate::clients::ClientError;
 use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in, options_for};
 use crate::endpoint::{Endpoint, UrlLogin, named_file, variable};
-use crate::locks::password::{at_home, in_my_cnf, own_user, read_private};
+use crate::locks::password::{home_path, in_my_cnf, own_user, read_private};
 use crate::setup::guard::SqlProduct;
 use crate::setup::stores::sql::{SessionRoute, SqlDriver, SqlSessionError, login_of};
 use crate::wire::report::QUESTION_ATTRIBUTE;
@@ -81,7 +81,7 @@ async fn open(route: SessionRoute<'_>, url: &Endpoint) -> Result<Conn, ClientErr
             Err(ClientError::Login {
                 store: "MySQL",
                 user: login.user.unwrap_or_default(),
-                places: PASSWORDS,
+                places: PASSWORD_SOURCES,
             })
         }
         opened => Ok(opened?),
@@ -95,7 +95,7 @@ pub(super) fn with_login(options: OptsBuilder, login: &UrlLogin) -> Opts {
 
 pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoint {
     let UrlLogin { user, password, .. } = url.login();
-    let file = read_private(&at_home(".my.cnf", &variable), warnings).unwrap_or_default();
+    let file = read_private(&home_path(".my.cnf", &variable), warnings).unwrap_or_default();
     let user = user.or_else(|| in_my_cnf(&file, "user")).or_else(own_user);
     let password = password
         .or_else(|| variable("MYSQL_PWD"))
@@ -106,7 +106,7 @@ pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoi
 /// The client certificate and its key that `~/.my.cnf` names, in any section and whatever the file's mode is. Without
 /// them, the server would refuse the login, and that would look like a locked-down server.
 pub(super) fn client_cert_from_my_cnf() -> Option<(PathBuf, PathBuf)> {
-    let bytes = std::fs::read(at_home(".my.cnf", &variable)).ok()?;
+    let bytes = std::fs::read(home_path(".my.cnf", &variable)).ok()?;
     let text = String::from_utf8_lossy(&bytes);
     let without_sections = text.lines().map(str::trim).filter(|line| !line.starts_with('['));
     let options =
@@ -117,4 +117,4 @@ pub(super) fn client_cert_from_my_cnf() -> Option<(PathBuf, PathBuf)> {
     Some((certificate, key))
 }
 
-pub(super) const PASSWORDS: &str = "MYSQL_PWD or ~/.my.cnf";
+pub(super) const PASSWORD_SOURCES: &str = "MYSQL_PWD or ~/.my.cnf";

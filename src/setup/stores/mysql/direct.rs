@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{DriverError, Error, Opts, OptsBuilder, SslOpts};
 use regex::Regex;
 
-use super::client::{PASSWORDS, client_cert_from_my_cnf, with_login};
+use super::client::{PASSWORD_SOURCES, client_cert_from_my_cnf, with_login};
 use crate::clients::mysql::{self, COMMAND_DENIED, LOGIN_DENIED, UnknownPluginError, log_in, options_for};
 use crate::clients::{ClientError, with_step_timeout};
 use crate::endpoint::tls::{DatabaseTls, DatabaseTlsMode};
@@ -47,7 +47,7 @@ pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, Cl
 fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
     let DatabaseTls {
         mode,
-        authorities,
+        ca_file: authorities,
         pair,
     } = server.forced_tls();
     if let Some(path) = &authorities {
@@ -66,7 +66,7 @@ fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
 /// could also claim to have no TLS.
 async fn write_over_tls(probe: &BypassProbe<'_>, login: &Opts) -> Result<BypassVerdict, Error> {
     let checked = write(probe, login).await;
-    if probe.server.asks_for_check() || !checked.as_ref().is_err_and(mysql::is_of_tls) {
+    if probe.server.asks_for_check() || !checked.as_ref().is_err_and(mysql::is_tls_error) {
         return checked;
     }
     if !with_step_timeout(mysql::has_automatic_certificate(login))
@@ -128,7 +128,7 @@ fn judge(probe: &BypassProbe<'_>, login: &Opts, error: &Error) -> BypassVerdict 
         HOST_DENIED | TLS_REQUIRED | LOCKED_IN_MYSQL | LOCKED_IN_MARIADB => {
             BypassVerdict::Closed(text.clone())
         }
-        LOGIN_DENIED | PLUGIN_DENIED if login.pass().is_none() => probe.lacks_credentials(PASSWORDS),
+        LOGIN_DENIED | PLUGIN_DENIED if login.pass().is_none() => probe.lacks_credentials(PASSWORD_SOURCES),
         LOGIN_DENIED | PLUGIN_DENIED => {
             BypassVerdict::Closed(format!("{text}. A wrong password looks the same"))
         }
@@ -152,7 +152,7 @@ pub(super) fn judge_grant(line: &str, database: &str) -> Option<BypassVerdict> {
     let rights: Vec<&str> = rights
         .split(',')
         .map(str::trim)
-        .filter(|right| !READS.contains(right))
+        .filter(|right| !READ_PRIVILEGES.contains(right))
         .collect();
     if rights.is_empty() {
         return None;
@@ -161,12 +161,14 @@ pub(super) fn judge_grant(line: &str, database: &str) -> Option<BypassVerdict> {
         // The database `mysql` holds the grants, so a user who may write there may be able to gain more.
         return covers(scope, "mysql").then_some(unclear);
     }
-    Some(match rights.iter().find(|right| WRITES.contains(right)) {
-        Some(right) => BypassVerdict::Open(format!(
-            "the user can log in and has {right} on {scope}. Nothing was written"
-        )),
-        None => unclear,
-    })
+    Some(
+        match rights.iter().find(|right| WRITE_PRIVILEGES.contains(right)) {
+            Some(right) => BypassVerdict::Open(format!(
+                "the user can log in and has {right} on {scope}. Nothing was written"
+            )),
+            None => unclear,
+        },
+    )
 }
 
 /// Whether the scope of a grant may include the database. In the scope's name, `%` and `_` are wildcards.
@@ -180,8 +182,8 @@ fn covers(scope: &str, database: &str) -> bool {
     Regex::new(&format!("(?i)^{pattern}$")).map_or(true, |pattern| pattern.is_match(database))
 }
 
-const READS: [&str; 5] = ["USAGE", "SELECT", "SHOW VIEW", "SHOW DATABASES", "PROCESS"];
-const WRITES: [&str; 7] = [
+const READ_PRIVILEGES: [&str; 5] = ["USAGE", "SELECT", "SHOW VIEW", "SHOW DATABASES", "PROCESS"];
+const WRITE_PRIVILEGES: [&str; 7] = [
     "ALL PRIVILEGES",
     "INSERT",
     "UPDATE",

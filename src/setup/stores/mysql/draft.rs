@@ -161,11 +161,11 @@ async fn add_guards(
         .await?
         == ["1"]
     {
-        draft.steps.add_lock_down(BINARY_LOG.into());
+        draft.steps.add_lock_down(BINARY_LOG_STEP.into());
     }
     Ok(())
 }
 
-const BINARY_LOG: &str = "The server has a binary log, so only an account with SUPER may create the triggers of step 4. \
+const BINARY_LOG_STEP: &str = "The server has a binary log, so only an account with SUPER may create the triggers of step 4. \
     Either run their SQL as the administrator, or allow triggers and functions to other accounts until then:\n    \
     SET GLOBAL log_bin_trust_function_creators = 1;";

@@ -33,7 +33,7 @@ pub(super) async fn of_listener(
     // that is open to all.
     let urls = urls_of(listener, url, &[], Some(ANY_DATABASE))?;
     let urls = Vec::from_iter(urls.iter().map(|url| url.with_path(ANY_DATABASE)));
-    let gates = options.gates_at(url, None).await?;
+    let gates = options.gate_addresses_for(url, None).await?;
     let mut steps = Vec::new();
     for account in SqlAccount::all_of(&MysqlStore, &Vec::from_iter(&urls), &[]).await? {
         let mut info = MysqlServerInfo::query(&account)
@@ -96,7 +96,7 @@ fn move_account(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> String {
          Warning: the job can't dump its routines or alter its views until it has created them again through the gate.\n\
          Run it as an administrator. Oracle's server may need an administrator with ALLOW_NONEXISTENT_DEFINER:{make_room}\n    \
          SET @failed = 0, @step = NULL; DROP USER IF EXISTS {stand_in}; CREATE USER {stand_in} REQUIRE SUBJECT '{SUBJECT}' ACCOUNT LOCK; {COUNT_ERRORS}{copies}\n    \
-         SET @step = IF(@failed OR {is_moved}, {}, {}); {RUN}\n\
+         SET @step = IF(@failed OR {is_moved}, {}, {}); {EXECUTE_STEP}\n\
          Then KILL the sessions of {user} from other hosts, and lock its further accounts.",
         string_literal(&format!("DROP USER {stand_in}")),
         string_literal(&rename),
@@ -109,20 +109,20 @@ fn copy_grants_again(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> Str
     let stand_ins = stand_ins(user, info);
     let is_unclear = format!(
         "NOT EXISTS (SELECT 1 {stand_ins}) AND EXISTS (SELECT 1 {})",
-        accounts(user, info, is_locked(info))
+        accounts(user, info, locked_condition(info))
     );
     let why = "fencegate: a locked account of the job has a password. If the lock-down has left it then run ALTER USER with REQUIRE SUBJECT";
     let stop = stop_if(&is_unclear, &format!("{why} '{SUBJECT}' for it"));
     let open = format!(
         "host LIKE '%|%%' ESCAPE '|' AND x509_subject <> '{SUBJECT}' AND ({}) IS NOT TRUE",
-        is_locked(info)
+        locked_condition(info)
     );
     let stop_if_open = stop_if(
         &format!("EXISTS (SELECT 1 {})", accounts(user, info, &open)),
         "fencegate: the user of the job has an open account with % in its host. Run ALTER USER with ACCOUNT LOCK for it. Then apply this step again",
     );
     let mark = format!(
-        "SET @step = IFNULL(CONCAT('ALTER USER ', @locked, {}), 'DO 0'); {RUN}",
+        "SET @step = IFNULL(CONCAT('ALTER USER ', @locked, {}), 'DO 0'); {EXECUTE_STEP}",
         string_literal(&format!(" REQUIRE SUBJECT '{SUBJECT}'"))
     );
     let warning = format!(
@@ -133,7 +133,7 @@ fn copy_grants_again(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> Str
     let statements = ["REVOKE ALL PRIVILEGES, GRANT OPTION FROM "].iter().chain(grants);
     let statements = statements.map(|start| {
         format!(
-            "\n    SET @step = IFNULL(CONCAT({}, @locked), 'DO 0'); {RUN}",
+            "\n    SET @step = IFNULL(CONCAT({}, @locked), 'DO 0'); {EXECUTE_STEP}",
             string_literal(start)
         )
     });
@@ -171,7 +171,7 @@ fn open(user: &str, info: &MysqlServerInfo) -> String {
         "MySQL: this gives the job's account its earlier hosts. Views, triggers and routines that the job has created through\n\
          the gate must then be created again. Run it as an administrator:\n    \
          {stop}SET @hosts = NULL; SET @hosts = (SELECT QUOTE(host) {} ORDER BY host REGEXP '[%_/]' DESC LIMIT 1);\n    \
-         SET @step = IFNULL(CONCAT({start}, @hosts, {middle}, @hosts), 'DO 0'); {RUN} DROP USER IF EXISTS {spare};\n    {}",
+         SET @step = IFNULL(CONCAT({start}, @hosts, {middle}, @hosts), 'DO 0'); {EXECUTE_STEP} DROP USER IF EXISTS {spare};\n    {}",
         stand_ins(user, info),
         drop_accounts(&format!("{} AND NOT {is_still_there}", stand_ins(user, info)))
     )
@@ -184,7 +184,7 @@ fn list_accounts(found: &str) -> String {
 
 fn drop_accounts(found: &str) -> String {
     format!(
-        "{} SET @step = IFNULL(CONCAT('DROP USER ', @locked), 'DO 0'); {RUN}",
+        "{} SET @step = IFNULL(CONCAT('DROP USER ', @locked), 'DO 0'); {EXECUTE_STEP}",
         list_accounts(found)
     )
 }
@@ -200,7 +200,7 @@ fn stop_if(condition: &str, message: &str) -> String {
 
 /// The `FROM … WHERE …` that selects the user's stand-ins. Up to version 0.9, they had no [`SUBJECT`].
 fn stand_ins(user: &str, info: &MysqlServerInfo) -> String {
-    let is_old = format!("authentication_string = '' AND {}", is_locked(info));
+    let is_old = format!("authentication_string = '' AND {}", locked_condition(info));
     accounts(user, info, &format!("(x509_subject = '{SUBJECT}' OR {is_old})"))
 }
 
@@ -212,7 +212,7 @@ fn accounts(user: &str, info: &MysqlServerInfo, condition: &str) -> String {
     format!("FROM mysql.user{more} WHERE user = '{user}' AND {condition}")
 }
 
-fn is_locked(info: &MysqlServerInfo) -> &'static str {
+fn locked_condition(info: &MysqlServerInfo) -> &'static str {
     match info.is_mariadb() {
         true => "JSON_CONTAINS(priv, 'true', '$.account_locked')",
         false => "account_locked = 'Y'",
@@ -243,8 +243,8 @@ pub(super) async fn account_for_lock(
     let grant = string_literal(&format!("GRANT {LOCK_RIGHTS} ON `{pattern}`.* TO {own}"));
     format!(
         "SET @step = NULL; SET @step = (SELECT CONCAT({create}, plugin, ' AS ', QUOTE(authentication_string), '{tls}') FROM mysql.user \
-         WHERE user = '{user}' AND host IN ('{gate}', '{hosts}') ORDER BY host = '{gate}' DESC LIMIT 1); {RUN}\n    \
-         SET @step = NULL; SET @step = (SELECT {grant} FROM mysql.user WHERE user = '{name}' AND host = '{hosts}'); {RUN}\n    \
+         WHERE user = '{user}' AND host IN ('{gate}', '{hosts}') ORDER BY host = '{gate}' DESC LIMIT 1); {EXECUTE_STEP}\n    \
+         SET @step = NULL; SET @step = (SELECT {grant} FROM mysql.user WHERE user = '{name}' AND host = '{hosts}'); {EXECUTE_STEP}\n    \
          CREATE DATABASE IF NOT EXISTS `{database}`;"
     )
 }
@@ -280,4 +280,4 @@ const LOCK_RIGHTS: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP";
 const COUNT_ERRORS: &str = "SET @failed = @failed + @@error_count;";
 /// Runs the statement in `@step`. A failed `PREPARE` also drops an earlier statement of this name, so none runs
 /// twice.
-const RUN: &str = "PREPARE step FROM @step; EXECUTE step;";
+const EXECUTE_STEP: &str = "PREPARE step FROM @step; EXECUTE step;";

@@ -65,7 +65,7 @@ impl MysqlServerInfo {
             ));
         }
         let is_alone = account
-            .query(SIGNS_OF_PEERS)
+            .query(REPLICATION_SETTINGS_QUERY)
             .await
             .is_ok_and(|signs| signs.is_empty());
         Ok(Some(MysqlServerInfo {
@@ -89,5 +89,5 @@ const SERVER_INFO_QUERY: &str = "SELECT CONCAT_WS('\n', \
     CONCAT(IF(@@version LIKE '%MariaDB%', 'MariaDB ', 'MySQL '), SUBSTRING_INDEX(@@version, '-', 1)), \
     SUBSTRING_INDEX(USER(), '@', -1), CURRENT_USER(), @@hostname, @@port, @@datadir)";
 /// Finds settings which show that the server is a replica or a cluster node.
-const SIGNS_OF_PEERS: &str = "SHOW GLOBAL VARIABLES WHERE Value NOT IN ('OFF', '') \
+const REPLICATION_SETTINGS_QUERY: &str = "SHOW GLOBAL VARIABLES WHERE Value NOT IN ('OFF', '') \
     AND Variable_name IN ('read_only', 'wsrep_on', 'group_replication_group_name')";

@@ -31,7 +31,10 @@ pub(super) enum ServerAuthRequest {
 
 impl ServerAuthRequest {
     /// The combined request of all servers of the account, because a failover can make any of them the primary.
-    pub(super) async fn at_each(account: &SqlAccount<'_>, database: &str) -> io::Result<ServerAuthRequest> {
+    pub(super) async fn query_all_servers(
+        account: &SqlAccount<'_>,
+        database: &str,
+    ) -> io::Result<ServerAuthRequest> {
         let mut all = Vec::new();
         for server in account.server.for_each_host() {
             all.push(ServerAuthRequest::at(&server, &account.user, database).await?);
@@ -44,7 +47,7 @@ impl ServerAuthRequest {
         };
         Ok(all
             .into_iter()
-            .find(|auth_request| auth_request.is_nothing())
+            .find(|auth_request| auth_request.needs_no_password())
             .unwrap_or(common))
     }
 
@@ -93,7 +96,7 @@ impl ServerAuthRequest {
         }
     }
 
-    fn is_nothing(self) -> bool {
+    fn needs_no_password(self) -> bool {
         matches!(self, ServerAuthRequest::Nothing { .. })
     }
 }

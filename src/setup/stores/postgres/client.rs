@@ -14,7 +14,7 @@ use crate::clients::postgres::{PostgresClientConnection, log_in};
 use crate::endpoint::tls::DatabaseTls;
 use crate::endpoint::{Endpoint, UrlLogin, named_file, variable};
 use crate::hold::InternalPort;
-use crate::locks::password::{at_home, in_pgpass, own_user, read_private};
+use crate::locks::password::{home_path, in_pgpass, own_user, read_private};
 use crate::net::as_libpq::check_pair;
 use crate::setup::guard::SqlProduct;
 use crate::setup::stores::sql::{SessionRoute, SqlDriver, SqlSessionError, login_of};
@@ -135,8 +135,8 @@ pub(super) fn tls(url: &Endpoint) -> DatabaseTls {
     let mut tls = url.forced_tls();
     // The parser has not read this variable for a JDBC URL.
     let inherited = variable("PGSSLROOTCERT").filter(|file| file != "system");
-    tls.authorities = tls.authorities.or(inherited.map(named_file));
-    let usual = |end| at_home(".postgresql/postgresql", &variable).with_extension(end);
+    tls.ca_file = tls.ca_file.or(inherited.map(named_file));
+    let usual = |end| home_path(".postgresql/postgresql", &variable).with_extension(end);
     // An unusable certificate is left out. If the server needs one, it says so, and the store doesn't count as
     // closed.
     let pair = tls.pair.take().unwrap_or_else(|| (usual("crt"), usual("key")));
@@ -149,7 +149,7 @@ pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoi
     let user = login.user.or_else(own_user).unwrap_or_default();
     let password = login.password.or_else(|| {
         let named = url.option("passfile").or_else(|| variable("PGPASSFILE"));
-        let path = named.map_or_else(|| at_home(".pgpass", &variable), named_file);
+        let path = named.map_or_else(|| home_path(".pgpass", &variable), named_file);
         let text = read_private(&path, warnings)?;
         let (address, port) = url.hosts[0].host_and_port();
         let for_host = |host| in_pgpass(&text, [host, &port.to_string(), &login.path, &user]);

@@ -73,7 +73,11 @@ async fn write(client: &Client, table: &str) -> Result<BypassVerdict, Error> {
                 "PostgreSQL created a table. It was rolled back".into(),
             ));
         }
-        Err(error) if error.code().is_some_and(|code| MAY_NOT_CREATE.contains(code)) => {
+        Err(error)
+            if error
+                .code()
+                .is_some_and(|code| CREATE_DENIED_CODES.contains(code)) =>
+        {
             client.batch_execute("ROLLBACK").await?
         }
         Err(error) => return Err(error),
@@ -82,17 +86,17 @@ async fn write(client: &Client, table: &str) -> Result<BypassVerdict, Error> {
         let row = client.query_typed_opt(query, &[]).await?;
         Ok::<_, Error>(row.map(|row| row.get::<_, String>(0)))
     };
-    if let Some(table) = first(WRITABLE).await? {
+    if let Some(table) = first(WRITABLE_TABLE_QUERY).await? {
         return Ok(BypassVerdict::Open(format!(
             "the user can log in and may change {table}. Nothing was written"
         )));
     }
-    if let Some(schema) = first(SCHEMA).await? {
+    if let Some(schema) = first(WRITABLE_SCHEMA_QUERY).await? {
         return Ok(BypassVerdict::Open(format!(
             "the user can log in and may create or drop tables in the schema {schema}. Nothing was written"
         )));
     }
-    if let Some(role) = first(GRANTOR).await? {
+    if let Some(role) = first(CREATEROLE_QUERY).await? {
         return Ok(BypassVerdict::Unknown(format!(
             "the role {role} has CREATEROLE, so the user may be able to give itself more rights"
         )));
@@ -129,20 +133,20 @@ const REFUSALS_OF_PROXIES: [&str; 2] = [
     "is not allowed to connect to this endpoint",
     "connection is insecure",
 ];
-const MAY_NOT_CREATE: [SqlState; 2] = [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_SCHEMA_NAME];
+const CREATE_DENIED_CODES: [SqlState; 2] = [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_SCHEMA_NAME];
 
 /// Finds a table, view or sequence that the user may change, also after `SET ROLE`. `pg_settings` is left out: every
 /// user may update it, but that changes only the user's own session.
-const WRITABLE: &str = "SELECT c.oid::regclass::text FROM pg_class c, pg_roles r
+const WRITABLE_TABLE_QUERY: &str = "SELECT c.oid::regclass::text FROM pg_class c, pg_roles r
     WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S')
     AND c.oid <> 'pg_catalog.pg_settings'::regclass AND c.relpersistence <> 't'
     AND (c.relowner = r.oid OR has_table_privilege(r.oid, c.oid, 'DELETE, TRUNCATE')
         OR has_any_column_privilege(r.oid, c.oid, 'INSERT, UPDATE')) LIMIT 1";
 /// Finds a schema in which the user may create tables. The owner of a schema may also drop the tables of others.
-const SCHEMA: &str = "SELECT n.nspname::text FROM pg_namespace n, pg_roles r
+const WRITABLE_SCHEMA_QUERY: &str = "SELECT n.nspname::text FROM pg_namespace n, pg_roles r
     WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND (n.nspowner = r.oid OR has_schema_privilege(r.oid, n.oid, 'CREATE')) LIMIT 1";
 /// Finds a role of the user that may grant other roles.
-const GRANTOR: &str = "SELECT rolname::text FROM pg_roles WHERE pg_has_role(session_user, oid, 'MEMBER') AND rolcreaterole LIMIT 1";
+const CREATEROLE_QUERY: &str = "SELECT rolname::text FROM pg_roles WHERE pg_has_role(session_user, oid, 'MEMBER') AND rolcreaterole LIMIT 1";
 /// Finds a `SECURITY DEFINER` function that the user may call. It could write on the user's behalf.
 const DEFINER: &str = "SELECT p.oid::regproc::text FROM pg_proc p, pg_roles r
     WHERE pg_has_role(session_user, r.oid, 'MEMBER') AND p.prosecdef AND has_function_privilege(r.oid, p.oid, 'EXECUTE') LIMIT 1";

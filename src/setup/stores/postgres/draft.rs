@@ -8,7 +8,9 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::logins::{MAINTENANCE, REPLICATION, checked_auth_request, maintenance, requires_password};
+use super::logins::{
+    MAINTENANCE_DATABASES, REPLICATION, checked_auth_request, maintenance, requires_password,
+};
 use super::server_info::PostgresServerInfo;
 use super::{PostgresStore, lock_down};
 use crate::endpoint::Endpoint;
@@ -26,7 +28,7 @@ enum ReachableDatabases {
 
 /// Adds the databases to the draft. The URLs must all have the same server.
 pub(super) async fn add(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()> {
-    let accounts = SqlAccount::all_of(&PostgresStore, urls, &MAINTENANCE).await?;
+    let accounts = SqlAccount::all_of(&PostgresStore, urls, &MAINTENANCE_DATABASES).await?;
     let first = &accounts[0];
     let info = PostgresServerInfo::of(first).await?;
     let existing_jobs = ExistingJobs::of(draft, &accounts).await?;
@@ -72,9 +74,9 @@ async fn add_listener(
     // The gate's own session logs in to a maintenance database if it can. A session in the job's database would keep
     // the job from dropping that database.
     let own = first
-        .log_in(MAINTENANCE[0])
+        .log_in(MAINTENANCE_DATABASES[0])
         .await
-        .map_or(&*first.databases[0], |()| MAINTENANCE[0]);
+        .map_or(&*first.databases[0], |()| MAINTENANCE_DATABASES[0]);
     let require_password = accounts
         .iter()
         .all(|account| requires_password(draft, account))
@@ -165,7 +167,7 @@ impl ReachableDatabases {
         other_jobs: &[String],
     ) -> io::Result<ReachableDatabases> {
         let mut closed: BTreeSet<String> = other_jobs.iter().cloned().collect();
-        closed.retain(|database| !MAINTENANCE.contains(&&**database) && database != REPLICATION);
+        closed.retain(|database| !MAINTENANCE_DATABASES.contains(&&**database) && database != REPLICATION);
         if !draft.serves_other_hosts() {
             return Ok(ReachableDatabases::AllBut(closed.into_iter().collect()));
         }
@@ -215,10 +217,10 @@ impl ReachableDatabases {
 
 /// Names the first few databases, for a note to the user. The rule in the file has all of them.
 fn abbreviated_list(databases: &[String]) -> String {
-    match databases.split_at_checked(NAMED_MAX) {
+    match databases.split_at_checked(LISTED_DATABASES_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => databases.join(", "),
     }
 }
 
-const NAMED_MAX: usize = 8;
+const LISTED_DATABASES_MAX: usize = 8;

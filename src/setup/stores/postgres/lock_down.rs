@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use super::PostgresStore;
 use super::auth_request::ServerAuthRequest;
-use super::logins::{MAINTENANCE, REPLICATION, maintenance};
+use super::logins::{MAINTENANCE_DATABASES, REPLICATION, maintenance};
 use super::server_info::PostgresServerInfo;
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
@@ -27,25 +27,27 @@ pub(super) async fn of_listener(
     if listener.lock_down == Some(LockDown::Network) {
         return Firewall::of(url).step(url, options).await;
     }
-    let fallback = (options.direction == LockDownDirection::Open).then_some(MAINTENANCE[0]);
+    let fallback = (options.direction == LockDownDirection::Open).then_some(MAINTENANCE_DATABASES[0]);
     let urls = urls_of(
         listener,
         url,
-        &[MAINTENANCE[0], MAINTENANCE[1], REPLICATION],
+        &[MAINTENANCE_DATABASES[0], MAINTENANCE_DATABASES[1], REPLICATION],
         fallback,
     )?;
-    let accounts = SqlAccount::all_of(&PostgresStore, &Vec::from_iter(&urls), &MAINTENANCE).await?;
+    let accounts = SqlAccount::all_of(&PostgresStore, &Vec::from_iter(&urls), &MAINTENANCE_DATABASES).await?;
     let info = PostgresServerInfo::of(&accounts[0]).await?;
     if listener.lock_down.is_none() && info.as_ref().is_some_and(|info| info.is_hosted) {
         return Firewall::of(url).step(url, options).await;
     }
     let seen = info.and_then(|info| info.seen_as).map(IpNet::from);
-    let gates = options.gates_at(url, seen).await?;
+    let gates = options.gate_addresses_for(url, seen).await?;
     let requires_password = listener.upstream["require_password"] == true;
     let mut steps = Vec::new();
     for account in &accounts {
         steps.push(match options.direction {
-            LockDownDirection::Close => close(account, &gates, requires_password).await? + REMOVE_EARLIER,
+            LockDownDirection::Close => {
+                close(account, &gates, requires_password).await? + REMOVE_EARLIER_HINT
+            }
             LockDownDirection::Open => open(account),
         });
     }
@@ -92,7 +94,7 @@ pub(super) async fn close(
     );
     Ok(format!(
         "PostgreSQL: put these lines at the top of pg_hba.conf, on each server{advice}:\n{lines}\
-         Then, in psql as a superuser:\n    {STOP}\n    \
+         Then, in psql as a superuser:\n    {STOP_ON_ERROR}\n    \
          {} SELECT pg_reload_conf(); SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
          WHERE datname=ANY({closed}) AND usename='{user}' AND NOT client_addr<<=ANY('{{{}}}');",
         assertion(
@@ -113,11 +115,13 @@ async fn methods<'a>(
     for database in &account.databases {
         methods.push((
             &**database,
-            ServerAuthRequest::at_each(account, database).await?.method(),
+            ServerAuthRequest::query_all_servers(account, database)
+                .await?
+                .method(),
         ));
     }
     for database in maintenance(account) {
-        match ServerAuthRequest::at_each(account, database).await? {
+        match ServerAuthRequest::query_all_servers(account, database).await? {
             ServerAuthRequest::Refusal => {}
             ServerAuthRequest::Nothing { .. } if requires_password => {}
             auth_request => methods.push((database, auth_request.method())),
@@ -144,7 +148,7 @@ pub(super) fn database_for_lock(database: &str, user: &str) -> String {
     );
     let check = assertion(&is_right, "run this as the owner of the database");
     format!(
-        r#"{STOP}
+        r#"{STOP_ON_ERROR}
     SELECT 'CREATE DATABASE "{database}"' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = '{database}') \gexec
     GRANT CONNECT ON DATABASE "{database}" TO "{user}"; REVOKE ALL ON DATABASE "{database}" FROM PUBLIC;
     \connect -reuse-previous=on "dbname='{database}'" \\ GRANT ALL ON SCHEMA public TO "{user}"; {check}"#
@@ -158,6 +162,6 @@ fn assertion(condition: &str, hint: &str) -> String {
 
 /// Makes psql stop at an error. At a terminal, psql drops only the rest of the line. So a statement must stand on the
 /// same line as the statement that it relies on.
-const STOP: &str = r"\set ON_ERROR_STOP on";
-const REMOVE_EARLIER: &str =
+const STOP_ON_ERROR: &str = r"\set ON_ERROR_STOP on";
+const REMOVE_EARLIER_HINT: &str =
     "\nLast, remove the lines of an earlier lock-down for this user, and run the same SQL again.";

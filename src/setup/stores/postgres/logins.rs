@@ -15,7 +15,7 @@ pub(super) async fn checked_auth_request(
     database: &str,
 ) -> io::Result<ServerAuthRequest> {
     const HINT: &str = "let pg_hba.conf ask this host for the job's password, with scram-sha-256";
-    match ServerAuthRequest::at_each(account, database).await? {
+    match ServerAuthRequest::query_all_servers(account, database).await? {
         ServerAuthRequest::Nothing { .. } if account.password.is_some() => Err(any_password_error(HINT)),
         ServerAuthRequest::Nothing { .. } if draft.serves_other_hosts() => Err(io::Error::other(format!(
             "the server lets {} in from this host without a password, so the gate would let in each program on the hosts of --jobs; {HINT}",
@@ -34,14 +34,14 @@ pub(super) fn requires_password(draft: &ConfigDraft, account: &SqlAccount<'_>) -
     account.password.is_some() || draft.serves_other_hosts()
 }
 
-/// The databases in [`MAINTENANCE`] that the account's URLs don't name.
+/// The databases in [`MAINTENANCE_DATABASES`] that the account's URLs don't name.
 pub(super) fn maintenance(account: &SqlAccount<'_>) -> impl Iterator<Item = &'static str> {
-    MAINTENANCE
+    MAINTENANCE_DATABASES
         .into_iter()
         .filter(|database| !account.databases.iter().any(|own| own == database))
 }
 
 /// The databases that tools log in to when they create or drop another database.
-pub(super) const MAINTENANCE: [&str; 2] = ["postgres", "template1"];
+pub(super) const MAINTENANCE_DATABASES: [&str; 2] = ["postgres", "template1"];
 /// The database name that stands for the connections of `pg_basebackup` in the gate's rules.
 pub(super) const REPLICATION: &str = "replication";

@@ -10,7 +10,7 @@ use std::io;
 
 use super::lock_down;
 use super::scheme;
-use super::topology::{RIGHTS, RedisTopology, open};
+use super::topology::{ACL_RIGHTS_HINT, RedisTopology, open};
 use crate::base::context::ContextError;
 use crate::clients::connect;
 use crate::clients::redis::PASSWORD;
@@ -38,7 +38,7 @@ async fn add_user(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()>
         Some(password) => RedisLoginKeys::with_password(draft, &name, url, &password)?,
         None => RedisLoginKeys::without_password(draft, &name, url)?,
     };
-    let is_by_network = logins.file_of_job.is_none() || draft.locks_down_network(topology.is_hosted);
+    let is_by_network = logins.job_password_file.is_none() || draft.locks_down_network(topology.is_hosted);
     let mut upstream = logins.upstream;
     if let Some(password) = topology.password_of_sentinels() {
         let file = draft.add_secret(&format!("{name}-sentinel-password"), password)?;
@@ -82,7 +82,7 @@ async fn add_user(draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()>
             host: None,
         });
     }
-    match logins.file_of_job.filter(|_| !is_by_network) {
+    match logins.job_password_file.filter(|_| !is_by_network) {
         Some(file) => close_by_password(draft, url, &topology, &name, &file)?,
         None => close_by_network(draft, url, &topology).await?,
     }
@@ -133,7 +133,7 @@ fn close_by_password(
     url: &Endpoint,
     topology: &RedisTopology,
     listener: &str,
-    file_of_job: &str,
+    job_password_file: &str,
 ) -> io::Result<()> {
     // Nodes that are known only by address are not listed: `verify` would look for that address in their certificate.
     let has_names = topology
@@ -149,7 +149,7 @@ fn close_by_password(
     draft.steps.stores.push(store_url(url, &servers));
     draft.steps.add_lock_down(step);
     draft.steps.add_risk(format!(
-        "Redis: a new password at the store opens it again. Change the job's password only in {file_of_job}."
+        "Redis: a new password at the store opens it again. Change the job's password only in {job_password_file}."
     ));
     Ok(())
 }
@@ -180,7 +180,7 @@ struct RedisLoginKeys {
     clients: Vec<Yaml>,
     upstream: Yaml,
     /// The path of the file with the job's password.
-    file_of_job: Option<String>,
+    job_password_file: Option<String>,
 }
 
 impl RedisLoginKeys {
@@ -206,7 +206,7 @@ impl RedisLoginKeys {
         Ok(RedisLoginKeys {
             clients: vec![yaml! { name: "job", username: user, password_file: &*of_job }],
             upstream: yaml! { credentials: yaml! { username: user, password_file: &*of_gate } },
-            file_of_job: Some(of_job),
+            job_password_file: Some(of_job),
         })
     }
 
@@ -224,7 +224,7 @@ impl RedisLoginKeys {
         Ok(RedisLoginKeys {
             clients: Vec::new(),
             upstream,
-            file_of_job: None,
+            job_password_file: None,
         })
     }
 }
@@ -244,7 +244,7 @@ async fn checked_password(url: &Endpoint, topology: &RedisTopology) -> io::Resul
         _ => {}
     }
     let counted = server.command(&["COMMAND", "COUNT"]).await;
-    counted.map_err(|error| ContextError::hinted(error, RIGHTS))?;
+    counted.map_err(|error| ContextError::hint_only(error, ACL_RIGHTS_HINT))?;
     Ok(server.password)
 }
 

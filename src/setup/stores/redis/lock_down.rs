@@ -24,8 +24,8 @@ use crate::setup::stores::step::{LockDownStep, script};
 struct RedisAccount<'l> {
     user: &'l str,
     /// The files with the job's password and with the gate's. Both have the same password until the lock-down.
-    of_job: &'l str,
-    of_gate: &'l str,
+    job_password_file: &'l str,
+    gate_password_file: &'l str,
 }
 
 pub(super) async fn of_listener(
@@ -42,8 +42,9 @@ pub(super) async fn of_listener(
         return firewall(&found?).step(url, options).await;
     };
     // Each node of a cluster has its own listener.
-    let has_account =
-        |one: &&ExistingListener| RedisAccount::of(one).is_some_and(|own| own.of_gate == account.of_gate);
+    let has_account = |one: &&ExistingListener| {
+        RedisAccount::of(one).is_some_and(|own| own.gate_password_file == account.gate_password_file)
+    };
     let nodes = Vec::from_iter(options.existing.listeners().iter().filter(has_account));
     let mut servers = match found {
         Ok(topology) => firewall(&topology),
@@ -118,10 +119,10 @@ impl RedisAccount<'_> {
             .find(|client| user_in(client) == user_in(own))?;
         Some(RedisAccount {
             user: user_in(own),
-            of_job: client["password_file"].as_str()?,
-            of_gate: own["password_file"].as_str()?,
+            job_password_file: client["password_file"].as_str()?,
+            gate_password_file: own["password_file"].as_str()?,
         })
-        .filter(|account| account.of_job != account.of_gate)
+        .filter(|account| account.job_password_file != account.gate_password_file)
     }
 
     fn script(
@@ -142,8 +143,8 @@ impl RedisAccount<'_> {
         };
         let variables = [
             ("NAME", self.user),
-            ("FILE_OF_JOB", self.of_job),
-            ("FILE_OF_GATE", self.of_gate),
+            ("FILE_OF_JOB", self.job_password_file),
+            ("FILE_OF_GATE", self.gate_password_file),
             ("FORM_TO_KEEP", form_to_keep),
             (
                 "SCHEME",

@@ -126,7 +126,7 @@ impl StoreDriver for RedisStore {
 }
 
 /// Parses a URL of Sentinels, which is written as for a lock. Returns the first Sentinel.
-pub(super) fn of_sentinels(parts: UrlParts<'_>) -> Result<Endpoint, UrlError> {
+pub(super) fn parse_sentinel_url(parts: UrlParts<'_>) -> Result<Endpoint, UrlError> {
     let found = sentinel_service(UrlParts { login: "", ..parts });
     let (has_tls, hosts, master) = found.ok_or(UrlError::NoMaster)?;
     let first = UrlParts {

@@ -48,7 +48,7 @@ impl RedisTopology {
         let info = redis
             .command(&["INFO"])
             .await
-            .map_err(|error| ContextError::hinted(error, RIGHTS))?;
+            .map_err(|error| ContextError::hint_only(error, ACL_RIGHTS_HINT))?;
         let info_field = |names: &[&str]| {
             info_fields(info.as_str()?)
                 .find(|(name, _)| names.contains(name))
@@ -242,5 +242,5 @@ pub(super) async fn open(url: &Endpoint, address: &str) -> io::Result<RedisSetup
     Ok(RedisSetupClient::open(stream, url).await)
 }
 
-pub(super) const RIGHTS: &str =
+pub(super) const ACL_RIGHTS_HINT: &str =
     ". For the gate, that user needs +info +command +ping +client|id +client|kill +client|unblock";

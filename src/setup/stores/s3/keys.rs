@@ -81,7 +81,7 @@ impl KeyFiles {
     }
 
     /// Whether a client of the listener has these very files, also through a symbolic link.
-    pub fn are_those_of_a_client(&self, listener: &ExistingListener) -> bool {
+    pub fn are_shared_with_client(&self, listener: &ExistingListener) -> bool {
         let real =
             |files: &KeyFiles| [&files.access, &files.secret].map(|path| std::fs::canonicalize(path).ok());
         KeyFiles::of_clients(listener).any(|files| real(&files) == real(self))

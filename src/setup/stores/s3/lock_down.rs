@@ -36,7 +36,7 @@ pub(in crate::setup::stores) async fn of_listener(
             (Ok(product @ S3Product::Amazon(_)), LockDownDirection::Close) => Ok(by_bucket_policy(
                 &PolicyResources::of_listener(listener),
                 product,
-                &options.gates_at(url, None).await?,
+                &options.gate_addresses_for(url, None).await?,
             )
             .into()),
             (Ok(S3Product::Amazon(_)), LockDownDirection::Open) => Ok(LockDownStep::from(
@@ -50,12 +50,12 @@ pub(in crate::setup::stores) async fn of_listener(
     let places = PolicyResources::of_listener(listener);
     Ok(LockDownStep::from(
         match (options.direction, listener.referer_file()) {
-            (LockDownDirection::Close, None) if product.has_conditions() => {
-                return Err(lacks_secret(listener, options));
+            (LockDownDirection::Close, None) if product.supports_referer_condition() => {
+                return Err(missing_secret_error(listener, options));
             }
             _ if product == S3Product::Minio && has_keys => return minio::step(listener, url, options),
             (LockDownDirection::Close, Some(file)) => {
-                by_secret(&places, product, &read_secret_file(file)?) + &end_of_own_user(listener)
+                by_secret(&places, product, &read_secret_file(file)?) + &gate_user_removal_steps(listener)
             }
             (LockDownDirection::Close, None) => by_own_user(&places, KeyFiles::of_gate(listener).as_ref()),
             (LockDownDirection::Open, _) => {
@@ -72,7 +72,7 @@ pub(in crate::setup::stores) async fn migrate(
     draft: &mut ConfigDraft,
 ) -> io::Result<()> {
     let may_need = listener.s3.is_object() && listener.referer_file().is_none() && !is_by_network(listener);
-    if may_need && S3Product::at(url, "").await?.has_conditions() {
+    if may_need && S3Product::at(url, "").await?.supports_referer_condition() {
         draft.add_referer_file(listener)?;
     }
     Ok(())
@@ -89,7 +89,11 @@ pub(super) fn by_secret(places: &PolicyResources, product: S3Product, secret: &s
     format!(
         "S3: give the job's user or role this policy, and then remove an earlier one for the same places. Keep it secret:\n    {}{}",
         places.denial(product, Some(secret)),
-        if product.is_amazon() { UNTRIED } else { "" }
+        if product.is_amazon() {
+            UNTESTED_AT_AMAZON_NOTE
+        } else {
+            ""
+        }
     )
 }
 
@@ -156,8 +160,8 @@ fn bucket_of(place: &str) -> &str {
 }
 
 /// If the gate has a user of its own: the instructions that remove it, because a lock-down by secret needs none.
-fn end_of_own_user(listener: &ExistingListener) -> String {
-    match KeyFiles::of_gate(listener).filter(|files| !files.are_those_of_a_client(listener)) {
+fn gate_user_removal_steps(listener: &ExistingListener) -> String {
+    match KeyFiles::of_gate(listener).filter(|files| !files.are_shared_with_client(listener)) {
         Some(_) => {
             "\nThen name the job's own key files in upstream.credentials, reload, and delete the gate's user."
                 .into()
@@ -166,7 +170,7 @@ fn end_of_own_user(listener: &ExistingListener) -> String {
     }
 }
 
-fn lacks_secret(listener: &ExistingListener, options: &LockDownOptions) -> io::Error {
+fn missing_secret_error(listener: &ExistingListener, options: &LockDownOptions) -> io::Error {
     io::Error::other(format!(
         "it has no upstream.referer_file, so the gate needs a copy of the job's rights, which no later change reaches. This \
          adds the key, and prints the next step: fencegate lock-down -c {} --migrate {}\n\
@@ -176,5 +180,5 @@ fn lacks_secret(listener: &ExistingListener, options: &LockDownOptions) -> io::E
     ))
 }
 
-const UNTRIED: &str = "\nThis policy is untried at Amazon, whose guide says that programmatic requests have no aws:Referer. If so, it denies the\n\
+const UNTESTED_AT_AMAZON_NOTE: &str = "\nThis policy is untried at Amazon, whose guide says that programmatic requests have no aws:Referer. If so, it denies the\n\
     gate's writes too, and verify fails. Then remove it, write `lock_down: network` in the listener, and run `fencegate lock-down`.";

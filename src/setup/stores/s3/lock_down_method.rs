@@ -18,7 +18,7 @@ use crate::setup::draft::existing::ExistingListener;
 use crate::setup::stores::drafting::{read_secret_file, source_address_for_store};
 use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::location::HttpLocation;
-use crate::setup::stores::lock_down_options::ALIAS;
+use crate::setup::stores::lock_down_options::DEFAULT_MC_ALIAS;
 
 pub(super) enum S3LockDownMethod {
     /// A policy denies each write of the job that lacks the secret in this file. Only the gate sends that secret.
@@ -43,7 +43,7 @@ impl S3LockDownMethod {
     ) -> io::Result<S3LockDownMethod> {
         Ok(match (draft.options.lock_down, keys) {
             (Some(LockDown::Network), _) | (None, None) => S3LockDownMethod::Network,
-            _ if product.has_conditions() => S3LockDownMethod::Secret {
+            _ if product.supports_referer_condition() => S3LockDownMethod::Secret {
                 file: draft.referer_file()?,
             },
             (_, None) => S3LockDownMethod::Network,
@@ -74,7 +74,7 @@ impl S3LockDownMethod {
         Ok(match listener.referer_file() {
             _ if draft.locks_down_network(is_by_network(listener)) => S3LockDownMethod::Network,
             Some(file) => S3LockDownMethod::Secret { file: file.into() },
-            None if product.has_conditions() => S3LockDownMethod::Secret {
+            None if product.supports_referer_condition() => S3LockDownMethod::Secret {
                 file: draft.add_referer_file(listener)?,
             },
             None => S3LockDownMethod::OwnUser { of_gate },
@@ -107,7 +107,7 @@ impl S3LockDownMethod {
             S3LockDownMethod::Secret { file } => {
                 draft.steps.add_risk("S3: a job can read the lock-down's secret in its policy. That stops mistakes, not a hostile job.");
                 match product == S3Product::Minio && has_keys {
-                    true => minio::text(ALIAS, &draft.run_line(listener)),
+                    true => minio::text(DEFAULT_MC_ALIAS, &draft.run_line(listener)),
                     false => by_secret(
                         &places,
                         product,
@@ -129,7 +129,7 @@ impl S3LockDownMethod {
                 };
                 let closes_sts = !product.is_amazon() && !has_keys && may_have_sts(first);
                 draft.lock_down_by_address(if closes_sts {
-                    format!("{CLOSES_STS}\n{step}")
+                    format!("{CLOSES_STS_WARNING}\n{step}")
                 } else {
                     step
                 });
@@ -146,4 +146,4 @@ fn may_have_sts(bucket: &HttpLocation<'_>) -> bool {
     sts_of(bucket).is_none_or(|sts| sts.address() == bucket.url.address())
 }
 
-const CLOSES_STS: &str = "Warning: if the job gets its keys from STS at this store, the next step closes that too. See docs/hosted-stores.md.";
+const CLOSES_STS_WARNING: &str = "Warning: if the job gets its keys from STS at this store, the next step closes that too. See docs/hosted-stores.md.";

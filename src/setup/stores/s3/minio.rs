@@ -70,11 +70,11 @@ pub(super) fn step(
     for job in &jobs {
         steps.extend(job.end_earlier_lock_down(options)?);
     }
-    steps.push(call("echo", [done(options.direction)]));
+    steps.push(call("echo", [completion_message(options.direction)]));
     // Without a secret, use a prefix that no policy has.
     let prefix = prefix(jobs[0].listener)?.unwrap_or("fencegate-none-".into());
     let variables = [
-        ("URL", &*usual_url(url)),
+        ("URL", &*url_without_default_port(url)),
         ("ALIAS", &*options.alias),
         ("PREFIX", &*prefix),
     ];
@@ -174,7 +174,7 @@ impl MinioJob<'_> {
         let user = read_secret_file(&of_gate.access)?;
         let is_copy = is_copied_user(&user) || self.access_keys == [user.clone()];
         Ok(
-            (is_copy && !of_gate.are_those_of_a_client(self.listener)).then_some(CopiedKeys {
+            (is_copy && !of_gate.are_shared_with_client(self.listener)).then_some(CopiedKeys {
                 user,
                 of_job,
                 of_gate,
@@ -213,7 +213,7 @@ fn prefix(listener: &ExistingListener) -> io::Result<Option<String>> {
 }
 
 /// The store's URL without a default port, as people write it for `mc alias set`.
-fn usual_url(url: &Endpoint) -> String {
+fn url_without_default_port(url: &Endpoint) -> String {
     let (scheme, usual_port) = if url.checks_certificate() {
         ("https", ":443")
     } else {
@@ -230,7 +230,7 @@ fn about(url: &Endpoint) -> String {
     )
 }
 
-fn done(direction: LockDownDirection) -> &'static str {
+fn completion_message(direction: LockDownDirection) -> &'static str {
     match direction {
         LockDownDirection::Close => "MinIO is locked down. See that it holds with fencegate verify.",
         LockDownDirection::Open => "MinIO takes direct writes of the job again.",

@@ -66,7 +66,7 @@ pub(super) async fn add(draft: &mut ConfigDraft, buckets: &[HttpLocation<'_>]) -
     let via = match &host {
         Some(host) => own_signature::by_proxy(draft, first, host, &s3_listener.address)?,
         // `AWS_ENDPOINT_URL` would send the requests for all other services to the gate too, including STS.
-        None => draft.add_via(VARIABLE, &url.without_path(), &s3_listener.address, ""),
+        None => draft.add_via(ENDPOINT_VARIABLE, &url.without_path(), &s3_listener.address, ""),
     };
     for bucket in buckets {
         draft
@@ -275,4 +275,4 @@ fn rules(draft: &mut ConfigDraft, listener: &str, buckets: &[HttpLocation<'_>]) 
     rules
 }
 
-const VARIABLE: &str = "AWS_ENDPOINT_URL_S3";
+const ENDPOINT_VARIABLE: &str = "AWS_ENDPOINT_URL_S3";

@@ -9,7 +9,7 @@
 use std::io;
 use std::net::IpAddr;
 
-use super::VARIABLE;
+use super::ENDPOINT_VARIABLE;
 use crate::clients::aws::{RoleSource, StsUrl};
 use crate::clients::http::{HttpStoreLogin, field};
 use crate::setup::draft::{ConfigDraft, ProxySetup};
@@ -17,14 +17,14 @@ use crate::setup::stores::location::{HttpLocation, summarize_response};
 
 /// The `Host` that the job must sign. `None` if the store is shown to accept a local port's address as `Host`.
 pub(super) async fn needed_host(bucket: &HttpLocation<'_>) -> io::Result<Option<String>> {
-    Ok((!takes_any_name(bucket).await?).then(|| bucket.url.host().to_owned()))
+    Ok((!accepts_any_host(bucket).await?).then(|| bucket.url.host().to_owned()))
 }
 
 /// Whether the same store answers under another `Host`. Equal responses don't show that: two empty stores look alike.
-async fn takes_any_name(bucket: &HttpLocation<'_>) -> io::Result<bool> {
+async fn accepts_any_host(bucket: &HttpLocation<'_>) -> io::Result<bool> {
     const LOCAL: &str = "127.0.0.1:49152";
     let named = bucket.read(&bucket.login).await?;
-    let local = match bucket.read_as(LOCAL, &bucket.login).await {
+    let local = match bucket.read_with_host(LOCAL, &bucket.login).await {
         Ok(local) if summarize_response(&local) == summarize_response(&named) => local,
         Ok(_) | Err(_) => return Ok(false),
     };
@@ -39,7 +39,7 @@ async fn takes_any_name(bucket: &HttpLocation<'_>) -> io::Result<bool> {
         return Ok(false);
     };
     let wrong = bucket
-        .read_as(LOCAL, &HttpStoreLogin::S3(keys.with_wrong_secret()))
+        .read_with_host(LOCAL, &HttpStoreLogin::S3(keys.with_wrong_secret()))
         .await?;
     Ok(summarize_response(&wrong) != summarize_response(&local))
 }
@@ -66,11 +66,11 @@ pub(super) fn by_proxy(
              also get the requests for STS; give STS another name or port, or https",
         ));
     }
-    let direct: Vec<_> = [NOT_BY_PROXY].into_iter().chain(sts.as_deref()).collect();
+    let direct: Vec<_> = [NO_PROXY_HOSTS].into_iter().chain(sts.as_deref()).collect();
     let has_port = url.address().eq_ignore_ascii_case(host);
     draft.steps.proxy = Some(ProxySetup {
         variables: vec![
-            format!("{VARIABLE}=http://{host}"),
+            format!("{ENDPOINT_VARIABLE}=http://{host}"),
             format!("no_proxy={}", direct.join(",")),
         ],
         store: if has_port {
@@ -100,4 +100,4 @@ pub(super) fn sts_of<'b>(bucket: &'b HttpLocation<'_>) -> Option<&'b StsUrl> {
 
 /// The hosts that the job must reach without the proxy: the other local ports, and the metadata services from which
 /// machines and containers get the keys of their roles.
-const NOT_BY_PROXY: &str = "127.0.0.1,169.254.169.254,169.254.170.2,169.254.170.23";
+const NO_PROXY_HOSTS: &str = "127.0.0.1,169.254.169.254,169.254.170.2,169.254.170.23";

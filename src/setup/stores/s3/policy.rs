@@ -34,7 +34,7 @@ impl PolicyResources {
         PolicyResources::of(
             listener
                 .fenced_rules()
-                .map(|rule| rule.condition("path").unwrap_or(ALL)),
+                .map(|rule| rule.condition("path").unwrap_or(ALL_OBJECTS_PATH)),
         )
     }
 
@@ -49,7 +49,7 @@ impl PolicyResources {
     /// The policy for the job's user or role. It only denies. With a secret, it exempts writes that have it in
     /// `Referer`.
     pub fn denial(&self, product: S3Product, secret: Option<&str>) -> Value {
-        let actions = WRITES
+        let actions = WRITE_ACTIONS
             .split(' ')
             .chain((product == S3Product::Minio).then_some("ForceDeleteBucket"));
         let actions = Vec::from_iter(actions.map(|action| format!("s3:{action}")));
@@ -79,8 +79,8 @@ fn with_wildcards(path: &str) -> String {
 }
 
 /// The pattern of a rule that has no path.
-const ALL: &str = "/{bucket}/{*key}";
-const WRITES: &str = "PutObject DeleteObject DeleteObjectVersion AbortMultipartUpload PutObjectTagging DeleteObjectTagging \
+const ALL_OBJECTS_PATH: &str = "/{bucket}/{*key}";
+const WRITE_ACTIONS: &str = "PutObject DeleteObject DeleteObjectVersion AbortMultipartUpload PutObjectTagging DeleteObjectTagging \
     PutBucketPolicy PutLifecycleConfiguration DeleteBucket";
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ impl S3Product {
     }
 
     /// Whether the product's policies are known to support the condition `aws:Referer`.
-    pub(super) fn has_conditions(self) -> bool {
+    pub(super) fn supports_referer_condition(self) -> bool {
         self != S3Product::Other
     }
 

@@ -100,7 +100,7 @@ impl<'u> SqlAccount<'u> {
         outcome.map_err(|error| {
             let hint = ". The server must take the job's login from this host, so check the user, its rights, and the password in \
                         PGPASSWORD or MYSQL_PWD. If it insists on TLS, use a host name from its certificate, and add ?sslrootcert=FILE";
-            ContextError::hinted(error, hint).into()
+            ContextError::hint_only(error, hint).into()
         })
     }
 

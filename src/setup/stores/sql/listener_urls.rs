@@ -16,9 +16,9 @@ pub(in crate::setup::stores) fn urls_of(
 ) -> Result<Vec<Endpoint>, SetupInputError> {
     let mut places = Vec::new();
     for rule in listener.fenced_rules() {
-        let user = rule.condition("user").filter(|user| is_plain(user));
+        let user = rule.condition("user").filter(|user| is_literal_name(user));
         let user = user.ok_or_else(|| missing_key_error(rule, "user"))?;
-        let database = database_of(rule, server).filter(|name| is_plain(name));
+        let database = database_of(rule, server).filter(|name| is_literal_name(name));
         let is_own = |name: &&str| !maintenance_databases.contains(name) || in_resource(rule, name);
         places.push((rule, user, database.filter(is_own)));
     }
@@ -55,7 +55,7 @@ fn in_resource(rule: &ExistingRule, database: &str) -> bool {
     name.is_some_and(|(_, own)| own == database)
 }
 
-fn is_plain(name: &str) -> bool {
+fn is_literal_name(name: &str) -> bool {
     !name.contains(['*', '{'])
 }
 

@@ -11,7 +11,7 @@ use crate::clients::{ClientError, StoreErrorKind, with_step_timeout};
 use crate::hold::HolderTokens;
 use crate::setup::guard::NamedGuard;
 use crate::setup::outcome::CheckOutcome;
-use crate::setup::stores::spelling::{self, FOLD, other_case};
+use crate::setup::stores::spelling::{self, FOLD_CASE_HINT, other_case};
 use crate::setup::stores::{FirstWrite, ScratchObject};
 use crate::setup::target::{TargetGate, VerifyTarget};
 
@@ -59,14 +59,14 @@ impl ScratchObject for ScratchTable<'_> {
 
     async fn check_spellings(&mut self, token: &HolderTokens) -> Result<CheckOutcome, ClientError> {
         let Some(query) = self.database.query_about_case() else {
-            return Ok(CheckOutcome::Unknown(spelling::ONLY_ONE.into()));
+            return Ok(CheckOutcome::Unknown(spelling::SINGLE_SPELLING_NOTE.into()));
         };
         if with_step_timeout(self.query(token, query)).await? == ["0"] {
             return Ok(CheckOutcome::Shown(
                 "the server tells the names of databases apart by their case".into(),
             ));
         }
-        let other = (other_case(&self.target.path), FOLD);
+        let other = (other_case(&self.target.path), FOLD_CASE_HINT);
         spelling::check(self.target, &[other], async |_| Ok(true)).await
     }
 
@@ -78,7 +78,7 @@ impl ScratchObject for ScratchTable<'_> {
         // Each gate is asked, because gates can lead to different servers.
         for gate in &self.target.gates {
             if tries.is_empty() || gate.report().is_some_and(|report| !report.is_standby) {
-                tries.push(self.guards_behind(gate, token).await);
+                tries.push(self.check_guards_via(gate, token).await);
             }
         }
         CheckOutcome::worst(tries)
@@ -94,7 +94,7 @@ impl<'p> ScratchTable<'p> {
         }
     }
 
-    async fn guards_behind(&self, gate: &TargetGate, token: &HolderTokens) -> CheckOutcome {
+    async fn check_guards_via(&self, gate: &TargetGate, token: &HolderTokens) -> CheckOutcome {
         let product = self.database.product();
         let mut shown = Vec::new();
         let mut errors = Vec::new();

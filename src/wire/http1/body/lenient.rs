@@ -43,7 +43,7 @@ impl BodyReader {
 
     /// The state after a byte between payloads, for which the strict reader has given `error`.
     #[cold]
-    pub(super) fn odd_framing_byte(
+    pub(super) fn tolerate_framing_byte(
         &mut self,
         byte: u8,
         error: BodyFramingError,
@@ -79,7 +79,7 @@ impl BodyReader {
 
     /// Ends the body with a trailer section that starts at `at`, and for which the strict reader has given `error`.
     #[cold]
-    pub(super) fn odd_trailers(
+    pub(super) fn tolerate_trailers(
         &mut self,
         section: &[u8],
         at: usize,

@@ -35,5 +35,5 @@ fn values_of_query_attributes_are_not_taken_for_sql() {
         read(&[attributes, b"SELECT @fencing_token"]),
         Ok(Some(MysqlScanResult::Nothing))
     );
-    assert_eq!(read(&[&attributes[..12]]), Err(SHORT));
+    assert_eq!(read(&[&attributes[..12]]), Err(PACKET_TOO_SHORT));
 }

@@ -65,7 +65,7 @@ impl PreparedStatements {
     }
 
     /// What a Bind of this name may run.
-    pub(super) fn bound(&self, name: &[u8]) -> Option<PreparedAssignments> {
+    pub(super) fn assignments_of_bind(&self, name: &[u8]) -> Option<PreparedAssignments> {
         let mut prepared = self.prepared.get(name).cloned();
         if let Some(removed) = self.removed.get(name).filter(|removed| removed.is_synced) {
             prepared
@@ -88,8 +88,11 @@ impl PreparedStatements {
         };
         prepared.only_assigns = only_assigns && self.unconfirmed.len() < PREPARED_MAX;
         if prepared.only_assigns {
-            self.unconfirmed
-                .push((name.to_vec(), conversation.errors(), conversation.parsed()));
+            self.unconfirmed.push((
+                name.to_vec(),
+                conversation.errors(),
+                conversation.parse_complete_count(),
+            ));
         }
         prepared.only_assigns
     }
@@ -108,7 +111,11 @@ impl PreparedStatements {
     }
 
     /// What the statement `EXECUTE name` assigns.
-    pub(super) fn executed(&self, name: &[u8], mention: Option<Vec<u8>>) -> Vec<SettingAssignment> {
+    pub(super) fn assignments_of_execute(
+        &self,
+        name: &[u8],
+        mention: Option<Vec<u8>>,
+    ) -> Vec<SettingAssignment> {
         let Some(prepared) = self.prepared.get(truncate_name(name)) else {
             return Vec::new();
         };
@@ -137,7 +144,7 @@ impl PreparedStatements {
             self.prepared.retain(|_, prepared| !prepared.is_released);
         }
         if self.prepared.len() >= PREPARED_MAX && !self.prepared.contains_key(name) {
-            return Err(TOO_MANY);
+            return Err(TOO_MANY_PREPARED);
         }
         Ok(self.prepared.entry(name.to_vec()).or_default())
     }
@@ -160,7 +167,7 @@ impl PreparedStatements {
                     .for_each(|prepared| removed.prepared.add_alternative(prepared));
                 removed.is_synced = false;
             }
-            (None, Some(_)) if is_full => return Err(TOO_MANY),
+            (None, Some(_)) if is_full => return Err(TOO_MANY_PREPARED),
             (None, Some(prepared)) => {
                 let errors = conversation.errors();
                 let is_synced = false;
@@ -189,7 +196,7 @@ impl PreparedStatements {
             if let Some(prepared) = self.prepared.get_mut(name) {
                 prepared.only_assigns &= *errors == conversation.errors();
                 // The server has answered everything and no Parse has succeeded since, so this Parse has failed.
-                if is_idle && *parsed == conversation.parsed() {
+                if is_idle && *parsed == conversation.parse_complete_count() {
                     prepared.assignments.clear();
                 }
             }
@@ -224,6 +231,6 @@ pub(super) fn truncate_name(name: &[u8]) -> &[u8] {
 /// The assignments that are kept of one statement: two for each way in which the server could read it.
 pub(super) const ASSIGNMENTS_MAX: usize = 12;
 pub(super) const PREPARED_MAX: usize = 1000;
-const TOO_MANY: MalformedError = MalformedError(
+const TOO_MANY_PREPARED: MalformedError = MalformedError(
     "the session has more than 1000 prepared statements that set settings; send them without preparing",
 );

@@ -56,7 +56,7 @@ impl<'l> NodeLine<'l> {
     }
 
     /// This line, with the node's address replaced by `endpoint`.
-    fn leading_to(&self, endpoint: &ClientEndpoint) -> String {
+    fn with_endpoint(&self, endpoint: &ClientEndpoint) -> String {
         let mut parts = self.words[1].split(',');
         let mut address = endpoint.to_string();
         if let Some((_, bus)) = parts.next().and_then(|first| first.split_once('@')) {
@@ -107,7 +107,7 @@ pub(super) fn nodes(reply: &mut RespTree, route: NodeRouter<'_>) -> Result<(), R
         let line = NodeLine::read(line).ok_or(RewriteError::Unreadable)?;
         match route(&line.node) {
             NodeRoute::Unchanged => rewritten += whole,
-            NodeRoute::To(endpoint) => rewritten.extend([&line.leading_to(&endpoint), end]),
+            NodeRoute::To(endpoint) => rewritten.extend([&line.with_endpoint(&endpoint), end]),
             NodeRoute::Nowhere if line.slots().is_empty() => {}
             NodeRoute::Nowhere => return Err(RewriteError::NoRoute(line.node)),
         }

@@ -48,7 +48,7 @@ pub(crate) enum ReplyPiece<'b> {
 /// This many bytes show whether an error is a redirect.
 const ERROR_START_BYTES: usize = 64;
 /// The largest buffered value. A cluster in which each slot is a range of its own needs about half of this.
-const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
+const BUFFERED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl AddressExtractor {
     /// Like [`ReplyParser::read`], and calls `give` with each piece of the reply, in order.
@@ -83,7 +83,7 @@ impl AddressExtractor {
         if self
             .held
             .as_ref()
-            .is_some_and(|held| held.bytes.len() > HELD_BYTES_MAX)
+            .is_some_and(|held| held.bytes.len() > BUFFERED_BYTES_MAX)
         {
             return Err(RespError::Reply);
         }

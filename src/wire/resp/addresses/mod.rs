@@ -56,7 +56,7 @@ pub(crate) enum RedirectSlot {
     /// `MOVED`: the node has the slot.
     Owned(u16),
     /// `ASK`: the slot is on its way to the node.
-    Coming(u16),
+    Importing(u16),
 }
 
 /// Where a client has to connect in place of a node.
@@ -159,7 +159,7 @@ fn redirect(error: &mut RespTree, route: NodeRouter<'_>) -> Result<(), RewriteEr
     let number = words.get(1).and_then(|word| word.parse().ok());
     let (at, slot) = match words[0] {
         "MOVED" => (2, number.map(RedirectSlot::Owned)),
-        "ASK" => (2, number.map(RedirectSlot::Coming)),
+        "ASK" => (2, number.map(RedirectSlot::Importing)),
         "REDIRECT" => (1, None),
         _ => return Ok(()),
     };

@@ -73,7 +73,7 @@ impl HttpRule {
     /// Whether the folder alone gives the names of the rule's resources.
     fn is_named_by(&self, folder: &PathSegments) -> bool {
         let mut fences = self.fences.iter();
-        fences.all(|fence| fence.resource.needs_only(folder.count()))
+        fences.all(|fence| fence.resource.needs_only_first_segments(folder.count()))
     }
 
     /// The resources of this rule's keys below the folder, if all of these keys have the same ones.

@@ -72,7 +72,7 @@ impl HttpRules {
         let address = match domains.read(request.host) {
             Ok(address) => address,
             Err(detail) => {
-                scratch.claims.object(bad(detail));
+                scratch.claims.add_objection(bad_request(detail));
                 return S3Extraction {
                     write: !self.is_safe(request.method),
                     ..S3Extraction::default()
@@ -92,7 +92,7 @@ impl HttpRules {
             is_unmatched_with_slashes: false,
         };
         let found = extractor
-            .all_readings(&view, (address.bucket, path), keys)
+            .judge_all_readings(&view, (address.bucket, path), keys)
             .map(|()| extractor.rule);
         S3Extraction {
             write: view.write,
@@ -108,7 +108,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
     /// Judges the request, and judges it again with slashes if a key has backslashes. SeaweedFS reads a backslash as a
     /// slash, and most stores don't, so the tokens must be valid for both keys.
     #[inline]
-    fn all_readings(
+    fn judge_all_readings(
         &mut self,
         view: &RequestView<'_>,
         location: (Option<&str>, &str),
@@ -143,7 +143,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         let is_bucket = segments.is_bucket();
         if !view.write {
             return if is_bucket {
-                self.read_bucket(view)
+                self.judge_bucket_read(view)
             } else {
                 self.object(view)
             };
@@ -159,7 +159,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         let has_source = fields.copy_source != RawFieldValue::Nothing
             || fields.copy_source_in_query != RawFieldValue::Nothing;
         let post = match view.request.method {
-            "POST" => fields.post(query, is_bucket).map_err(bad)?,
+            "POST" => fields.classify_post(query, is_bucket).map_err(bad_request)?,
             _ => S3PostKind::Other,
         };
         if post == S3PostKind::DeleteObjects {
@@ -168,24 +168,24 @@ impl<'r> S3Extractor<'r, '_, '_> {
         if post == S3PostKind::Select {
             return self.object(&as_read(view));
         }
-        let is_folder = is_bucket || segments.is_marker();
+        let is_folder = is_bucket || segments.is_folder_marker();
         if post == S3PostKind::Form || fields.hides_keys || fields.moves_source && !has_source {
             let bucket = segments.at(0).to_owned();
             self.refuse_if_denied(view)?;
             self.read_key(&bucket, "")?;
-            self.write_folder(&with_method(view, "PUT"), HIDDEN_KEYS)?;
+            self.judge_folder_write(&with_method(view, "PUT"), HIDDEN_KEYS)?;
         } else if fields.deletes_folder {
             self.object(view)?;
-            self.write_folder(view, DELETES_FOLDER)?;
+            self.judge_folder_write(view, DELETES_FOLDER)?;
         } else if is_bucket && view.request.method == "DELETE" {
-            self.delete_bucket(view)?;
+            self.judge_bucket_deletion(view)?;
         } else if is_folder && !has_source && only_creates(view, is_bucket) {
-            self.make_folder(view)?;
+            self.judge_folder_creation(view)?;
         } else {
             self.object(view)?;
         }
         if has_source {
-            self.sources(view, &fields)
+            self.judge_copy_sources(view, &fields)
         } else {
             Ok(())
         }
@@ -201,7 +201,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
     #[inline]
     fn find(&mut self, view: &RequestView<'_>) -> Result<Option<&'r HttpRule>, RuleObjection> {
         let segments = &mut self.scratch.segments;
-        match segments.is_marker() {
+        match segments.is_folder_marker() {
             true => self.rules.find_for_marker(view, segments),
             false => Ok(self.rules.find(view, segments)?),
         }
@@ -247,7 +247,11 @@ impl<'r> S3Extractor<'r, '_, '_> {
     }
 
     /// Judges the source of a copy, which can be in the query, in a header field, or in both.
-    fn sources(&mut self, view: &RequestView<'_>, fields: &S3WriteFields<'_>) -> Result<(), RuleObjection> {
+    fn judge_copy_sources(
+        &mut self,
+        view: &RequestView<'_>,
+        fields: &S3WriteFields<'_>,
+    ) -> Result<(), RuleObjection> {
         let view = match fields.moves_source {
             true => with_method(view, "DELETE"),
             false => as_read(view),
@@ -256,11 +260,12 @@ impl<'r> S3Extractor<'r, '_, '_> {
             RawFieldValue::Nothing => Ok(None),
             RawFieldValue::Once(source) => std::str::from_utf8(source)
                 .map(Some)
-                .map_err(|_| ambiguous(ODD_SOURCE)),
+                .map_err(|_| ambiguous(INVALID_COPY_SOURCE)),
             RawFieldValue::Twice => Err(ambiguous("x-amz-copy-source was sent twice")),
         };
         if let Some(source) = text(fields.copy_source_in_query)? {
-            let source = query::decode(source, PlusMeaning::Space).ok_or_else(|| ambiguous(ODD_SOURCE))?;
+            let source =
+                query::decode(source, PlusMeaning::Space).ok_or_else(|| ambiguous(INVALID_COPY_SOURCE))?;
             self.source(&view, &source)?;
         }
         text(fields.copy_source)?.map_or(Ok(()), |source| self.source(&view, source))
@@ -270,12 +275,12 @@ impl<'r> S3Extractor<'r, '_, '_> {
         let path = split_target(source).0;
         let segments = &mut self.scratch.segments;
         if segments.read_source(path, self.rules.paths).is_err() || segments.count() == 0 {
-            return Err(ambiguous(ODD_SOURCE));
+            return Err(ambiguous(INVALID_COPY_SOURCE));
         }
-        let moves_folder = view.write && (segments.is_bucket() || segments.is_marker());
+        let moves_folder = view.write && (segments.is_bucket() || segments.is_folder_marker());
         self.object(view)?;
         if moves_folder {
-            self.write_folder(view, HIDDEN_KEYS)
+            self.judge_folder_write(view, HIDDEN_KEYS)
         } else {
             Ok(())
         }
@@ -283,10 +288,10 @@ impl<'r> S3Extractor<'r, '_, '_> {
 
     /// SeaweedFS deletes a bucket with all its keys, even if the query asks for an operation that it doesn't know. So
     /// without a rule for the bucket itself, the request counts as a write to all of its keys.
-    fn delete_bucket(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
+    fn judge_bucket_deletion(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
         match self.find(view)? {
             None if self.rules.unmatched.writes == UnmatchedPolicy::Pass => {
-                self.write_folder(view, DELETES_BUCKET)
+                self.judge_folder_write(view, DELETES_BUCKET)
             }
             found => self.apply_rule(found, view),
         }
@@ -299,7 +304,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         keys: Option<&[String]>,
     ) -> Result<(), RuleObjection> {
         if fields.is_encoded || fields.deletes_folder {
-            return Err(bad(ENCODED_KEYS));
+            return Err(bad_request(ENCODED_KEYS));
         }
         let bucket = self.scratch.segments.at(0).to_owned();
         self.refuse_if_denied(view)?;
@@ -333,7 +338,11 @@ impl<'r> S3Extractor<'r, '_, '_> {
     }
 
     /// Judges a write that can change any key below the folder in the scratch.
-    fn write_folder(&mut self, view: &RequestView<'_>, refusal: &'static str) -> Result<(), RuleObjection> {
+    fn judge_folder_write(
+        &mut self,
+        view: &RequestView<'_>,
+        refusal: &'static str,
+    ) -> Result<(), RuleObjection> {
         let below = self.rules.rules_below(view, &mut self.scratch.segments);
         if !below.cover_all_keys
             && !below.rules.is_empty()
@@ -350,7 +359,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
         for rule in below.rules {
             self.rule.get_or_insert(rule);
             let claims = &mut self.scratch.claims;
-            claims.object(RuleObjection::new(ObjectionKind::Denied(refusal), Some(rule)));
+            claims.add_objection(RuleObjection::new(ObjectionKind::Denied(refusal), Some(rule)));
             claims.refuse_excluded(rule, &view.request.from);
         }
         Ok(())
@@ -358,7 +367,7 @@ impl<'r> S3Extractor<'r, '_, '_> {
 
     /// Judges the creation of a bucket or a folder. Tools do that before they upload objects. It changes no data, so it
     /// needs no rule of its own.
-    fn make_folder(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
+    fn judge_folder_creation(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
         if let Some(rule) = self.find(view)? {
             return self.apply_rule(Some(rule), view);
         }
@@ -376,14 +385,15 @@ impl<'r> S3Extractor<'r, '_, '_> {
     }
 
     /// Judges a read of a bucket, such as a listing.
-    fn read_bucket(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
+    fn judge_bucket_read(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
         let own = self.find(view)?;
         let prefix = match query::find(view.query.unwrap_or_default(), "prefix") {
             QueryField::Absent => Some("".into()),
             QueryField::Once(text) => query::decode(text, PlusMeaning::Space),
             QueryField::Unclear => None,
         };
-        let prefix = prefix.ok_or_else(|| bad("the prefix was sent twice, or can be read in two ways"))?;
+        let prefix =
+            prefix.ok_or_else(|| bad_request("the prefix was sent twice, or can be read in two ways"))?;
         // MinIO drops the slashes at the start.
         let folder = prefix
             .trim_start_matches('/')
@@ -421,7 +431,7 @@ fn as_read<'a>(view: &RequestView<'a>) -> RequestView<'a> {
     }
 }
 
-fn bad(detail: &'static str) -> RuleObjection {
+fn bad_request(detail: &'static str) -> RuleObjection {
     RuleObjection::new(ObjectionKind::Uncertain(Reason::BadRequest, detail), None)
 }
 
@@ -436,4 +446,5 @@ const DELETES_FOLDER: &str = "x-minio-force-delete removes all keys below the pa
 const DELETES_BUCKET: &str = "some stores delete a bucket with all its keys, and these don't all belong to one resource; \
     add a rule for the bucket itself";
 const ENCODED_KEYS: &str = "the gate reads the keys of a DeleteObjects; send it without Content-Encoding, signed chunks and x-minio-force-delete";
-const ODD_SOURCE: &str = "x-amz-copy-source must be BUCKET/KEY, percent-encoded, without . and .. segments";
+const INVALID_COPY_SOURCE: &str =
+    "x-amz-copy-source must be BUCKET/KEY, percent-encoded, without . and .. segments";

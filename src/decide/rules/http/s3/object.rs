@@ -50,7 +50,7 @@ impl PathSegments {
         }
         let bucket_end = path[1..].find('/').map_or(path.len(), |at| at + 1);
         if bucket.is_none() && path[..bucket_end].to_ascii_lowercase().contains("%2f") {
-            return Err(ODD_BUCKET);
+            return Err(INVALID_BUCKET);
         }
         self.push_decoded(path, paths == PathStrictness::Lenient)?;
         self.check_and_split(paths)
@@ -85,15 +85,15 @@ impl PathSegments {
     }
 
     /// Whether the key ends with a slash. Tools make such objects to stand for a folder.
-    pub(super) fn is_marker(&self) -> bool {
+    pub(super) fn is_folder_marker(&self) -> bool {
         self.count() > 1 && self.tail.is_none() && self.text.ends_with('/')
     }
 
     /// Makes the path stand for all keys that lie up to `depth` segments below its firm segments.
     pub(super) fn descend(&mut self, depth: usize) {
         self.tail = Some(PathTail {
-            least: 1,
-            most: depth,
+            min_segments: 1,
+            max_segments: depth,
         });
     }
 
@@ -167,8 +167,8 @@ impl PathSegments {
             }
             if is_empty || first_control < end || self.tail.is_some() {
                 let tail = self.tail.get_or_insert_default();
-                tail.least += usize::from(!is_empty);
-                tail.most += 1;
+                tail.min_segments += usize::from(!is_empty);
+                tail.max_segments += 1;
             } else {
                 self.firm.push(start..end);
             }
@@ -179,9 +179,9 @@ impl PathSegments {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'$');
         match self.text == "/" || !self.firm.is_empty() && self.at(0).bytes().all(is_plain) {
             true => Ok(()),
-            false => Err(ODD_BUCKET),
+            false => Err(INVALID_BUCKET),
         }
     }
 }
 
-const ODD_BUCKET: &str = "a bucket's name can only have letters, digits, dots, hyphens and underscores";
+const INVALID_BUCKET: &str = "a bucket's name can only have letters, digits, dots, hyphens and underscores";

@@ -111,7 +111,7 @@ impl<'a> S3WriteFields<'a> {
     }
 
     /// Classifies a POST. MinIO runs a bucket's operations even if the path names an object in that bucket.
-    pub(super) fn post(&self, query: &str, is_bucket: bool) -> Result<S3PostKind, &'static str> {
+    pub(super) fn classify_post(&self, query: &str, is_bucket: bool) -> Result<S3PostKind, &'static str> {
         let has = |name| matches!(query::find(query, name), QueryField::Once(_));
         match query::find(query, "delete") {
             // In a multipart upload, `Content-Type` describes the object, so it doesn't indicate a form.
@@ -120,9 +120,9 @@ impl<'a> S3WriteFields<'a> {
             QueryField::Once(_) | QueryField::Unclear => {
                 Err("stores differ on whether this is a DeleteObjects; send that as POST /BUCKET?delete")
             }
-            QueryField::Absent if is_bucket && !has_other(query, &[]) => Ok(S3PostKind::Form),
+            QueryField::Absent if is_bucket && !has_other_fields(query, &[]) => Ok(S3PostKind::Form),
             QueryField::Absent
-                if !is_bucket && has("select") && !has_other(query, &["select", "select-type"]) =>
+                if !is_bucket && has("select") && !has_other_fields(query, &["select", "select-type"]) =>
             {
                 Ok(S3PostKind::Select)
             }
@@ -163,7 +163,9 @@ pub(super) fn only_creates(view: &RequestView<'_>, is_bucket: bool) -> bool {
         let name = field.name.to_ascii_lowercase().replace('_', "-");
         match name.strip_prefix("x-amz-") {
             Some("acl") => field.value == b"private",
-            Some(rest) => HARMLESS.split(' ').any(|start| rest.starts_with(start)),
+            Some(rest) => HARMLESS_AMZ_PREFIXES
+                .split(' ')
+                .any(|start| rest.starts_with(start)),
             // A bucket's body has its region.
             None if name == "content-length" => is_bucket || field.value == b"0",
             None if name == "transfer-encoding" => is_bucket,
@@ -173,11 +175,11 @@ pub(super) fn only_creates(view: &RequestView<'_>, is_bucket: bool) -> bool {
     let request = &view.request;
     request.method == "PUT"
         && request.fields.iter().all(is_harmless)
-        && !has_other(view.query.unwrap_or_default(), &[])
+        && !has_other_fields(view.query.unwrap_or_default(), &[])
 }
 
 /// Whether the query has more than these fields, a signature and the SDK's name for the operation.
-fn has_other(query: &str, these: &[&str]) -> bool {
+fn has_other_fields(query: &str, these: &[&str]) -> bool {
     let is_usual = |name: &str| {
         IN_ANY_QUERY
             .split(' ')
@@ -188,7 +190,7 @@ fn has_other(query: &str, these: &[&str]) -> bool {
 }
 
 /// What can follow `x-amz-` in the name of a field that changes neither rights nor a bucket's settings.
-const HARMLESS: &str = "date content-sha256 security-token user-agent api-version expected-bucket-owner request-payer sdk- \
+const HARMLESS_AMZ_PREFIXES: &str = "date content-sha256 security-token user-agent api-version expected-bucket-owner request-payer sdk- \
     checksum- meta- storage-class server-side-encryption";
 /// The query fields that any request may have: the SDK's name for the operation, and the parts of a signature.
 const IN_ANY_QUERY: &str = "x-id awsaccesskeyid signature expires x-amz-algorithm x-amz-credential x-amz-date x-amz-expires \

@@ -18,7 +18,9 @@ impl KeySpec {
     ) -> Result<(), KeyLookup> {
         let mut positions = match &self.begin {
             BeginSearch::Index(index) => return self.find_from(*index, words, count, keys),
-            BeginSearch::Keyword(keyword, from) => after_each(keyword, *from, words, count as i64),
+            BeginSearch::Keyword(keyword, from) => {
+                positions_after_keyword(keyword, *from, words, count as i64)
+            }
             BeginSearch::Unknown => return Err(KeyLookup::Unclear),
         };
         // The keyword is optional. Without it there are no keys.
@@ -102,7 +104,7 @@ pub(super) fn add_positions(
 }
 
 /// The place after each word that is the keyword, in the order in which Redis searches.
-fn after_each(
+fn positions_after_keyword(
     keyword: &[u8],
     from: i64,
     words: &[&[u8]],

@@ -76,15 +76,15 @@ impl CommandOptions {
                 Keys | KeysAndIds
                     if !knows_all_options && rest.iter().any(|word| is_keyword(word, name.as_bytes())) =>
                 {
-                    return with_written(keys, at, rest.len());
+                    return with_written_keys(keys, at, rest.len());
                 }
-                KeysAndIds => return with_written(keys, at, rest.len().div_ceil(2)),
+                KeysAndIds => return with_written_keys(keys, at, rest.len().div_ceil(2)),
                 Keys => {
                     keys.retain(|(at, _)| !knows_all_options || !words[*at].is_empty());
-                    return with_written(keys, at, rest.len());
+                    return with_written_keys(keys, at, rest.len());
                 }
             };
-            keys = with_written(keys, at, count);
+            keys = with_written_keys(keys, at, count);
             if knows_all_options {
                 at += values;
             }
@@ -93,7 +93,7 @@ impl CommandOptions {
     }
 }
 
-fn with_written(mut keys: KeyPositions, first: usize, count: usize) -> KeyPositions {
+fn with_written_keys(mut keys: KeyPositions, first: usize, count: usize) -> KeyPositions {
     keys.extend((first..first + count).map(|at| (at, KeyAccess::Write)));
     keys
 }

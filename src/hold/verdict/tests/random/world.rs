@@ -136,7 +136,7 @@ impl World {
         self.begin_login(command);
         match self.below(5) {
             // A refusal by the store itself doesn't count against the job.
-            0 => return self.job.answer(RequestOutcome::NoSession),
+            0 => return self.job.answer(RequestOutcome::StoreRefusedLogin),
             1 => self.job.refuse("draining"),
             2 => self.job.refuse("upstream-unreachable"),
             3 => self.job.record(ConnectionEvent::Unsent),
@@ -233,7 +233,7 @@ impl World {
             Some(Step::Write(writes)) => {
                 let (outcome, state) = match self.below(6) {
                     0 => (RequestOutcome::Unavailable, State::GivenUp),
-                    1 => (RequestOutcome::Declined, State::Reached),
+                    1 => (RequestOutcome::StoreError, State::Reached),
                     _ => (RequestOutcome::Done, State::Reached),
                 };
                 let key = self.model.writes[writes[0]].0.key;

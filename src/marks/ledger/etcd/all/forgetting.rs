@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 use super::idle::IdleTracker;
 use super::registration::Registration;
-use super::values::{USE, mark_of, nested, none_below, revision_is};
+use super::values::{USE, mark_of, nested, none_with_prefix, revision_is};
 use crate::base::Token;
 use crate::base::backoff::Backoff;
 use crate::decide::membership::MarkLevel;
@@ -42,8 +42,8 @@ use crate::observe::paced;
 pub(super) async fn run(registration: &Registration) -> WriterExit {
     let mut pause = Backoff::new(TICK, DEADLINE);
     loop {
-        let rules = Arc::clone(&registration.forgetting.borrow());
-        if !is_responsible(registration, &rules) {
+        let rules = Arc::clone(&registration.forget_policy.borrow());
+        if !should_sweep(registration, &rules) {
             sleep(TICK).await;
             continue;
         }
@@ -58,7 +58,7 @@ pub(super) async fn run(registration: &Registration) -> WriterExit {
             };
             let sweepers: Vec<GroupSweeper<'_>> = rules.durations().into_iter().map(sweeper).collect();
             let responsibility = async {
-                while is_responsible(registration, &rules) {
+                while should_sweep(registration, &rules) {
                     sleep(TICK).await;
                 }
             };
@@ -67,12 +67,12 @@ pub(super) async fn run(registration: &Registration) -> WriterExit {
                 () = Box::pin(follow(registration, &sweepers, revision)) => {}
             }
         }
-        sleep(pause.after(&revision)).await;
+        sleep(pause.pause_after(&revision)).await;
     }
 }
 
-fn is_responsible(registration: &Registration, rules: &Arc<ForgetPolicy>) -> bool {
-    let present = registration.forgetting.borrow();
+fn should_sweep(registration: &Registration, rules: &Arc<ForgetPolicy>) -> bool {
+    let present = registration.forget_policy.borrow();
     !rules.is_empty()
         && (Arc::ptr_eq(&present, rules) || *present == *rules)
         && registration.rank() == Some(0)
@@ -251,7 +251,7 @@ impl<'m> GroupSweeper<'m> {
         let mut held = StoredFloors::read(cluster, 0).await?;
         self.exclude_beyond_max_step(due, &held.floors).await?;
         let before = held.floors.clone();
-        let width = count_fitting(due, GROUP);
+        let width = count_fitting(due, DELETIONS_PER_GROUP);
         due.sort_by_key(|mark| mark.token);
         let mut untested = std::mem::take(due);
         while !untested.is_empty() {
@@ -263,7 +263,10 @@ impl<'m> GroupSweeper<'m> {
                 due.extend(highest);
                 continue;
             }
-            let trial: Vec<TxnOp> = highest.iter().map(|mark| TxnOp::txn(self.tests(mark))).collect();
+            let trial: Vec<TxnOp> = highest
+                .iter()
+                .map(|mark| TxnOp::txn(self.deletion_conditions(mark)))
+                .collect();
             let response = cluster.transact(&Txn::new().and_then(trial)).await?;
             for (mark, tested) in highest.into_iter().zip(nested(&response)) {
                 if self.has_passed(&mark, &tested) {
@@ -322,7 +325,7 @@ impl<'m> GroupSweeper<'m> {
             .collect();
         let deletion = |mark: &&IdleMark<'_>| {
             TxnOp::txn(
-                self.tests(mark)
+                self.deletion_conditions(mark)
                     .and_then([TxnOp::delete(keys.mark(&mark.name), None)]),
             )
         };
@@ -330,7 +333,7 @@ impl<'m> GroupSweeper<'m> {
             TxnOp::txn(Txn::new().and_then(marks.iter().map(deletion).collect::<Vec<_>>()))
         };
         let response = self
-            .write(floors, idle.chunks(GROUP).map(group).collect())
+            .write(floors, idle.chunks(DELETIONS_PER_GROUP).map(group).collect())
             .await?;
         let tested = idle
             .iter()
@@ -347,7 +350,7 @@ impl<'m> GroupSweeper<'m> {
     async fn write(&self, floors: Revision, writes: Vec<TxnOp>) -> Result<TxnResponse, EtcdError> {
         let registration = self.registration;
         let cluster = &self.registration.cluster;
-        if !is_responsible(registration, self.rules) || registration.is_blocked(None, RaiseWait::Unchecked) {
+        if !should_sweep(registration, self.rules) || registration.is_blocked(None, RaiseWait::Unchecked) {
             return Err(EtcdError::Busy);
         }
         let unchanged = Txn::new().when([revision_is(cluster.keys.floors(), floors.0)]);
@@ -356,16 +359,16 @@ impl<'m> GroupSweeper<'m> {
     }
 
     /// The conditions for deleting a mark: it is unchanged, no change of it is pending, and no gate uses its resource.
-    fn tests(&self, mark: &IdleMark<'_>) -> Txn {
+    fn deletion_conditions(&self, mark: &IdleMark<'_>) -> Txn {
         let keys = &self.registration.cluster.keys;
         Txn::new().when([
             revision_is(keys.mark(&mark.name), mark.revision),
             revision_is(keys.pending_change(mark.id), 0),
-            none_below(keys.usage_prefix(mark.id)),
+            none_with_prefix(keys.usage_prefix(mark.id)),
         ])
     }
 
-    /// Whether the mark has passed the comparisons of [`GroupSweeper::tests`]. If not, its idle time starts again.
+    /// Whether the mark has passed the comparisons of [`GroupSweeper::deletion_conditions`]. If not, its idle time starts again.
     fn has_passed(&self, mark: &IdleMark<'_>, tested: &TxnResponse) -> bool {
         if !tested.succeeded() {
             self.idle_tracker.borrow_mut().record_use(mark.id);
@@ -399,8 +402,8 @@ fn count_fitting(due: &[IdleMark<'_>], at_most: usize) -> usize {
 const TICK: Duration = Duration::from_millis(100);
 /// Deletions per nested transaction. etcd limits the operations along each path from the outermost transaction to an
 /// innermost one, so nested groups allow more operations in total.
-const GROUP: usize = 32;
-const DELETIONS_MAX: usize = 16 * GROUP;
+const DELETIONS_PER_GROUP: usize = 32;
+const DELETIONS_MAX: usize = 16 * DELETIONS_PER_GROUP;
 /// The limit for the bytes of the names in one request.
 const NAMES_BYTES_MAX: usize = 512 * 1024;
 /// A scan deletes the idle marks that it has collected once they take this much memory.

@@ -48,7 +48,7 @@ impl OwnGateRecord {
         self.is_dirty
     }
 
-    pub(super) fn is_awaited(&self) -> bool {
+    pub(super) fn has_waiters(&self) -> bool {
         !self.waiters.is_empty()
     }
 
@@ -92,7 +92,7 @@ impl OwnGateRecord {
             rules: declared.rules.clone(),
             ..self.about.clone()
         };
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             if self.about.rules == declared.rules {
                 outcome = Ok(());
                 break;
@@ -163,4 +163,4 @@ impl OwnGateRecord {
 /// If the list of backends would grow beyond this, a further backend is recorded as able to write every resource.
 const REACHES_BYTES_MAX: usize = 128 * 1024;
 /// How many attempts [`OwnGateRecord::declare`] makes.
-const ROUNDS_MAX: usize = 12;
+const ATTEMPTS_MAX: usize = 12;

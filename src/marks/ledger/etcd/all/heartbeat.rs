@@ -62,7 +62,7 @@ pub(super) async fn run(
                 if boot_now() > monitor.validity.until() {
                     registration.cluster.record_unreachable(&failure);
                 }
-                monitor.while_checking(heartbeat.recover()).await;
+                monitor.while_checking(heartbeat.switch_member()).await;
             }
         }
     }
@@ -147,7 +147,9 @@ impl<'m> GateHeartbeat<'m> {
             .iter()
             .filter(|kv| keys.strip_folder(FLOORS, kv.key()).is_some());
         let written = reset.chain(floors.kvs()).map(KeyValue::mod_revision);
-        registration.floors_listed.set(written.max().unwrap_or(0));
+        registration
+            .listed_floors_revision
+            .set(written.max().unwrap_or(0));
         let revision = response.origin().map_err(RenewalError::Failure)?.revision;
         let is_first = registration.roster.borrow().listed_at == 0;
         let listed = registration
@@ -222,7 +224,7 @@ impl<'m> GateHeartbeat<'m> {
             };
             match event.event_type() {
                 EventType::Put if keys.strip_folder(FLOORS, kv.key()).is_some() => {
-                    registration.floors_listed.set(kv.mod_revision())
+                    registration.listed_floors_revision.set(kv.mod_revision())
                 }
                 EventType::Put => roster
                     .put(keys, kv)
@@ -257,7 +259,7 @@ impl<'m> GateHeartbeat<'m> {
     }
 
     /// Switches to the next member of etcd after a failure.
-    async fn recover(&mut self) {
+    async fn switch_member(&mut self) {
         self.cursor.skip();
         self.streams = None;
         self.next_listing = Instant::now();

@@ -24,7 +24,7 @@ struct IdlePeriod {
     /// The short hashes of the resources that gates have left in this period.
     left: Vec<u32>,
     /// How many entries at the start of `left` are sorted.
-    sorted: usize,
+    sorted_len: usize,
 }
 
 impl IdleTracker {
@@ -49,7 +49,7 @@ impl IdleTracker {
             revision,
             began: now,
             left: Vec::new(),
-            sorted: 0,
+            sorted_len: 0,
         });
         let old = self
             .periods
@@ -63,7 +63,7 @@ impl IdleTracker {
         if let Some(period) = self.periods.back_mut() {
             period.left.push(short_hash(id));
             // Sorting removes duplicates, so resources that are left again and again take little memory.
-            if period.left.len() > 2 * period.sorted {
+            if period.left.len() > 2 * period.sorted_len {
                 period.sort();
             }
         }
@@ -87,11 +87,11 @@ impl IdleTracker {
 
 impl IdlePeriod {
     fn sort(&mut self) {
-        if self.sorted < self.left.len() {
+        if self.sorted_len < self.left.len() {
             // The stable sort is fast if only the end is unsorted.
             self.left.sort();
             self.left.dedup();
-            self.sorted = self.left.len();
+            self.sorted_len = self.left.len();
         }
     }
 }

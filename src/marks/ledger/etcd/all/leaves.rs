@@ -70,7 +70,7 @@ pub(super) fn operation(keys: &PrefixKeys, me: GateId, ids: &[ResourceId]) -> Op
         ]
     };
     let groups = ids
-        .chunks(GROUP)
+        .chunks(LEAVES_PER_GROUP)
         .map(|ids| group(ids.iter().flat_map(leave).collect()));
     (!ids.is_empty()).then(|| group(groups.collect()))
 }
@@ -105,5 +105,5 @@ fn outcome_with_pending_change(kv: &KeyValue) -> Option<ResourceOutcome> {
 
 /// Leaves per nested transaction. etcd limits the operations along each path from the outermost transaction to an
 /// innermost one, so nested groups allow more operations in total.
-const GROUP: usize = 8;
+const LEAVES_PER_GROUP: usize = 8;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(5);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 #[derive(Default)]
 pub(super) struct TransactionLinger {
     /// The latency of a transaction that doesn't queue. The estimate rises slowly, so that it adapts to a slower network.
-    quickest: Option<Duration>,
+    base_latency: Option<Duration>,
     /// How many requests the next transaction waits for, and until when.
     expected: Option<(usize, Instant)>,
 }
@@ -17,17 +17,17 @@ pub(super) struct TransactionLinger {
 impl TransactionLinger {
     /// Records a transaction that has taken `took`. `requests` counts those in it and those that have arrived meanwhile.
     pub(super) fn record(&mut self, took: Duration, requests: usize, now: Instant) {
-        let quickest = self
-            .quickest
-            .map_or(took, |quickest| took.min(quickest + quickest / 4096));
-        self.quickest = Some(quickest);
-        let wait = (4 * (took - quickest)).min(WAIT_MAX);
+        let base_latency = self
+            .base_latency
+            .map_or(took, |base_latency| took.min(base_latency + base_latency / 4096));
+        self.base_latency = Some(base_latency);
+        let wait = (4 * (took - base_latency)).min(WAIT_MAX);
         self.expected = Some((requests.min(FULL_BATCH), now + wait));
     }
 
     /// The estimated latency of a transaction that doesn't queue.
     pub(super) fn round_trip(&self) -> Duration {
-        self.quickest.unwrap_or_default()
+        self.base_latency.unwrap_or_default()
     }
 
     /// The earliest start of a transaction with this many requests. `None` if it need not wait.

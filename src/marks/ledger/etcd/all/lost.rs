@@ -81,7 +81,7 @@ pub(super) fn wait_for(registration: &Registration, name: &str) -> Option<(Raise
         .chain(own);
     let waits = all
         .filter(|(_, value, _)| value.may_write(&hash))
-        .map(|(id, value, revision)| (wait_of(registration, id, value.stored(revision)), value));
+        .map(|(id, value, revision)| (wait_for_session(registration, id, value.stored(revision)), value));
     let (wait, value) = waits
         .filter(|(wait, _)| *wait > RaiseWait::Over)
         .max_by_key(|(wait, _)| *wait)?;
@@ -95,13 +95,13 @@ pub(super) fn wait_for(registration: &Registration, name: &str) -> Option<(Raise
     ))
 }
 
-fn wait_of(registration: &Registration, id: LostSessionId, stored: StoredProbeResult) -> RaiseWait {
+fn wait_for_session(registration: &Registration, id: LostSessionId, stored: StoredProbeResult) -> RaiseWait {
     let orphans = registration.lost_orphans.borrow();
     match (stored.probe_result, orphans.get(&id).zip(registration.keeper())) {
         (Some(ProbeResult::Gone), _) => RaiseWait::Over,
         (_, Some((known, _))) if known.orphan.finding() == Some(ProbeFinding::Gone) => RaiseWait::Over,
         (Some(ProbeResult::Alive), _) => RaiseWait::Proof,
-        (_, Some((known, _))) if known.agreement.has_to_take(stored) => RaiseWait::Proof,
+        (_, Some((known, _))) if known.agreement.has_newer_stored_result(stored) => RaiseWait::Proof,
         (_, Some((known, keeper))) => known.orphan.wait(keeper.orphans(), Instant::now()),
         // The session is this gate's own. The `Keeper` tracks it already, and delays this gate's changes for it.
         (_, None) if id.0 == registration.id => RaiseWait::Unchecked,
@@ -169,7 +169,7 @@ fn open_orphan(
     let orphan = keeper
         .orphans()
         .open(session.clone(), Instant::now(), settle_after);
-    keeper.orphans().opened.notify_waiters();
+    keeper.orphans().orphan_added.notify_waiters();
     registration.reconsider();
     orphan
 }

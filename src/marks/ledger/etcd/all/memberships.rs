@@ -183,7 +183,7 @@ impl MembershipTable {
         slot.format = level.format;
         // Most older writes end within this wait. Then one transaction is enough for the whole raise.
         let wait = if slot.membership.is_joined() {
-            DRAIN_USUAL
+            TYPICAL_DRAIN_TIME
         } else {
             Duration::ZERO
         };
@@ -493,6 +493,6 @@ impl MembershipTable {
     }
 }
 
-const DRAIN_USUAL: Duration = Duration::from_millis(50);
+const TYPICAL_DRAIN_TIME: Duration = Duration::from_millis(50);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

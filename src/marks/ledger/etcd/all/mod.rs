@@ -53,7 +53,7 @@ pub(super) use self::error::{DeclareError, RegisterError};
 pub(crate) use self::handle::{GateStatus, GateStatusKind, RulesCheck, WaitingChange};
 pub(super) use self::handle::{GroupLedgerHandle, GroupState};
 pub(super) use self::registering::{
-    NewRegistration, convert_to_single_owner, delete_group_keys, others_running, register,
+    NewRegistration, convert_to_single_owner, delete_group_keys, register, running_gates_and_marker,
 };
 use self::registration::Registration;
 use self::writer::TransactionWriter;
@@ -113,7 +113,7 @@ impl RegistrationTasks {
             notify,
         ));
         tokio::select! {
-            reason = self.registration.term.lost_by(renewing) => WriterExit::Over(reason),
+            reason = self.registration.term.until_lost(renewing) => WriterExit::Over(reason),
             written = Box::pin(self.writer.run(jobs)) => written,
             never = Box::pin(retiring::run(&self.registration)) => never,
             never = Box::pin(probe_results::run(&self.registration)) => never,

@@ -28,7 +28,7 @@ pub(super) async fn list(
     names.sort_unstable();
     names.truncate(limit);
     let mut all = Vec::new();
-    for names in names.chunks(AT_ONCE) {
+    for names in names.chunks(RESOURCES_PER_TXN) {
         let Some(part) = read(&registration, names).await else {
             return;
         };
@@ -65,4 +65,4 @@ async fn read(registration: &Registration, names: &[String]) -> Option<Vec<Waiti
 }
 
 /// How many resources share a transaction.
-const AT_ONCE: usize = 16;
+const RESOURCES_PER_TXN: usize = 16;

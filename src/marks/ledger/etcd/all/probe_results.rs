@@ -31,7 +31,7 @@ pub(super) async fn run(registration: &Registration) -> WriterExit {
         for id in ids {
             outcome = outcome.and(update(registration, id).await);
         }
-        sleep(pause.after(&outcome)).await;
+        sleep(pause.pause_after(&outcome)).await;
     }
 }
 
@@ -46,7 +46,7 @@ async fn update(registration: &Registration, id: LostSessionId) -> Result<(), Et
     let (seen, revision) = match next {
         None => (seen, revision),
         Some(ProbeSyncStep::Take(probe_result)) => {
-            adopt_result(keeper, &known.orphan, probe_result);
+            apply_shared_result(keeper, &known.orphan, probe_result);
             (known.orphan.probe_state(), revision)
         }
         Some(ProbeSyncStep::Write(probe_result)) => {
@@ -65,7 +65,11 @@ async fn update(registration: &Registration, id: LostSessionId) -> Result<(), Et
     Ok(())
 }
 
-fn adopt_result(keeper: Arc<dyn KeeperHandle>, orphan: &Arc<OrphanedSession>, probe_result: ProbeResult) {
+fn apply_shared_result(
+    keeper: Arc<dyn KeeperHandle>,
+    orphan: &Arc<OrphanedSession>,
+    probe_result: ProbeResult,
+) {
     let finding = match probe_result {
         ProbeResult::Gone => ProbeFinding::Gone,
         ProbeResult::Alive => ProbeFinding::Alive,

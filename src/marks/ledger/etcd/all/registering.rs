@@ -15,7 +15,7 @@ use super::handle::{GroupState, PublishedRules};
 use super::roster::Roster;
 use super::values::{
     self, ABOUT, ALIVE, AboutValue, EMPTY, GATE, GateValue, RegistrationState, SESSION, TURN, USE, WATCHED,
-    delete_below, none_below, none_newer, revision_is,
+    delete_with_prefix, none_newer, none_with_prefix, revision_is,
 };
 use crate::base::clock::{boot_now, wall_ms};
 use crate::decide::membership::GateId;
@@ -26,7 +26,7 @@ use crate::marks::ledger::etcd::cluster::{EtcdCluster, EtcdResponse, TxnParts, k
 use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::floors::StoredFloors;
 use crate::marks::ledger::etcd::leases::{OwnerLeases, revoke};
-use crate::marks::ledger::etcd::pages::{EtcdReadError, all_below};
+use crate::marks::ledger::etcd::pages::{EtcdReadError, all_with_prefix};
 use crate::marks::ledger::etcd::prefix_state::{PrefixState, unchanged};
 use crate::marks::ledger::etcd::term::{GrantedLease, OwnerTerm};
 use crate::marks::ledger::etcd::values::{
@@ -65,7 +65,7 @@ pub(super) async fn compare_rules(
 ) -> Result<i64, RegisterError> {
     let roster = read_roster(cluster).await?;
     let keys = &cluster.keys;
-    for kv in all_below(cluster, &keys.at(ABOUT)).await? {
+    for kv in all_with_prefix(cluster, &keys.at(ABOUT)).await? {
         let id = keys
             .strip_folder(ABOUT, kv.key())
             .and_then(GateId::parse)
@@ -254,7 +254,7 @@ fn conversion_writes(
     };
     let earlier_run = found.map_or_else(
         || {
-            let has_no_sessions = Txn::new().when([none_below(keys.at(SESSION))]);
+            let has_no_sessions = Txn::new().when([none_with_prefix(keys.at(SESSION))]);
             TxnOp::txn(has_no_sessions.or_else([record(
                 RegistrationState::Ended,
                 Duration::ZERO,
@@ -277,7 +277,7 @@ fn conversion_writes(
 }
 
 /// Returns the names of the running gates, and the marker that a gate with `store.active: one` would find.
-pub(in crate::marks::ledger::etcd) async fn others_running(
+pub(in crate::marks::ledger::etcd) async fn running_gates_and_marker(
     cluster: &EtcdCluster,
 ) -> Result<(Option<String>, RunMarker), EtcdReadError> {
     let roster = read_roster(cluster).await?;
@@ -315,7 +315,7 @@ fn marker_after(roster: &Roster) -> (RunMarker, Duration) {
 /// Deletes the keys that only `store.active: all` has, which ends every gate's registration. The records of the store
 /// sessions stay for the next owner.
 pub(in crate::marks::ledger::etcd) fn delete_group_keys(keys: &PrefixKeys) -> [TxnOp; 4] {
-    [WATCHED, ABOUT, TURN, USE].map(|folder| delete_below(keys.at(folder)))
+    [WATCHED, ABOUT, TURN, USE].map(|folder| delete_with_prefix(keys.at(folder)))
 }
 
 /// Converts the prefix to `store.active: one`, unless an active gate still runs.
@@ -337,7 +337,7 @@ pub(in crate::marks::ledger::etcd) async fn convert_to_single_owner(
     let change = Txn::new().when([
         unchanged(keys.marker(), prefix_state.marker.as_ref()),
         none_newer(keys.at(GATE), roster.listed_at),
-        none_below(keys.at(ALIVE)),
+        none_with_prefix(keys.at(ALIVE)),
     ]);
     if cluster.transact(&change.and_then(writes)).await?.succeeded() {
         tracing::warn!("the prefix now has store.active: one");

@@ -37,9 +37,9 @@ pub(super) struct Registration {
     /// This gate's lost sessions that the other gates should probe, by their numbers.
     pub own_lost: RefCell<HashMap<u64, LostSessionValue>>,
     /// The rules by which unused marks are deleted.
-    pub forgetting: RefCell<Arc<ForgetPolicy>>,
+    pub forget_policy: RefCell<Arc<ForgetPolicy>>,
     /// The revision of the floors (the lowest valid tokens where marks were deleted) that the heartbeat has last seen.
-    pub floors_listed: Cell<i64>,
+    pub listed_floors_revision: Cell<i64>,
     /// Set when a wait for another gate may have ended, so that the writer checks the waiting changes again.
     pub needs_recheck: Cell<bool>,
     /// Wakes the writer.
@@ -76,8 +76,8 @@ impl Registration {
             keeper: RefCell::default(),
             lost_orphans: RefCell::default(),
             own_lost: RefCell::default(),
-            forgetting: RefCell::default(),
-            floors_listed: Cell::new(0),
+            forget_policy: RefCell::default(),
+            listed_floors_revision: Cell::new(0),
             needs_recheck: Cell::new(false),
             wake_writer: Notify::new(),
             side_transactions: Semaphore::new(16),
@@ -140,7 +140,7 @@ impl Registration {
                 .is_some_and(|(name, keeper)| keeper.is_new_name(name))
         };
         let users = roster.gates.iter().filter(move |(id, gate)| {
-            match **id != self.id && !roster.runs(**id) && is_renamed() {
+            match **id != self.id && !roster.is_running(**id) && is_renamed() {
                 true => self.may_write(gate, None, tolerated),
                 false => gate.value.uses_all && self.may_write(gate, name, tolerated),
             }
@@ -154,7 +154,7 @@ impl Registration {
         let mut gone = roster
             .gates
             .iter()
-            .filter(|(id, _)| **id != self.id && !roster.runs(**id));
+            .filter(|(id, _)| **id != self.id && !roster.is_running(**id));
         gone.any(|(_, gate)| self.may_write(gate, None, RaiseWait::Unchecked))
     }
 

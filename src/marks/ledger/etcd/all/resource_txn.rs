@@ -277,7 +277,7 @@ fn written_mark(planned_ops: &[PlannedOp]) -> Option<MarkLevel> {
 }
 
 /// Whether the operations may add an entry to the audit trail.
-pub(super) fn audits(planned_ops: &[PlannedOp]) -> bool {
+pub(super) fn adds_audit_entry(planned_ops: &[PlannedOp]) -> bool {
     planned_ops
         .iter()
         .any(|planned_op| matches!(planned_op, PlannedOp::If(_, then, _) if then.contains(&PlannedOp::Audit)))

@@ -18,7 +18,7 @@ use super::registration::Registration;
 use super::roster::RosterGate;
 use super::values::{
     self, ABOUT, ALIVE, AboutValue, GATE, GateValue, LOST, RegistrationState, SESSION, TURN, USE,
-    delete_below, revision_is,
+    delete_with_prefix, revision_is,
 };
 use super::{settling, unjoined};
 use crate::base::backoff::Backoff;
@@ -26,7 +26,7 @@ use crate::base::clock::boot_now;
 use crate::decide::membership::{GateId, PendingChange};
 use crate::decide::proof::{RaiseWait, UncleanRun, UncleanRunRecord};
 use crate::marks::ledger::etcd::jobs::WriterExit;
-use crate::marks::ledger::etcd::pages::{EtcdReadError, all_below};
+use crate::marks::ledger::etcd::pages::{EtcdReadError, all_with_prefix};
 use crate::marks::ledger::etcd::values::{json, read_session};
 use crate::observe::paced;
 
@@ -40,7 +40,7 @@ pub(super) async fn run(registration: &Registration) -> WriterExit {
             if let Err(error) = &outcome {
                 paced!(debug, %error, "a gate that has ended can't be dealt with now");
             }
-            sleep(pause.after(&outcome)).await;
+            sleep(pause.pause_after(&outcome)).await;
         }
     };
     // The cleanup has its own loop, because it can take long.
@@ -52,7 +52,7 @@ pub(super) async fn run(registration: &Registration) -> WriterExit {
             if let Err(error) = &outcome {
                 paced!(debug, %error, "the keys of a gate that has ended can't be deleted now");
             }
-            sleep(pause.after(&outcome)).await;
+            sleep(pause.pause_after(&outcome)).await;
         }
     };
     let showing = async {
@@ -167,9 +167,9 @@ async fn sessions_of(
     let cluster = &registration.cluster;
     let keys = &registration.cluster.keys;
     if !gate.uses_all {
-        return Ok(all_below(cluster, &keys.sessions_of(id)).await?);
+        return Ok(all_with_prefix(cluster, &keys.sessions_of(id)).await?);
     }
-    let mut all = all_below(cluster, &keys.at(SESSION)).await?;
+    let mut all = all_with_prefix(cluster, &keys.at(SESSION)).await?;
     all.retain(|kv| kv.mod_revision() < revision);
     Ok(all)
 }
@@ -225,7 +225,7 @@ async fn delete_settled_gates(
     let timeout = DELAY_PER_RANK * u32::try_from(rank).unwrap_or(u32::MAX).min(30);
     let is_settled = |_, gate: &RosterGate| registration.wait_for(gate, None) == Some(RaiseWait::Over);
     for (id, gate, revision) in gates_matching_for(registration, settled_since, timeout, is_settled) {
-        let mut own = all_below(cluster, &keys.at(USE)).await?;
+        let mut own = all_with_prefix(cluster, &keys.at(USE)).await?;
         own.retain(|kv| keys.parse_usage_key(kv.key()).is_some_and(|(_, user)| user == id));
         if gate.uses_all {
             own.extend(sessions_of(registration, id, &gate, revision).await?);
@@ -240,7 +240,7 @@ async fn delete_settled_gates(
                 ));
             }
         }
-        deletions.extend([keys.sessions_of(id), keys.of_gate(LOST, id)].map(delete_below));
+        deletions.extend([keys.sessions_of(id), keys.of_gate(LOST, id)].map(delete_with_prefix));
         deletions.extend([ABOUT, GATE].map(|folder| TxnOp::delete(keys.of_gate(folder, id), None)));
         for part in deletions.chunks(DELETIONS_MAX) {
             cluster.transact(&Txn::new().and_then(part)).await?;

@@ -165,13 +165,17 @@ impl Roster {
     }
 
     /// Whether the gate seems to serve: it has a lease, and has not ended.
-    pub(super) fn runs(&self, id: GateId) -> bool {
+    pub(super) fn is_running(&self, id: GateId) -> bool {
         self.alive.contains(&id) && !self.has_ended(id)
     }
 
     /// The gates that seem to serve, the oldest first.
     pub(super) fn running(&self) -> Vec<GateId> {
-        let mut running: Vec<_> = self.gates.iter().filter(|(id, _)| self.runs(**id)).collect();
+        let mut running: Vec<_> = self
+            .gates
+            .iter()
+            .filter(|(id, _)| self.is_running(**id))
+            .collect();
         running.sort_by_key(|(_, gate)| gate.value.since_ms);
         running.into_iter().map(|(id, _)| *id).collect()
     }

@@ -68,7 +68,7 @@ async fn record_gates(
     recorded.retain(|id| registration.roster.borrow().gates.contains_key(id));
     for (id, gate) in &registration.roster.borrow().gates {
         let Some(run) = &gate.unclean_run else { continue };
-        let has_settled = run.settled(Instant::now()).is_all();
+        let has_settled = run.settled(Instant::now()).is_all_settled();
         // A gate that nothing waits for needs no flag, because its keys are about to be deleted.
         if has_settled != recorded.contains(id) && registration.wait_for(gate, None) != Some(RaiseWait::Over)
         {

@@ -27,7 +27,7 @@ use crate::decide::proof::RaiseWait;
 use crate::marks::ledger::etcd::cluster::{EtcdResponse, TxnParts, keys_read};
 use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::floors::StoredFloors;
-use crate::marks::ledger::etcd::pages::{EtcdReadError, next_audit};
+use crate::marks::ledger::etcd::pages::{EtcdReadError, next_audit_number};
 use crate::marks::ledger::etcd::values;
 use crate::marks::ledger::{FloorChange, KeeperHandle, LedgerError, RaiseRecord, RaiseTarget};
 use crate::observe::events::{LastRaise, RaiseSource};
@@ -63,7 +63,7 @@ pub(super) async fn raise(
     let mut resource_txn = ResourceTxn::for_non_member(&registration.cluster.keys, name);
     let mut planned_ops = Vec::new();
     let mut raised = None;
-    for _ in 0..ROUNDS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let parts = TxnParts {
             then: vec![resource_txn.operation(&planned_ops)],
             ..TxnParts::default()
@@ -93,7 +93,7 @@ pub(super) async fn raise(
         };
         let higher = target(highest).filter(|level| level.token > highest.token);
         resource_txn.raisers = ResourceRaisers {
-            own: higher.map(|level| by_watch(registration, level)),
+            own: higher.map(|level| watch_raise_record(registration, level)),
             pending: raised_by,
         };
         raised = higher.map(|level| (highest, level));
@@ -122,7 +122,7 @@ pub(super) async fn raise(
 }
 
 /// The record of a raise that this gate makes itself, because its watch of the lock service shows the holder gone.
-fn by_watch(registration: &Registration, level: MarkLevel) -> Arc<RaiseRecord> {
+fn watch_raise_record(registration: &Registration, level: MarkLevel) -> Arc<RaiseRecord> {
     Arc::new(RaiseRecord {
         token: level.token,
         format: level.format,
@@ -181,12 +181,12 @@ pub(super) async fn reset_floor(
         ));
     };
     let entry = values::write_reset(&name, mark, audit);
-    for _ in 0..ROUNDS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let held = StoredFloors::read(cluster, 0)
             .await
             .map_err(|read_error| read_error.to_ledger_error())?;
         let audit = keys.audit(
-            next_audit(cluster)
+            next_audit_number(cluster)
                 .await
                 .map_err(|failure| failure.to_ledger_error())?,
         );
@@ -217,6 +217,6 @@ pub(super) async fn reset_floor(
     Err(EtcdError::Busy.to_ledger_error())
 }
 
-const ROUNDS_MAX: usize = 12;
+const ATTEMPTS_MAX: usize = 12;
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);

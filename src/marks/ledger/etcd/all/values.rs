@@ -97,7 +97,7 @@ pub(super) fn revision_is(key: String, revision: i64) -> Compare {
 }
 
 /// Holds if no key begins with `prefix`.
-pub(super) fn none_below(prefix: String) -> Compare {
+pub(super) fn none_with_prefix(prefix: String) -> Compare {
     revision_is(prefix, 0).with_prefix()
 }
 
@@ -106,7 +106,7 @@ pub(super) fn none_newer(prefix: String, revision: i64) -> Compare {
     Compare::mod_revision(prefix, CompareOp::Less, revision + 1).with_prefix()
 }
 
-pub(super) fn delete_below(prefix: String) -> TxnOp {
+pub(super) fn delete_with_prefix(prefix: String) -> TxnOp {
     TxnOp::delete(prefix, Some(DeleteOptions::new().with_prefix()))
 }
 

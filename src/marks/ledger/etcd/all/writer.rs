@@ -38,7 +38,7 @@ use crate::marks::ledger::LedgerError;
 use crate::marks::ledger::etcd::cluster::keys_read;
 use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::jobs::{AgentJob, WaitingCaller, WriterExit, over, spawn_if_read};
-use crate::marks::ledger::etcd::pages::next_audit;
+use crate::marks::ledger::etcd::pages::next_audit_number;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX};
 
 pub(super) struct TransactionWriter {
@@ -55,7 +55,7 @@ pub(super) struct TransactionWriter {
     /// The keys to delete.
     erased: Vec<String>,
     /// Work that no caller waits for starts no transaction before this moment.
-    lazy_at: Instant,
+    lazy_work_at: Instant,
     /// The backoff after failed transactions.
     retry: Backoff,
     /// The most top-level operations in a transaction. The rest of etcd's limit is for the nested ones.
@@ -84,9 +84,9 @@ impl TransactionWriter {
             sessions: BTreeMap::new(),
             lost: UnpublishedSessions::default(),
             erased: Vec::new(),
-            lazy_at: Instant::now(),
+            lazy_work_at: Instant::now(),
             retry: Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
-            operations_max: WIDTH_USUAL,
+            operations_max: DEFAULT_OPERATIONS_MAX,
             on_commit,
         }
     }
@@ -144,14 +144,14 @@ impl TransactionWriter {
     /// When the next transaction is due. `None` if there is no work.
     fn due(&self) -> Option<Instant> {
         let now = Instant::now();
-        let has_new_floors = self.registration.floors_listed.get() > self.floors_revision.0;
+        let has_new_floors = self.registration.listed_floors_revision.get() > self.floors_revision.0;
         let has_lazy = !self.erased.is_empty() || self.record.is_dirty() || has_new_floors;
-        let is_urgent = !self.sessions.is_empty() || self.record.is_awaited();
+        let is_urgent = !self.sessions.is_empty() || self.record.has_waiters();
         let dues = [
             self.memberships.next_due(),
             self.memberships.leaves.due(now),
             is_urgent.then_some(now),
-            (has_lazy || !self.lost.is_empty()).then_some(self.lazy_at),
+            (has_lazy || !self.lost.is_empty()).then_some(self.lazy_work_at),
         ];
         let linger_until = self
             .linger
@@ -187,7 +187,7 @@ impl TransactionWriter {
             WriterCommand::Join(name, .., waiter) | WriterCommand::Conclude(name, .., waiter)
                 if name.len() > NAME_BYTES_MAX =>
             {
-                refuse_long(&name, waiter);
+                refuse_long_name(&name, waiter);
             }
             WriterCommand::Join(name, purpose, by, waiter) => {
                 self.memberships.join(name, purpose, by, waiter)
@@ -203,7 +203,7 @@ impl TransactionWriter {
                 target,
             ))),
             WriterCommand::Reconsider => self.registration.needs_recheck.set(true),
-            WriterCommand::SetForgettingRules(rules) => *self.registration.forgetting.borrow_mut() = rules,
+            WriterCommand::SetForgettingRules(rules) => *self.registration.forget_policy.borrow_mut() = rules,
             WriterCommand::RecordSession(number, session, caller) => {
                 drop(self.sessions.insert(number, (session, caller)))
             }
@@ -213,11 +213,11 @@ impl TransactionWriter {
                 self.lost
                     .add(registration.cluster.keys.lost(registration.id, number), &value);
                 registration.own_lost.borrow_mut().insert(number, value);
-                self.lazy_at = Instant::now();
+                self.lazy_work_at = Instant::now();
             }
             WriterCommand::EraseSession(number) => {
                 if self.erased.is_empty() && self.lost.is_empty() {
-                    self.lazy_at = Instant::now() + LAZY_PAUSE;
+                    self.lazy_work_at = Instant::now() + LAZY_PAUSE;
                 }
                 self.sessions.remove(&number);
                 let keys = &self.registration.cluster.keys;
@@ -353,9 +353,9 @@ impl TransactionWriter {
         let mut number = match batch
             .memberships
             .iter()
-            .any(|(_, planned_ops)| resource_txn::audits(planned_ops))
+            .any(|(_, planned_ops)| resource_txn::adds_audit_entry(planned_ops))
         {
-            true => next_audit(&self.registration.cluster).await?,
+            true => next_audit_number(&self.registration.cluster).await?,
             false => 0,
         };
         for (id, planned_ops) in &batch.memberships {
@@ -363,7 +363,7 @@ impl TransactionWriter {
             let slot = self.memberships.slot(*id);
             if let Some((PendingChange::Reset(level, _), audit)) =
                 slot.pending_change().zip(slot.audit.as_ref())
-                && resource_txn::audits(planned_ops)
+                && resource_txn::adds_audit_entry(planned_ops)
             {
                 let entry = values::write_reset(&slot.name, &mark_of(level), audit);
                 resource_txn.audit = Some((number, entry));
@@ -467,8 +467,8 @@ impl TransactionWriter {
         self.erased.extend(batch.erased);
         self.lost.put_back(batch.lost);
         self.record.finish_write(&Err(error.clone()));
-        self.lazy_at = now + self.retry.next();
-        self.memberships.leaves.defer(self.lazy_at);
+        self.lazy_work_at = now + self.retry.next();
+        self.memberships.leaves.defer(self.lazy_work_at);
     }
 }
 
@@ -476,7 +476,7 @@ fn is_due(moment: Option<Instant>) -> bool {
     moment.is_some_and(|moment| moment <= Instant::now())
 }
 
-fn refuse_long(name: &str, mut waiter: JoinWaiter) {
+fn refuse_long_name(name: &str, mut waiter: JoinWaiter) {
     let what = format!(
         "the resource's name has {} bytes, and etcd takes {NAME_BYTES_MAX} at most",
         name.len()
@@ -487,7 +487,7 @@ fn refuse_long(name: &str, mut waiter: JoinWaiter) {
 }
 
 /// By default, etcd accepts 128 operations along one path of nested transactions, and 1.5 MiB.
-const WIDTH_USUAL: usize = 84;
+const DEFAULT_OPERATIONS_MAX: usize = 84;
 const BYTES_MAX: usize = 1024 * 1024;
 /// Even a full transaction can delete this many records of sessions.
 const ERASED_MIN: usize = 4;

@@ -38,7 +38,7 @@ pub(super) struct TransactionLimits {
 impl TransactionLimits {
     /// By default, etcd accepts 128 operations and 1.5 MiB. Each transaction needs three comparisons besides those of
     /// the marks, for the keys `owner`, `floors` and `stamp:ID`.
-    pub(super) const USUAL: TransactionLimits = TransactionLimits {
+    pub(super) const ETCD_DEFAULT: TransactionLimits = TransactionLimits {
         count: 125,
         bytes: 1024 * 1024,
     };
@@ -164,7 +164,7 @@ impl KnownMarks {
 }
 
 /// Decodes a mark that a refused transaction has read.
-pub(super) fn stored_mark(kv: &KeyValue) -> Result<StoredMark, EtcdOpenError> {
+pub(super) fn decode_stored_mark(kv: &KeyValue) -> Result<StoredMark, EtcdOpenError> {
     Ok(StoredMark {
         token: values::read_key(kv, values::read_mark)?.token,
         revision: Revision(kv.mod_revision()),
@@ -227,21 +227,21 @@ mod tests {
     #[test]
     fn a_transaction_takes_what_fits_and_each_mark_once() {
         let many = (0..300).map(|n| raise(&n.to_string(), 1)).collect();
-        assert_eq!(sizes(&TransactionLimits::USUAL, many), [125, 125, 50]);
+        assert_eq!(sizes(&TransactionLimits::ETCD_DEFAULT, many), [125, 125, 50]);
         assert_eq!(
             sizes(
-                &TransactionLimits::USUAL,
+                &TransactionLimits::ETCD_DEFAULT,
                 vec![raise("a", 1), raise("b", 1), raise("a", 2)]
             ),
             [2, 1]
         );
         let mixed = vec![raise("a", 1), reset("b"), raise("c", 1), raise("d", 1)];
-        assert_eq!(sizes(&TransactionLimits::USUAL, mixed), [4]);
+        assert_eq!(sizes(&TransactionLimits::ETCD_DEFAULT, mixed), [4]);
         let resets = (0..100).map(|n| reset(&n.to_string())).collect();
-        assert_eq!(sizes(&TransactionLimits::USUAL, resets), [62, 38]);
+        assert_eq!(sizes(&TransactionLimits::ETCD_DEFAULT, resets), [62, 38]);
         let long = "x".repeat(120_000);
         let long = (0..5).map(|n| raise(&format!("{long}{n}"), 1)).collect();
-        assert_eq!(sizes(&TransactionLimits::USUAL, long), [2, 2, 1]);
+        assert_eq!(sizes(&TransactionLimits::ETCD_DEFAULT, long), [2, 2, 1]);
         let small = TransactionLimits { count: 1, bytes: 1 };
         assert_eq!(sizes(&small, vec![raise("a", 1), raise("b", 1)]), [1, 1]);
     }

@@ -93,7 +93,7 @@ async fn elect(
     let made = if response.succeeded() {
         Some(response.origin()?.revision)
     } else {
-        made_by(&id, &response)
+        own_create_revision(&id, &response)
     };
     let Some(revision) = made else {
         return Ok(None);
@@ -146,7 +146,7 @@ fn election_transaction(
 
 /// The revision at which this gate has created the owner's key, if an earlier attempt without a response has
 /// taken effect.
-fn made_by(id: &str, response: &TxnResponse) -> Option<i64> {
+fn own_create_revision(id: &str, response: &TxnResponse) -> Option<i64> {
     let owner = keys_read(response).next()??;
     let value: OwnerValue = values::read(owner.value()).ok()?;
     (value.id == id).then(|| owner.create_revision())

@@ -53,7 +53,7 @@ impl MarkerWriter<'_> {
         self.term.end("the ledger was closed");
         let own = self.cluster.settings.settle_after.get();
         let marker = at_the_end(clean, own).unwrap_or_else(|| settled_in(self.settle_after.get().max(own)));
-        let released = tokio::time::timeout(RELEASE_MAX, self.release(marker)).await;
+        let released = tokio::time::timeout(RELEASE_TIMEOUT, self.release(marker)).await;
         // The revocation deletes the owner's key even if etcd is too full for the marker. If it fails, the lease
         // expires by itself.
         let _done = tokio::time::timeout(DEADLINE, revoke(self.cluster, self.term.lease.id)).await;
@@ -137,6 +137,6 @@ impl MarkerWriter<'_> {
 }
 
 /// The longest time that a stop waits for an etcd that doesn't answer.
-const RELEASE_MAX: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);

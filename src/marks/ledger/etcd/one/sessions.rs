@@ -23,7 +23,7 @@ use crate::decide::proof::{SessionRecord, StoreSession, UncleanRunRecord, Upstre
 use crate::marks::ledger::etcd::cluster::EtcdCluster;
 use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::jobs::WaitingCaller;
-use crate::marks::ledger::etcd::pages::all_below;
+use crate::marks::ledger::etcd::pages::all_with_prefix;
 use crate::marks::ledger::etcd::term::OwnerTerm;
 use crate::marks::ledger::etcd::values::{prefix_range_end, read_session, write_session};
 use crate::marks::ledger::{CommitCallback, LedgerError, SessionRecorder};
@@ -34,7 +34,7 @@ pub(in crate::marks::ledger::etcd) struct OwnerSessions {
     /// The sessions of earlier runs. `None` if those runs have left no key.
     leftovers: Mutex<Option<Vec<SessionRecord>>>,
     /// Set by [`SessionRecorder::keep_after_stop`].
-    keeps: Arc<AtomicBool>,
+    keeps_after_stop: Arc<AtomicBool>,
 }
 
 enum SessionEvent {
@@ -67,7 +67,7 @@ impl SessionRecorder for OwnerSessions {
     }
 
     fn keep_after_stop(&self) {
-        self.keeps.store(true, Ordering::SeqCst);
+        self.keeps_after_stop.store(true, Ordering::SeqCst);
     }
 
     fn drop_leftovers(&self) {
@@ -111,7 +111,7 @@ pub(in crate::marks::ledger::etcd) async fn begin<'t>(
 ) -> (OwnerSessions, SessionWriter<'t>) {
     let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let keys = loop {
-        match all_below(cluster, &cluster.keys.sessions()).await {
+        match all_with_prefix(cluster, &cluster.keys.sessions()).await {
             Ok(keys) => break keys,
             // fencegate never writes a value this large.
             Err(EtcdError::ResponseTooLarge) => break Vec::new(),
@@ -125,7 +125,7 @@ pub(in crate::marks::ledger::etcd) async fn begin<'t>(
     let sessions = OwnerSessions {
         events: sender,
         leftovers: Mutex::new(leftovers),
-        keeps: Arc::clone(&term.keeps_sessions),
+        keeps_after_stop: Arc::clone(&term.keeps_sessions),
     };
     let writer = SessionWriter {
         cluster,
@@ -161,7 +161,7 @@ impl SessionWriter<'_> {
                 }
                 // A refusal means that the term has ended. The renewal of the lease notices that too.
                 Ok(_) | Err(_) => {
-                    self.fall_behind();
+                    self.stop_waiting_for_etcd();
                     self.while_handling_events(sleep(pause.next())).await;
                 }
             }
@@ -194,7 +194,7 @@ impl SessionWriter<'_> {
             tokio::select! {
                 out = &mut work => return out,
                 Some(event) = self.events.recv() => self.handle_event(event),
-                () = until(first_end) => self.fall_behind(),
+                () = until(first_end) => self.stop_waiting_for_etcd(),
             }
         }
     }
@@ -219,7 +219,7 @@ impl SessionWriter<'_> {
         }
     }
 
-    fn fall_behind(&mut self) {
+    fn stop_waiting_for_etcd(&mut self) {
         self.is_behind = true;
         for (.., mut caller) in self.waiting.drain(..) {
             caller.notify(Ok(()));

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use etcd_client::{KeyValue, TxnResponse};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::batch::{KnownMarks, TransactionLimits, stored_mark};
+use super::batch::{KnownMarks, TransactionLimits, decode_stored_mark};
 use super::marker::MarkerWriter;
 use crate::base::backoff::Backoff;
 use crate::decide::owner::{AttemptOutcome, Revision, StoredMark, judge};
@@ -22,7 +22,7 @@ use crate::marks::ledger::etcd::cluster::{EtcdCluster, EtcdResponse, keys_read};
 use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::floors::{FloorsUpdate, StoredFloors};
 use crate::marks::ledger::etcd::jobs::{AgentJob, QueuedChange, WriterExit, over, spawn_if_read};
-use crate::marks::ledger::etcd::pages::{EtcdReadError, all_marks, next_audit};
+use crate::marks::ledger::etcd::pages::{EtcdReadError, all_marks, next_audit_number};
 use crate::marks::ledger::etcd::raisers::NewestMarks;
 use crate::marks::ledger::etcd::term::OwnerTerm;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX};
@@ -51,7 +51,7 @@ impl OwnerWriter {
             marks: KnownMarks::new(),
             newest: NewestMarks::default(),
             floors: StoredFloors::default(),
-            limits: TransactionLimits::USUAL,
+            limits: TransactionLimits::ETCD_DEFAULT,
             next_audit: 0,
             on_commit,
         }
@@ -69,9 +69,9 @@ impl OwnerWriter {
                 beside: self.cluster.keys.mark(&first.name),
             });
         }
-        let mut pause = Backoff::new(LOAD_MIN, LOAD_MAX);
+        let mut pause = Backoff::new(LOAD_PAUSE_MIN, LOAD_PAUSE_MAX);
         self.next_audit = loop {
-            match next_audit(&self.cluster).await {
+            match next_audit_number(&self.cluster).await {
                 Ok(next) => break next,
                 Err(_) => tokio::time::sleep(pause.next()).await,
             }
@@ -171,8 +171,8 @@ impl OwnerWriter {
         mut batch: Vec<QueuedChange>,
         queue: &mut VecDeque<QueuedChange>,
     ) -> Result<(), WriterExit> {
-        let mut pause = Backoff::new(BUSY_MIN, BUSY_MAX);
-        for _ in 0..ROUNDS_MAX {
+        let mut pause = Backoff::new(BUSY_PAUSE_MIN, BUSY_PAUSE_MAX);
+        for _ in 0..ATTEMPTS_MAX {
             let started = Instant::now();
             let guards = self.floors.guards(&self.cluster.keys, self.term.revision);
             let transaction = self
@@ -242,7 +242,7 @@ impl OwnerWriter {
                 continue;
             }
             let name = pending.change.name().clone();
-            let held = read().as_ref().map(stored_mark).transpose();
+            let held = read().as_ref().map(decode_stored_mark).transpose();
             let held = held.map_err(over)?;
             let format = pending.change.mark().format;
             let is_covered = |known: StoredMark| self.floors.covers(&name, known.token, format);
@@ -314,8 +314,8 @@ impl OwnerWriter {
             .map(|(name, mark, audit)| values::write_reset(&name, mark, audit));
         let mut left = &change.marks[..];
         let mut rounds = 0;
-        let mut pause = Backoff::new(BUSY_MIN, BUSY_MAX);
-        while rounds < ROUNDS_MAX {
+        let mut pause = Backoff::new(BUSY_PAUSE_MIN, BUSY_PAUSE_MAX);
+        while rounds < ATTEMPTS_MAX {
             rounds += 1;
             let count = self
                 .limits
@@ -372,7 +372,12 @@ impl OwnerWriter {
         }
         self.floors.refresh(&self.cluster.keys, read()).map_err(over)?;
         for (name, _) in update.marks {
-            match read().as_ref().map(stored_mark).transpose().map_err(over)? {
+            match read()
+                .as_ref()
+                .map(decode_stored_mark)
+                .transpose()
+                .map_err(over)?
+            {
                 Some(held) => self.marks.insert(name, held),
                 None => self.marks.forget(name),
             }
@@ -434,8 +439,8 @@ fn is_record_of(pending: &QueuedChange, entry: &KeyValue) -> bool {
 
 const NOT_THE_OWNER: &str = "another gate owns the marks, or they have no owner";
 /// How often in a row a transaction may be refused before its callers get an error.
-const ROUNDS_MAX: usize = 12;
-const BUSY_MIN: Duration = Duration::from_millis(50);
-const BUSY_MAX: Duration = Duration::from_millis(800);
-const LOAD_MIN: Duration = Duration::from_millis(200);
-const LOAD_MAX: Duration = Duration::from_secs(2);
+const ATTEMPTS_MAX: usize = 12;
+const BUSY_PAUSE_MIN: Duration = Duration::from_millis(50);
+const BUSY_PAUSE_MAX: Duration = Duration::from_millis(800);
+const LOAD_PAUSE_MIN: Duration = Duration::from_millis(200);
+const LOAD_PAUSE_MAX: Duration = Duration::from_secs(2);

@@ -5,7 +5,9 @@ use std::os::unix::fs::FileExt as _;
 
 use redb::StorageBackend as _;
 
-use super::{MAGIC, MarksFile, MarksFileError, PAGE, PageMarker, SLOTS, TITLE, VERSION, header_bytes};
+use super::{
+    HEADER_LEN, MAGIC, MarksFile, MarksFileError, PAGE, PageMarker, VERSION, WITNESS_OFFSETS, header_bytes,
+};
 
 fn made() -> (tempfile::TempDir, std::path::PathBuf) {
     let folder = tempfile::tempdir().unwrap();
@@ -27,9 +29,9 @@ fn the_latest_witness_is_read_and_the_one_before_where_it_is_damaged() {
     let (_folder, path) = made();
     assert_eq!(witness(&path).unwrap(), 8);
     let file = fs::File::options().write(true).open(&path).unwrap();
-    file.write_all_at(b"x", SLOTS[0] as u64).unwrap();
+    file.write_all_at(b"x", WITNESS_OFFSETS[0] as u64).unwrap();
     assert_eq!(witness(&path).unwrap(), 7);
-    file.write_all_at(b"x", SLOTS[1] as u64).unwrap();
+    file.write_all_at(b"x", WITNESS_OFFSETS[1] as u64).unwrap();
     assert!(matches!(witness(&path), Err(MarksFileError::Damaged(_))));
 }
 
@@ -37,7 +39,7 @@ fn the_latest_witness_is_read_and_the_one_before_where_it_is_damaged() {
 fn another_format_is_named_and_refused() {
     let (_folder, path) = made();
     let mut bytes = fs::read(&path).unwrap();
-    bytes[..TITLE].copy_from_slice(&header_bytes(9));
+    bytes[..HEADER_LEN].copy_from_slice(&header_bytes(9));
     fs::write(&path, &bytes).unwrap();
     assert!(matches!(witness(&path), Err(MarksFileError::Version(9))));
 }
@@ -80,7 +82,7 @@ fn the_format_with_floors_stays_while_markers_come_and_go() {
         header.marker
     };
     disk.mark_unclean(marker).unwrap();
-    disk.allow_floors().unwrap();
+    disk.upgrade_format_for_floors().unwrap();
     assert_eq!(found(), Some(marker));
     disk.write_witness(9).unwrap();
     assert_eq!(found(), None);

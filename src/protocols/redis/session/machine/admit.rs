@@ -61,12 +61,18 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// Refuses these tokens if a comparison with the marks would refuse them now. It raises no mark.
     pub fn check_tokens(&self, resources: &[CommandResource]) -> Result<(), NotSent> {
         match self.context.check_tokens(resources) {
-            Some(refused) => Err(self.denied(FenceDenial::Refused(refused), resources).into()),
+            Some(refused) => Err(self
+                .refusal_for_denial(FenceDenial::Refused(refused), resources)
+                .into()),
             None => Ok(()),
         }
     }
 
-    pub(super) fn denied(&self, denial: FenceDenial, resources: &[CommandResource]) -> RedisRefusal {
+    pub(super) fn refusal_for_denial(
+        &self,
+        denial: FenceDenial,
+        resources: &[CommandResource],
+    ) -> RedisRefusal {
         error_reply(self.context.describe(denial, resources), resources)
     }
 

@@ -89,7 +89,7 @@ impl BlockingPop {
         let (timeout_at, is_in_ms) = match name {
             "blpop" | "brpop" | "brpoplpush" | "blmove" | "bzpopmin" | "bzpopmax" => (words.len() - 1, false),
             "blmpop" | "bzmpop" => (1, false),
-            "xreadgroup" => (value_of_block(words)?, true),
+            "xreadgroup" => (block_timeout_index(words)?, true),
             _ => return None,
         };
         let number: f64 = str::from_utf8(words.get(timeout_at)?).ok()?.parse().ok()?;
@@ -133,7 +133,7 @@ fn is_built_in(name: &str) -> bool {
 }
 
 /// Where the timeout of an `XREADGROUP` stands. A group or a consumer can have the name of an option.
-fn value_of_block(words: &[&[u8]]) -> Option<usize> {
+fn block_timeout_index(words: &[&[u8]]) -> Option<usize> {
     let mut at = 1;
     let mut found = None;
     loop {

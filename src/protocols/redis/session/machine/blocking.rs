@@ -52,7 +52,8 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let is_blocked = self.pending.is_blocked();
         // A reload must not leave a command waiting that could take an element from a newer holder.
         let is_overruled = |reply: &PendingReply<C::Flight>| {
-            self.overrules(reply.exposure) || self.has_movable_pop() && self.is_renamed()
+            self.reload_may_refuse(reply.exposure)
+                || self.has_retryable_pop() && self.reload_renames_resources()
         };
         if (is_blocked || !takes_replies) && self.exposed_command().is_some_and(is_overruled) {
             self.stop_delaying(SessionNotice::DelaysReload);
@@ -76,12 +77,12 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         self.pending.blocking().filter(|reply| {
             reply.exposure.lacks_token
                 || reply.exposure.names_lock && self.pending.is_blocked()
-                || self.has_movable_pop()
+                || self.has_retryable_pop()
         })
     }
 
     /// Whether a pop with a token is blocked, and can be judged by new rules without an error for the client.
-    fn has_movable_pop(&self) -> bool {
+    fn has_retryable_pop(&self) -> bool {
         let blocked = self.pending.first().and_then(|first| first.kind.blocked());
         matches!(self.server.client_id, ClientIdState::Known(_))
             && self.pending.is_blocked()
@@ -166,7 +167,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let is_stopping = self.stop != ShutdownStage::No;
         let goes_on = match cut {
             Some(cut) => blocked.pop_without_token().is_some() && reply.may_pass_after(cut),
-            None if blocked.has_pop_with_token() => !is_stopping && self.is_renamed(),
+            None if blocked.has_pop_with_token() => !is_stopping && self.reload_renames_resources(),
             // A pop with a token that was not compared, as under `mode: observe`, is judged by the new rules too.
             None => blocked.pop.is_some() && !(is_stopping && self.profile.identity.carries_token()),
         };
@@ -180,7 +181,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let error = match cut {
             _ if reply.muted => return,
             // A refusal would say that the command had no effect.
-            _ if blocked.is_of_module && writes && frame.is_broken_off() => {
+            _ if blocked.is_of_module && writes && frame.has_unblock_error() => {
                 RedisRefusal::new(Reason::UpstreamFailed, MAY_STILL_RUN)
             }
             None if is_stopping => RedisRefusal::new(Reason::Draining, "the gate is being stopped"),

@@ -28,15 +28,15 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     ) -> StageResult {
         let in_transaction = self.profile.transaction.is_some();
         self.check_misplaced_token(known, words)?;
-        if in_transaction && !known.fits_a_transaction() {
+        if in_transaction && !known.is_allowed_in_transaction() {
             let error = RedisRefusal::new(Reason::NotAllowed, NOT_IN_TRANSACTION);
             return Err(error.for_command(&String::from_utf8_lossy(words[0])).into());
         }
         command.reply = match known {
             ConnectionCommand::Fence if !in_transaction && words.get(1) == Some(&&b"REPORT"[..]) => {
-                return Ok(self.take_report(&words[2..]));
+                return Ok(self.handle_fence_report(&words[2..]));
             }
-            ConnectionCommand::Fence => return self.take_fence(&words[1..]),
+            ConnectionCommand::Fence => return self.handle_fence_command(&words[1..]),
             ConnectionCommand::ClientReply(how) => return self.set_replies(how),
             ConnectionCommand::ReplicaAck => return Ok(StageOutcome::Done(CommandDisposition::Answered)),
             ConnectionCommand::Exec => return self.judge_exec(command),
@@ -77,7 +77,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             ConnectionCommand::Quit => ReplyKind::Quit,
             ConnectionCommand::Monitor => ReplyKind::Monitor,
             // With this feature, a managed service would push the address of a server's successor. Clients work without it.
-            ConnectionCommand::Harmless if is_client(words, b"maint_notifications") => {
+            ConnectionCommand::Harmless if is_client_subcommand(words, b"maint_notifications") => {
                 self.profile.abort_transaction();
                 return Err(NotSent::Error(
                     "ERR unknown subcommand 'MAINT_NOTIFICATIONS'".into(),
@@ -91,7 +91,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let purpose = match command.reply {
             ReplyKind::Naming(_) => ServerPurpose::Login,
             ReplyKind::Multi => ServerPurpose::Multi,
-            _ if is_client(words, b"caching") => ServerPurpose::Prefix,
+            _ if is_client_subcommand(words, b"caching") => ServerPurpose::Prefix,
             _ => ServerPurpose::Other,
         };
         Ok(self.with_server(purpose, CommandStage::Admit))
@@ -99,7 +99,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// Handles `AUTH` or `HELLO` if the gate logs in with its own credentials. The client's password is dropped, but a
     /// token in the user's name counts.
-    pub(super) fn take_login(&mut self, naming: Box<IdentityChange>, words: &[&[u8]]) -> StageResult {
+    pub(super) fn handle_login(&mut self, naming: Box<IdentityChange>, words: &[&[u8]]) -> StageResult {
         if naming.by == IdentityCommand::Hello {
             let words = hello_without_auth(words).ok_or(SYNTAX_ERROR)?;
             let kind = ReplyKind::Naming(naming);
@@ -110,7 +110,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             return Err(SYNTAX_ERROR);
         }
         self.accept_names(&naming);
-        Ok(self.answered(b"+OK\r\n"))
+        Ok(self.answer_and_finish(b"+OK\r\n"))
     }
 
     /// `CLIENT REPLY`. The server doesn't get this command and always replies. The gate drops the replies
@@ -119,7 +119,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         match &lower(how)[..] {
             b"on" => {
                 self.profile.replies = ReplyMode::On;
-                return Ok(self.answered(b"+OK\r\n"));
+                return Ok(self.answer_and_finish(b"+OK\r\n"));
             }
             b"off" => self.profile.replies = ReplyMode::Off,
             b"skip" => self.profile.skip_next_reply(),
@@ -130,18 +130,18 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// `FENCE REPORT`, by which `fencegate hold` and `fencegate verify` ask whether writes are fenced. See
     /// `wire/report.rs`.
-    fn take_report(&mut self, arguments: &[&[u8]]) -> StageOutcome {
+    fn handle_fence_report(&mut self, arguments: &[&[u8]]) -> StageOutcome {
         match arguments {
             [b"ON"] => self.push_fencing(FencingStatus::Ok),
-            [b"OUTAGES"] => self.profile.wants_outages = true,
+            [b"OUTAGES"] => self.profile.wants_outage_reports = true,
             _ => return StageOutcome::Wait(CommandNeed::Report, CommandStage::Send),
         }
-        self.answered(b"+OK\r\n")
+        self.answer_and_finish(b"+OK\r\n")
     }
 }
 
 /// Whether this is `CLIENT` with this subcommand.
-fn is_client(words: &[&[u8]], subcommand: &[u8]) -> bool {
+fn is_client_subcommand(words: &[&[u8]], subcommand: &[u8]) -> bool {
     matches!(words, [first, second, ..] if first.eq_ignore_ascii_case(b"client") && second.eq_ignore_ascii_case(subcommand))
 }
 

@@ -73,7 +73,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// The paused request has got a new flight, or is refused. `None` if the client has left meanwhile.
     pub fn on_admitted_again(&mut self, outcome: Option<Result<C::Flight, RedisRefusal>>) {
         match outcome {
-            Some(Ok(flight)) => self.pending.renew_next(flight),
+            Some(Ok(flight)) => self.pending.replace_next_flight(flight),
             Some(Err(error)) => self.refuse_unsent(&error),
             None => self.refuse_next(Vec::new()),
         }
@@ -91,7 +91,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     fn drop_unsent(&mut self) {
         self.outbox.drop_requests();
         self.pending.drop_unsent();
-        self.end_with_gap();
+        self.end_with_missing_reply();
     }
 
     /// Gives this reply to the next request, and to the rest of its transaction.
@@ -122,7 +122,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                     Refusal::new(Reason::Draining, detail).about(&claims_of(&reply.resources), index);
                 error_reply(refusal, &reply.resources)
             }
-            cut => self.denied(FenceDenial::Cut(cut), &reply.resources),
+            cut => self.refusal_for_denial(FenceDenial::Cut(cut), &reply.resources),
         }
     }
 }

@@ -144,7 +144,7 @@ impl CommandInput {
             match self.parser.read(self.bytes.filled())? {
                 CommandStatus::Nothing(len) => self.bytes.consume(len),
                 CommandStatus::Command(len) => break Some(len),
-                CommandStatus::More if self.has_enough() => break None,
+                CommandStatus::More if self.has_enough_to_decide() => break None,
                 CommandStatus::More => {
                     self.needs_more = true;
                     return Ok(None);
@@ -159,7 +159,7 @@ impl CommandInput {
         }))
     }
 
-    fn has_enough(&self) -> bool {
+    fn has_enough_to_decide(&self) -> bool {
         self.bytes.len() >= self.retry_at_len.max(STREAM_AT) && self.parser.known().is_some()
     }
 
@@ -319,7 +319,7 @@ impl ReceivedCommand {
     }
 
     /// The bytes that have come behind it.
-    pub fn behind(&self) -> &[u8] {
+    pub fn following_bytes(&self) -> &[u8] {
         self.len.map_or(&[], |len| &self.bytes.filled()[len..])
     }
 

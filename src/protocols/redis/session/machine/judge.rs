@@ -12,11 +12,11 @@ use super::command::{
 };
 use super::context::MachineContext;
 use super::pending::{ReloadExposure, ReplyKind};
-use super::resource::objected;
-use super::screen::only_reads;
+use super::resource::refusal_for_objection;
+use super::screen::read_only_refusal;
 use crate::decide::rules::redis;
 use crate::decide::rules::verdict::{RequestClaims, Verdict};
-use crate::protocols::redis::classify::{CommandEffect, only_shows};
+use crate::protocols::redis::classify::{CommandEffect, has_no_side_effect};
 use crate::protocols::redis::command::{lower, may_block};
 use crate::protocols::redis::keys::CommandKeys;
 use crate::wire::resp::addresses::AddressListing;
@@ -51,7 +51,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         };
         self.used.record_all(claims, &self.profile.identity);
         match verdict {
-            Verdict::Refuse(objection) => return Err(objected(objection, claims, name).into()),
+            Verdict::Refuse(objection) => return Err(refusal_for_objection(objection, claims, name).into()),
             Verdict::Compare => command.request = AdmissionRequest::of(claims, kind.write),
             Verdict::Pass | Verdict::Observe => {}
         }
@@ -85,14 +85,14 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     ) -> Result<CommandEffect, NotSent> {
         let rules = self.config.rules;
         let kind = CommandEffect::of(entry, keys, rules);
-        let act = self.config.act(name, kind, &self.profile.identity);
+        let act = self.config.rule_input(name, kind, &self.profile.identity);
         rules.extract(&act, keys.of(words, kind.write), &mut self.scratch);
-        if matches!(keys, CommandKeys::Withheld) {
+        if matches!(keys, CommandKeys::NotReported) {
             rules.refuse_unknown_keys(&act, &mut self.scratch);
         }
         if self.profile.is_reader() {
-            if kind.write || !entry.is_some_and(only_shows) {
-                return Err(only_reads(name.as_bytes()));
+            if kind.write || !entry.is_some_and(has_no_side_effect) {
+                return Err(read_only_refusal(name.as_bytes()));
             }
             self.scratch.claims.forget_tokens();
         }

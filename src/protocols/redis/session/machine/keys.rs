@@ -25,7 +25,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             }
             (_, CommandExtent::Part { may_grow, .. }) => {
                 let too_large = entry.filter(|_| !may_grow);
-                let keys = too_large.and_then(|entry| any_key(entry, self.config.rules));
+                let keys = too_large.and_then(|entry| placeholder_key(entry, self.config.rules));
                 keys.ok_or(NotSent::NeedsMore)?
             }
         };
@@ -34,7 +34,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 }
 
 /// A placeholder for the unknown keys of a very large command, if the rules would say the same about every key.
-fn any_key(entry: &redis::CommandSpec, rules: &RedisRules) -> Option<CommandKeys> {
+fn placeholder_key(entry: &redis::CommandSpec, rules: &RedisRules) -> Option<CommandKeys> {
     let is_clear = entry.writes() || entry.flags.readonly;
     (is_clear && rules.ignores_keys_of(&entry.name))
         .then(|| CommandKeys::Named(vec![(Vec::new(), entry.writes())]))

@@ -55,7 +55,7 @@ struct PresentedClaims(HashMap<Box<str>, (Claim, Option<u64>)>);
 impl<C: MachineContext> RedisMachine<'_, C> {
     /// Whether raises may be started ahead. Not while a request is unsent, because one of these raises could make it stale.
     pub fn may_look_ahead(&self, waiting: &WaitingCommand<C::Flight>) -> bool {
-        !waiting.received.behind().is_empty() && self.outbox.is_empty() && !self.is_ending
+        !waiting.received.following_bytes().is_empty() && self.outbox.is_empty() && !self.is_ending
     }
 
     /// The first commands behind the waiting one for which `would_raise` is true, but at most `limit`.
@@ -71,7 +71,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let mut lookahead = PipelineLookahead {
             config: self.config,
             table,
-            takes_multi: self.server.takes_multi,
+            takes_multi: self.server.accepts_multi,
             identity: self.profile.identity.clone(),
             transaction: None,
             scratch: RedisScratch::default(),
@@ -81,10 +81,10 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         // If the waiting command belongs to a transaction, it is the `EXEC`. So that transaction is over behind it.
         lookahead.identity.end_transaction();
         for resource in &waiting.request().resources {
-            lookahead.presented.agrees(&resource.as_claim());
+            lookahead.presented.record_if_consistent(&resource.as_claim());
         }
         let mut parser = CommandParser::default();
-        let mut behind = waiting.received.behind();
+        let mut behind = waiting.received.following_bytes();
         let mut number = self.input.number;
         let mut upcoming = Vec::new();
         while upcoming.len() < limit {
@@ -131,7 +131,7 @@ impl PipelineLookahead<'_> {
             (ConnectionCommand::Fence, transaction, [_, arguments @ ..]) => {
                 let place = transaction
                     .as_ref()
-                    .map_or(FencePosition::Outside, MultiTransaction::place);
+                    .map_or(FencePosition::Outside, MultiTransaction::fence_position);
                 let change = read_fence(rules, arguments).ok()?;
                 rules.present(&mut self.identity, &change, place).ok()?;
             }
@@ -157,7 +157,7 @@ impl PipelineLookahead<'_> {
         }
         let rules = self.config.rules;
         let kind = CommandEffect::of(Some(entry), &keys, rules);
-        let act = self.config.act(&entry.name, kind, &self.identity);
+        let act = self.config.rule_input(&entry.name, kind, &self.identity);
         rules.extract(&act, keys.of(words, kind.write), &mut self.scratch);
         self.record_command();
         let claims = &self.scratch.claims;
@@ -166,7 +166,7 @@ impl PipelineLookahead<'_> {
             return Some(());
         }
         let mut named = claims.enforced().map(resource_claim);
-        if !named.all(|resource_claim| self.presented.agrees(&resource_claim)) {
+        if !named.all(|resource_claim| self.presented.record_if_consistent(&resource_claim)) {
             return None;
         }
         match &mut self.transaction {
@@ -185,7 +185,7 @@ impl PipelineLookahead<'_> {
 
 impl PresentedClaims {
     /// Records a claim. False if an earlier command has named the same resource with another token or `max_step`.
-    fn agrees(&mut self, resource_claim: &FenceClaim<'_>) -> bool {
+    fn record_if_consistent(&mut self, resource_claim: &FenceClaim<'_>) -> bool {
         let terms = (resource_claim.claim, resource_claim.max_step);
         *self.0.entry(resource_claim.name.into()).or_insert(terms) == terms
     }

@@ -101,14 +101,14 @@ pub(crate) struct RedisMachine<'a, C: MachineContext> {
     /// The buffer for the claims (each a resource with its token) of the command that is being decided.
     scratch: RedisScratch,
     /// The rules' last decision for a key that is read, and for one that is written. `pipeline.rs` reuses them.
-    precedents: [Option<CachedClaim>; 2],
+    cached_claims: [Option<CachedClaim>; 2],
     /// `lookahead.rs` has started to store the higher tokens of commands with numbers below this one. The fast loop
     /// must not take these commands, because it doesn't number them.
     ahead_until: u64,
     /// No more commands are taken. The connection ends once the client has got all its replies.
     is_ending: bool,
     /// One command will never get a reply. The client would mistake any later reply for the missing one.
-    has_gap: bool,
+    has_missing_reply: bool,
     /// The error reply for an outage, if the gate closes the connection instead of sending it (`refuse.rs`).
     outage: Option<Vec<u8>>,
 }
@@ -182,7 +182,7 @@ impl<'a> MachineConfig<'a> {
 
     /// A command of this client, as the rules see it.
     #[inline]
-    pub fn act(
+    pub fn rule_input(
         &self,
         name: &'a str,
         kind: CommandEffect,
@@ -214,10 +214,10 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
             pending: PendingReplies::default(),
             reader: saved.reader,
             scratch: RedisScratch::default(),
-            precedents: [None, None],
+            cached_claims: [None, None],
             ahead_until: 0,
             is_ending: false,
-            has_gap: false,
+            has_missing_reply: false,
             outage: None,
         };
         machine.profile.identity.read_again(config.rules);
@@ -243,9 +243,9 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
     }
 
     /// Ends the session after a command that gets no reply. The gate then answers no later command.
-    fn end_with_gap(&mut self) {
+    fn end_with_missing_reply(&mut self) {
         self.is_ending = true;
-        self.has_gap = true;
+        self.has_missing_reply = true;
     }
 
     #[inline]
@@ -276,7 +276,7 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
 
     /// Whether the client awaits no replies, and only receives pushed messages, as a subscriber does.
     pub fn only_listens(&self) -> bool {
-        self.pending.is_empty() && self.server.sends_unasked()
+        self.pending.is_empty() && self.server.may_send_pushes()
     }
 
     /// How much memory the commands need that are not decided yet.
@@ -316,7 +316,7 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
     }
 
     /// Whether the latest rules could stop a write that the session's rules let pass.
-    fn overrules(&self, exposure: ReloadExposure) -> bool {
+    fn reload_may_refuse(&self, exposure: ReloadExposure) -> bool {
         self.next_config().is_some_and(|PendingReload { rules, .. }| {
             exposure.lacks_token && rules.is_stricter_than(self.config.rules)
                 || exposure.names_lock && changes_locks(&**rules, self.config.rules)
@@ -324,7 +324,7 @@ impl<'a, C: MachineContext> RedisMachine<'a, C> {
     }
 
     /// Whether the latest rules give some resources other names than the session's rules.
-    fn is_renamed(&self) -> bool {
+    fn reload_renames_resources(&self) -> bool {
         let renames =
             |reload: &PendingReload| reload.rules.renaming(self.config.rules) == RenameEffect::Renamed;
         self.next_config().is_some_and(renames)

@@ -19,7 +19,7 @@ pub(crate) struct CommandOutbox {
     /// The number of bytes that the socket has taken.
     sent: u64,
     /// The socket has also taken a part of a TLS record, which can't be changed any more.
-    is_sealed: bool,
+    has_partial_tls_record: bool,
     /// No request can be queued any more.
     has_ended: bool,
     /// Nothing is sent, because the next request has to be admitted again.
@@ -148,9 +148,9 @@ impl CommandOutbox {
 
     #[inline]
     /// Records a write to the socket, which has taken `sent` bytes in all. `has_moved`: this write was not blocked.
-    pub fn record_write(&mut self, sent: u64, is_sealed: bool, has_moved: bool, now: Instant) {
+    pub fn record_write(&mut self, sent: u64, has_partial_tls_record: bool, has_moved: bool, now: Instant) {
         self.sent = sent;
-        self.is_sealed = is_sealed;
+        self.has_partial_tls_record = has_partial_tls_record;
         self.stalled_since = match self.stalled_since {
             _ if self.bytes.is_empty() => None,
             Some(since) if !has_moved => Some(since),
@@ -167,7 +167,7 @@ impl CommandOutbox {
 
     /// Whether the server has got a part of the request that begins here, or will get it.
     pub fn has_sent_part_of(&self, begins: u64) -> bool {
-        begins < self.sent || self.is_sealed
+        begins < self.sent || self.has_partial_tls_record
     }
 
     // ---- a transaction that is held back

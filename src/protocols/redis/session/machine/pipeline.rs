@@ -15,7 +15,7 @@ use super::judge::is_timed;
 use super::pending::{PendingReplies, ReplyKind};
 use super::profile::{ClientProfile, ReplyMode};
 use super::resource::CommandResource;
-use super::send::unusual_fencing;
+use super::send::fencing_to_report;
 use super::server::{RecordStage, ServerConnKind, ServerConnMode};
 use super::used::UsedResources;
 use super::{MachineConfig, RedisMachine};
@@ -39,7 +39,7 @@ struct FastPathBatch<'b, C: MachineContext> {
     /// The rule of the last commands with one claim (a resource with its token), and whether they had a token.
     last: (usize, bool),
     /// How many of these commands are not yet reported to the metrics.
-    uncounted: u64,
+    unreported: u64,
     /// The flight of the last command of this batch, if the next one may share it.
     shared: Option<SharedFlightKind>,
 }
@@ -58,7 +58,7 @@ enum SharedFlightKind {
 impl<C: MachineContext> RedisMachine<'_, C> {
     /// Whether the connection's state allows the fast loop, because no stage of the general path would act on it.
     #[inline]
-    fn is_usual(&self) -> bool {
+    fn allows_fast_loop(&self) -> bool {
         self.server.conn_kind == ServerConnKind::Open
             && self
                 .server
@@ -77,7 +77,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// [`RedisMachine::may_take`] must be true.
     #[inline(never)]
     pub fn take_usual_commands(&mut self) -> bool {
-        let Some(table) = self.server.table.as_deref().filter(|_| self.is_usual()) else {
+        let Some(table) = self.server.table.as_deref().filter(|_| self.allows_fast_loop()) else {
             return false;
         };
         let mut batch = FastPathBatch {
@@ -91,7 +91,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             pending: &mut self.pending,
             used: &mut self.used,
             last: (0, true),
-            uncounted: 0,
+            unreported: 0,
             shared: None,
         };
         let (input, parser) = self.input.in_place();
@@ -118,12 +118,12 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                         name: second,
                         write: usual.write && usual.changes,
                     };
-                    let act = self.config.act(
+                    let act = self.config.rule_input(
                         &entry.name,
                         CommandEffect::with_keys(usual.write),
                         &self.profile.identity,
                     );
-                    let precedent = &mut self.precedents[usize::from(usual.write)];
+                    let precedent = &mut self.cached_claims[usize::from(usual.write)];
                     let taken = batch.take_one_key(&act, key, precedent, &mut self.scratch, range(len));
                     taken.map(|()| len)
                 } else if let Ok(CommandStatus::Command(len)) = parser.read(rest)
@@ -190,7 +190,7 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
         }
         let keys = CommandKeys::from_table(entry, words).filter(|keys| !keys.is_empty())?;
         let write = entry.writes();
-        let act = self.config.act(
+        let act = self.config.rule_input(
             &entry.name,
             CommandEffect::with_keys(write),
             &self.profile.identity,
@@ -215,12 +215,12 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
     }
 
     fn admit(&mut self, claims: &RequestClaims, write: bool, range: Range<u64>) -> Option<()> {
-        if self.profile.wants_fencing && unusual_fencing(claims, write).is_some() {
+        if self.profile.wants_fencing_reports && fencing_to_report(claims, write).is_some() {
             return None;
         }
         match claims.verdict() {
             Verdict::Refuse(_) => return None,
-            Verdict::Pass | Verdict::Observe => self.add_free(is_timed(claims, write), range),
+            Verdict::Pass | Verdict::Observe => self.add_uncompared(is_timed(claims, write), range),
             Verdict::Compare if write && range.end > self.write_limit => return None,
             Verdict::Compare if claims.all().len() == 1 && !claims.is_observed() => {
                 return self.admit_one(claims.get(0)?, write, range);
@@ -245,7 +245,7 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
 
     #[inline]
     /// Adds a command whose tokens are not compared.
-    fn add_free(&mut self, is_timed: bool, range: Range<u64>) {
+    fn add_uncompared(&mut self, is_timed: bool, range: Range<u64>) {
         let shared = SharedFlightKind::Free { is_timed };
         if self.shared == Some(shared) {
             return self.pending.extend_last(len_of(&range));
@@ -285,7 +285,7 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
             self.count();
             self.last = counted;
         }
-        self.uncounted += 1;
+        self.unreported += 1;
         Some(())
     }
 
@@ -314,7 +314,7 @@ impl<C: MachineContext> FastPathBatch<'_, C> {
     /// Reports the uncounted commands to the metrics.
     fn count(&mut self) {
         let (rule, has_token) = self.last;
-        if let count @ 1.. = std::mem::take(&mut self.uncounted) {
+        if let count @ 1.. = std::mem::take(&mut self.unreported) {
             self.context.report(MachineEvent::AdmittedUsual {
                 rule,
                 has_token,

@@ -16,9 +16,9 @@ pub(crate) struct ClientProfile {
     /// The client has presented a token at some time. So it may use the connections reserved for fenced writes.
     pub is_holder: bool,
     /// The client has sent `FENCE REPORT ON`, and all its writes since have had a fence.
-    pub(super) wants_fencing: bool,
+    pub(super) wants_fencing_reports: bool,
     /// The client has sent `FENCE REPORT OUTAGES`.
-    pub(super) wants_outages: bool,
+    pub(super) wants_outage_reports: bool,
     pub transaction: Option<MultiTransaction>,
     pub(super) replies: ReplyMode,
 }
@@ -121,7 +121,7 @@ impl ClientProfile {
 
     /// Whether the client needs an error reply, and not a closed connection, in an outage. Fencegate's client libraries
     /// send `FENCE ENFORCED`, and only a refusal tells them that the transaction has not run.
-    pub fn reads_refusals(&self) -> bool {
+    pub fn needs_error_reply(&self) -> bool {
         self.transaction.as_ref().is_some_and(|open| open.needs_enforcing)
     }
 
@@ -203,7 +203,7 @@ impl MultiTransaction {
     }
 
     /// The position in the transaction of a `FENCE` that comes now.
-    pub fn place(&self) -> FencePosition {
+    pub fn fence_position(&self) -> FencePosition {
         if self.has_commands {
             FencePosition::Later
         } else {

@@ -141,7 +141,7 @@ fn recipient<F>(
     if bytes[0] == b'>' {
         return Ok(Some(ReplyRecipient::Unasked));
     }
-    let listens = server.sends_unasked() || first.is_some_and(|first| first.kind.is_subscription());
+    let listens = server.may_send_pushes() || first.is_some_and(|first| first.kind.is_subscription());
     if bytes[0] == b'*' && listens && !server.is_resp3 {
         match is_of_a_subscription(bytes) {
             Some(true) => return Ok(Some(ReplyRecipient::Unasked)),

@@ -36,7 +36,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             NotSent::Refused(error) if let Some(retry) = self.retry_pop(command, &error) => retry,
             NotSent::Refused(error) => {
                 self.report_refused(command, words);
-                let error = self.name_cause(*error, command, words);
+                let error = self.add_command_and_key(*error, command, words);
                 self.refuse(&error);
                 StageOutcome::Done(CommandDisposition::Answered)
             }
@@ -44,7 +44,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                 self.report_refused(command, words);
                 let mut own_reply = Vec::new();
                 write_error(&mut own_reply, &text);
-                self.answered(own_reply)
+                self.answer_and_finish(own_reply)
             }
             NotSent::AwaitsReplies => self.postpone(),
             NotSent::NeedsMore => self.await_rest(command.extent),
@@ -54,7 +54,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// Reports a refused command, because rules that only observe count it too.
     fn report_refused(&mut self, command: &CommandState<C::Flight>, words: &[&[u8]]) {
         if let Some((name, kind)) = command.judged() {
-            let act = self.config.act(name, kind, &self.profile.identity);
+            let act = self.config.rule_input(name, kind, &self.profile.identity);
             let keys = command.keys.of(words, kind.write);
             self.context
                 .report_command(&act, keys, &self.scratch.claims, &self.profile, false);
@@ -62,7 +62,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     }
 
     /// Adds the command and the key to its refusal.
-    fn name_cause(
+    fn add_command_and_key(
         &self,
         mut error: RedisRefusal,
         command: &CommandState<C::Flight>,
@@ -76,7 +76,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         if error.refusal.reason == Reason::MissingToken && scope == Some(TokenScope::Transaction) {
             error.refusal.detail = NEEDS_FENCE.into();
         }
-        let act = self.config.act(name, kind, &self.profile.identity);
+        let act = self.config.rule_input(name, kind, &self.profile.identity);
         let Refusal { reason, resource, .. } = &error.refusal;
         let refused = (*reason, error.rule, resource.as_deref());
         let key = rules.refused_key(&act, command.keys.of(words, kind.write), refused);
@@ -143,13 +143,13 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
     /// Answers the next command.
     pub fn answer(&mut self, own_reply: Vec<u8>) {
-        if !self.has_gap {
+        if !self.has_missing_reply {
             let muted = self.profile.mutes(&ReplyKind::Plain);
             self.pending.push_own(own_reply, muted);
         }
     }
 
-    pub(super) fn answered(&mut self, own_reply: impl Into<Vec<u8>>) -> StageOutcome {
+    pub(super) fn answer_and_finish(&mut self, own_reply: impl Into<Vec<u8>>) -> StageOutcome {
         self.answer(own_reply.into());
         StageOutcome::Done(CommandDisposition::Answered)
     }
@@ -180,11 +180,11 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             is_observed: false,
         });
         let line = error.line(error.rule.map(|rule| &*self.config.rules.rules[rule].name));
-        if !self.config.disconnects_in_outages || self.profile.reads_refusals() || !self.is_outage(error) {
+        if !self.config.disconnects_in_outages || self.profile.needs_error_reply() || !self.is_outage(error) {
             return Some(line);
         }
         self.outage = Some(line);
-        self.end_with_gap();
+        self.end_with_missing_reply();
         None
     }
 
@@ -220,7 +220,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     pub fn outage_to_push(&self) -> Option<&[u8]> {
         let is_complete = self.pending.is_empty() && self.reader.is_between_replies();
         let outage = self.outage.as_deref();
-        outage.filter(|_| is_complete && self.profile.wants_outages)
+        outage.filter(|_| is_complete && self.profile.wants_outage_reports)
     }
 }
 

@@ -83,7 +83,7 @@ impl CommandResource {
     }
 
     /// `None` without a token.
-    pub fn held(&self) -> Option<HeldToken<'_>> {
+    pub fn held_token(&self) -> Option<HeldToken<'_>> {
         Some(HeldToken {
             resource: Some(self.as_claim().name),
             token: self.token?,
@@ -130,7 +130,11 @@ pub fn error_reply(refusal: Refusal, resources: &[CommandResource]) -> RedisRefu
 }
 
 /// The error for a command to which the rules object.
-pub fn objected(objection: RuleObjection, claims: &RequestClaims, command: &str) -> RedisRefusal {
+pub fn refusal_for_objection(
+    objection: RuleObjection,
+    claims: &RequestClaims,
+    command: &str,
+) -> RedisRefusal {
     let mut refusal = Refusal::from_objection(objection, claims);
     if refusal.resource.is_none() {
         refusal.detail = format!("{}: {}", command.escape_debug(), refusal.detail);

@@ -11,7 +11,7 @@ use super::profile::ClientLoginState;
 use super::server::{ServerConnKind, ServerConnMode};
 use super::{RedisMachine, RedisSessionEnd};
 use crate::base::Reason;
-use crate::gate::ONLY_READS;
+use crate::gate::READ_ONLY_LOGIN;
 use crate::protocols::redis::command::{ConnectionCommand, SubscriptionKind, lower};
 use crate::protocols::redis::credentials::{CheckedRedisLogin, TOUCHES_SECRETS, login_in, touches_secrets};
 use crate::protocols::redis::error_reply::RedisRefusal;
@@ -40,7 +40,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             return self.answer_before_login(known.filter(|_| is_whole));
         }
         if self.profile.is_reader() && known.is_some_and(|known| !is_allowed_for_reader(known, words)) {
-            return Err(only_reads(words[0]));
+            return Err(read_only_refusal(words[0]));
         }
         if self.config.has_credentials && touches_secrets(words, is_whole) {
             return Err(RedisRefusal::new(Reason::NotAllowed, TOUCHES_SECRETS).into());
@@ -111,11 +111,11 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         match known {
             Some(ConnectionCommand::Quit) => {
                 self.is_ending = true;
-                Ok(self.answered(b"+OK\r\n"))
+                Ok(self.answer_and_finish(b"+OK\r\n"))
             }
             Some(ConnectionCommand::Reset) => {
                 self.profile.reset();
-                Ok(self.answered(b"+RESET\r\n"))
+                Ok(self.answer_and_finish(b"+RESET\r\n"))
             }
             _ => Err(self.refuse_without_login()),
         }
@@ -177,8 +177,8 @@ fn is_allowed_for_reader(known: ConnectionCommand<'_>, words: &[&[u8]]) -> bool 
 }
 
 /// The refusal of a reader's command.
-pub(super) fn only_reads(name: &[u8]) -> NotSent {
-    let error = RedisRefusal::new(Reason::NotAllowed, ONLY_READS);
+pub(super) fn read_only_refusal(name: &[u8]) -> NotSent {
+    let error = RedisRefusal::new(Reason::NotAllowed, READ_ONLY_LOGIN);
     error.for_command(&String::from_utf8_lossy(&lower(name))).into()
 }
 

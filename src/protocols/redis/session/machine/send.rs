@@ -38,11 +38,11 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             CommandRole::Exec { may_block: true } | CommandRole::Connection | CommandRole::Unknown => {}
         }
         let kind = match replace(&mut command.reply, ReplyKind::Plain) {
-            ReplyKind::Own(own_reply) => return Ok(self.answered(own_reply)),
+            ReplyKind::Own(own_reply) => return Ok(self.answer_and_finish(own_reply)),
             ReplyKind::Naming(naming)
                 if self.config.has_credentials && naming.by != IdentityCommand::SetName =>
             {
-                return self.take_login(naming, words);
+                return self.handle_login(naming, words);
             }
             ReplyKind::Multi if words.len() == 1 && self.may_assume_multi() => ReplyKind::AssumedMulti,
             kind => kind,
@@ -75,13 +75,13 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let Some((name, kind)) = command.judged() else {
             return;
         };
-        let act = self.config.act(name, kind, &self.profile.identity);
+        let act = self.config.rule_input(name, kind, &self.profile.identity);
         let keys = command.keys.of(words, kind.write);
         let claims = &self.scratch.claims;
         self.context
             .report_command(&act, keys, claims, &self.profile, true);
-        if self.profile.wants_fencing
-            && let Some(fencing) = unusual_fencing(claims, kind.write)
+        if self.profile.wants_fencing_reports
+            && let Some(fencing) = fencing_to_report(claims, kind.write)
         {
             self.push_fencing(fencing);
         }
@@ -108,7 +108,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// Tells a client with `FENCE REPORT ON` how its command is fenced. The client is told about its first write without
     /// a fence, and until then about each command that is exempt from fencing.
     pub(super) fn push_fencing(&mut self, fencing: FencingStatus) {
-        self.profile.wants_fencing = fencing.gap().is_none();
+        self.profile.wants_fencing_reports = fencing.problem_and_fix().is_none();
         let push = format!("{FENCING_PUSH}{}\r\n", fencing.word());
         self.pending.push_own(push.into(), false);
     }
@@ -170,7 +170,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             && self
                 .pending
                 .last()
-                .is_some_and(|last| self.overrules(last.exposure))
+                .is_some_and(|last| self.reload_may_refuse(last.exposure))
         {
             self.abandon_streaming();
             self.is_ending = true;
@@ -231,7 +231,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             SendOutcome::Blocked => {}
             SendOutcome::All | SendOutcome::Part => {
                 if self.pending.record_sent(total, now) {
-                    self.server.heard_at = Some(now);
+                    self.server.response_timer_start = Some(now);
                 }
             }
             SendOutcome::Cut(cut) => self.cut_next(cut),
@@ -246,7 +246,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 
 /// What a client with `FENCE REPORT ON` has to learn about a command with these claims.
 #[inline]
-pub(super) fn unusual_fencing(claims: &RequestClaims, write: bool) -> Option<FencingStatus> {
+pub(super) fn fencing_to_report(claims: &RequestClaims, write: bool) -> Option<FencingStatus> {
     let reported = (write || claims.is_exempt()).then(|| fencing(claims));
     reported.filter(|fencing| *fencing != FencingStatus::Ok)
 }

@@ -31,12 +31,12 @@ pub(crate) struct ServerConnState {
     /// The client has chosen version 3 of the protocol.
     pub(super) is_resp3: bool,
     /// The server has accepted the last `MULTI` that was sent under the connection's current login.
-    pub(super) takes_multi: bool,
+    pub(super) accepts_multi: bool,
     /// The offset of the last `ASKING` in the stream to the server.
     pub(super) asking_at: Option<u64>,
 
     /// When `response_timeout` began: at the last bytes of a reply, or at a request to a server that had nothing to do.
-    pub(super) heard_at: Option<Instant>,
+    pub(super) response_timer_start: Option<Instant>,
     /// When the gate last went on reading replies, after it had waited for the client.
     pub(super) resumed_at: Option<Instant>,
     /// Until this time, a write may still take effect although it has its reply, because a module may go on with it.
@@ -116,7 +116,7 @@ impl ServerConnState {
     }
 
     /// Whether bytes may come that are no replies.
-    pub fn sends_unasked(&self) -> bool {
+    pub fn may_send_pushes(&self) -> bool {
         self.mode != ServerConnMode::Commands
     }
 
@@ -155,7 +155,7 @@ impl ServerConnState {
         self.login = None;
         self.mode = ServerConnMode::Commands;
         self.is_resp3 = false;
-        self.takes_multi = false;
+        self.accepts_multi = false;
         self.asking_at = None;
     }
 }

@@ -23,7 +23,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     #[inline]
     pub fn on_read(&mut self, now: Instant) {
         self.now = now;
-        self.server.heard_at = Some(now);
+        self.server.response_timer_start = Some(now);
     }
 
     /// The server's connection has ended. If no reply is to come, the client's connection is closed gracefully.
@@ -57,7 +57,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     #[inline(always)]
     pub fn give_own_replies(&mut self, give: &mut impl FnMut(ReplyPiece<'_>)) -> bool {
         let is_due = self.pending.begins_with_own() && self.reader.is_between_replies();
-        while is_due && let Some((own_reply, is_wanted)) = self.pending.next_own() {
+        while is_due && let Some((own_reply, is_wanted)) = self.pending.pop_own_reply() {
             if own_reply == QUEUED {
                 self.reader.exec_editor.record_fence();
             }
@@ -141,7 +141,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         {
             self.check_exec(frame)?;
         }
-        let is_unblocked = frame.is_broken_off() && frame.starts_with(UNBLOCKED);
+        let is_unblocked = frame.has_unblock_error() && frame.starts_with(UNBLOCKED);
         #[cfg(test)]
         let is_unblocked = is_unblocked && !super::Mistake::TrustsUnblock.is_made();
         if is_unblocked {
@@ -160,7 +160,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             && first.may_still_run(frame)
             && let Some(run) = self.pending.pop()
         {
-            self.leave_running(run);
+            self.leave_answered_write_in_doubt(run);
             return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
         }
         let Some(reply) = self.pending.complete_first(frame) else {
@@ -170,7 +170,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             // The server has replied before it got the whole command. The rest must not be sent.
             self.pending.clear();
             self.outbox.drop_requests();
-            self.end_with_gap();
+            self.end_with_missing_reply();
             return Ok(());
         }
         // In a transaction a command is queued or refused, and elsewhere it is never queued.
@@ -192,7 +192,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             true => self.on_error(kind, &reply, frame),
         }
         match may_still_run {
-            true => self.leave_running(reply),
+            true => self.leave_answered_write_in_doubt(reply),
             false => reply.flight.settle(),
         }
     }
@@ -202,7 +202,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         match kind {
             _ if reply.in_transaction => self.reader.exec_editor.record_queued(),
             ReplyKind::Multi | ReplyKind::AssumedMulti => {
-                self.server.takes_multi = true;
+                self.server.accepts_multi = true;
                 self.reader.exec_editor = Default::default();
                 match kind {
                     ReplyKind::Multi => self.profile.transaction = Some(MultiTransaction::default()),
@@ -211,7 +211,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             }
             ReplyKind::Discard => self.profile.end_transaction(),
             ReplyKind::Naming(naming) => {
-                self.server.takes_multi = false;
+                self.server.accepts_multi = false;
                 self.accept_names(&naming);
                 if naming.by == IdentityCommand::Hello {
                     self.server.is_resp3 = frame.kind() == b'%';
@@ -242,13 +242,13 @@ impl<C: MachineContext> RedisMachine<'_, C> {
                 self.server.auth = ServerAuthState::Required
             }
             ReplyKind::AuthProbe => self.server.auth = ServerAuthState::Accepted,
-            ReplyKind::Multi => self.server.takes_multi = false,
+            ReplyKind::Multi => self.server.accepts_multi = false,
             ReplyKind::AssumedMulti => {
-                self.server.takes_multi = false;
+                self.server.accepts_multi = false;
                 self.on_assumed_multi(reply.range.end, false);
             }
             ReplyKind::Naming(naming) => {
-                self.server.takes_multi = false;
+                self.server.accepts_multi = false;
                 self.refuse_names(&naming.changes);
             }
             ReplyKind::Blocking(blocked) if blocked.unblocking_since().is_some() => {
@@ -280,7 +280,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// Leaves a write in doubt although it has a reply, because a module may still run it. A new holder then waits for
     /// `settle_after`.
     #[cold]
-    fn leave_running(&mut self, reply: PendingReply<C::Flight>) {
+    fn leave_answered_write_in_doubt(&mut self, reply: PendingReply<C::Flight>) {
         let until = self.context.leave_in_doubt(reply.flight, &reply.resources);
         self.server.runs_until = self.server.runs_until.max(Some(until));
     }
@@ -330,9 +330,10 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             // The rest of the command has to come from the client first.
             (None, _) => return None,
             (Some(_), ReplyKind::Blocking(blocked)) => blocked.unblocking_since()?,
-            (Some(sent), _) if takes_replies => {
-                self.server.heard_at.map_or(sent, |heard_at| heard_at.max(sent))
-            }
+            (Some(sent), _) if takes_replies => self
+                .server
+                .response_timer_start
+                .map_or(sent, |heard_at| heard_at.max(sent)),
             (Some(_), _) => return None,
         };
         Some(since + self.config.response_timeout)
@@ -345,7 +346,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         if let Some(sent) = write.and_then(|write| write.sent)
             && !self.has_proof()
         {
-            let took = time_of_server(&self.server, sent, now);
+            let took = server_latency(&self.server, sent, now);
             self.context
                 .report(MachineEvent::TimeWithoutProof { writes: 1, took });
         }
@@ -363,17 +364,17 @@ fn report_time(
     now: Instant,
 ) {
     if writes == 0 {
-        return context.report(MachineEvent::TimeWithoutFence(time_of_server(server, sent, now)));
+        return context.report(MachineEvent::TimeWithoutFence(server_latency(server, sent, now)));
     }
     let took = now.saturating_duration_since(sent);
     context.report(MachineEvent::Answered { writes, took });
     if !has_proof {
-        let took = time_of_server(server, sent, now);
+        let took = server_latency(server, sent, now);
         context.report(MachineEvent::TimeWithoutProof { writes, took });
     }
 }
 
 /// How long the server has taken. The time in which a reply has waited for the client doesn't count.
-fn time_of_server(server: &ServerConnState, sent: Instant, now: Instant) -> Duration {
+fn server_latency(server: &ServerConnState, sent: Instant, now: Instant) -> Duration {
     now.saturating_duration_since(server.resumed_at.map_or(sent, |resumed_at| resumed_at.max(sent)))
 }

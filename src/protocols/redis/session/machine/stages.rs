@@ -93,7 +93,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             return Ok(InputProgress::Something);
         }
         // Only a command outside the fast loop can change the connection's tokens, so the cached decisions end here.
-        self.precedents = [None, None];
+        self.cached_claims = [None, None];
         match self.input.next_command() {
             Ok(Some(received)) => {
                 let command = CommandState::new(received.extent(), retries);

@@ -36,7 +36,7 @@ pub(super) enum FenceArgumentsError<'w> {
 
 impl<C: MachineContext> RedisMachine<'_, C> {
     /// In a transaction, `FENCE` is answered like a command that the server has queued.
-    pub(super) fn take_fence(&mut self, arguments: &[&[u8]]) -> StageResult {
+    pub(super) fn handle_fence_command(&mut self, arguments: &[&[u8]]) -> StageResult {
         self.present(arguments)
             .inspect_err(|_| self.profile.abort_transaction())?;
         self.profile.is_holder = true;
@@ -46,9 +46,9 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             .as_mut()
             .map(MultiTransaction::count_fence)
         {
-            None => Ok(self.answered(b"+OK\r\n")),
-            Some(true) => Ok(self.answered(QUEUED)),
-            Some(false) => Err(RedisRefusal::new(Reason::BadRequest, TOO_OFTEN).into()),
+            None => Ok(self.answer_and_finish(b"+OK\r\n")),
+            Some(true) => Ok(self.answer_and_finish(QUEUED)),
+            Some(false) => Err(RedisRefusal::new(Reason::BadRequest, TOO_MANY_FENCES).into()),
         }
     }
 
@@ -62,7 +62,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         };
         let rules = self.config.rules;
         let transaction = self.profile.transaction.as_ref();
-        let place = transaction.map_or(FencePosition::Outside, MultiTransaction::place);
+        let place = transaction.map_or(FencePosition::Outside, MultiTransaction::fence_position);
         // After a malformed token the connection has none, unless that token was meant for a transaction.
         let is_for_connection = place == FencePosition::Outside || !rules.has_scope(TokenScope::Transaction);
         let change = read_fence(rules, arguments).map_err(|bad| match bad {
@@ -142,7 +142,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let rules = self.config.rules;
         let change = rules.read_presented(carrier, text);
         let change = change.map_err(|unread| self.refuse_token(carrier, text, unread))?;
-        if change.has_token() && !rules.takes_tokens_of_connections() {
+        if change.has_token() && !rules.accepts_connection_tokens() {
             // Some libraries ignore an error for a name, so refuse the client's later commands too.
             self.profile.identity.fail(carrier);
             let (reason, detail) = MisplacedTokenError::NoTransaction.reason_and_hint();
@@ -195,7 +195,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         let rules = self.config.rules;
         let (user, name) = match known {
             ConnectionCommand::Harmless if has_token_in_client_info(words) => {
-                return self.object_to_misplaced(words[0]);
+                return self.refuse_misplaced_token(words[0]);
             }
             ConnectionCommand::SetName(name) => (None, Some(name)),
             ConnectionCommand::Auth(user) => (Some(user), None),
@@ -207,7 +207,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             change.is_ok_and(|change| !change.has_token())
         };
         if user.is_some_and(|user| RedisRules::is_meant_as_token(user) && is_ignored(user)) {
-            return self.object_to_misplaced(words[0]);
+            return self.refuse_misplaced_token(words[0]);
         }
         // These commands are refused inside a transaction, so their tokens count as refused.
         if self.profile.transaction.is_some() {
@@ -222,7 +222,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         Ok(())
     }
 
-    fn object_to_misplaced(&mut self, command: &[u8]) -> Result<(), NotSent> {
+    fn refuse_misplaced_token(&mut self, command: &[u8]) -> Result<(), NotSent> {
         self.profile.identity.fail(RedisTokenCarrier::Name);
         let detail = "no rule reads a token in this place; send it with CLIENT SETNAME or FENCE";
         let error = RedisRefusal::new(Reason::MalformedToken, detail);
@@ -272,4 +272,4 @@ pub(super) const NOT_ENFORCED: &str =
     "FENCE ENFORCED needs a rule that refuses stale tokens; set mode: enforce";
 const WRONG_COUNT: &str = "ERR wrong number of arguments for 'fence' command";
 const WRONG_WORDS: &str = "ERR syntax error; write FENCE token [LOCK name] [HOLDER text], or FENCE TOKENS name=token,name=token [HOLDER text]";
-const TOO_OFTEN: &str = "the transaction has FENCE more than 100000 times; split it";
+const TOO_MANY_FENCES: &str = "the transaction has FENCE more than 100000 times; split it";

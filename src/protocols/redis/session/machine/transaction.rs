@@ -20,7 +20,7 @@ use super::flight::MachineFlight;
 use super::input::CommandDisposition;
 use super::pending::{PendingReply, ReplyKind};
 use super::profile::MultiTransaction;
-use super::resource::objected;
+use super::resource::refusal_for_objection;
 use super::server::{RecordStage, ServerConnKind, ServerConnMode};
 use super::tokens::NOT_ENFORCED;
 use super::{RULES_CHANGED, RedisMachine, RedisSessionEnd};
@@ -34,7 +34,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     /// Whether the commands behind a plain `MULTI` may be taken before its reply has come.
     pub(super) fn may_assume_multi(&self) -> bool {
         let server = &self.server;
-        server.takes_multi
+        server.accepts_multi
             && server.mode == ServerConnMode::Commands
             && server.conn_kind == ServerConnKind::Open
             && server.record != RecordStage::Asking
@@ -62,7 +62,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             return Err(RedisRefusal::new(Reason::NotAllowed, NOT_ENFORCED).into());
         }
         let added = transaction.add(claims, write);
-        added.map_err(|objection| objected(objection, &transaction.claims, name))?;
+        added.map_err(|objection| refusal_for_objection(objection, &transaction.claims, name))?;
         transaction.may_block |= may_block;
         transaction.is_timed |= take(&mut command.is_timed);
         transaction.exposure |= take(&mut command.exposure);
@@ -85,7 +85,9 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         };
         // A transaction ends under the rules that it began with, and a paused client can keep it open for ever.
         let loses_session = self.next_config().is_some_and(|reload| !reload.keeps_session);
-        if transaction.write && (loses_session || self.is_renamed()) || self.overrules(transaction.exposure) {
+        if transaction.write && (loses_session || self.reload_renames_resources())
+            || self.reload_may_refuse(transaction.exposure)
+        {
             return Err(RedisRefusal::new(Reason::Draining, RULES_CHANGED).into());
         }
         command.request = AdmissionRequest::of(&transaction.claims, transaction.write);
@@ -112,11 +114,11 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             .claim
             .filter(|_| objection.kind == ObjectionKind::TwoTokens)
         {
-            Some(index) if let Some(highest) = claims.highest(index) => self.denied(
+            Some(index) if let Some(highest) = claims.highest(index) => self.refusal_for_denial(
                 FenceDenial::Refused(AdmissionError::Stale { index, highest }),
                 &request.resources,
             ),
-            _ => objected(objection, claims, "exec"),
+            _ => refusal_for_objection(objection, claims, "exec"),
         }
     }
 
@@ -135,7 +137,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
     fn discard(&mut self, own_reply: Vec<u8>) -> StageOutcome {
         self.profile.end_transaction();
         self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
-        self.answered(own_reply)
+        self.answer_and_finish(own_reply)
     }
 
     /// `EXEC` is admitted. Lets the held commands go, if each write gets a flight at once.
@@ -206,7 +208,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         // The first entry is that of `EXEC`.
         if self.pending.awaits_only_first() && self.profile.transaction.is_none() {
             self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
-        } else if !ENDING_ERRORS
+        } else if !TRANSACTION_ENDING_ERRORS
             .iter()
             .any(|start| frame.starts_with(start.as_bytes()))
         {
@@ -218,7 +220,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
 }
 
 /// After these errors for `EXEC`, no server has a transaction. A cluster discards it with each redirection.
-const ENDING_ERRORS: [&str; 7] = [
+const TRANSACTION_ENDING_ERRORS: [&str; 7] = [
     "-MOVED ",
     "-ASK ",
     "-TRYAGAIN ",

@@ -16,13 +16,13 @@ pub(crate) struct UsedResources {
     /// The connection's tokens when `resources` changed last.
     identity: ConnectionTokens,
     /// The connection has work that `resources` doesn't show.
-    has_more: bool,
+    has_untracked_work: bool,
 }
 
 impl UsedResources {
     #[inline]
     pub(super) fn record(&mut self, claim: &MergedClaim<'_>, identity: &ConnectionTokens) {
-        if !self.has_more && !self.resources.iter().any(|resource| resource.is(claim)) {
+        if !self.has_untracked_work && !self.resources.iter().any(|resource| resource.is(claim)) {
             self.add(claim, identity);
         }
     }
@@ -31,8 +31,8 @@ impl UsedResources {
     pub(super) fn record_all(&mut self, claims: &RequestClaims, identity: &ConnectionTokens) {
         // Such a connection must never be closed as overtaken. A token for one transaction shows that several holders
         // share the connection. And a rule that only observes must not cause a close.
-        self.has_more |= identity.is_of_transaction() || claims.is_observed();
-        if !self.has_more {
+        self.has_untracked_work |= identity.is_of_transaction() || claims.is_observed();
+        if !self.has_untracked_work {
             claims.enforced().for_each(|claim| self.record(&claim, identity));
         }
     }
@@ -44,7 +44,7 @@ impl UsedResources {
             .retain(|known| known.as_claim().name != new.as_claim().name);
         if self.resources.len() == RESOURCES_MAX {
             *self = UsedResources::default();
-            self.has_more = true;
+            self.has_untracked_work = true;
             return;
         }
         self.resources.reserve_exact(1);
@@ -54,7 +54,7 @@ impl UsedResources {
 
     /// The last resources that the connection has used with these tokens, if it has used only a few. The latest is at the end.
     pub fn latest(&self, identity: &ConnectionTokens) -> &[CommandResource] {
-        match identity.has_tokens_of(&self.identity) {
+        match identity.has_same_tokens_as(&self.identity) {
             true => &self.resources,
             false => &[],
         }
@@ -62,6 +62,10 @@ impl UsedResources {
 
     /// Like [`UsedResources::latest`], but empty if the connection also has other work.
     pub fn all(&self, identity: &ConnectionTokens) -> &[CommandResource] {
-        if self.has_more { &[] } else { self.latest(identity) }
+        if self.has_untracked_work {
+            &[]
+        } else {
+            self.latest(identity)
+        }
     }
 }

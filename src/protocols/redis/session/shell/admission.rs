@@ -36,7 +36,7 @@ impl<'a> RedisShell<'a> {
         waiting: &WaitingCommand<Flight<'a>>,
     ) -> Result<NeedResult<Flight<'a>>, NotSent> {
         let outcome = self
-            .wait_at_fences(waiting.request(), AdmissionPurpose::Send(waiting))
+            .wait_for_admission(waiting.request(), AdmissionPurpose::Send(waiting))
             .await?;
         let AdmittedFlight { flight, raised } = outcome.ok_or_else(client_left)??;
         Ok(NeedResult::Flight {
@@ -48,14 +48,16 @@ impl<'a> RedisShell<'a> {
     /// Gives the request for which sending was paused a new flight, or has it refused.
     pub(super) async fn admit_again(&mut self) -> Result<(), RedisSessionEnd> {
         let request = self.machine.paused_request();
-        let outcome = self.wait_at_fences(&request, AdmissionPurpose::Readmit).await?;
+        let outcome = self
+            .wait_for_admission(&request, AdmissionPurpose::Readmit)
+            .await?;
         let flight = outcome.map(|outcome| outcome.map(|again| again.flight));
         self.machine.on_admitted_again(flight);
         Ok(())
     }
 
     /// Compares the tokens, raises marks, and waits for older writes. `None` if the client leaves meanwhile.
-    pub(super) async fn wait_at_fences(
+    pub(super) async fn wait_for_admission(
         &mut self,
         request: &AdmissionRequest,
         purpose: AdmissionPurpose<'_, 'a>,
@@ -64,11 +66,11 @@ impl<'a> RedisShell<'a> {
         let resources = &request.resources;
         let is_new = !matches!(purpose, AdmissionPurpose::Readmit);
         if is_new {
-            self.demand_check();
+            self.request_orphan_probe();
         }
         let resource_claims = claims_of(resources);
         let stated = self.machine.profile.stated();
-        let mut applicant = env.applicant(
+        let mut applicant = env.waiting_request(
             request.write,
             if is_new { &stated } else { RawStatement::NOTHING },
         );
@@ -96,7 +98,8 @@ impl<'a> RedisShell<'a> {
             // Send the earlier commands first, because a raise would cancel those that are still unsent.
             while self.pump()? {}
             let needs_record = request.write && !self.record.is_done();
-            let looks_ahead = self.machine.may_look_ahead(waiting) && self.has_more_ahead(&resource_claims);
+            let looks_ahead =
+                self.machine.may_look_ahead(waiting) && self.may_find_raise_ahead(&resource_claims);
             if needs_record || looks_ahead {
                 outcome = env.keeper.admit_beside(admission.as_mut(), || {
                     if needs_record {
@@ -110,7 +113,7 @@ impl<'a> RedisShell<'a> {
         }
         if outcome.is_none() {
             let _shared = is_new.then(|| self.share_login());
-            outcome = self.drive(WakeOn::Hangup, admission).await?;
+            outcome = self.while_relaying_or_hangup(WakeOn::Hangup, admission).await?;
         }
         if let Some(Ok(admitted)) = &mut outcome {
             admitted.flight.set_settle_after(env.settle_after());
@@ -119,7 +122,7 @@ impl<'a> RedisShell<'a> {
     }
 
     /// Whether a lookahead in the pipeline may find a raise. Call it before the admission of the present command begins.
-    fn has_more_ahead(&self, resource_claims: &[FenceClaim<'_>]) -> bool {
+    fn may_find_raise_ahead(&self, resource_claims: &[FenceClaim<'_>]) -> bool {
         let keeper = self.env.keeper;
         // Raises that were started ahead may not cover this command. The last lookahead may only have registered this
         // gate as a user of the resources, without a raise. Or the gate may have deregistered since.
@@ -146,7 +149,7 @@ impl<'a> RedisShell<'a> {
         } in self.machine.look_ahead(waiting, limit, would_raise)
         {
             let access = |index: usize| request.resources[index].access();
-            let applicant = env.applicant(request.write, &stated);
+            let applicant = env.waiting_request(request.write, &stated);
             if let Some(begun) = applicant.begin(env.keeper, &claims_of(&request.resources), access) {
                 self.machine.context.ahead.insert(number, begun);
             }
@@ -155,9 +158,11 @@ impl<'a> RedisShell<'a> {
 
     /// Asks for a new check of the sessions whose replies were lost. This client's login may see sessions that the gate's
     /// own user can't.
-    fn demand_check(&mut self) {
+    fn request_orphan_probe(&mut self) {
         let registry = self.env.keeper.orphans();
-        if std::mem::replace(&mut self.server.demanded_at, registry.count()) != registry.count() {
+        if std::mem::replace(&mut self.server.orphan_count_at_last_probe, registry.count())
+            != registry.count()
+        {
             registry.request_probe(&self.env.gate.listener.upstream.to_string());
         }
     }
@@ -169,7 +174,7 @@ impl<'a> RedisShell<'a> {
         let shared = shares.then(|| SharedClientLogin::new(url, self.machine.server.login.clone()))?;
         let registry = self.env.keeper.orphans();
         if !registry.unresolved().is_empty() {
-            registry.opened.notify_waiters();
+            registry.orphan_added.notify_waiters();
         }
         Some(shared)
     }

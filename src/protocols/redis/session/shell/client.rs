@@ -80,7 +80,7 @@ impl RedisClientSocket {
     /// A callback that takes the machine's bytes for the client. It replaces the addresses of servers in them by the
     /// addresses of their listeners.
     #[inline]
-    pub fn recipient(&mut self, gate: &RedisGate, is_gone: bool) -> impl FnMut(ReplyPiece<'_>) {
+    pub fn reply_sink(&mut self, gate: &RedisGate, is_gone: bool) -> impl FnMut(ReplyPiece<'_>) {
         move |piece| match piece {
             _ if is_gone => {}
             ReplyPiece::Plain(bytes) => self.reply(bytes),
@@ -109,7 +109,10 @@ impl RedisClientSocket {
     /// Whether there is room for more replies.
     #[inline]
     pub fn takes_replies(&self) -> bool {
-        let deferred = self.deferred.as_deref().map_or(0, DeferredReplies::bytes_max);
+        let deferred = self
+            .deferred
+            .as_deref()
+            .map_or(0, DeferredReplies::len_upper_bound);
         self.replies.len() + deferred < REPLIES_BYTES_MAX
     }
 

@@ -7,7 +7,7 @@ use super::env::SessionEnv;
 use crate::base::Reason;
 use crate::decide::rules::redis::{CommandKey, RedisRuleInput};
 use crate::decide::rules::verdict::{RequestClaims, Verdict};
-use crate::gate::{OUTDATED, admission};
+use crate::gate::{OUTDATED_SESSION_MESSAGE, admission};
 use crate::observe::recent::traffic::{RequestSubject, ShapedText};
 use crate::observe::{CutReason, RequestDecision, events, paced};
 use crate::protocols::redis::error_reply::RedisRefusal;
@@ -105,7 +105,7 @@ impl<'a> SessionEnv<'a> {
             ..error.refusal.event(self.listener(), self.peer.ip, keeper)
         };
         let write = error.write || error.refusal.reason == Reason::UnmatchedWrite;
-        gate.count_kind_of_refusal(self.subject_of(error), error.rule, write, &event);
+        gate.count_refusal_in_traffic(self.subject_of(error), error.rule, write, &event);
         admission::report(&gate.metrics, keeper, &profile.stated(), error.write, event);
     }
 
@@ -120,7 +120,7 @@ impl<'a> SessionEnv<'a> {
             SessionNotice::CommandOfReplica => {
                 paced!(info, listener, %client, "a replica sent a command; its connection ends")
             }
-            SessionNotice::Outdated => self.log_close(OUTDATED),
+            SessionNotice::Outdated => self.log_close(OUTDATED_SESSION_MESSAGE),
             SessionNotice::DelaysReload => {
                 self.log_close("it reads no replies, and a reload waits for its write")
             }
@@ -169,7 +169,7 @@ impl<'a> SessionEnv<'a> {
             Some(_) if claims.writes_unmatched() => {
                 subject(act.name, self.rules().unmatched_key(act, keys), act.undeclared)
             }
-            Some(rule) if let Some(subject) = self.subject_under(rule, act.name) => subject,
+            Some(rule) if let Some(subject) = self.subject_for_rule(rule, act.name) => subject,
             Some(_) | None => {
                 let first = keys.clone().find(|key| key.write).or_else(|| keys.next());
                 subject(act.name, first.map(|key| key.name), act.undeclared)
@@ -191,12 +191,12 @@ impl<'a> SessionEnv<'a> {
         let matched_rule = error.rule.filter(|_| error.refusal.resource.is_some());
         let key = error.key.as_deref().map(str::as_bytes);
         matched_rule
-            .and_then(|rule| self.subject_under(rule, command))
+            .and_then(|rule| self.subject_for_rule(rule, command))
             .unwrap_or_else(|| subject(command, key, error.has_undeclared_keys))
     }
 
     /// The group under which a command is counted. All keys that the rule's pattern matches form one group.
-    fn subject_under<'c>(&self, rule: usize, command: &'c str) -> Option<RequestSubject<ShapedText<'c>>>
+    fn subject_for_rule<'c>(&self, rule: usize, command: &'c str) -> Option<RequestSubject<ShapedText<'c>>>
     where
         'a: 'c,
     {

@@ -44,7 +44,7 @@ impl DeferredReplies {
         self.parts.get_mut().push_back(DeferredPart::Awaited(value));
     }
 
-    pub fn bytes_max(&self) -> usize {
+    pub fn len_upper_bound(&self) -> usize {
         self.len
     }
 

@@ -73,7 +73,7 @@ impl<'a> SessionEnv<'a> {
     }
 
     /// This client, as the admission sees it.
-    pub fn applicant(&self, write: bool, stated: &'a RawStatement) -> WaitingRequest<'a> {
+    pub fn waiting_request(&self, write: bool, stated: &'a RawStatement) -> WaitingRequest<'a> {
         WaitingRequest {
             wait_limit: &self.gate.wait_limit,
             write,

@@ -15,7 +15,7 @@ use crate::clients::warnings::warn_if_peer_is_old;
 use crate::config::ProofCoverage;
 use crate::protocols::redis::proof::identity::{CLIENT_ID, RedisSessionId, client_address, client_id};
 use crate::protocols::redis::proof::modules::other_product;
-use crate::protocols::redis::proof::{IdentityRights, SHARED, ServerCapabilities};
+use crate::protocols::redis::proof::{IdentityRights, SHARED_BY_PROXY, ServerCapabilities};
 use crate::protocols::redis::run_id::{INFO, run_id};
 use crate::protocols::redis::session::machine::{ClientIdState, RedisSessionEnd, ReplyKind, ServerAuthState};
 use crate::wire::resp::RespValue;
@@ -30,25 +30,25 @@ pub(super) enum SessionIdState {
     Asked(IdentityRights),
     Identity(Box<RedisSessionId>),
     /// It can't be learned, for this reason.
-    Never(&'static str),
+    Unavailable(&'static str),
 }
 
 const QUERIES: [&[&[u8]]; 2] = [CLIENT_ID, INFO];
 /// The queries for a user who may not run those in [`QUERIES`].
-const FURTHER_QUERIES: [&[&[u8]]; 2] = [&[b"HELLO"], &[b"CLIENT", b"INFO"]];
+const FALLBACK_QUERIES: [&[&[u8]]; 2] = [&[b"HELLO"], &[b"CLIENT", b"INFO"]];
 
 impl RedisShell<'_> {
     /// Sends the queries, unless the backend would close the connection for them.
     pub(super) async fn start_identifying(&mut self) -> Result<SessionIdState, RedisSessionEnd> {
         Ok(match self.server_capabilities().await? {
             Ok(_) => self.send_queries(IdentityRights::Full),
-            Err(why) => SessionIdState::Never(why),
+            Err(why) => SessionIdState::Unavailable(why),
         })
     }
 
     /// Queues the queries behind the client's earlier commands.
     pub(super) fn send_queries(&mut self, rights: IdentityRights) -> SessionIdState {
-        let further = FURTHER_QUERIES
+        let further = FALLBACK_QUERIES
             .iter()
             .filter(|_| rights == IdentityRights::Lacking);
         for query in QUERIES.iter().chain(further) {
@@ -81,7 +81,7 @@ impl RedisShell<'_> {
         self.warn_if_old(&info);
         let capabilities = match capabilities {
             Ok(capabilities) => capabilities,
-            Err(why) => return Ok(SessionIdState::Never(why)),
+            Err(why) => return Ok(SessionIdState::Unavailable(why)),
         };
         let has_error = |code| id.has_code(code) || info.has_code(code);
         if has_error("NOAUTH") {
@@ -109,7 +109,7 @@ impl RedisShell<'_> {
                 return Ok(SessionIdState::NotYet);
             }
             (IdentityRights::Lacking, IdentityRights::Full) => {
-                for query in FURTHER_QUERIES {
+                for query in FALLBACK_QUERIES {
                     self.machine.send_own(ReplyKind::OwnQuery, query);
                 }
                 Some(self.await_query_replies().await?)
@@ -124,12 +124,12 @@ impl RedisShell<'_> {
             None => (run_id(&info).zip(client_id(&id)), NO_REPLY),
         };
         let Some((run_id, id)) = found else {
-            return Ok(SessionIdState::Never(why_not));
+            return Ok(SessionIdState::Unavailable(why_not));
         };
         self.server.run = Some(run_id.as_str().into());
-        let mut parts = match self.own_capabilities(capabilities).await? {
+        let mut parts = match self.capabilities_of_session_server(capabilities).await? {
             Some(ServerCapabilities::Replies { control, .. }) if control == Some((run_id.clone(), id)) => {
-                return Ok(SessionIdState::Never(SHARED));
+                return Ok(SessionIdState::Unavailable(SHARED_BY_PROXY));
             }
             Some(ServerCapabilities::Replies {
                 modules, may_kill, ..
@@ -141,7 +141,7 @@ impl RedisShell<'_> {
         };
         self.machine.server.client_id = ClientIdState::Known(id);
         parts.extend(other_product(&info));
-        let gap = self.env.gate.settings.cover().gap(&parts);
+        let gap = self.env.gate.settings.cover().reason_if_uncovered(&parts);
         if let Some(why) = &gap {
             self.warn_once("the end of a session is no proof here", why);
         }
@@ -170,7 +170,7 @@ impl RedisShell<'_> {
 
     /// The capabilities of the server that has this session. If `earlier` describes another server, the command table
     /// may come from that other server too, so the table is discarded.
-    async fn own_capabilities(
+    async fn capabilities_of_session_server(
         &mut self,
         earlier: ServerCapabilities,
     ) -> Result<Option<ServerCapabilities>, RedisSessionEnd> {

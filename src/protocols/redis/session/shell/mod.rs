@@ -105,7 +105,7 @@ impl<'a> RedisShell<'a> {
             alarm: DeadlineTimer::default(),
             slow_reader: SlowReader::default(),
         };
-        shell.renew_record();
+        shell.recheck_record_after_reload();
         let credentials = env.gate.settings.credentials();
         if credentials.is_some_and(|credentials| !credentials.allow(&env.peer.sender())) {
             shell
@@ -158,7 +158,7 @@ impl<'a> RedisShell<'a> {
                 Box::pin(self.admit_again()).await?;
             } else if self.must_reserve() {
                 Box::pin(self.reserve()).await?;
-            } else if !(took_commands || relayed && self.may_go_on()) {
+            } else if !(took_commands || relayed && self.has_buffered_work()) {
                 match self.is_steady() {
                     true => self.serve_steadily().await?,
                     false => self.wait().await?,
@@ -220,7 +220,7 @@ impl<'a> RedisShell<'a> {
     }
 
     /// Whether there may be something to do at once, which no socket would report.
-    fn may_go_on(&self) -> bool {
+    fn has_buffered_work(&self) -> bool {
         self.server
             .conn
             .as_ref()
@@ -231,7 +231,7 @@ impl<'a> RedisShell<'a> {
     }
 
     /// Whether no command and no reply is under way, so that the connection can be closed at once.
-    fn is_resting(&self) -> bool {
+    fn is_fully_idle(&self) -> bool {
         self.machine.is_idle() && self.client.has_all_replies() && !self.client.has_backlog()
     }
 }

@@ -25,7 +25,9 @@ impl<'a> RedisShell<'a> {
             self.sync_record_stage();
             match self.machine.resume(*waiting, result, Instant::now())? {
                 InputProgress::Waiting(next) => waiting = next,
-                InputProgress::Something if is_multi => return self.catch_up().await.map(|()| true),
+                InputProgress::Something if is_multi => {
+                    return self.finish_setup_after_multi().await.map(|()| true);
+                }
                 InputProgress::Something => return Ok(true),
                 InputProgress::Nothing => return Ok(false),
             }
@@ -70,7 +72,9 @@ impl<'a> RedisShell<'a> {
     }
 
     async fn sleep(&mut self, pause: Duration) -> Result<(), NotSent> {
-        let slept = self.drive(WakeOn::Hangup, tokio::time::sleep(pause)).await?;
+        let slept = self
+            .while_relaying_or_hangup(WakeOn::Hangup, tokio::time::sleep(pause))
+            .await?;
         slept.ok_or_else(client_left)
     }
 }

@@ -52,7 +52,7 @@ impl RecordProgress {
     pub(super) fn identity(&self) -> Result<&RedisSessionId, &'static str> {
         match &self.id_state {
             SessionIdState::Identity(identity) => Ok(identity),
-            SessionIdState::Never(why) => Err(why),
+            SessionIdState::Unavailable(why) => Err(why),
             SessionIdState::NotYet | SessionIdState::Asked(_) => Err("the server is busy; try again"),
         }
     }
@@ -64,7 +64,7 @@ impl RecordProgress {
 
 impl RedisShell<'_> {
     /// The connection goes on under new settings, which may have another name for its upstream.
-    pub(super) fn renew_record(&mut self) {
+    pub(super) fn recheck_record_after_reload(&mut self) {
         self.record.is_done = !self.env.gate.settings.keys.upstream.proof;
         self.sync_record_stage();
     }
@@ -76,7 +76,7 @@ impl RedisShell<'_> {
             SessionIdState::NotYet if !self.record.has_tried => RecordStage::NotAsked,
             SessionIdState::NotYet if self.has_enforcing_rule() => RecordStage::Postponed,
             SessionIdState::Asked(_) => RecordStage::Asking,
-            SessionIdState::NotYet | SessionIdState::Identity(_) | SessionIdState::Never(_) => {
+            SessionIdState::NotYet | SessionIdState::Identity(_) | SessionIdState::Unavailable(_) => {
                 RecordStage::Answered
             }
         };
@@ -90,8 +90,10 @@ impl RedisShell<'_> {
             recorded,
             ..
         } = &self.record;
-        if matches!(id_state, SessionIdState::Identity(_) | SessionIdState::Never(_))
-            && begun.is_none()
+        if matches!(
+            id_state,
+            SessionIdState::Identity(_) | SessionIdState::Unavailable(_)
+        ) && begun.is_none()
             && recorded.is_none()
         {
             self.record.begun = Some(Box::new(
@@ -110,7 +112,9 @@ impl RedisShell<'_> {
             SessionIdState::NotYet if self.machine.server.auth == ServerAuthState::Required => {
                 return self.machine.check_auth();
             }
-            SessionIdState::Never(why) => self.warn_once("the store doesn't say who a connection is", why),
+            SessionIdState::Unavailable(why) => {
+                self.warn_once("the store doesn't say who a connection is", why)
+            }
             SessionIdState::NotYet | SessionIdState::Asked(_) | SessionIdState::Identity(_) => {}
         }
         let session = self.session();
@@ -129,9 +133,11 @@ impl RedisShell<'_> {
                 .await?
             {
                 Ok(Ok(recorded)) => recorded,
-                Ok(Err(error)) => return Err(self.not_recorded(&request.resources, &error.to_string())),
+                Ok(Err(error)) => {
+                    return Err(self.record_failure_refusal(&request.resources, &error.to_string()));
+                }
                 Err(_elapsed) => {
-                    return Err(self.not_recorded(&request.resources, "the store doesn't answer"));
+                    return Err(self.record_failure_refusal(&request.resources, "the store doesn't answer"));
                 }
             };
             // It is the same connection, so the new record covers its earlier writes too.
@@ -150,7 +156,7 @@ impl RedisShell<'_> {
         }
     }
 
-    fn not_recorded(&self, resources: &[CommandResource], error: &str) -> NotSent {
+    fn record_failure_refusal(&self, resources: &[CommandResource], error: &str) -> NotSent {
         let listener = self.env.listener();
         paced!(
             warn,
@@ -169,7 +175,7 @@ impl RedisShell<'_> {
     // ---- when to query the connection's identity
 
     /// Whether the client has presented a token, and its connection's identity has to be queried before any next command.
-    pub(super) fn is_unknown_holder(&self) -> bool {
+    pub(super) fn is_unidentified_holder(&self) -> bool {
         !self.record.is_done && !self.record.has_tried && self.machine.profile.is_holder
     }
 

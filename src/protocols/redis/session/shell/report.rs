@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::RedisShell;
 use crate::config::{UpstreamTarget, UpstreamUrl};
 use crate::decide::rules::redis::{CommandKey, ConnectionTokens, RedisScratch};
-use crate::gate::report::{PROOF_IS_OFF, proof_of};
+use crate::gate::report::{PROOF_IS_OFF, proof_status};
 use crate::protocols::redis::classify::CommandEffect;
 use crate::protocols::redis::proof::try_rights;
 use crate::protocols::redis::session::machine::{NotSent, ServerPurpose};
@@ -23,7 +23,7 @@ impl RedisShell<'_> {
         let report = match arguments {
             [b"WRITE", command, key] => {
                 let mut report = self.report_on(&String::from_utf8_lossy(command), key);
-                let servers = resolved(&self.env.gate.listener.upstream.url);
+                let servers = resolved_server_ids(&self.env.gate.listener.upstream.url);
                 report.servers.extend(self.while_relaying(servers).await?);
                 report
             }
@@ -44,7 +44,7 @@ impl RedisShell<'_> {
         let act = self
             .env
             .config()
-            .act(command, CommandEffect::with_keys(true), &nobody);
+            .rule_input(command, CommandEffect::with_keys(true), &nobody);
         let key = CommandKey { name, write: true };
         let mut scratch = RedisScratch::default();
         rules.extract(&act, once(key), &mut scratch);
@@ -75,13 +75,13 @@ impl RedisShell<'_> {
         let _shared = self.share_login();
         let trying = try_rights(&gate.listener, gate.route(), &gate.settings, own);
         let works = "the gate knows who the job's connection is, and may send CLIENT KILL";
-        Ok(proof_of(self.while_relaying(trying).await?, works, ""))
+        Ok(proof_status(self.while_relaying(trying).await?, works, ""))
     }
 }
 
 /// An id for each IP address of the server. The command `fencegate hold` compares them with its lock's server,
 /// which it may know by another host name.
-async fn resolved(url: &UpstreamUrl) -> Vec<String> {
+async fn resolved_server_ids(url: &UpstreamUrl) -> Vec<String> {
     let UpstreamTarget::Tcp { host, port } = &url.target else {
         return Vec::new();
     };

@@ -31,7 +31,7 @@ pub(super) struct ServerConn {
     pub run: Option<Arc<str>>,
     pub spare: Option<SpareConnState>,
     /// The gate's count of orphaned sessions (those with lost replies) when this client last asked for a check of them.
-    pub demanded_at: u64,
+    pub orphan_count_at_last_probe: u64,
 }
 
 impl ServerConn {
@@ -64,10 +64,11 @@ impl RedisShell<'_> {
             self.connect(purpose == ServerPurpose::Login).await?;
         }
         let is_multi = purpose == ServerPurpose::Multi;
-        let is_due = |shell: &Self| is_multi || purpose != ServerPurpose::Login && shell.is_unknown_holder();
+        let is_due =
+            |shell: &Self| is_multi || purpose != ServerPurpose::Login && shell.is_unidentified_holder();
         if is_due(self) {
             self.identify_early();
-            // `MULTI` goes in the same round trip as the queries, and `catch_up` follows it.
+            // `MULTI` goes in the same round trip as the queries, and `finish_setup_after_multi` follows it.
             if is_multi && (self.record.is_done() || self.record.is_asking()) {
                 return Ok(());
             }
@@ -86,14 +87,14 @@ impl RedisShell<'_> {
 
     /// Waits for the connection's identity and the command table, which [`RedisShell::ensure_connected`] has not
     /// waited for before a `MULTI`.
-    pub(super) async fn catch_up(&mut self) -> Result<(), RedisSessionEnd> {
+    pub(super) async fn finish_setup_after_multi(&mut self) -> Result<(), RedisSessionEnd> {
         self.await_identity().await?;
         self.sync_record_stage();
         self.try_table().await.map(drop)
     }
 
     async fn connect(&mut self, logs_in: bool) -> Result<(), NotSent> {
-        let mut conn = self.open_or_spare(logs_in).await?;
+        let mut conn = self.connect_regular_or_spare(logs_in).await?;
         self.log_in(&mut conn).await?;
         let is_spare = self.env.core().spare.counts(&conn);
         self.server.spare = is_spare.then(|| SpareConnState::from_now(false));
@@ -138,7 +139,7 @@ impl RedisShell<'_> {
     pub(super) fn control_and_capabilities(&self) -> (ControlConnection, Arc<CapabilityCache>) {
         let conn = self.server.conn.as_ref();
         let (control, capabilities) = self.env.core().controls.for_conn(self.env.gate, conn);
-        (control.for_run(self.server.run.clone()), capabilities)
+        (control.for_run_id(self.server.run.clone()), capabilities)
     }
 
     /// Reads the command table early, so that the first write does not have to wait for it. If this fails, each command
@@ -212,7 +213,7 @@ impl RedisShell<'_> {
             && let Ok(modules) = self.while_relaying(Box::pin(query_modules(&control))).await?
             && let Some(blocked) = self.machine.pending.first_blocked_mut()
         {
-            blocked.is_of_module = settings.cover().gap(&modules).is_some();
+            blocked.is_of_module = settings.cover().reason_if_uncovered(&modules).is_some();
         }
         let unblocking = timeout(settings.keys.upstream.response_timeout, control.unblock(id));
         match self.while_relaying(unblocking).await? {

@@ -68,7 +68,7 @@ impl RedisShell<'_> {
     #[inline]
     pub(super) fn settle_replies(&mut self) -> Result<bool, RedisSessionEnd> {
         let is_gone = self.machine.input.presence == ClientPresence::Gone;
-        let mut give = self.client.recipient(self.env.gate, is_gone);
+        let mut give = self.client.reply_sink(self.env.gate, is_gone);
         let Some(conn) = &mut self.server.conn else {
             return Ok(self.machine.give_own_replies(&mut give));
         };

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::RedisShell;
 use super::admission::AdmissionPurpose;
 use crate::base::Reason;
-use crate::gate::admission::no_connection;
+use crate::gate::admission::no_connection_refusal;
 use crate::gate::upstream::{ConnPurpose, ConnSlot, PoolError, UpstreamConn};
 use crate::protocols::redis::RedisCore;
 use crate::protocols::redis::session::machine::{
@@ -39,10 +39,10 @@ impl SpareConnState {
 impl RedisShell<'_> {
     /// Opens a connection to the server, if need be a spare one. A client that has no token and is not logging in
     /// (`logs_in`) waits for a slot before it gets a spare connection.
-    pub(super) async fn open_or_spare(&mut self, logs_in: bool) -> Result<UpstreamConn, NotSent> {
+    pub(super) async fn connect_regular_or_spare(&mut self, logs_in: bool) -> Result<UpstreamConn, NotSent> {
         let RedisCore { pool, spare, .. } = self.env.core();
-        let wanted = self.wanted_use();
-        let may_be_spare = self.env.rules().takes_tokens_of_connections();
+        let wanted = self.conn_purpose();
+        let may_be_spare = self.env.rules().accepts_connection_tokens();
         let is_urgent = may_be_spare && (logs_in || self.machine.profile.is_holder);
         let connecting = async move {
             let mut connected = Err(PoolError::Full);
@@ -59,14 +59,14 @@ impl RedisShell<'_> {
             connected
         };
         let connected = self.while_relaying(Box::pin(connecting)).await?;
-        connected.map_err(|why| error_reply(no_connection(pool, &why, false), &[]).into())
+        connected.map_err(|why| error_reply(no_connection_refusal(pool, &why, false), &[]).into())
     }
 
     /// Which of the connections to the server the client may use.
-    fn wanted_use(&self) -> ConnPurpose {
+    fn conn_purpose(&self) -> ConnPurpose {
         let profile = &self.machine.profile;
         // If only transactions have tokens, no client can present one before it has a connection.
-        match !profile.is_reader() && (profile.is_holder || !self.env.rules().takes_tokens_of_connections()) {
+        match !profile.is_reader() && (profile.is_holder || !self.env.rules().accepts_connection_tokens()) {
             true => ConnPurpose::FencedWrite,
             false => ConnPurpose::Other,
         }
@@ -96,13 +96,17 @@ impl RedisShell<'_> {
         let mut has_raised = false;
         let mut slot = None;
         if let Some(holder) = holder {
-            let outcome = self.wait_at_fences(holder, AdmissionPurpose::FreeSlot).await?;
+            let outcome = self
+                .wait_for_admission(holder, AdmissionPurpose::FreeSlot)
+                .await?;
             has_raised = outcome.ok_or(RedisSessionEnd::ClientGone)??.raised;
-            slot = pool.free_slot(ConnPurpose::FencedWrite);
+            slot = pool.try_take_slot(ConnPurpose::FencedWrite);
         }
         if slot.is_none() {
             let _waiting = holder.map(|_| pool.demand().announce());
-            slot = self.while_relaying(pool.next_slot(self.wanted_use())).await?;
+            slot = self
+                .while_relaying(pool.wait_for_slot(self.conn_purpose()))
+                .await?;
         }
         self.take_slot(slot.ok_or_else(|| self.no_slot_error(has_raised))?);
         Ok(has_raised)
@@ -118,7 +122,7 @@ impl RedisShell<'_> {
 
     fn no_slot_error(&self, has_raised: bool) -> NotSent {
         error_reply(
-            no_connection(&self.env.core().pool, &PoolError::Full, has_raised),
+            no_connection_refusal(&self.env.core().pool, &PoolError::Full, has_raised),
             &[],
         )
         .into()
@@ -127,12 +131,12 @@ impl RedisShell<'_> {
     /// Gives a spare connection back: by taking a slot that is free, or by ending the session.
     #[cold]
     pub(super) fn release_spare(&mut self, spare: SpareConnState) -> Result<(), RedisSessionEnd> {
-        if let Some(slot) = self.env.core().pool.free_slot(self.wanted_use()) {
+        if let Some(slot) = self.env.core().pool.try_take_slot(self.conn_purpose()) {
             self.take_slot(slot);
             return Ok(());
         }
         let is_over = spare.until <= Instant::now();
-        match self.is_resting() {
+        match self.is_fully_idle() {
             true if is_over || spare.is_refused && self.machine.profile.transaction.is_none() => {
                 self.env.log_close("it has found no place among max_connections");
                 self.end();
@@ -146,7 +150,7 @@ impl RedisShell<'_> {
     /// Whether this idle session has to end, so that a new holder gets its slot. If not, this task is woken when the
     /// next holder needs a slot.
     #[inline]
-    pub(super) fn must_make_room(&mut self, cx: &Context<'_>) -> bool {
+    pub(super) fn must_free_slot(&mut self, cx: &Context<'_>) -> bool {
         let watch = &mut self.tracking.demand;
         let watch = watch.get_or_insert_with(|| self.env.core().pool.demand().watch(cx));
         watch.is_anyone_waiting() && self.is_overtaken()
@@ -158,9 +162,9 @@ impl RedisShell<'_> {
         let machine = &self.machine;
         let used = machine.used.all(&machine.profile.identity);
         let is_stale =
-            |resource: &CommandResource| self.env.keeper.fences.has_overtaken(&resource.as_claim());
+            |resource: &CommandResource| self.env.keeper.fences.has_seen_higher_token(&resource.as_claim());
         let is_overtaken = machine.profile.transaction.is_none()
-            && !machine.server.sends_unasked()
+            && !machine.server.may_send_pushes()
             && !used.is_empty()
             && used.iter().all(is_stale);
         if is_overtaken {

@@ -50,7 +50,7 @@ impl RedisShell<'_> {
             }
             is_resting = self.machine.pending.is_empty();
             if is_resting {
-                if self.must_make_room(cx)
+                if self.must_free_slot(cx)
                     || idle_until.is_some_and(|until| self.poll_idle(cx, until).is_ready())
                 {
                     return Poll::Ready(Err(RedisSessionEnd::Graceful));

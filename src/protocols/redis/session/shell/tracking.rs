@@ -48,7 +48,7 @@ impl RedisShell<'_> {
         }
         let used = self.machine.used.latest(&profile.identity).last();
         let held = used
-            .and_then(CommandResource::held)
+            .and_then(CommandResource::held_token)
             .or_else(|| self.first_token());
         let Some(held) = held.filter(|_| gate.settings.keys.limits.stop_waits_for_sessions) else {
             self.tracking.holder = None;

@@ -40,7 +40,7 @@ impl RedisShell<'_> {
     /// Waits, because nothing can be moved now.
     pub(super) async fn wait(&mut self) -> Result<(), RedisSessionEnd> {
         let gate = self.env.gate;
-        let is_resting = self.is_resting();
+        let is_resting = self.is_fully_idle();
         let disconnects = self.env.disconnects_in_outages();
         let owes_nothing = is_resting || disconnects && self.machine.only_listens();
         if owes_nothing && gate.phase.is_closed() {
@@ -112,7 +112,7 @@ impl RedisShell<'_> {
     fn has_been_idle(&mut self) -> bool {
         let timeout = self.env.gate.settings.keys.limits.idle_timeout;
         let info = self.client.stream.tcp_info();
-        let is_idle = timeout.is_none_or(|timeout| !self.slow_reader.client_reads(info, timeout));
+        let is_idle = timeout.is_none_or(|timeout| !self.slow_reader.client_still_reads(info, timeout));
         if is_idle {
             CutReason::Idle.log(self.env.listener(), self.env.peer.ip);
         }
@@ -125,13 +125,13 @@ impl RedisShell<'_> {
         &mut self,
         ready: impl Future<Output = T>,
     ) -> Result<T, RedisSessionEnd> {
-        // `drive` returns `None` only if the client has left.
-        let done = self.drive(WakeOn::Nothing, ready).await?;
+        // `while_relaying_or_hangup` returns `None` only if the client has left.
+        let done = self.while_relaying_or_hangup(WakeOn::Nothing, ready).await?;
         done.ok_or(RedisSessionEnd::ClientGone)
     }
 
     /// Like [`RedisShell::while_relaying`]. With [`WakeOn::Hangup`] it returns `None` if the client leaves.
-    pub(super) async fn drive<T>(
+    pub(super) async fn while_relaying_or_hangup<T>(
         &mut self,
         wake_on: WakeOn,
         ready: impl Future<Output = T>,

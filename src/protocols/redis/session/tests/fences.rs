@@ -81,7 +81,7 @@ impl Gate {
             .unwrap();
         Part {
             resource: index,
-            token: resource.held().map(|held| held.token.0.try_into().unwrap()),
+            token: resource.held_token().map(|held| held.token.0.try_into().unwrap()),
             raises: self.fences.borrow().marks[index].raises,
         }
     }
@@ -136,7 +136,7 @@ impl MachineContext for Gate {
     fn check_tokens(&self, resources: &[CommandResource]) -> Option<AdmissionError> {
         resources.iter().enumerate().find_map(|(index, resource)| {
             let highest = self.highest(&self.part(resource));
-            (resource.held()?.token < highest).then_some(AdmissionError::Stale { index, highest })
+            (resource.held_token()?.token < highest).then_some(AdmissionError::Stale { index, highest })
         })
     }
 

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::TransactionWriter;
 use crate::marks::ledger::LedgerError;
 use crate::marks::ledger::etcd::all::sequencer::SequencerError;
-use crate::marks::ledger::etcd::all::values::{ALIVE, GATE, RegistrationState, delete_below};
+use crate::marks::ledger::etcd::all::values::{ALIVE, GATE, RegistrationState, delete_with_prefix};
 use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::values::json;
 
@@ -45,7 +45,7 @@ impl TransactionWriter {
             TxnOp::put(keys.of_gate(GATE, me), json(&last), None),
             TxnOp::delete(keys.of_gate(ALIVE, me), None),
         ];
-        operations.extend(is_over.then(|| delete_below(keys.sessions_of(me))));
+        operations.extend(is_over.then(|| delete_with_prefix(keys.sessions_of(me))));
         let send_until_done = async {
             loop {
                 match self
@@ -65,11 +65,11 @@ impl TransactionWriter {
             }
         };
         let late = || LedgerError::Away("the stop could not be recorded in time".to_owned());
-        timeout(RESIGN_MAX, send_until_done)
+        timeout(RESIGN_TIMEOUT, send_until_done)
             .await
             .unwrap_or_else(|_| Err(late()))
     }
 }
 
 /// The longest time that a stop waits for an etcd that doesn't answer.
-const RESIGN_MAX: Duration = Duration::from_secs(5);
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -205,19 +205,19 @@ impl<F: MachineFlight> PendingReplies<F> {
         reply.kind = ReplyKind::Own(own_reply);
         // Dropping the old flight ends it, because it has not committed.
         reply.flight = F::unfenced();
-        self.move_requests(index + 1, |later| later - (range.end - range.start));
+        self.shift_request_offsets(index + 1, |later| later - (range.end - range.start));
         Some(range)
     }
 
     /// Adds an entry for a request of the gate that was put at these offsets, in front of all unsent ones.
     pub fn put_first(&mut self, range: Range<u64>) {
         let index = self.next_unsent_index().unwrap_or(self.queue.len());
-        self.move_requests(index, |later| later + (range.end - range.start));
+        self.shift_request_offsets(index, |later| later + (range.end - range.start));
         let reply = PendingReply::new(ReplyKind::Ignored, F::unfenced(), range);
         self.queue.insert(index, reply);
     }
 
-    fn move_requests(&mut self, from: usize, moved: impl Fn(u64) -> u64) {
+    fn shift_request_offsets(&mut self, from: usize, moved: impl Fn(u64) -> u64) {
         for later in self.queue.range_mut(from..) {
             if later.kind.is_from_server() {
                 later.range.start = moved(later.range.start);
@@ -247,7 +247,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Gives the first request that was not sent whole another flight.
-    pub fn renew_next(&mut self, mut flight: F) {
+    pub fn replace_next_flight(&mut self, mut flight: F) {
         if let Some(index) = self.next_unsent_index() {
             if self.queue[index].kind.is_blocking() {
                 flight.count_as_idle();
@@ -322,7 +322,7 @@ impl<F: MachineFlight> PendingReplies<F> {
     }
 
     /// Takes the first entry if it is a reply of the gate's own. The flag is false if `CLIENT REPLY` has muted it.
-    pub fn next_own(&mut self) -> Option<(Vec<u8>, bool)> {
+    pub fn pop_own_reply(&mut self) -> Option<(Vec<u8>, bool)> {
         let first = self.queue.front_mut()?;
         let ReplyKind::Own(own_reply) = &mut first.kind else {
             return None;

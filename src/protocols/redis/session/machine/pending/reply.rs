@@ -236,7 +236,7 @@ impl<F: MachineFlight> PendingReply<F> {
     #[inline]
     pub fn may_still_run(&self, frame: &ReplySummary) -> bool {
         let is_of_module = self.kind.blocked().is_none_or(|blocked| blocked.is_of_module);
-        frame.is_broken_off() && self.is_fenced_write() && is_of_module
+        frame.has_unblock_error() && self.is_fenced_write() && is_of_module
     }
 
     /// Whether the same command may be admitted again. `cut` is the reason why its flight was cancelled.

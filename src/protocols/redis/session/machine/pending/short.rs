@@ -85,7 +85,7 @@ fn plain_reply(bytes: &[u8]) -> Option<(usize, bool)> {
     match text {
         b"+QUEUED\r\n" => None,
         [b'-', error @ ..] => {
-            (!is_redirect(error) && !ReplySummary::breaks_off(error)).then_some((text.len(), false))
+            (!is_redirect(error) && !ReplySummary::is_unblock_error(error)).then_some((text.len(), false))
         }
         _ => Some((text.len(), true)),
     }

@@ -29,9 +29,9 @@ fn a_request_that_is_taken_back_moves_those_behind_it() {
     assert_eq!(queue.refuse_next(b"-no\r\n".to_vec()), Some(10..30));
     let places: Vec<_> = queue.unsent().map(|(_, range)| range).collect();
     assert_eq!(places, [10..25, 25..STILL_COMING]);
-    assert_eq!(queue.next_own(), None, "the first reply comes first");
+    assert_eq!(queue.pop_own_reply(), None, "the first reply comes first");
     assert!(queue.complete_first(&frame(b"+OK\r\n")).is_some());
-    assert_eq!(queue.next_own(), Some((b"-no\r\n".to_vec(), true)));
+    assert_eq!(queue.pop_own_reply(), Some((b"-no\r\n".to_vec(), true)));
 }
 
 #[test]
@@ -51,11 +51,11 @@ fn the_gates_own_answers_fill_the_row_until_they_are_given() {
     let mut queue = TestQueue::default();
     queue.push_own(vec![b'x'; OWN_BYTES_MAX], false);
     assert!(queue.is_full());
-    assert!(queue.next_own().is_some());
+    assert!(queue.pop_own_reply().is_some());
     assert!(!queue.is_full());
     queue.push_own(vec![b'x'; 5], true);
     assert!(
-        matches!(queue.next_own(), Some((_, false))),
+        matches!(queue.pop_own_reply(), Some((_, false))),
         "the client wants none"
     );
 }

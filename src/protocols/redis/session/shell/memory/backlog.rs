@@ -105,7 +105,7 @@ impl CommandBacklog {
         is_stalled: bool,
     ) -> io::Result<()> {
         let next = match intake {
-            _ if self.is_evicted() => self.await_reader(stream, is_stalled),
+            _ if self.is_evicted() => self.await_evicted_client(stream, is_stalled),
             BacklogIntake::Nothing => Ok(BacklogWait::Nothing),
             BacklogIntake::Keep { limit } => self.fill(stream, Some(limit)),
             BacklogIntake::Discard => self.fill(stream, None),
@@ -168,7 +168,7 @@ impl CommandBacklog {
             let read = match limit {
                 None => stream.try_read(&mut ByteBuf::default(), usize::MAX),
                 Some(limit) if self.make_room(limit) => self.read(stream),
-                Some(_) => return Ok(self.claim_room(now)),
+                Some(_) => return Ok(self.evict_for_room(now)),
             };
             match read {
                 // The session sees this end of the stream again, after it has emptied the backlog.
@@ -182,7 +182,7 @@ impl CommandBacklog {
     }
 
     /// An evicted client gets some time to end its pipeline, and to read its errors.
-    fn await_reader(&mut self, stream: &NetStream, is_stalled: bool) -> io::Result<BacklogWait> {
+    fn await_evicted_client(&mut self, stream: &NetStream, is_stalled: bool) -> io::Result<BacklogWait> {
         let now = self.record_progress(stream);
         if !is_stalled || !matches!(self.next, BacklogWait::Refusal(_)) {
             self.silent_since = now;
@@ -232,7 +232,7 @@ impl CommandBacklog {
 
     /// Frees budget by evicting connections that stall in a large command, or else the one with the largest backlog.
     /// This connection itself is evicted only after its client has read nothing for [`SILENCE_MAX`].
-    fn claim_room(&self, now: Instant) -> BacklogWait {
+    fn evict_for_room(&self, now: Instant) -> BacklogWait {
         let own = self.borrower.as_ref().expect("the caller has tried to borrow");
         match own.largest_other() {
             _ if MemoryBorrower::evict_stalled() => {}

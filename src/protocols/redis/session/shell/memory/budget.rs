@@ -26,7 +26,7 @@ pub(crate) struct MemoryBorrower {
 }
 
 // The counts guard no other memory, so they need no ordering.
-static LENT: AtomicUsize = AtomicUsize::new(0);
+static BORROWED_BYTES: AtomicUsize = AtomicUsize::new(0);
 static BORROWERS: Mutex<Vec<Weak<MemoryBorrower>>> = Mutex::new(Vec::new());
 
 /// If others need the memory, a stalled client keeps its reservation for this long.
@@ -36,7 +36,8 @@ impl MemoryLoan {
     /// `None` if all loans together would then be above `limit`.
     pub(super) fn take(bytes: usize, limit: usize) -> Option<MemoryLoan> {
         let add = |lent: usize| Some(lent + bytes).filter(|lent| *lent <= limit);
-        LENT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+        BORROWED_BYTES
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()
             .map(|_| MemoryLoan(bytes))
     }
@@ -44,7 +45,7 @@ impl MemoryLoan {
 
 impl Drop for MemoryLoan {
     fn drop(&mut self) {
-        LENT.fetch_sub(self.0, Ordering::Relaxed);
+        BORROWED_BYTES.fetch_sub(self.0, Ordering::Relaxed);
     }
 }
 

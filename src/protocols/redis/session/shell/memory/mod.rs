@@ -100,7 +100,7 @@ impl RedisShell<'_> {
             self.machine.input.shrink();
             return self.machine.outbox.bytes.shrink();
         } else {
-            own.await_client(held);
+            own.record_waiting_for_client(held);
         }
         self.client.reservation = Some(own);
     }

@@ -45,7 +45,7 @@ impl MemoryReservation {
     }
 
     pub(super) fn covers(&self, held: usize) -> bool {
-        self.overdraft.is_some() || self.loans.len() >= steps(held)
+        self.overdraft.is_some() || self.loans.len() >= loans_needed(held)
     }
 
     /// False if the budget has too little room.
@@ -71,8 +71,8 @@ impl MemoryReservation {
     }
 
     /// Records that the session holds `held` bytes, and waits for its client.
-    pub(super) fn await_client(&mut self, held: usize) {
-        self.loans.truncate(steps(held));
+    pub(super) fn record_waiting_for_client(&mut self, held: usize) {
+        self.loans.truncate(loans_needed(held));
         if self
             .held_at_progress
             .is_none_or(|before| before.abs_diff(held) >= PROGRESS_BYTES)
@@ -90,6 +90,6 @@ impl MemoryReservation {
 }
 
 /// How many loans a session needs to hold this many bytes.
-fn steps(held: usize) -> usize {
+fn loans_needed(held: usize) -> usize {
     held.saturating_sub(OWN_BYTES).div_ceil(STEP_BYTES)
 }
