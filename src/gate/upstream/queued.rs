@@ -29,7 +29,7 @@ pub(crate) trait SendSocket {
     fn sent(&self) -> u64;
     /// See [`crate::net::NetStream::sealed`].
     fn sealed(&self) -> usize;
-    /// See [`crate::net::NetStream::exact_len`].
+    /// See [`crate::net::NetStream::limit_to_one_record`].
     fn exact_len(&self, len: usize) -> usize;
     /// Makes one system call.
     fn write(&mut self, bytes: &[u8], commits_leased_write: bool) -> io::Result<usize>;

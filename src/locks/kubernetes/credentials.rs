@@ -51,7 +51,7 @@ pub(super) enum CredentialsError {
         "the pod's service account can't be used: {error}; set automountServiceAccountToken: true, or add \
          ?kubeconfig=FILE to the URL"
     )]
-    ServiceAccount { error: ContextError },
+    ServiceAccount { error: KubeContextError },
     #[error("the kubeconfig has no current context; add ?context=NAME to the URL")]
     NoCurrentContext,
     #[error(
@@ -64,12 +64,12 @@ pub(super) enum CredentialsError {
     #[error("the kubeconfig has no context {name:?}; `kubectl config get-contexts` lists them")]
     UnknownContext { name: String },
     #[error("the kubeconfig's context {name:?} can't be used: {error}")]
-    InvalidContext { name: String, error: ContextError },
+    InvalidContext { name: String, error: KubeContextError },
 }
 
 /// Why a context of the kubeconfig, or the pod's service account, can't be used.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ContextError {
+pub(super) enum KubeContextError {
     #[error("it needs a cluster with a server such as https://HOST:6443")]
     NoServer,
     #[error(transparent)]
@@ -147,9 +147,9 @@ fn load_context(all: Kubeconfig, name: &str) -> Result<ContextConfig, Credential
     Ok(config)
 }
 
-fn load_service_account() -> Result<ContextConfig, ContextError> {
+fn load_service_account() -> Result<ContextConfig, KubeContextError> {
     let file = |name: &str| format!("/var/run/secrets/kubernetes.io/serviceaccount/{name}");
-    let set = |name: &'static str| variable(name).ok_or(ContextError::UnsetVariable(name));
+    let set = |name: &'static str| variable(name).ok_or(KubeContextError::UnsetVariable(name));
     let host = set("KUBERNETES_SERVICE_HOST")?;
     let port = set("KUBERNETES_SERVICE_PORT")?;
     let mut cluster = KubeconfigCluster::default();
@@ -160,7 +160,7 @@ fn load_service_account() -> Result<ContextConfig, ContextError> {
     };
     cluster.certificate_authority = file("ca.crt");
     user.token_file = file("token");
-    let namespace = std::fs::read_to_string(file("namespace")).map_err(ContextError::Namespace)?;
+    let namespace = std::fs::read_to_string(file("namespace")).map_err(KubeContextError::Namespace)?;
     ContextConfig::new(cluster, user, namespace)
 }
 
@@ -169,13 +169,13 @@ impl ContextConfig {
         cluster: KubeconfigCluster,
         user: KubeconfigUser,
         namespace: String,
-    ) -> Result<ContextConfig, ContextError> {
+    ) -> Result<ContextConfig, KubeContextError> {
         let server: Uri = cluster.server.parse().unwrap_or_default();
         let user = match server.scheme_str() {
             Some("https") => user,
             // Like kubectl, the client sends no credentials without TLS.
             Some("http") => KubeconfigUser::default(),
-            _ => return Err(ContextError::NoServer),
+            _ => return Err(KubeContextError::NoServer),
         };
         let data = &cluster.certificate_authority_data;
         let file = &cluster.certificate_authority;

@@ -165,7 +165,7 @@ impl RequestClaims {
         }
         let resources = self.resources.iter().enumerate();
         let conflicts = resources.filter_map(|(index, (_, terms))| {
-            Some(RuleObjection::claim_on(
+            Some(RuleObjection::to_claim(
                 terms.conflict()?,
                 (terms.rule, terms.mode),
                 terms.fence,

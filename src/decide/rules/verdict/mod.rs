@@ -330,7 +330,7 @@ impl RequestClaims {
             return;
         };
         let of_rule = (claim.rule.index, claim.rule.mode);
-        let objection = RuleObjection::claim_on(ObjectionKind::WrongLock, of_rule, claim.fence, index);
+        let objection = RuleObjection::to_claim(ObjectionKind::WrongLock, of_rule, claim.fence, index);
         self.add_objection(objection);
         let mut recorded = self.observers.iter().map(|observer| observer.objection);
         if (self.refusal == Some(objection) || recorded.any(|recorded| recorded == Some(objection)))
@@ -371,7 +371,7 @@ impl RequestClaims {
                 return;
             }
         };
-        self.add_objection(RuleObjection::claim_on(
+        self.add_objection(RuleObjection::to_claim(
             fault,
             (rule.index, rule.mode),
             claim.fence,

@@ -78,7 +78,7 @@ impl RuleObjection {
     }
 
     /// An objection of one fence of a rule to the claim with this index.
-    pub(super) fn claim_on(
+    pub(super) fn to_claim(
         fault: ObjectionKind,
         (rule, mode): (usize, RuleMode),
         fence: usize,
