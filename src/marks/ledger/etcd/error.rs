@@ -5,6 +5,7 @@
 use etcd_client::Error;
 
 use super::history::HistoryError;
+use super::open_error::EtcdOpenError;
 use crate::clients::etcd::{
     INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNAVAILABLE, code_of,
     error_chain, is_login_expired, with_causes,
@@ -55,6 +56,12 @@ pub(crate) enum EtcdError {
     /// The login has expired, or etcd's users have changed since. Log in again, and repeat the request.
     #[error("etcd does not know this login any more")]
     LoginExpired,
+}
+
+impl From<EtcdError> for EtcdOpenError {
+    fn from(failure: EtcdError) -> EtcdOpenError {
+        EtcdOpenError::Failed(failure.to_string())
+    }
 }
 
 impl EtcdError {

@@ -1,7 +1,5 @@
 //! Why a gate can't begin to use its marks in etcd, with a hint for the operator.
 
-use super::error::EtcdError;
-
 /// Why the ledger in etcd can't be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum EtcdOpenError {
@@ -37,12 +35,6 @@ pub enum EtcdOpenError {
     /// A thread could not be started, or etcd did not answer.
     #[error("{0}")]
     Failed(String),
-}
-
-impl From<EtcdError> for EtcdOpenError {
-    fn from(failure: EtcdError) -> EtcdOpenError {
-        EtcdOpenError::Failed(failure.to_string())
-    }
 }
 
 /// The hint in errors about unreadable marks. It describes the only safe way to recover.
