@@ -8,7 +8,7 @@
 # In fence.yaml, set `store.path` to /var/lib/fencegate/marks, so that the marks are in the volume, and the listener's
 # `bind` to "0.0.0.0:8080", so that clients outside the container can connect.
 
-FROM rust:1.95.0-slim-bookworm AS build
+FROM rust:1.100.1-slim-bookworm AS build
 WORKDIR /src
 # Cargo needs the benches and one test, because Cargo.toml names them. It builds none of them.
 COPY Cargo.toml Cargo.lock build.rs ./

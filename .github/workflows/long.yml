@@ -21,7 +21,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
@@ -43,7 +43,7 @@ jobs:
     timeout-minutes: 330
     # As in test.yml.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged
     strategy:
       fail-fast: false

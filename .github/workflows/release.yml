@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: 180
     # As in test.yml.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged
     env:
       GIT_CONFIG_COUNT: 1

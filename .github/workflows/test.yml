@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 60
     # The scripts of .ci install Debian's packages. The tests make namespaces, and need a first process that collects orphans.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged
     env:
       # The checkout belongs to another user than the container's.
@@ -42,7 +42,7 @@ jobs:
   audit:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
