@@ -206,7 +206,7 @@ class Fault:
                 await self._last("all members of etcd cut off from each other", "all members")
             await self._wait(4 * SETTLE_AFTER)
 
-    async def under_long_statements(self, step: "Step") -> None:
+    async def under_long_statements(self, step: Step) -> None:
         """Another fault, while a statement of this gate waits in each database. New holders come during it or later."""
         self.length = self.random.uniform(WRITTEN_OFF - 3, WRITTEN_OFF)
         delay = self.random.choice((self.random.uniform(0, self.length), *[self.length + 3 * SETTLE_AFTER] * 2))

@@ -52,7 +52,7 @@ class Pipelines:
                 if await _get_in(line, gates, reads=False):
                     await self._play(line)
 
-    async def _play(self, line: "PipelineLine") -> None:
+    async def _play(self, line: PipelineLine) -> None:
         random = self.random
         pipeline = line.prepare(random)
         seconds = random.uniform(0, SENDING_MAX)

@@ -8,14 +8,11 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from functools import partial, update_wrapper
 from random import Random
-from typing import TypeVar
 
 from faults import Fault, Step, log, wait
 from journal import Journal
 from process import Failure
 from world import World
-
-T = TypeVar("T")
 
 _GATES: list[Step] = [
     Fault.kill_gate,
@@ -117,7 +114,7 @@ def _with(method: Callable[..., Awaitable[None]], **arguments: object) -> Step:
     return update_wrapper(partial(method, **arguments), method)
 
 
-def shuffled(kinds: list[T], random: Random) -> Iterator[T]:
+def shuffled[T](kinds: list[T], random: Random) -> Iterator[T]:
     """Each kind comes once before any comes again."""
     while True:
         yield from random.sample(kinds, len(kinds))

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::backends::{installed, run};
+use crate::harness::backends::{python, run};
 use crate::harness::programs::has_from_conda;
 use crate::harness::skips::assert_passed_or_skipped;
 use crate::harness::{gate, pages};
@@ -14,7 +14,7 @@ fn stale_holder_writes_to_a_mongodb_replica_set_only_without_catch() {
     if !has_from_conda(&["clusters-mongodb/installed", "clusters-mongodb-python/installed"]) {
         return;
     }
-    installed("python3");
+    python();
     assert_passed_or_skipped(&run(Command::new(pages::at(".ci/clusters"))
         .arg("--short")
         .env("FENCEGATE_BIN", gate::program())

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::backends::{python, run};
+use crate::harness::backends::{python_with, run};
 use crate::harness::locks::Kubernetes;
 use crate::harness::skips::assert_passed_or_skipped;
 use crate::harness::{gate, pages};
@@ -13,7 +13,7 @@ fn the_chart_s_gates_are_updated_without_a_lost_mark() {
     if programs.iter().any(|name| Kubernetes::program(name).is_none()) {
         return;
     }
-    let printed = run(Command::new(python())
+    let printed = run(Command::new(python_with(&["yaml"]))
         .arg("-B")
         .arg(pages::at("tests/kubernetes/run.py"))
         .args((!gate::is_long_run()).then_some("--quick"))

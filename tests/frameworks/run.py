@@ -1,6 +1,6 @@
 """Sends each request of rows.py through a gate to real services. A service's own record says which orders it has written.
 
-    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/frameworks/run.py [SERVICE…]
+    FENCEGATE_BIN=target/debug/fencegate python3 -B tests/frameworks/run.py [SERVICE…]
 
 Each service appends a line such as `order/7` to the file `$WRITTEN` before it answers. Without names, all but `go` run.
 The exit code is 77 if a part is missing.

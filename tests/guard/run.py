@@ -1,6 +1,6 @@
 """Runs the scenes of the guard, and those of `verify` under `scope: transaction`, on one store.
 
-    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/guard/run.py postgres|mariadb|mysql|redis
+    FENCEGATE_BIN=target/debug/fencegate python3 -B tests/guard/run.py postgres|mariadb|mysql|redis
 
 If a program is missing, the exit code is 77.
 """

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
 use super::backends::run;
 use super::skips::{CANNOT_RUN, end_without, skip_without_conda};
@@ -46,13 +47,22 @@ pub fn with_clients(script: &str) -> &str {
     script
 }
 
-/// Debian's Python, or the one that `FENCEGATE_PYTHON` names.
+/// The project's Python, which is `python3` in `PATH`. The libraries that `.ci/setup` takes from PyPI need it.
 #[track_caller]
 pub fn python() -> String {
-    python_with(&[])
+    // A shim, as of pyenv, is slow and chooses by the working folder. So this asks once for the real program.
+    static PROGRAM: OnceLock<String> = OnceLock::new();
+    let mut python = Command::new(installed("python3"));
+    python.current_dir(env!("CARGO_MANIFEST_DIR"));
+    python.args(["-c", PRINT_PROGRAM_IF_NEW_ENOUGH, PYTHON_MIN]);
+    let program = PROGRAM.get_or_init(|| run(&mut python).assert_success().out.trim().into());
+    if program.is_empty() {
+        end_without(&format!("Python {PYTHON_MIN} or newer at the front of PATH"));
+    }
+    program.clone()
 }
 
-/// Like [`python`], for a script that imports these modules.
+/// Debian's Python, or the one that `FENCEGATE_PYTHON` names, for a script that imports these modules of Debian.
 #[track_caller]
 pub fn python_with(modules: &[&str]) -> String {
     let python = std::env::var("FENCEGATE_PYTHON").unwrap_or_else(|_| installed("/usr/bin/python3").into());
@@ -121,6 +131,14 @@ const CLIENTS: [&str; 10] = [
     "python3",
     "redis-cli",
 ];
+
+const PYTHON_MIN: &str = include_str!("../../.python-version").trim_ascii();
+
+const PRINT_PROGRAM_IF_NEW_ENOUGH: &str = "
+import sys
+if sys.version_info >= tuple(map(int, sys.argv[1].split('.'))):
+    print(sys.executable)
+";
 
 const PRINT_MISSING: &str = "
 import importlib.util, sys

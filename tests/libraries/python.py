@@ -1,12 +1,11 @@
 """Builds the wheel of clients/python, installs it, and tests it with real servers, a gate and the guard.
 
-    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/libraries/python.py [ARGUMENTS OF PYTEST]
+    FENCEGATE_BIN=target/debug/fencegate python3 -B tests/libraries/python.py [ARGUMENTS OF PYTEST]
 
 `--install` only downloads the packages. If something is missing, the exit code is 77. FENCEGATE_LONG=1 tests all
-drivers, and then tests again with the versions of older.txt, and Django with those of newer.txt.
+drivers, and then tests again with the versions of older.txt, and Django with its other drivers.
 """
 
-import importlib.util
 import os
 import shutil
 import signal
@@ -20,11 +19,8 @@ TESTS = ROOT / "tests/libraries/python"
 INSTALLED = Path(os.environ.get("POOLS_PROGRAMS") or Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "tmp")
 PACKAGES = INSTALLED.resolve() / "library-python"
 OLDER = INSTALLED.resolve() / "library-python-older"
-NEWER = INSTALLED.resolve() / "library-python-newer"
-# Django 6 needs a newer Python than Debian's.
-NEWER_PYTHON = INSTALLED.resolve() / "library-python-3.14/bin/python"
 IS_LONG = os.environ.get("FENCEGATE_LONG") == "1"
-LISTS = {PACKAGES: TESTS / "requirements.txt"} | ({OLDER: TESTS / "older.txt", NEWER: TESTS / "newer.txt"} if IS_LONG else {})
+LISTS = {PACKAGES: TESTS / "requirements.txt"} | ({OLDER: TESTS / "older.txt"} if IS_LONG else {})
 DJANGO_TESTS = sorted(TESTS.glob("test_django*.py"))
 SKIPPED = 77
 
@@ -42,27 +38,28 @@ def main():
         code = run_tests([library, PACKAGES])
         if IS_LONG:
             code = code or run_tests([library, OLDER, PACKAGES])
-            os.environ["DJANGO_DRIVER"] = "pymysql"
-            code = code or run_tests([library, NEWER, PACKAGES], [*DJANGO_TESTS, TESTS / "test_set_up.py"], NEWER_PYTHON)
-            os.environ["DJANGO_DRIVER"] = "psycopg2"
-            code = code or run_tests([library, PACKAGES], DJANGO_TESTS)
+            for driver in ("pymysql", "psycopg2"):
+                os.environ["DJANGO_DRIVER"] = driver
+                code = code or run_tests([library, PACKAGES], DJANGO_TESTS)
         return code
 
 
 def install():
-    if IS_LONG and not NEWER_PYTHON.exists():
-        create = ["micromamba", "create", "-q", "-y", "-p", NEWER_PYTHON.parents[1], "-c", "conda-forge"]
-        subprocess.run([*create, "python=3.14", "pip", "psycopg2"], stdin=subprocess.DEVNULL, check=True)
     for folder, wanted in LISTS.items():
         if not is_installed(folder):
             shutil.rmtree(folder, ignore_errors=True)
-            python = NEWER_PYTHON if folder == NEWER else sys.executable
-            pip_install(folder, "--no-deps", "--only-binary", ":all:", "-r", wanted, python=python)
-            shutil.copy(wanted, folder / "installed")
+            # mysqlclient has no wheel for Linux.
+            pip_install(folder, "--no-deps", "--only-binary", ":all:", "--no-binary", "mysqlclient", "-r", wanted)
+            (folder / "installed").write_text(stamp(folder))
 
 
 def is_installed(folder):
-    return (folder / "installed").exists() and (folder / "installed").read_text() == LISTS[folder].read_text()
+    return (folder / "installed").exists() and (folder / "installed").read_text() == stamp(folder)
+
+
+def stamp(folder):
+    """Compiled modules fit only one version of Python."""
+    return f"{sys.implementation.cache_tag}\n{LISTS[folder].read_text()}"
 
 
 def missing():
@@ -70,8 +67,7 @@ def missing():
     from programs import PROGRAMS
 
     names = [str(folder) for folder in LISTS if not is_installed(folder)]
-    names += [str(file) for file in [*PROGRAMS.values(), *[NEWER_PYTHON] * IS_LONG] if not file.exists()]
-    return names + [name for name in ("boto3", "MySQLdb", "pip", "psycopg2", "requests") if not importlib.util.find_spec(name)]
+    return names + [str(file) for file in PROGRAMS.values() if not file.exists()]
 
 
 def install_wheel(folder):
@@ -82,13 +78,13 @@ def install_wheel(folder):
     return folder / "library"
 
 
-def pip_install(folder, *arguments, python=sys.executable):
-    command = [python, "-m", "pip", "install", "-q", "--disable-pip-version-check", "--target", folder, *arguments]
+def pip_install(folder, *arguments):
+    command = [sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check", "--target", folder, *arguments]
     subprocess.run(command, env=os.environ | {"PIP_ROOT_USER_ACTION": "ignore"}, stdin=subprocess.DEVNULL, check=True)
 
 
-def run_tests(folders, files=(TESTS,), python=sys.executable):
-    command = [python, "-B", "-m", "pytest", "-q", "--tb=short", "--disable-plugin-autoload", "-p", "no:cacheprovider"]
+def run_tests(folders, files=(TESTS,)):
+    command = [sys.executable, "-B", "-m", "pytest", "-q", "--tb=short", "--disable-plugin-autoload", "-p", "no:cacheprovider"]
     with subprocess.Popen([*command, *files, *sys.argv[1:]], env=with_path([*folders, ROOT / "tests/pools"])) as tests:
         # The tests must get the time to end their servers.
         signal.signal(signal.SIGTERM, lambda *_: tests.terminate())

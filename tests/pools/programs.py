@@ -1,6 +1,5 @@
 """Finds the programs and libraries that `.ci/setup` has installed."""
 
-import importlib.util
 import os
 import shutil
 from pathlib import Path
@@ -30,5 +29,4 @@ JAVA = ["java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:
 def missing():
     files = [*PROGRAMS.values(), *JARS, PYTHON_PACKAGES / "installed", NODE_MODULES.with_name("installed")]
     names = [str(file) for file in files if not file.exists()]
-    names += [name for name in ("java", "javac", "node") if not shutil.which(name)]
-    return names + [name for name in ("kazoo", "MySQLdb", "psycopg2") if not importlib.util.find_spec(name)]
+    return names + [name for name in ("java", "javac", "node") if not shutil.which(name)]

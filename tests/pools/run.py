@@ -1,6 +1,6 @@
 """Runs the recipes of examples/recipes with their real libraries and servers, and a bank on each store.
 
-    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/pools/run.py [NAME…]
+    FENCEGATE_BIN=target/debug/fencegate python3 -B tests/pools/run.py [NAME…]
 
 A name is that of a check or a store. The name `drivers` runs further drivers, which it installs with Go, Maven, npm and pip.
 The name `go` runs examples/go, and `restarts` restarts Redis and the gate under the workers of queues.

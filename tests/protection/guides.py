@@ -14,7 +14,7 @@ import sys
 import textwrap
 
 from guide import ROOT, Guide
-from hosts import GATE, JOB1, STORE, attempt, main, sh, start, until
+from hosts import GATE, JOB1, STORE, attempt, main, sh, start, until, use_project_python
 from init import PASSWORD, Steps
 from lock_guide import only_the_lock
 from servers import ACCESS, PSQL, start_minio, start_postgres
@@ -77,6 +77,7 @@ def pools():
     until(STORE, "redis-cli ping")
     orders = "CREATE TABLE orders (id serial, paid int); INSERT INTO orders VALUES (7, 0); ALTER TABLE orders OWNER TO app"
     sh(STORE, f"{PSQL} shop", f"CREATE USER app PASSWORD 'secret'; ALTER DATABASE shop OWNER TO app; {orders}")
+    use_project_python()
     os.environ.update(PYTHONPATH=f"{sys.argv[2]}/pools-python")
 
     guide = Guide("docs/pools.md")
@@ -128,6 +129,7 @@ def election():
 
 def own_api():
     guide = Guide("docs/own-api.md")
+    use_project_python()
     shutil.copy(ROOT / "examples/api/shop.py", DATA / "gate")
     assert all("-c FILE" in sh(GATE, f"! fencegate {words} 2>&1") for words in ["serve", "check", "explain GET /", "lock-down"])
     guide.save(GATE, "fence.yaml")
@@ -198,6 +200,7 @@ def lock_down():
 
 def going_live():
     guide = Guide("docs/going-live.md")
+    use_project_python()
     shutil.copy(ROOT / "examples/api/shop.py", DATA / "gate")
     guide.save(GATE, "fence.yaml", "work.sh")
     (DATA / "gate/rules.yaml").write_text(textwrap.indent(guide.text("# rules.yaml"), "    "))

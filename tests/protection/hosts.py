@@ -18,6 +18,7 @@ from setting import DATA, LOGS, PATIENCE
 
 NETWORK = Network()
 STORE, GATE, JOB1, JOB2 = map(NETWORK.add, ["store", "gate", "job1", "job2"])
+OWN_PROGRAMS = DATA / ".cargo/bin"
 AS_SERVER = " ".join(sandbox.NOT_AS_ROOT)
 
 
@@ -47,13 +48,17 @@ def start(host, command):
         return subprocess.Popen(words, cwd=DATA / host.name, stdout=log, stderr=log, start_new_session=True)
 
 
+def use_project_python():
+    """For the files of examples/. Otherwise `python3` is Debian's, which has the clients of the stores."""
+    (OWN_PROGRAMS / "python3").symlink_to(sys.executable)
+
+
 def furnish(programs, fencegate):
     sandbox.furnish()
     (LOGS / "all").touch()
-    own = DATA / ".cargo/bin"
-    own.mkdir(parents=True)
-    (own / "fencegate").symlink_to(Path(fencegate).resolve())
-    path = [own, POSTGRES_PROGRAMS, "/usr/bin:/usr/sbin", *Path(programs).glob("minio-*/bin")]
+    OWN_PROGRAMS.mkdir(parents=True)
+    (OWN_PROGRAMS / "fencegate").symlink_to(Path(fencegate).resolve())
+    path = [OWN_PROGRAMS, POSTGRES_PROGRAMS, "/usr/bin:/usr/sbin", *Path(programs).glob("minio-*/bin")]
     os.environ.clear()
     os.environ.update(PATH=":".join(map(str, path)), HOME=str(DATA))
     asyncio.run(NETWORK.build())

@@ -33,7 +33,7 @@ use serde_json::Value;
 
 use crate::harness::backends::{ACCESS_KEY, ProgramOutput, SECRET_KEY, installed, program, python_with, run};
 use crate::harness::locks::PASSWORD;
-use crate::harness::programs::{has_from_conda, with_clients};
+use crate::harness::programs::{has_from_conda, python, with_clients};
 use crate::harness::skips::assert_passed_or_skipped;
 use crate::harness::{gate, pages, redis};
 
@@ -141,8 +141,8 @@ fn on_several_hosts(script: &str, scene: &str) {
     for program in OF_SCENES {
         installed(program);
     }
-    let python = python_with(&["boto3", "psycopg", "psycopg2", "pymysql", "redis"]);
-    let output = run(Command::new(python)
+    python_with(&["boto3", "psycopg", "psycopg2", "pymysql", "redis"]);
+    let output = run(Command::new(python())
         .arg("-B")
         .arg(pages::at("tests/protection").join(script))
         .args([scene, env!("CARGO_TARGET_TMPDIR")])

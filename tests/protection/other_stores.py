@@ -44,8 +44,10 @@ def last_line(verify, code):
     return done.stdout.splitlines()[-1]
 
 
-def python(script, modules=""):
-    return f"PYTHONPATH={modules} {sys.executable} -B -c {shlex.quote(script)}"
+def python(script, modules=None):
+    """Without modules from PyPI, the script gets Debian's."""
+    program = f"PYTHONPATH={modules} {sys.executable}" if modules else "/usr/bin/python3"
+    return f"{program} -B -c {shlex.quote(script)}"
 
 
 def git():

@@ -90,14 +90,14 @@ def maven(folder, goal):
 
 
 def build_django(variant, folder):
-    """pip builds the library's wheel, and installs that. mysqlclient is Debian's."""
+    """pip builds the library's wheel, and installs that."""
     if variant == "fenced":
         copy(LIBRARIES["django"], folder / "library")
         replace(folder / "requirements.txt", "../../clients/python", str(folder / "library"))
         replace(folder / "shop/settings.py", "shop.urls", "shop.trials")
         # The migrations of Django's own applications must pass the gate too.
         replace(folder / "shop/settings.py", '"shop",', '"shop", "django.contrib.auth", "django.contrib.contenttypes",')
-    lists = ["-r", folder / "requirements.txt", "-c", ROOT / "tests/pools/requirements.txt"]
+    lists = ["mysqlclient", "-r", folder / "requirements.txt", "-c", ROOT / "tests/pools/requirements.txt"]
     options = ["-q", "--disable-pip-version-check", "--target", folder / "packages", *lists]
     install.run(sys.executable, "-m", "pip", "install", *options, PIP_ROOT_USER_ACTION="ignore", PYTHONPATH="")
 

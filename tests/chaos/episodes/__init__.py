@@ -96,7 +96,7 @@ class Episodes:
 
     async def _work_at(self, store: Store) -> None:
         random, task = self._randoms[store], asyncio.current_task()
-        # In Python 3.11, `wait_for` can swallow a cancellation.
+        # An error in an episode's clean-up can swallow a cancellation.
         while task and not task.cancelling():
             await asyncio.sleep(0 if self.world.options.only_episodes else random.uniform(0, 4))
             # Other faults can spoil an episode.

@@ -108,7 +108,7 @@ async def _change_names(stage: Stage, first: Config, *later: Config) -> None:
         await holders.come_back()
 
 
-async def _begin(stage: Stage, config: Config, new_at_second: bool = False) -> "_Holders":
+async def _begin(stage: Stage, config: Config, new_at_second: bool = False) -> _Holders:
     """The old holder has written, and keeps its session. In a pool, the new holder's session can be as old."""
     first = await stage.start(config, stage.choose("gates", 1, 1, 1, 2))
     last = stage.gates[-1]

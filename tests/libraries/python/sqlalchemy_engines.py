@@ -19,7 +19,7 @@ class Order(Base):
     __tablename__ = "orders"
     id: Mapped[int] = mapped_column(primary_key=True)
     paid: Mapped[int]
-    payments: Mapped[list["Payment"]] = relationship(back_populates="order", order_by="Payment.id")
+    payments: Mapped[list[Payment]] = relationship(back_populates="order", order_by="Payment.id")
 
 
 class Payment(Base):
