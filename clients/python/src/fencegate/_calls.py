@@ -19,7 +19,7 @@ from ._wire import Tokens, allows_retry
 class Commit:
     """A commit that may write. It counts while it is in flight, because another thread of the call can fail then."""
 
-    calls: list["Call"]
+    calls: list[Call]
 
     def withdraw(self) -> None:
         """It is now certain that this commit writes nothing."""
@@ -33,7 +33,7 @@ class Call:
     """The work under a new lock. Its tokens never change, so a copied context can't get a later one."""
 
     tokens: Tokens
-    outer: "Call | None"
+    outer: Call | None
     """The call whose work has started this one. A second try of that call would run this one again."""
     set_up: SetUp
     failure: Failure | None = None
@@ -78,7 +78,7 @@ class Block:
     """One `with` block. A block that takes no new lock shares the call of its parent."""
 
     call: Call
-    parent: "Block | None"
+    parent: Block | None
     runner: ref[object]
     turns: dict[str, Lock]
     """A mutex for each name. Inner blocks share a token, so the gate can't keep them apart if they run at once."""

@@ -6,7 +6,7 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager
-from typing import Any, ParamSpec, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from . import _test_mode, _wire
 from ._calls import (
@@ -23,8 +23,6 @@ from ._locks import Locks
 from ._one_transaction import Database, OneTransaction
 from ._set_up import SetUp, note_use
 
-P = ParamSpec("P")
-T = TypeVar("T")
 Scope = Callable[[], AbstractContextManager[None]]
 _LEASE_SECONDS = 30
 
@@ -79,7 +77,7 @@ class Fences:
             )
         return hold
 
-    def carry(self, function: Callable[P, T]) -> Callable[P, T]:
+    def carry[**P, T](self, function: Callable[P, T]) -> Callable[P, T]:
         """Binds a function to the present call's tokens, whenever and on whichever thread it runs."""
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError("a generator runs with the tokens of its reader. Carry the function that reads it")
@@ -159,7 +157,7 @@ def _database_of(using: object) -> Database:
     )
 
 
-def _carry_async(scope: Scope, function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+def _carry_async[**P, T](scope: Scope, function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
     @functools.wraps(function)
     async def carried(*args: P.args, **kwargs: P.kwargs) -> T:
         return await _await_within(scope, function(*args, **kwargs))
@@ -167,7 +165,7 @@ def _carry_async(scope: Scope, function: Callable[P, Awaitable[T]]) -> Callable[
     return carried
 
 
-async def _await_within(scope: Scope, work: Awaitable[T]) -> T:
+async def _await_within[T](scope: Scope, work: Awaitable[T]) -> T:
     with scope():
         return await work
 

@@ -11,12 +11,11 @@ from contextlib import (
     asynccontextmanager,
     contextmanager,
 )
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ._calls import within
 from ._errors import UsageError
 
-T = TypeVar("T")
 log = logging.getLogger("fencegate")
 
 
@@ -68,7 +67,7 @@ def releasing(name: str) -> Iterator[None]:
         log.warning("the lock %r was not released. It ends with its lease", name, exc_info=True)
 
 
-async def finish(step: Awaitable[T]) -> T:
+async def finish[T](step: Awaitable[T]) -> T:
     """Lets a step end in spite of a cancellation. After a short time, the step goes on in the background."""
     task = asyncio.ensure_future(step)
     _steps.add(task)

@@ -76,11 +76,11 @@ def _bulk_update(update: Method, rows: Any, objs: Iterable[Model], fields: Colle
 
 
 def _iterator(iterator: Method, /, *args: Any, **kwargs: Any) -> Iterator[Any]:
-    rows: Generator[Any, None, None] = iterator(*args, **kwargs)
+    rows: Generator[Any] = iterator(*args, **kwargs)
     return _rows(rows) if follows_origins() else rows
 
 
-def _rows(rows: Generator[Any, None, None]) -> Iterator[Any]:
+def _rows(rows: Generator[Any]) -> Iterator[Any]:
     """The query runs at the first row. Later instances are as old as that query, also under a new lock."""
     first = current_call()
     with closing(rows):
@@ -92,12 +92,12 @@ def _rows(rows: Generator[Any, None, None]) -> Iterator[Any]:
             yield row
 
 
-def _iterator_async(iterator: Method, /, *args: Any, **kwargs: Any) -> AsyncGenerator[Any, None]:
-    rows: AsyncGenerator[Any, None] = iterator(*args, **kwargs)
+def _iterator_async(iterator: Method, /, *args: Any, **kwargs: Any) -> AsyncGenerator[Any]:
+    rows: AsyncGenerator[Any] = iterator(*args, **kwargs)
     return _rows_async(rows) if follows_origins() else rows
 
 
-async def _rows_async(rows: AsyncGenerator[Any, None]) -> AsyncGenerator[Any, None]:
+async def _rows_async(rows: AsyncGenerator[Any]) -> AsyncGenerator[Any]:
     first = current_call()
     async with aclosing(rows):
         while True:

@@ -15,7 +15,7 @@ __all__ = ["attach"]
 require_version("SQLAlchemy", sqlalchemy.__version__, (2, 0))
 
 
-def attach(engine: "Engine | AsyncEngine") -> None:
+def attach(engine: "Engine | AsyncEngine") -> None:  # noqa: UP037 (without quotes, `inspect.signature` would fail)
     """Makes the engine's connections and sessions send the tokens under a lock. Call it before you use the engine."""
     # These modules need a version that has passed the check.
     from . import _connections, _store

@@ -2,15 +2,12 @@
 
 import asyncio
 from contextvars import ContextVar
-from typing import Generic, TypeVar
 from weakref import WeakKeyDictionary, WeakSet, ref
 
 from .._calls import current_runner
 
-T = TypeVar("T")
 
-
-class LastUsers(Generic[T]):
+class LastUsers[T]:
     def __init__(self) -> None:
         self._current: ContextVar[_User[T] | None] = ContextVar("fencegate.user", default=None)
         self._last: WeakKeyDictionary[T, _User[T]] = WeakKeyDictionary()
@@ -23,11 +20,11 @@ class LastUsers(Generic[T]):
                 each.items.add(item)
 
     def own(self) -> list[T]:
-        """An item returns from a finished task to its creators, because `wait_for` can run a statement as a task."""
+        """An item returns from a finished task to its creators, because `gather` can run a statement as a task."""
         user = self._user()
         return [item for item in user.items if self._last[item] is user or self._last[item].has_finished()]
 
-    def _user(self) -> "_User[T]":
+    def _user(self) -> _User[T]:
         runner = current_runner()
         user = self._current.get()
         if user is None or user.runner() is not runner:
@@ -36,14 +33,14 @@ class LastUsers(Generic[T]):
         return user
 
 
-class _User(Generic[T]):
+class _User[T]:
     """A task or thread together with its context.
 
     The context alone is not enough, because a new task copies it. Nor is the thread, because a server's thread pool
     runs the steps of many requests in turn.
     """
 
-    def __init__(self, runner: object, creator: "_User[T] | None") -> None:
+    def __init__(self, runner: object, creator: _User[T] | None) -> None:
         self.runner = ref(runner)
         self.loop = runner.get_loop() if isinstance(runner, asyncio.Task) else None
         self.items: WeakSet[T] = WeakSet()
