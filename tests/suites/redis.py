@@ -41,6 +41,8 @@ FIXED_PORT_TESTS = [
     "tests/test_asyncio/test_connection_pool.py::TestConnectionPool::test_multiple_connections",
     "tests/test_asyncio/test_connection_pool.py::TestConnectionPool::test_reuse_previously_released_connection",
 ]
+# The tests of redis-py need `fork`, which is not Python's default.
+RUN_PYTEST = "import multiprocessing, pytest; multiprocessing.set_start_method('fork'); raise SystemExit(pytest.main())"
 PYTEST_INI = """[pytest]
 asyncio_mode = auto
 timeout = 60
@@ -269,7 +271,7 @@ def python_suite(protocol):
         delaying.write_text(delaying.read_text().replace("5380", str(free_port())))
         (folder / "pytest.ini").write_text(PYTEST_INI)
         url = f"redis://127.0.0.1:{port}/0"
-        command = [args.work / "venv/bin/python", "-m", "pytest", "-c", folder / "pytest.ini", "--rootdir", tree]
+        command = [args.work / "venv/bin/python", "-c", RUN_PYTEST, "-c", folder / "pytest.ini", "--rootdir", tree]
         command += ["-p", "no:cacheprovider", "-q", "--tb=native", f"--protocol={protocol}", f"--redis-url={url}"]
         command += ["-m", "not onlycluster and not redismod and not ssl", f"--junit-xml={folder}/results.xml"]
         command += ["-o", "junit_family=xunit1"]
