@@ -26,28 +26,28 @@
 #include <unistd.h>
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static char used;
+static bool used;
 
 /* The content of each file at its last successful fsync (bytes), and the copy that K saved (kept). */
 static struct durable { ino_t inode; size_t len, kept_len; char *bytes, *kept; } files[64];
 
-static int is_in_folder(int fd) {
+static bool is_in_folder(int fd) {
     char link[64], path[4096];
     const char *folder = getenv("FENCEGATE_FOLDER");
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t len = readlink(link, path, sizeof path - 1);
-    if (len < 0 || !folder) return 0;
+    if (len < 0 || !folder) return false;
     path[len] = 0;
     return !strncmp(path, folder, strlen(folder));
 }
 
 static char fault_text[64];
 
-static char read_fault(void) {
+static char read_fault() {
     char byte = 0;
     int fd = syscall(SYS_open, getenv("FENCEGATE_SHIM"), O_RDONLY | O_CLOEXEC);
     if (fd >= 0) {
-        char text[64] = {0};
+        char text[64] = {};
         if (syscall(SYS_read, fd, text, sizeof text - 1) > 0) byte = text[0];
         if (byte == 'P') memcpy(fault_text, text, sizeof text);
         syscall(SYS_close, fd);
@@ -57,9 +57,9 @@ static char read_fault(void) {
 
 static struct durable *find_file(int fd, size_t *len) {
     struct stat st;
-    if (fstat(fd, &st) || !S_ISREG(st.st_mode)) return 0;
+    if (fstat(fd, &st) || !S_ISREG(st.st_mode)) return nullptr;
     /* Such a file can't be copied. Its fsync can fail, but it loses nothing. */
-    if ((fcntl(fd, F_GETFL) & O_ACCMODE) == O_WRONLY) return 0;
+    if ((fcntl(fd, F_GETFL) & O_ACCMODE) == O_WRONLY) return nullptr;
     *len = st.st_size;
     for (int i = 0; i < 64; i++) {
         if (!files[i].inode) files[i].inode = st.st_ino;
@@ -94,7 +94,7 @@ static void restore_kept(int fd) {
     if (syscall(SYS_pwrite64, fd, file->kept, file->kept_len, 0) != (long)file->kept_len) abort();
 }
 
-static void lose_writes(int fd, int durable_too) {
+static void lose_writes(int fd, bool durable_too) {
     size_t len;
     struct durable *file = find_file(fd, &len);
     if (!file || !file->bytes) return;
@@ -104,7 +104,7 @@ static void lose_writes(int fd, int durable_too) {
 }
 
 /* The power fails while the disk has written only some of the pages. */
-static void cut_power(int fd, unsigned long seed) {
+[[noreturn]] static void cut_power(int fd, unsigned long seed) {
     size_t len;
     struct durable *file = find_file(fd, &len);
     if (file) {
@@ -121,7 +121,7 @@ static void cut_power(int fd, unsigned long seed) {
     for (;;) pause();
 }
 
-static void rename_folder(void) {
+static void rename_folder() {
     char away[4096];
     const char *folder = getenv("FENCEGATE_FOLDER");
     snprintf(away, sizeof away, "%s.away", folder);
@@ -134,13 +134,13 @@ static int sync_call(long number, int fd) {
     if (!is_in_folder(fd)) return syscall(number, fd);
     pthread_mutex_lock(&lock);
     char what = read_fault();
-    int once = what == 's' || what == 'R' || what == 'O' || what == 'M';
-    int now = what == 'S' || what == 'L' || (once && !used);
-    int fails = now && what != 'M';
+    bool once = what == 's' || what == 'R' || what == 'O' || what == 'M';
+    bool now = what == 'S' || what == 'L' || (once && !used);
+    bool fails = now && what != 'M';
     used = once && (used || now);
     int result = -1;
     unsigned long seed = 0, skip = 0;
-    int counts = what == 'P' && sscanf(fault_text, "P %lu %lu", &seed, &skip) == 2;
+    bool counts = what == 'P' && sscanf(fault_text, "P %lu %lu", &seed, &skip) == 2;
     if (counts && synced++ >= skip) cut_power(fd, seed);
     if (what != 'P') synced = 0;
     if (!fails) {
@@ -171,7 +171,7 @@ ssize_t pwrite(int fd, const void *bytes, size_t len, off_t at) { return pwrite6
 
 int ftruncate64(int fd, off64_t len) {
     struct stat st;
-    int is_full = is_in_folder(fd) && read_fault() == 'F';
+    bool is_full = is_in_folder(fd) && read_fault() == 'F';
     if (is_full && !fstat(fd, &st) && len > st.st_size) { errno = ENOSPC; return -1; }
     return syscall(SYS_ftruncate, fd, len);
 }

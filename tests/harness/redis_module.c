@@ -57,7 +57,7 @@ static int set_all(void *context, void **words, int count) {
 static int set_target(void *context, void **words, int count) {
     int target = 1;
     for (int at = 2; at + 1 < count; at += 2)
-        if (!strcasecmp(StringPtrLen(words[at], NULL), "TO")) target = at + 1;
+        if (!strcasecmp(StringPtrLen(words[at], nullptr), "TO")) target = at + 1;
     return set(context, words + target, count > 1);
 }
 
@@ -68,7 +68,7 @@ static int describe(void *context, const char *name, struct key_spec *key_specs)
 }
 
 int RedisModule_OnLoad(void *context) {
-    int (*find)(const char *, void *) = *(void **)context;
+    int (*find)(const char *, void *) = *(typeof(find) *)context;
 #define FIND(name) if (find("RedisModule_" #name, &name)) return 1
     FIND(SetModuleAttribs); FIND(CreateCommand); FIND(GetCommand); FIND(SetCommandInfo); FIND(IsKeysPositionRequest);
     FIND(KeyAtPos); FIND(Call); FIND(FreeCallReply); FIND(StringPtrLen); FIND(ReplyWithSimpleString);
@@ -78,8 +78,8 @@ int RedisModule_OnLoad(void *context) {
     return CreateCommand(context, "test.plain", set_first, "write", 1, 1, 1)
         || CreateCommand(context, "test.unflagged", set_first, "", 1, 1, 1)
         || CreateCommand(context, "test.understated", set_first, "write", 1, 1, 1)
-        || describe(context, "test.understated", (struct key_spec[]){source, {0}})
+        || describe(context, "test.understated", (struct key_spec[]){source, {}})
         || CreateCommand(context, "test.moving", set_all, "write getkeys-api", 1, 1, 1)
         || CreateCommand(context, "test.keyword", set_target, "write", 1, 1, 1)
-        || describe(context, "test.keyword", (struct key_spec[]){source, target, {0}});
+        || describe(context, "test.keyword", (struct key_spec[]){source, target, {}});
 }

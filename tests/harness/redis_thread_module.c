@@ -25,7 +25,7 @@ struct job { void *client, *context; char *key; };
 
 static void *work(void *argument) {
     struct job *job = argument;
-    for (long long is_done = 0; !is_done; usleep(5000)) {
+    for (bool is_done = false; !is_done; usleep(5000)) {
         ThreadSafeContextLock(job->context);
         void *go = Call(job->context, "EXISTS", "c", "go");
         is_done = CallReplyInteger(go);
@@ -34,15 +34,15 @@ static void *work(void *argument) {
             FreeCallReply(Call(job->context, "SET", "cc", job->key, "late"));
             FreeThreadSafeContext(job->context);
         }
-        ThreadSafeContextUnlock(NULL);
+        ThreadSafeContextUnlock(nullptr);
     }
-    UnblockClient(job->client, NULL);
+    UnblockClient(job->client, nullptr);
     free(job->key);
     free(job);
-    return NULL;
+    return nullptr;
 }
 
-static int reply(void *context, void **words, int count) {
+static int reply(void *context, void **, int) {
     return ReplyWithSimpleString(context, "OK");
 }
 
@@ -51,14 +51,14 @@ static int begin(void *context, void **words, int count) {
     pthread_t thread;
     FreeCallReply(Call(context, "INCR", "c", "begun"));
     /* CLIENT UNBLOCK needs the second callback. */
-    job->client = BlockClient(context, reply, reply, NULL, 0);
+    job->client = BlockClient(context, reply, reply, nullptr, 0);
     job->context = GetThreadSafeContext(job->client);
-    job->key = strdup(StringPtrLen(words[count - 1], NULL));
-    return pthread_create(&thread, NULL, work, job) || pthread_detach(thread);
+    job->key = strdup(StringPtrLen(words[count - 1], nullptr));
+    return pthread_create(&thread, nullptr, work, job) || pthread_detach(thread);
 }
 
 int RedisModule_OnLoad(void *context) {
-    int (*find)(const char *, void *) = *(void **)context;
+    int (*find)(const char *, void *) = *(typeof(find) *)context;
 #define FIND(name) if (find("RedisModule_" #name, &name)) return 1
     FIND(SetModuleAttribs); FIND(CreateCommand); FIND(Call); FIND(CallReplyInteger); FIND(FreeCallReply);
     FIND(StringPtrLen); FIND(ReplyWithSimpleString); FIND(BlockClient); FIND(UnblockClient); FIND(GetThreadSafeContext);
