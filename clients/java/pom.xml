@@ -12,11 +12,11 @@
   </licenses>
 
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <boot.version>3.5.16</boot.version>
-    <redisson.version>3.52.0</redisson.version>
-    <shedlock.version>6.10.0</shedlock.version>
+    <boot.version>4.2.1</boot.version>
+    <redisson.version>4.9.0</redisson.version>
+    <shedlock.version>7.12.0</shedlock.version>
   </properties>
 
   <dependencyManagement>
@@ -192,12 +192,27 @@
     </resources>
     <plugins>
       <plugin>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <executions>
+          <execution>
+            <goals><goal>enforce</goal></goals>
+            <configuration>
+              <rules>
+                <requireJavaVersion><version>25</version></requireJavaVersion>
+                <requireMavenVersion><version>3.10</version></requireMavenVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
         <artifactId>maven-resources-plugin</artifactId>
-        <version>3.3.1</version>
+        <version>3.5.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.14.1</version>
+        <version>3.16.0</version>
         <configuration>
           <proc>none</proc>
           <parameters>true</parameters>
@@ -205,11 +220,11 @@
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.5.4</version>
+        <version>3.7.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
-        <version>3.4.2</version>
+        <version>3.5.1</version>
         <configuration>
           <archive>
             <manifestEntries>
@@ -220,7 +235,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-install-plugin</artifactId>
-        <version>3.1.4</version>
+        <version>3.2.0</version>
       </plugin>
     </plugins>
   </build>
@@ -248,6 +263,13 @@
           <plugin>
             <artifactId>maven-checkstyle-plugin</artifactId>
             <version>3.6.0</version>
+            <dependencies>
+              <dependency>
+                <groupId>com.puppycrawl.tools</groupId>
+                <artifactId>checkstyle</artifactId>
+                <version>14.6.0</version>
+              </dependency>
+            </dependencies>
             <configuration>
               <configLocation>checkstyle.xml</configLocation>
               <includeResources>false</includeResources>
@@ -267,7 +289,7 @@
           <plugin>
             <!-- Older versions, which some tests load in place of the present ones. -->
             <artifactId>maven-dependency-plugin</artifactId>
-            <version>3.8.1</version>
+            <version>3.11.0</version>
             <configuration>
               <artifactItems>
                 <item><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>3.10.7</version></item>
@@ -285,7 +307,7 @@
           </plugin>
           <plugin>
             <artifactId>maven-failsafe-plugin</artifactId>
-            <version>3.5.4</version>
+            <version>3.7.0</version>
             <configuration>
               <argLine>-Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1</argLine>
               <trimStackTrace>true</trimStackTrace>
@@ -302,18 +324,49 @@
         </plugins>
       </build>
     </profile>
-    <!-- Tests a finished jar with the next major versions. tests/libraries/java.py uses it in a copy that has only the tests. -->
+    <!-- Tests a finished jar with the previous major versions. tests/libraries/java.py uses it in a copy that has only the tests. -->
     <profile>
-      <id>newest</id>
+      <id>previous</id>
+      <activation>
+        <property><name>previous</name></property>
+      </activation>
       <properties>
-        <boot.version>4.2.0</boot.version>
-        <redisson.version>4.8.0</redisson.version>
-        <shedlock.version>7.12.0</shedlock.version>
+        <boot.version>3.5.16</boot.version>
+        <redisson.version>3.52.0</redisson.version>
+        <shedlock.version>6.10.0</shedlock.version>
         <checkstyle.skip>true</checkstyle.skip>
         <warnings>none,-removal</warnings>
       </properties>
+    </profile>
+    <profile>
+      <id>latest</id>
+      <activation>
+        <property><name>!previous</name></property>
+      </activation>
+      <!-- These releases are newer than Spring Boot's choice. -->
+      <dependencyManagement>
+        <dependencies>
+          <dependency>
+            <groupId>com.fasterxml.jackson</groupId>
+            <artifactId>jackson-bom</artifactId>
+            <version>2.23.1</version>
+            <type>pom</type>
+            <scope>import</scope>
+          </dependency>
+          <dependency><groupId>com.h2database</groupId><artifactId>h2</artifactId><version>2.6.260</version></dependency>
+          <dependency><groupId>io.lettuce</groupId><artifactId>lettuce-core</artifactId><version>7.9.0.RELEASE</version></dependency>
+          <dependency><groupId>org.mariadb.jdbc</groupId><artifactId>mariadb-java-client</artifactId><version>4.0.0</version></dependency>
+          <dependency><groupId>org.flywaydb</groupId><artifactId>flyway-core</artifactId><version>13.15.0</version></dependency>
+          <dependency><groupId>org.flywaydb</groupId><artifactId>flyway-database-postgresql</artifactId><version>13.15.0</version></dependency>
+        </dependencies>
+      </dependencyManagement>
       <dependencies>
         <!-- Spring Boot 4 has a module for each part of its auto-configuration. -->
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-jdbc</artifactId>
+          <optional>true</optional>
+        </dependency>
         <dependency>
           <groupId>org.springframework.boot</groupId>
           <artifactId>spring-boot-data-jpa-test</artifactId>

@@ -1,13 +1,13 @@
 """Lints the Java library, builds its jar, and tests the jar with real servers, a gate and the guard.
 
-    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/libraries/java.py [--newest] [MAVEN'S OPTION…]
-    /usr/bin/python3 -B tests/libraries/java.py --install
+    FENCEGATE_BIN=target/debug/fencegate python3 -B tests/libraries/java.py [--previous] [MAVEN'S OPTION…]
+    python3 -B tests/libraries/java.py --install
 
 `--install` downloads what Maven needs. If something is missing, the exit code is 77. FENCEGATE_LONG=1 tests
 more drivers and settings. An option such as -Dit.test=JdbcIT chooses tests.
 
-`--newest` tests the same jar with the versions of the profile `newest` in pom.xml. A run without any option compares
-the public items with those of the releases, and tests both sets of versions. The newest get all tests only with FENCEGATE_LONG=1.
+`--previous` tests the same jar with the versions of the profile `previous` in pom.xml. A run without any option compares
+the public items with those of the releases, and tests both sets of versions. The previous ones get all tests only with FENCEGATE_LONG=1.
 """
 
 import hashlib
@@ -28,15 +28,12 @@ LIBRARY = ROOT / "clients/java"
 INSTALLED = Path.home() / ".m2/repository/io/fencegate" / f"installed-{hashlib.sha256((LIBRARY / 'pom.xml').read_bytes()).hexdigest()}"
 SKIPPED = 77
 SECONDS_MAX = 1800
-# These take other paths through the library with Spring Boot 4.
-FEW_TESTS = "-Dit.test=RedisCacheIT,OptionalDependenciesIT"
-# Where Spring Boot 4 has the classes that the tests import. All names begin with `org.springframework.boot.`.
+# The first two take other paths through the library with Spring Boot 3. The third finds a call that only the latest versions have.
+FEW_TESTS = "-Dit.test=RedisCacheIT,OptionalDependenciesIT,LinkageIT"
+# Where Spring Boot 3 has the classes that the tests import. All names begin with `org.springframework.boot.`.
 MOVED = {
-    "test.autoconfigure.orm.jpa.DataJpaTest": "data.jpa.test.autoconfigure.DataJpaTest",
-    "test.autoconfigure.orm.jpa.TestEntityManager": "jpa.test.autoconfigure.TestEntityManager",
-    "test.autoconfigure.jdbc.": "jdbc.test.autoconfigure.",
-    "autoconfigure.jdbc.": "jdbc.autoconfigure.",
-    "autoconfigure.domain.": "persistence.autoconfigure.",
+    "data.jpa.test.autoconfigure.": "test.autoconfigure.orm.jpa.",
+    "jdbc.test.autoconfigure.": "test.autoconfigure.jdbc.",
 }
 
 
@@ -53,11 +50,11 @@ def main():
     from programs import IS_LONG
 
     options = sys.argv[1:]
-    if options[:1] == ["--newest"]:
-        return maven(LIBRARY, "--offline", "-Dmaven.test.skip") or test_newest(*options[1:])
+    if options[:1] == ["--previous"]:
+        return maven(LIBRARY, "--offline", "-Dmaven.test.skip") or test_previous(*options[1:])
     if options:
         return test(LIBRARY, *options)
-    return test(LIBRARY) or compare_with_releases() or test_newest(*([] if IS_LONG else [FEW_TESTS]))
+    return test(LIBRARY) or compare_with_releases() or test_previous(*([] if IS_LONG else [FEW_TESTS]))
 
 
 def compare_with_releases():
@@ -67,19 +64,19 @@ def compare_with_releases():
     return run("java_items_test.py") or run("java_items.py", built_jar())
 
 
-def test_newest(*options):
+def test_previous(*options):
     """Compiles the tests again, but takes the library's classes from the finished jar."""
     with tempfile.TemporaryDirectory(prefix="java-") as folder:
         project = empty_project(folder)
         shutil.copytree(LIBRARY / "src/test", project / "src/test")
         for file in project.rglob("*.java"):
             text = file.read_text()
-            for old, new in MOVED.items():
-                text = text.replace(f"org.springframework.boot.{old}", f"org.springframework.boot.{new}")
+            for latest, previous in MOVED.items():
+                text = text.replace(f"org.springframework.boot.{latest}", f"org.springframework.boot.{previous}")
             file.write_text(text)
         with zipfile.ZipFile(built_jar()) as jar:
             jar.extractall(project / "src/main/resources")
-        return test(project, "-Pnewest", *options)
+        return test(project, "-Dprevious", *options)
 
 
 def built_jar():
@@ -117,7 +114,7 @@ def install():
         tests = project / "src/test/java"
         tests.mkdir(parents=True)
         (tests / "EmptyIT.java").write_text("class EmptyIT {\n@org.junit.jupiter.api.Test\nvoid runs() {\n}\n}\n")
-        if code := maven(project, "--quiet") or maven(project, "--quiet", "-Pnewest"):
+        if code := maven(project, "--quiet") or maven(project, "--quiet", "-Dprevious"):
             return code
     INSTALLED.parent.mkdir(parents=True, exist_ok=True)
     INSTALLED.touch()

@@ -58,10 +58,12 @@ final class Claim {
 
     /** A mistake in the program, or classes that don't fit together. Lock clients wrap these in their own exceptions. */
     private static boolean isDefect(Throwable error) {
-        return error instanceof LinkageError || error instanceof ReflectiveOperationException || error instanceof ClassCastException
-            || error instanceof NullPointerException || error instanceof IndexOutOfBoundsException
-            || error instanceof UnsupportedOperationException
-            || error instanceof IllegalArgumentException && !(error instanceof UnresolvedAddressException);
+        return switch (error) {
+            case UnresolvedAddressException _ -> false;
+            case LinkageError _, ReflectiveOperationException _, ClassCastException _, NullPointerException _,
+                IndexOutOfBoundsException _, UnsupportedOperationException _, IllegalArgumentException _ -> true;
+            case null, default -> false;
+        };
     }
 
     private static Claim of(Locks.Held held) {

@@ -59,23 +59,19 @@ final class Contents {
     }
 
     private boolean matchParts(Object one, Object other) {
-        if (one instanceof Map<?, ?> map) {
-            return matchInAnyOrder(map.entrySet(), ((Map<?, ?>) other).entrySet(), this::match);
-        }
-        if (one instanceof Map.Entry<?, ?> entry && other instanceof Map.Entry<?, ?> second) {
-            return match(entry.getKey(), second.getKey()) && match(entry.getValue(), second.getValue());
-        }
-        if (one instanceof Set<?> set) {
-            return matchInAnyOrder(set, (Set<?>) other, this::match);
-        }
-        if (one instanceof Collection<?> list) {
-            return matchInOrder(list, (Collection<?>) other, this::match);
-        }
-        if (one instanceof Object[] array) {
-            return matchInOrder(Arrays.asList(array), Arrays.asList((Object[]) other), this::match);
-        }
-        boolean isOfPlatform = one.getClass().isArray() || one.getClass().getName().startsWith("java.");
-        return isOfPlatform ? Objects.deepEquals(one, other) : matchFields(one, other);
+        return switch (one) {
+            case Map<?, ?> map -> matchInAnyOrder(map.entrySet(), ((Map<?, ?>) other).entrySet(), this::match);
+            case Map.Entry<?, ?> entry when other instanceof Map.Entry<?, ?> second ->
+                match(entry.getKey(), second.getKey()) && match(entry.getValue(), second.getValue());
+            case Set<?> set -> matchInAnyOrder(set, (Set<?>) other, this::match);
+            case Collection<?> list -> matchInOrder(list, (Collection<?>) other, this::match);
+            case Object[] array -> matchInOrder(Arrays.asList(array), Arrays.asList((Object[]) other), this::match);
+            default -> isOfPlatform(one.getClass()) ? Objects.deepEquals(one, other) : matchFields(one, other);
+        };
+    }
+
+    private static boolean isOfPlatform(Class<?> type) {
+        return type.isArray() || type.getName().startsWith("java.");
     }
 
     private boolean matchFields(Object one, Object other) {

@@ -51,7 +51,7 @@ public final class HibernateHooks implements Integrator, SessionFactoryServiceCo
         events.getEventListenerGroup(EventType.PERSIST).prependListener(writes);
         events.getEventListenerGroup(EventType.POST_INSERT).prependListener(writes);
         events.getEventListenerGroup(EventType.REFRESH).prependListener(new Refreshes());
-        events.getEventListenerGroup(EventType.LOAD).prependListener((event, kind) -> {
+        events.getEventListenerGroup(EventType.LOAD).prependListener((event, _) -> {
             if (Scope.call() != null) {
                 OrmSession.of(event.getSession()).beforeFind(event.getEntityClassName(), event.getEntityId());
             }

@@ -42,6 +42,7 @@ final class OlderEntities {
     private final EntityUpdater updater;
     private boolean isUpdating;
 
+    @SuppressWarnings("removal") // Hibernate 6.6 has the action queue only here.
     OlderEntities(SessionImplementor session, EntityUpdater updater) {
         this.session = session;
         this.updater = updater;
@@ -124,9 +125,10 @@ final class OlderEntities {
     }
 
     /** Hibernate has a prepared plan only for one id. */
+    @SuppressWarnings("removal") // Hibernate 6.6 lacks their successors.
     private static List<?> load(Session reader, String entityName, List<Object> ids) {
         return ids.size() == 1
-            ? Collections.singletonList(reader.get(entityName, ids.get(0)))
+            ? Collections.singletonList(reader.get(entityName, ids.getFirst()))
             : reader.byMultipleIds(entityName).withBatchSize(BATCH_SIZE).multiLoad(ids);
     }
 

@@ -32,6 +32,7 @@ record OrmChanges(SessionImplementor session) {
         return type.isEqual(one, other) || Contents.areEqual(one, other) || haveSameCacheForm(type, one, other, factory);
     }
 
+    @SuppressWarnings("removal") // Hibernate 6.6 has the action queue only here.
     boolean exist() {
         return session.getActionQueue().hasAnyQueuedActions() || existExceptIn(Set.of());
     }

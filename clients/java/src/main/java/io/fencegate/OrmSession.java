@@ -211,6 +211,7 @@ final class OrmSession implements SessionEventListener {
     }
 
     /** The application may save an entity from before the lock whenever it likes. */
+    @SuppressWarnings("removal") // Hibernate 6.6 has the action queue only here.
     private boolean hasChangesOfNewEntities() {
         return session.getActionQueue().hasAnyQueuedActions() && !older.hadQueuedActions()
             || new OrmChanges(session).existExceptIn(older.all());

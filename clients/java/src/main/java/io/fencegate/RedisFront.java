@@ -58,7 +58,7 @@ final class RedisFront<B> extends Forwarder {
     static void requireSupportedVersion() {
         for (Class<?> commands : List.of(RedisAsyncCommandsImpl.class, RedisReactiveCommandsImpl.class)) {
             if (!ClassUtils.hasConstructor(commands, StatefulRedisConnection.class, RedisCodec.class)) {
-                throw new IllegalStateException("fencegate can't send tokens with this version of Lettuce. Use Lettuce 6.6 to 7.8.");
+                throw new IllegalStateException("fencegate can't send tokens with this version of Lettuce. Use Lettuce 6.6 to 7.9.");
             }
         }
     }

@@ -171,6 +171,7 @@ final class RedisTransaction extends Transaction implements RedisFront.Receiver 
         command.complete();
     }
 
+    @SuppressWarnings("deprecation") // Lettuce has deprecated `name`, which each enum has.
     private enum Keyword implements ProtocolKeyword {
         FENCE;
 

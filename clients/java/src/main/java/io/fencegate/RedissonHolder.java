@@ -52,7 +52,7 @@ record RedissonHolder(RedissonClient redisson, RLock lock, long thread) {
             RScript.class.getMethod(
                 "eval", String.class, RScript.Mode.class, String.class, RScript.ReturnType.class, List.class, Object[].class);
         } catch (ReflectiveOperationException | LinkageError error) {
-            throw new IllegalStateException("fencegate can't draw tokens with this version of Redisson. Use Redisson 3.13 to 4.8.", error);
+            throw new IllegalStateException("fencegate can't draw tokens with this version of Redisson. Use Redisson 3.13 to 4.9.", error);
         }
     }
 

@@ -41,6 +41,6 @@ public final class RedissonLocks implements Locks {
         if (!lock.tryLock(waitMax.toMillis(), leaseMs, TimeUnit.MILLISECONDS)) {
             throw new TimeoutException("It was still busy after " + waitMax.toMillis() + " ms.");
         }
-        return new RedissonHolder(redisson, lock, Thread.currentThread().getId()).draw(lock::unlock);
+        return new RedissonHolder(redisson, lock, Thread.currentThread().threadId()).draw(lock::unlock);
     }
 }

@@ -67,7 +67,7 @@ final class Refusals {
 
     /** Reads the errors of the replies from MULTI to EXEC. A reply without an error is null. */
     static RuntimeException inRedis(List<String> errors, Throwable cause) {
-        String ofExec = String.valueOf(errors.get(errors.size() - 1));
+        String ofExec = String.valueOf(errors.getLast());
         if (!ofExec.startsWith("EXECABORT") && ofRedisReply(ofExec, cause) == null) {
             return new CommitUnknownException(cause);
         }

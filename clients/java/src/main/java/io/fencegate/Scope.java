@@ -161,7 +161,7 @@ final class Scope {
         if (thrown != null) {
             leftovers.forEach(thrown::addSuppressed);
         } else if (!leftovers.isEmpty()) {
-            throw leftovers.get(0);
+            throw leftovers.getFirst();
         }
     }
 

@@ -16,14 +16,15 @@ import org.springframework.transaction.support.TransactionTemplate;
 /** A server with a driver. Its pool uses the listener with {@code missing: deny}, so each statement proves that it has a token. */
 final class Database {
     static final Database POSTGRES = new Database("postgresql", "postgres", "");
-    static final Database MARIADB = new Database("mariadb", "mysql", "");
+    /** Since version 4, MariaDB's driver insists on TLS by default. */
+    static final Database MARIADB = new Database("mariadb", "mysql", "?sslMode=disable");
     static final List<Database> ALL = new ArrayList<>(List.of(POSTGRES, MARIADB, new Database("mysql", "mysql", "")));
 
     static {
         if (Site.IS_LONG) {
             ALL.add(new Database("postgresql", "postgres", "?preferQueryMode=simple"));
             ALL.add(new Database("postgresql", "postgres", "?autosave=always&prepareThreshold=1"));
-            ALL.add(new Database("mariadb", "mysql", "?useServerPrepStmts=true"));
+            ALL.add(new Database("mariadb", "mysql", "?sslMode=disable&useServerPrepStmts=true"));
         }
         if (System.getenv("PORT_oracle") != null) {
             String login = "?sslMode=DISABLED&allowPublicKeyRetrieval=true";
