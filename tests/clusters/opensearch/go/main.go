@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/opensearch-project/opensearch-go/v4"
-	api "github.com/opensearch-project/opensearch-go/v4/opensearchapi"
+	"github.com/opensearch-project/opensearch-go/v5"
+	api "github.com/opensearch-project/opensearch-go/v5/opensearchapi"
 )
 
 func main() {
@@ -19,7 +19,6 @@ func main() {
 	client := must(api.NewClient(api.Config{Client: opensearch.Config{
 		Addresses:             []string{os.ExpandEnv("http://$ADDRESS")},
 		DiscoverNodesInterval: 2 * time.Second,
-		EnableMetrics:         true,
 	}}))
 	// The client stays with its first address until it takes the discovered nodes for alive.
 	for must(client.Client.Metrics()).LiveConnections < 2 {
@@ -30,12 +29,12 @@ func main() {
 		work(ctx, client, index)
 	case "write":
 		for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-			request := api.IndexReq{Index: index, DocumentID: lines.Text(), Body: strings.NewReader(`{"total":1}`)}
-			fmt.Println(must(client.Index(ctx, request)).ID)
+			request := api.IndexReq{Index: index, ID: lines.Text(), Body: strings.NewReader(`{"total":1}`)}
+			fmt.Println(must(client.Document.Index(ctx, request)).ID)
 		}
 	default:
 		for _, hit := range search(ctx, client, index) {
-			fmt.Println(hit.ID)
+			fmt.Println(*hit.ID)
 		}
 	}
 }
@@ -47,17 +46,17 @@ func work(ctx context.Context, client *api.Client, index string) {
 	}
 	fmt.Println(must(client.Bulk(ctx, api.BulkReq{Index: index, Body: strings.NewReader(batch.String())})).Errors)
 	change := strings.NewReader(`{"doc":{"total":1000}}`)
-	fmt.Println(must(client.Update(ctx, api.UpdateReq{Index: index, DocumentID: "3", Body: change})).Result)
-	fmt.Println(must(client.Document.Delete(ctx, api.DocumentDeleteReq{Index: index, DocumentID: "5"})).Result)
+	fmt.Println(must(client.Update(ctx, api.UpdateReq{Index: index, ID: "3", BodyReader: change})).Result)
+	fmt.Println(must(client.Document.Delete(ctx, api.DeleteReq{Index: index, ID: "5"})).Result)
 	for _, hit := range search(ctx, client, index) {
-		fmt.Println(hit.ID, string(hit.Source))
+		fmt.Println(*hit.ID, string(hit.Source))
 	}
 }
 
 func search(ctx context.Context, client *api.Client, index string) []api.SearchHit {
-	must(client.Indices.Refresh(ctx, &api.IndicesRefreshReq{Index: []string{index}}))
+	must(client.Indices.Refresh(ctx, &api.IndicesRefreshReq{Indices: []string{index}}))
 	query := strings.NewReader(`{"size":10000,"sort":"total"}`)
-	return must(client.Search(ctx, &api.SearchReq{Indices: []string{index}, Body: query})).Hits.Hits
+	return must(client.Search(ctx, &api.SearchReq{Indices: []string{index}, BodyReader: query})).Hits.Hits
 }
 
 func must[T any](value T, err error) T {
