@@ -10,7 +10,7 @@ const withMarks = fence.replace(/\$\d/g, "?");
 // Each connects, and returns a function that runs one transaction.
 const drivers = {
   postgres() {
-    const sql = require("postgres")(url, { max: 1, target_session_attrs: "primary" });
+    const sql = require("postgres").default(url, { max: 1, target_session_attrs: "primary" });
     return (values) => sql.begin((db) => db.unsafe(fence, values, { prepare: true }).then(() => db.unsafe(update)));
   },
   knex() {
