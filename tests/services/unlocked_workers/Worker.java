@@ -29,7 +29,7 @@ public class Worker {
             Runnable work = kind.equals("many") ? many : one;
             long began = nanos();
             for (int done = 0; done < (work == many ? 20 : 100); done++) {
-                transaction.executeWithoutResult(status -> work.run());
+                transaction.executeWithoutResult(_ -> work.run());
             }
             System.out.println(nanos() - began);
         }
