@@ -7,7 +7,7 @@
     <dependency>
       <groupId>org.opensearch.client</groupId>
       <artifactId>opensearch-rest-client-sniffer</artifactId>
-      <version>3.5.0</version>
+      <version>3.9.0</version>
     </dependency>
   </dependencies>
 </project>
