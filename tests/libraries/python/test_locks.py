@@ -95,7 +95,8 @@ async def test_cluster_has_the_counters_of_hold(world):
         assert node.dbsize() == 2 * len(names)
     for name in names:
         assert_fits_hold(world, fences, f"redis://127.0.0.1:{port}", name)
-    assert node.dbsize() == len(names)
+    # `hold` also keeps its last runs beside each counter.
+    assert sum(not key.endswith(b":runs") for key in node.execute_command("KEYS", "*")) == len(names)
 
 
 def test_unchanged_code_takes_the_same_lock(world, fences, row):
