@@ -361,6 +361,9 @@ fn only_whole_listed_statements_need_no_token(db: &Database) {
                  IF(LOCATE('*',@@session_track_system_variables)>0 OR FIND_IN_SET('last_gtid',\
                  LOWER(REPLACE(@@session_track_system_variables,' ','')))>0,',last_gtid','')),\
                  session_track_schema=1,NAMES utf8mb4",
+                // The functions in the login of MariaDB's driver for Node.js 3.5.6.
+                "SET @@session_track_system_variables = \
+                 CONCAT_WS(',', NULLIF(@@session_track_system_variables, ''), 'character_set_client'), NAMES utf8mb4",
             ],
         ),
     ];

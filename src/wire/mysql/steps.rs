@@ -312,10 +312,12 @@ pub(in crate::wire) const NON_SESSION_TARGETS: [&str; 7] = [
 /// The most lexemes that are read between `SET` and `FOR`. That is more than both limits of `SET STATEMENT` need.
 const LIMIT_ITEMS_MAX: usize = 16;
 /// Harmless built-in functions, which no stored function can override.
-const HARMLESS_FUNCTIONS: [&str; 8] = [
+const HARMLESS_FUNCTIONS: [&str; 10] = [
     "concat",
+    "concat_ws",
     "replace",
     "if",
+    "nullif",
     "coalesce",
     "in",
     "locate",
