@@ -85,10 +85,9 @@ jobs:
       # Some suites build an earlier release from the history.
       - uses: actions/checkout@v4
         with: { fetch-depth: 0, persist-credentials: false }
-      - uses: actions/setup-node@v4
-        with: { node-version: 20 }
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
+      - run: .ci/toolchains /usr/local
       # test.yml saves it.
       - uses: actions/cache/restore@v4
         with:
@@ -99,7 +98,7 @@ jobs:
           key: debug-${{ hashFiles('Cargo.*', 'tests/loom/Cargo.*', '.github/workflows/test.yml') }}
       - if: matrix.go
         uses: actions/setup-go@v5
-        with: { go-version: "1.26", cache: false }
+        with: { go-version: "1.27", cache: false }
       - if: matrix.nightly
         run: rustup toolchain install nightly --profile minimal && cargo install --locked cargo-fuzz
       - run: .ci/setup ${{ matrix.setup }}

@@ -28,6 +28,7 @@ jobs:
         with: { fetch-depth: 0, persist-credentials: false }
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
+      - run: .ci/toolchains /usr/local
       - run: .ci/setup --release
       - run: .ci/artifacts "$GITHUB_REF_NAME"
       - run: .ci/try-artifacts

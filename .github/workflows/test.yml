@@ -25,10 +25,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with: { fetch-depth: 0, persist-credentials: false }
-      - uses: actions/setup-node@v4
-        with: { node-version: 20 }
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
+      - run: .ci/toolchains /usr/local
       # The built dependencies. This file is in the key, because it names the version of Rust.
       - uses: actions/cache@v4
         with:
