@@ -70,7 +70,7 @@ fn with_slow_sync(table: &mut Table) {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/peers/slow_sync.c");
     output(
         Command::new("cc")
-            .args(["-shared", "-fPIC", source, "-o"])
+            .args(["-std=gnu23", "-shared", "-fPIC", source, "-o"])
             .arg(&library),
     );
     for case in cases.into_iter().filter(|case| is_selected(case)) {

@@ -25,7 +25,7 @@ fn build(name: &str) -> PathBuf {
     let unfinished = folder.join(format!("{name}-{}.so", std::process::id()));
     let library = folder.join(format!("{name}.so"));
     let built = Command::new("cc")
-        .args(["-shared", "-fPIC", "-O1", "-o"])
+        .args(["-std=gnu23", "-shared", "-fPIC", "-O1", "-o"])
         .arg(&unfinished)
         .arg(&source)
         .status();

@@ -51,7 +51,9 @@ fn try_everything(program: &Path) {
     let folder = tempfile::tempdir().unwrap();
     let module = folder.path().join("module.so");
     let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o"]).arg(&module);
+    compiler
+        .args(["-std=gnu23", "-shared", "-fPIC", "-o"])
+        .arg(&module);
     run(compiler.arg(pages::at("tests/harness/redis_module.c"))).assert_success();
 
     let mut trial = Trial::start(program, &[], &[&format!("loadmodule {}", module.display())]);

@@ -200,7 +200,9 @@ fn with_module() -> Server {
 fn load(server: &Server) {
     let module = server.folder.path().join("module.so");
     let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-pthread", "-o"]).arg(&module);
+    compiler
+        .args(["-std=gnu23", "-shared", "-fPIC", "-pthread", "-o"])
+        .arg(&module);
     compiler.arg(pages::at("tests/harness/redis_thread_module.c"));
     assert!(compiler.status().unwrap().success());
     assert_eq!(
