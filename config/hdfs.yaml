@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=./fencegate.schema.json
 # fencegate in front of HDFS, for Hadoop's own protocol and for WebHDFS. The whole cluster is one resource.
-# Tested with Hadoop 3.4.2, without Kerberos and TLS. The job keeps its addresses:
+# Tested with Hadoop 3.5.0, without Kerberos and TLS. The job keeps its addresses:
 #
 #   fencegate hold --lock etcd://127.0.0.1:2379/nightly --claim tcp://127.0.0.1:7002/hdfs \
 #     --catch '*:8020,*:9870,*:9866,*:9867,*:9864=tcp://127.0.0.1:7002/hdfs' --direct none -- ./nightly.sh

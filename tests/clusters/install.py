@@ -78,7 +78,7 @@ def maven(name: str, pom: Path) -> Path:
     """Returns a folder with the jars of all dependencies."""
 
     def build(folder: Path) -> None:
-        goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+        goal = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
         options = " ".join([os.environ.get("MAVEN_OPTS", ""), *JVM_OPTIONS])
         copy = shutil.copy(pom, folder / "pom.xml")
         run("mvn", "-q", "-B", "-f", copy, goal, f"-DoutputDirectory={folder}", MAVEN_OPTS=options)

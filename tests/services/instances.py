@@ -98,7 +98,8 @@ class Instance:
     def start_spring(self, migrates, driver):
         driver = driver or {"postgres": "postgresql", "mariadb": "mariadb"}[self.shop.pair.server]
         command = ["java", *JVM_OPTIONS, "-Xms256m", "-Xmx256m", "-jar", "unpacked/shop.jar", f"--server.port={self.port}"]
-        command.append(f"--spring.datasource.url=jdbc:{driver}://127.0.0.1:{self.database_port}/{self.shop.database}")
+        url = f"jdbc:{driver}://127.0.0.1:{self.database_port}/{self.shop.database}"
+        command.append(f"--spring.datasource.url={url}{'?sslMode=disable' if driver == 'mariadb' else ''}")
         command += ["--server.tomcat.keep-alive-timeout=1h", f"--server.tomcat.basedir={self.log.with_suffix('')}"]
         if not migrates:
             command.append("--spring.flyway.enabled=false")

@@ -158,7 +158,7 @@ impl Drop for Driver {
 }
 
 static CLASS_PATH: LazyLock<String> = LazyLock::new(|| {
-    let version = std::env::var("FENCEGATE_REDISSON").unwrap_or("4.8.0".into());
+    let version = std::env::var("FENCEGATE_REDISSON").unwrap_or("4.9.0".into());
     let folder = format!("{}/redisson-{version}", env!("CARGO_TARGET_TMPDIR"));
     let class_path = format!("{folder}:{folder}/*");
     let (mut maven, mut javac) = (Command::new(installed("mvn")), Command::new(installed("javac")));
@@ -166,7 +166,7 @@ static CLASS_PATH: LazyLock<String> = LazyLock::new(|| {
         .args([
             "-q",
             "-B",
-            "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies",
+            "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies",
         ])
         .env("MAVEN_OPTS", JVM);
     maven.args([
