@@ -117,7 +117,6 @@ struct ConfigFileArg {
 
 /// Runs the program with the arguments of the process. Call it before the process has a second thread, because a job's
 /// file changes the environment.
-#[must_use]
 pub fn run() -> ExitCode {
     // This comes first: every command can write to files, and a write above the file size limit would kill the
     // process.

@@ -360,3 +360,26 @@ pub(super) fn end_of(text: &str) -> FilePosition {
         column: last.chars().count() + 1,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{ErrorDiagnostics, read};
+
+    #[test]
+    fn lax_yaml_that_the_releases_read_is_still_read() {
+        for (text, value) in [
+            ("a: [x] # it\u{e2}\u{80}\u{99}s encoded twice", "x"),
+            ("a:\n  - 'x\n  y'", "x y"),
+            ("a: [>x]", ">x"),
+        ] {
+            let tree = read(text, &mut ErrorDiagnostics::default());
+            assert_eq!(
+                tree.map(|tree| tree.as_json()),
+                Some(json!({ "a": [value] })),
+                "{text}"
+            );
+        }
+    }
+}

@@ -43,7 +43,9 @@ pub(crate) use self::slow_reader::SlowReader;
 pub use self::splice_pipe::{SplicePipe, limit_splice_pipes};
 pub(crate) use self::tcp_info::TcpInfo;
 pub use self::timer::DeadlineTimer;
-pub(crate) use self::tls::{CertRules, CertVerifier, VerifyLevel, as_libpq, names, system_authorities};
+pub(crate) use self::tls::{
+    CertRules, CertVerifier, PROVIDER, VerifyLevel, as_libpq, names, system_authorities,
+};
 pub use self::tls::{
     ClientTls, ClientTlsFiles, FileContents, FromFiles, RefreshOutcome, ServerTls, ServerTlsFiles,
     TlsFileError, WatchedFiles,

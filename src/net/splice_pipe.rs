@@ -137,7 +137,7 @@ impl PipePermit {
         let pipes_max = PIPES_MAX.load(Ordering::Relaxed);
         let room = |open: usize| (open < pipes_max).then_some(open + 1);
         OPEN_PIPES
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, room)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, room)
             .ok()
             .map(|_| PipePermit)
     }

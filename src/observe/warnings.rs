@@ -72,7 +72,7 @@ impl ListenerWarnings {
         let next = |until: u64| (until < now + BURST).then_some(until.max(now) + 1);
         let taken = self
             .sampled_until
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         UncomparedWrite(taken.is_ok().then(|| Box::new(examine())))
     }
 

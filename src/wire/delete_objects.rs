@@ -52,14 +52,12 @@ pub fn keys(body: &[u8]) -> Result<Vec<String>, MalformedError> {
         match (reader.read_event().map_err(|_| NOT_XML)?, state) {
             (Event::Decl(declaration), _) if is_first => check_declaration(&declaration)?,
             (Event::Start(element), _) => state = state.enter(&element)?,
-            (Event::Text(text), DeleteXmlState::Key) => key += &text.decode().map_err(|_| NOT_UTF8)?,
+            (Event::Text(text), DeleteXmlState::Key) => key += &text,
             (Event::GeneralRef(reference), DeleteXmlState::Key) => key.push(resolve(&reference)?),
             (Event::GeneralRef(reference), DeleteXmlState::Detail { .. }) => {
                 detail.push(resolve(&reference)?)
             }
-            (Event::Text(text), DeleteXmlState::Detail { .. }) => {
-                detail += &text.decode().map_err(|_| NOT_UTF8)?
-            }
+            (Event::Text(text), DeleteXmlState::Detail { .. }) => detail += &text,
             (Event::End(_), DeleteXmlState::Detail { .. }) => {
                 // SeaweedFS makes a path of a version's ID.
                 if std::mem::take(&mut detail)
@@ -94,17 +92,17 @@ impl DeleteXmlState {
         for attribute in element.attributes() {
             let attribute = attribute.map_err(|_| NOT_XML)?;
             let is_namespace = attribute.key.as_namespace_binding().is_some();
-            if !is_namespace || attribute.value.iter().any(|byte| b"<>&".contains(byte)) {
+            if !is_namespace || attribute.value.contains(['<', '>', '&']) {
                 return Err(NOT_PLAIN);
             }
         }
         match (self, element.name().as_ref()) {
-            (DeleteXmlState::Prolog, b"Delete") => Ok(DeleteXmlState::Delete),
-            (DeleteXmlState::Delete, b"Quiet") => Ok(DeleteXmlState::Quiet),
-            (DeleteXmlState::Delete, b"Object") => Ok(DeleteXmlState::Object { has_key: false }),
-            (DeleteXmlState::Object { has_key: false }, b"Key") => Ok(DeleteXmlState::Key),
-            (DeleteXmlState::Object { has_key: true }, b"Key") => Err(NEEDS_ONE_KEY),
-            (DeleteXmlState::Object { has_key }, b"VersionId" | b"ETag" | b"LastModifiedTime" | b"Size") => {
+            (DeleteXmlState::Prolog, "Delete") => Ok(DeleteXmlState::Delete),
+            (DeleteXmlState::Delete, "Quiet") => Ok(DeleteXmlState::Quiet),
+            (DeleteXmlState::Delete, "Object") => Ok(DeleteXmlState::Object { has_key: false }),
+            (DeleteXmlState::Object { has_key: false }, "Key") => Ok(DeleteXmlState::Key),
+            (DeleteXmlState::Object { has_key: true }, "Key") => Err(NEEDS_ONE_KEY),
+            (DeleteXmlState::Object { has_key }, "VersionId" | "ETag" | "LastModifiedTime" | "Size") => {
                 Ok(DeleteXmlState::Detail { has_key })
             }
             _ => Err(NOT_PLAIN),
@@ -124,21 +122,21 @@ impl DeleteXmlState {
 
 fn check_declaration(declaration: &BytesDecl<'_>) -> Result<(), MalformedError> {
     // A store that searches for `<Key>` with a regular expression would also find it inside the declaration.
-    if declaration.iter().any(|byte| b"<>".contains(byte)) {
+    if declaration.contains(['<', '>']) {
         return Err(NOT_PLAIN);
     }
-    if !declaration.version().is_ok_and(|version| *version == *b"1.0") {
+    if !declaration.version().is_ok_and(|version| version == "1.0") {
         return Err(NOT_PLAIN);
     }
     match declaration.encoding() {
         None => Ok(()),
-        Some(Ok(name)) if name.eq_ignore_ascii_case(b"utf-8") => Ok(()),
+        Some(Ok(name)) if name.eq_ignore_ascii_case("utf-8") => Ok(()),
         Some(_) => Err(NOT_UTF8),
     }
 }
 
 fn resolve(reference: &BytesRef<'_>) -> Result<char, MalformedError> {
-    let named = || resolve_xml_entity(&reference.decode().ok()?)?.chars().next();
+    let named = || resolve_xml_entity(reference)?.chars().next();
     let numbered = reference.resolve_char_ref().map_err(|_| NOT_XML)?;
     numbered.or_else(named).ok_or(NOT_XML)
 }

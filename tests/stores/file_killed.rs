@@ -90,7 +90,7 @@ fn raises_until_it_is_killed() {
     // At most 20 changes are unanswered at a time.
     let (start, end) = std::sync::mpsc::sync_channel(20);
     let end = std::sync::Arc::new(std::sync::Mutex::new(end));
-    for token in highest + 1.. {
+    for token in highest + 1..u128::MAX {
         start.send(()).unwrap();
         let (name, end) = (format!("r/{}", token % NAMES), end.clone());
         opened.ledger.submit(

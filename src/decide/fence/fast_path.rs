@@ -284,9 +284,8 @@ impl FastPath {
 
     /// Keeps the requests that were admitted so far from committing. The mark stays. The caller must hold the core's lock.
     pub(crate) fn advance_generation(&self) {
-        let next =
-            |word: u64| Some(word & !GENERATION_MASK | word.wrapping_add(GENERATION) & GENERATION_MASK);
-        let _never_fails = self.word.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
+        let next = |word: u64| word & !GENERATION_MASK | word.wrapping_add(GENERATION) & GENERATION_MASK;
+        self.word.update(Ordering::AcqRel, Ordering::Acquire, next);
     }
 
     /// Stops all further commits. The caller must hold the core's lock.

@@ -96,7 +96,7 @@ impl SlotCounter {
 
     fn try_acquire_below(&self, open_max: usize) -> bool {
         self.open
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |open| {
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |open| {
                 (open < open_max).then_some(open + 1)
             })
             .is_ok()

@@ -12,7 +12,7 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 
 use super::opening::RelaySocket;
-use crate::net::{NetStream, TlsSession};
+use crate::net::{NetStream, PROVIDER, TlsSession};
 
 /// Runs the TLS handshake with a client that has asked for it, and replaces `client` with the encrypted connection.
 pub(super) async fn accept(client: &mut RelaySocket) -> io::Result<()> {
@@ -30,7 +30,7 @@ fn server_config() -> Option<Arc<ServerConfig>> {
     let key = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).ok()?;
     let certificate = self_signed(&Ed25519KeyPair::from_pkcs8(key.as_ref()).ok()?);
     let key = PrivatePkcs8KeyDer::from(key.as_ref().to_vec());
-    let builder = ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER));
     let builder = builder
         .with_safe_default_protocol_versions()
         .ok()?

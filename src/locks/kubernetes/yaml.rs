@@ -18,11 +18,13 @@ pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
     for (at, event) in Parser::new_from_str_with_options(text, options).enumerate() {
         let (event, _) = event.ok()?;
         match event {
-            Event::DocumentStart(..) => roots.push(at + 1),
-            Event::Scalar(_, _, id @ 1.., _)
-            | Event::SequenceStart(_, id @ 1.., _)
-            | Event::MappingStart(_, id @ 1.., _) => {
-                reader.anchors.resize(id + 1, at);
+            Event::DocumentStart { .. } => roots.push(at + 1),
+            Event::Scalar { anchor_id, .. }
+            | Event::SequenceStart { anchor_id, .. }
+            | Event::MappingStart { anchor_id, .. }
+                if anchor_id > 0 =>
+            {
+                reader.anchors.resize(anchor_id + 1, at);
             }
             _ => {}
         }
@@ -47,33 +49,37 @@ impl KubeconfigYamlReader<'_> {
         *at += 1;
         self.bytes_left = self.bytes_left.checked_sub(size_of::<Value>())?;
         match event {
-            Event::Alias(id) => self.value(&mut self.anchors.get(*id).copied()?, depth + 1, is_typed),
-            Event::Scalar(text, style, ..) => {
+            Event::Alias { anchor_id, .. } => {
+                self.value(&mut self.anchors.get(*anchor_id).copied()?, depth + 1, is_typed)
+            }
+            Event::Scalar {
+                value: text, style, ..
+            } => {
                 self.bytes_left = self.bytes_left.checked_sub(text.len())?;
                 Some(match (&**text, style) {
-                    ("" | "~" | "null" | "Null" | "NULL", ScalarStyle::Plain) => Value::Null,
-                    (text, ScalarStyle::Plain) if is_typed => {
+                    ("" | "~" | "null" | "Null" | "NULL", ScalarStyle::Plain { .. }) => Value::Null,
+                    (text, ScalarStyle::Plain { .. }) if is_typed => {
                         serde_json::from_slice(text.as_bytes()).unwrap_or(text.into())
                     }
                     (text, _) => text.into(),
                 })
             }
-            Event::SequenceStart(..) => {
+            Event::SequenceStart { .. } => {
                 let mut items = Vec::new();
-                while *self.events.get(*at)? != Event::SequenceEnd {
+                while !matches!(self.events.get(*at)?, Event::SequenceEnd { .. }) {
                     items.push(self.value(at, depth + 1, is_typed)?);
                 }
                 *at += 1;
                 Some(Value::Array(items))
             }
-            Event::MappingStart(..) => self.map(at, depth + 1, is_typed),
+            Event::MappingStart { .. } => self.map(at, depth + 1, is_typed),
             _ => None,
         }
     }
 
     fn map(&mut self, at: &mut usize, depth: usize, is_typed: bool) -> Option<Value> {
         let mut map = Map::new();
-        while *self.events.get(*at)? != Event::MappingEnd {
+        while !matches!(self.events.get(*at)?, Event::MappingEnd { .. }) {
             let key = self.value(at, depth, false)?.as_str()?.to_owned();
             let value = self.value(at, depth, is_typed || key == "extension")?;
             if map.insert(key, value).is_some() {

@@ -136,8 +136,8 @@ async fn more_info(connection: &mut RedisLockConnection, info: &RedisInfo) -> Re
         .request(&settings.chain(nodes).collect::<Vec<_>>())
         .await?
     {
-        for pair in reply.list().chunks_exact(2) {
-            more.0.extend(text(&pair[0]).zip(text(&pair[1])));
+        for [name, value] in reply.list().as_chunks().0 {
+            more.0.extend(text(name).zip(text(value)));
         }
         // A proxy may answer a command that it lacks with `OK`.
         let nodes = text(&reply).filter(|text| text.lines().any(|line| NodeLine::read(line).is_some()));

@@ -231,7 +231,7 @@ pub(super) fn affected_lock_paths(path: &str) -> impl Iterator<Item = &str> {
     let semaphore = parent
         .strip_suffix(LEASES)
         .and_then(|rest| rest.strip_suffix('/'));
-    let itself = Some(path).filter(|_| sequence_of(name).is_none());
+    let itself = sequence_of(name).is_none().then_some(path);
     [Some(parent), semaphore, itself].into_iter().flatten()
 }
 

@@ -31,7 +31,12 @@ pub use self::from_files::FromFiles;
 pub use self::names::names;
 use super::{NetStream, TlsSession};
 
-static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+/// The cryptography of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but the other provider is a large library in C"
+)]
+pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
 
 /// The reason why a file with a certificate, a key or another secret can't be used.

@@ -259,9 +259,9 @@ impl SpannedNode {
     }
 
     /// The two nodes of a map's entry: this key, and its value.
-    fn entry(&self, key: &str) -> Option<&[SpannedNode]> {
-        let mut entries = self.children.chunks_exact(2);
-        entries.find(|entry| entry[0].text.as_deref() == Some(key))
+    fn entry(&self, key: &str) -> Option<&[SpannedNode; 2]> {
+        let (entries, _) = self.children.as_chunks();
+        entries.iter().find(|[name, _]| name.text.as_deref() == Some(key))
     }
 
     fn value(&self, key: &str) -> Option<&SpannedNode> {

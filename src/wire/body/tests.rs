@@ -223,6 +223,31 @@ fn xml_must_be_well_formed_and_without_a_doctype() {
 }
 
 #[test]
+fn names_in_xml_that_is_not_utf_8_differ_by_their_bytes() {
+    let latin1 = format!("{FORM}; charset=iso-8859-1");
+    for (body, expected) in [
+        (&b"<\xe9 \xe8='1' \xe9='2'><id>7</id></\xe9>"[..], "'7'"),
+        (b"<a><!--\xe9--><?\xe9?><id><![CDATA[\xe9]]></id></a>", "'é'"),
+        (b"\xef\xbb\xbf<a>\xe9<id>7</id></a>", "'7'"),
+        (b"<\xe9><id>7</id></\xe8>", UNREAD),
+        (b"<\xe9:a><id>7</id></_:a>", UNREAD),
+        (b"<a \xe9='1' \xe9='2'><id>7</id></a>", UNREAD),
+        (b"<?xml version='1.0' encoding='\xe9'?><id>7</id>", UNREAD),
+    ] {
+        assert_eq!(
+            outcome(&latin1, body, "//id"),
+            expected,
+            "{}",
+            body.escape_ascii()
+        );
+    }
+    assert_eq!(
+        outcome(&latin1, b"<a><\xe8>6</\xe8><\xe9>7</\xe9></a>", "//é"),
+        "'7'"
+    );
+}
+
+#[test]
 fn one_selector_takes_each_spelling_of_a_value_in_xml_rpc() {
     for (value, expected) in [
         ("<int>7</int>", "'7'"),

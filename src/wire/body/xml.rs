@@ -1,7 +1,7 @@
 //! Parses a request's body as XML, so that rules can select ids in it. The XML must be well formed and have no DOCTYPE.
 //! Namespaces are not resolved: a name is compared without its prefix.
 //!
-//! quick-xml finds the tags and checks that they pair. This file checks the rest, because parsers that continue after
+//! quick-xml finds the tags. This file checks that they pair, and the rest, because parsers that continue after
 //! a mistake don't agree on what they find.
 
 use std::borrow::Cow;
@@ -11,6 +11,7 @@ use quick_xml::Reader;
 use quick_xml::escape::{resolve_xml_entity, unescape_with};
 use quick_xml::events::attributes::{Attribute, Attributes};
 use quick_xml::events::{BytesDecl, BytesStart, Event};
+use quick_xml::name::QName;
 use smallvec::SmallVec;
 
 use super::charset::{self, Charset, CharsetLabel};
@@ -21,9 +22,15 @@ pub(super) fn read(source: &[u8], charset: Charset) -> Result<BodyTree, Unreadab
     if let Some(at) = source.iter().position(|byte| !is_character(char::from(*byte))) {
         return Err(ill_formed("it has a control character").at_offset(source, at));
     }
-    let mut builder = XmlBuilder::new(source, charset)?;
-    let mut reader = Reader::from_reader(source);
-    reader.config_mut().check_comments = true;
+    let tree = BodyTree::new(source, charset)?;
+    let text = as_utf8(source);
+    let mut builder = XmlBuilder::new(source, &text, tree);
+    let mut reader = Reader::from_str(&text);
+    let config = reader.config_mut();
+    config.check_comments = true;
+    // Names that differ in the source can be equal in `text`, so the builder pairs the tags.
+    config.check_end_names = false;
+    config.allow_unmatched_ends = true;
     // quick-xml skips the byte order mark, and doesn't count it in its positions.
     let bom_length = source.len() - charset::without_bom(source).len();
     let mut end = bom_length;
@@ -34,11 +41,28 @@ pub(super) fn read(source: &[u8], charset: Charset) -> Result<BodyTree, Unreadab
         let with_place = |error: UnreadableBodyError| error.at_offset(source, start);
         match event.map_err(explain).map_err(with_place)? {
             Event::Eof => return builder.finish().map_err(with_place),
-            // `label` has already checked the declaration.
-            Event::Decl(_) if start == bom_length => {}
-            event => builder.add(&event, &source[start..end]).map_err(with_place)?,
+            // `label` has already checked the declaration, if it is UTF-8.
+            Event::Decl(_) if start == bom_length && source[start..end].is_ascii() => {}
+            Event::Decl(_) if start == bom_length => return Err(with_place(ill_formed(INVALID_DECLARATION))),
+            event => builder.add(&event, &text[start..end]).map_err(with_place)?,
         }
     }
+}
+
+/// The text for quick-xml, which reads only UTF-8. In any other source, each byte above 127 becomes a `_`. That counts
+/// as a letter too, and all offsets stay the same.
+fn as_utf8(source: &[u8]) -> Cow<'_, str> {
+    if let Ok(text) = str::from_utf8(source) {
+        return Cow::Borrowed(text);
+    }
+    let content = charset::without_bom(source);
+    let mut text = String::with_capacity(source.len());
+    if content.len() < source.len() {
+        text.push('\u{feff}');
+    }
+    let replaced = |byte: &u8| if byte.is_ascii() { char::from(*byte) } else { '_' };
+    text.extend(content.iter().map(replaced));
+    Cow::Owned(text)
 }
 
 /// The character set in the XML declaration.
@@ -47,10 +71,10 @@ pub(super) fn label(source: &[u8]) -> Result<Option<CharsetLabel>, UnreadableBod
         return Ok(None);
     };
     if !is_valid_declaration(&declaration) {
-        return Err(ill_formed("its declaration is invalid").at_offset(source, 0));
+        return Err(ill_formed(INVALID_DECLARATION).at_offset(source, 0));
     }
     let name = declaration.encoding().and_then(Result::ok);
-    name.as_deref().map(CharsetLabel::named).transpose()
+    name.map(|name| CharsetLabel::named(name.as_bytes())).transpose()
 }
 
 /// The characters that a node with text stands for, as XML 1.0 defines them. Other nodes have none.
@@ -76,39 +100,41 @@ pub(super) fn decode(
 
 struct XmlBuilder<'s> {
     source: &'s [u8],
+    /// What quick-xml reads: see [`as_utf8`].
+    text: &'s str,
     tree: BodyTree,
     /// The innermost element that has not ended, or [`ROOT`].
     open: BodyNodeId,
-    depth: usize,
+    /// The names of all elements that have not ended, with their prefixes.
+    open_names: SmallVec<[&'s [u8]; 8]>,
     has_root: bool,
 }
 
 impl<'s> XmlBuilder<'s> {
-    fn new(source: &'s [u8], charset: Charset) -> Result<XmlBuilder<'s>, UnreadableBodyError> {
-        Ok(XmlBuilder {
+    fn new(source: &'s [u8], text: &'s str, tree: BodyTree) -> XmlBuilder<'s> {
+        XmlBuilder {
             source,
-            tree: BodyTree::new(source, charset)?,
+            text,
+            tree,
             open: ROOT,
-            depth: 0,
+            open_names: SmallVec::new(),
             has_root: false,
-        })
+        }
     }
 
-    /// `written` is the whole event in the source.
-    fn add(&mut self, event: &Event<'_>, written: &[u8]) -> Result<(), UnreadableBodyError> {
+    /// `written` is the whole event in the text.
+    fn add(&mut self, event: &Event<'_>, written: &str) -> Result<(), UnreadableBodyError> {
         match event {
             Event::Start(tag) => self.start(tag),
-            Event::Empty(tag) => self.start(tag).map(|()| self.end()),
-            Event::End(_) => {
-                self.end();
-                Ok(())
-            }
+            Event::Empty(tag) => self.start(tag).and_then(|()| self.end(tag.name())),
+            Event::End(tag) => self.end(tag.name()),
             Event::Text(_) if self.open == ROOT && written.trim_ascii().is_empty() => Ok(()),
-            Event::Text(_) if memmem::find(written, b"]]>").is_some() => Err(ill_formed("a text has ]]>")),
-            Event::Text(_) => self.text(NodeContent::Text(self.locate(written))),
-            Event::GeneralRef(_) => {
-                check_references(written).and(self.text(NodeContent::Text(self.locate(written))))
+            Event::Text(_) if memmem::find(written.as_bytes(), b"]]>").is_some() => {
+                Err(ill_formed("a text has ]]>"))
             }
+            Event::Text(_) => self.text(NodeContent::Text(self.locate(written))),
+            Event::GeneralRef(_) => check_references(self.original(written))
+                .and(self.text(NodeContent::Text(self.locate(written)))),
             Event::CData(text) => self.text(NodeContent::CData(self.locate(text))),
             Event::PI(instruction) => self.local_name(instruction.target()).map(drop),
             Event::Comment(_) | Event::Eof => Ok(()),
@@ -121,7 +147,7 @@ impl<'s> XmlBuilder<'s> {
         if self.open == ROOT && self.has_root {
             return Err(ill_formed("it has a second root element"));
         }
-        if self.depth == DEPTH_MAX {
+        if self.open_names.len() == DEPTH_MAX {
             return Err(UnreadableBodyError::new(format_args!(
                 "the XML is nested deeper than {DEPTH_MAX} levels"
             )));
@@ -129,7 +155,7 @@ impl<'s> XmlBuilder<'s> {
         let name = self.local_name(tag.name().as_ref())?;
         let parent = self.open;
         self.open = self.tree.push(name, NodeContent::Element { end: 0, parent });
-        self.depth += 1;
+        self.open_names.push(self.original(tag.name().as_ref()));
         self.has_root = true;
         self.attributes(tag)
     }
@@ -139,7 +165,7 @@ impl<'s> XmlBuilder<'s> {
         for attribute in tag.attributes().with_checks(false) {
             let attribute = attribute.map_err(|_| ill_formed("an attribute is not name=\"value\""))?;
             self.attribute(&attribute)?;
-            names.push(attribute.key.into_inner());
+            names.push(self.original(attribute.key.as_ref()));
         }
         names.sort_unstable();
         if names.array_windows().any(|[name, next]| name == next) {
@@ -151,10 +177,10 @@ impl<'s> XmlBuilder<'s> {
     fn attribute(&mut self, attribute: &Attribute<'_>) -> Result<(), UnreadableBodyError> {
         let name = self.local_name(attribute.key.as_ref())?;
         let before = self.locate(attribute.key.as_ref()).before(self.source);
-        if !before.last().is_some_and(u8::is_ascii_whitespace) || attribute.value.contains(&b'<') {
+        if !before.last().is_some_and(u8::is_ascii_whitespace) || attribute.value.contains('<') {
             return Err(ill_formed("an attribute has a <, or no space before it"));
         }
-        check_references(&attribute.value)?;
+        check_references(self.original(&attribute.value))?;
         if attribute.key.as_namespace_binding().is_none() {
             self.tree
                 .push(name, NodeContent::Attribute(self.locate(&attribute.value)));
@@ -162,11 +188,14 @@ impl<'s> XmlBuilder<'s> {
         Ok(())
     }
 
-    /// Closes the innermost element. quick-xml has checked that one is open.
-    fn end(&mut self) {
+    /// Closes the innermost element, which must have this name.
+    fn end(&mut self, name: QName<'_>) -> Result<(), UnreadableBodyError> {
+        if self.open_names.pop() != Some(self.original(name.as_ref())) {
+            return Err(ill_formed("an end tag has no start tag"));
+        }
         self.tree.close(self.open);
         self.open = self.tree.parent(self.open).unwrap_or(ROOT);
-        self.depth -= 1;
+        Ok(())
     }
 
     fn text(&mut self, content: NodeContent) -> Result<(), UnreadableBodyError> {
@@ -185,7 +214,8 @@ impl<'s> XmlBuilder<'s> {
         Ok(self.tree)
     }
 
-    fn local_name(&self, name: &[u8]) -> Result<BodySpan, UnreadableBodyError> {
+    fn local_name(&self, name: &str) -> Result<BodySpan, UnreadableBodyError> {
+        let name = self.original(name);
         let mut parts = name.rsplitn(2, |byte| *byte == b':');
         let local = parts.next().unwrap_or_default();
         if !is_name(local) || !parts.all(is_name) {
@@ -194,11 +224,16 @@ impl<'s> XmlBuilder<'s> {
                 name,
             ));
         }
-        Ok(self.locate(local))
+        Ok(BodySpan::locate(local, self.source))
     }
 
-    fn locate(&self, part: &[u8]) -> BodySpan {
-        BodySpan::locate(part, self.source)
+    fn locate(&self, part: &str) -> BodySpan {
+        BodySpan::locate(part.as_bytes(), self.text.as_bytes())
+    }
+
+    /// The bytes of the source that a part of the text stands for.
+    fn original(&self, part: &str) -> &'s [u8] {
+        self.locate(part).of(self.source)
     }
 }
 
@@ -211,12 +246,11 @@ pub(super) fn is_name(name: &[u8]) -> bool {
 
 fn is_valid_declaration(declaration: &BytesDecl<'_>) -> bool {
     let mut keys = ["version", "encoding", "standalone"].into_iter();
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let is_next = |attribute: Attribute<'_>| {
-        keys.any(|key| key.as_bytes() == attribute.key.as_ref()) && attribute.value.iter().all(is_plain)
+        keys.any(|key| key == attribute.key.as_ref()) && attribute.value.bytes().all(is_plain)
     };
-    let text = String::from_utf8_lossy(declaration);
-    let attributes: Result<Vec<_>, _> = Attributes::new(&text, "xml".len()).take(4).collect();
+    let attributes: Result<Vec<_>, _> = Attributes::new(declaration, "xml".len()).take(4).collect();
     declaration.version().is_ok() && attributes.is_ok_and(|all| all.into_iter().all(is_next))
 }
 
@@ -244,11 +278,8 @@ fn is_character(character: char) -> bool {
 
 /// Gives an error of quick-xml a fixed text, because its own texts can quote any amount of the body.
 fn explain(error: quick_xml::Error) -> UnreadableBodyError {
-    use quick_xml::errors::IllFormedError::{MismatchedEndTag, UnclosedReference, UnmatchedEndTag};
+    use quick_xml::errors::IllFormedError::UnclosedReference;
     ill_formed(match error {
-        quick_xml::Error::IllFormed(MismatchedEndTag { .. } | UnmatchedEndTag(_)) => {
-            "an end tag has no start tag"
-        }
         quick_xml::Error::IllFormed(UnclosedReference) => "an & begins no reference",
         _ => "a tag or a comment is invalid or has no end",
     })
@@ -257,3 +288,5 @@ fn explain(error: quick_xml::Error) -> UnreadableBodyError {
 fn ill_formed(cause: &str) -> UnreadableBodyError {
     UnreadableBodyError::new(format_args!("the body is not XML: {cause}"))
 }
+
+const INVALID_DECLARATION: &str = "its declaration is invalid";

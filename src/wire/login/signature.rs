@@ -218,8 +218,8 @@ fn number(digits: &str) -> Option<u32> {
 
 fn hex(hash: &[u8]) -> [u8; 64] {
     let mut hex = [0; 64];
-    for (pair, byte) in hex.chunks_exact_mut(2).zip(hash) {
-        pair.copy_from_slice(&[byte >> 4, byte & 15]);
+    for (pair, byte) in hex.as_chunks_mut().0.iter_mut().zip(hash) {
+        *pair = [byte >> 4, byte & 15];
     }
     for digit in &mut hex {
         *digit += if *digit < 10 { b'0' } else { b'a' - 10 };

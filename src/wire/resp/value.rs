@@ -77,10 +77,11 @@ impl RespValue {
     /// The value of a key, if this is a map that has the key.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&RespValue> {
-        let mut pairs = self.list().chunks_exact(2);
+        let (pairs, _) = self.list().as_chunks();
         pairs
-            .find(|pair| pair[0].text().is_some_and(|text| text.eq_ignore_ascii_case(key)))
-            .map(|pair| &pair[1])
+            .iter()
+            .find(|[name, _]| name.text().is_some_and(|text| text.eq_ignore_ascii_case(key)))
+            .map(|[_, value]| value)
     }
 }
 

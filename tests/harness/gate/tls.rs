@@ -107,6 +107,7 @@ fn roots(ca: &Path) -> Arc<RootCertStore> {
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    #[expect(deprecated, reason = "the gate uses this provider")]
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

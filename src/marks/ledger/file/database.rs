@@ -224,7 +224,7 @@ impl MarksDatabase {
             let table = self.database.begin_read()?.open_table(MARKS)?;
             let start = scan_start(prefix, after).map(str::as_bytes);
             let mut found = Vec::new();
-            for entry in table.range::<&[u8]>((start, Bound::Unbounded))? {
+            for entry in table.range((start, Bound::Unbounded))? {
                 let (name, value) = entry?;
                 if found.len() == limit || !name.value().starts_with(prefix.as_bytes()) {
                     break;

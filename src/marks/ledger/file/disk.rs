@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::error::MarksFileError;
 use super::record::{seal, unseal};
@@ -313,35 +313,35 @@ pub(super) fn lock(
 }
 
 impl StorageBackend for MarksFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let len = self.metadata()?.len();
         Ok(len.saturating_sub(PAGE as u64))
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.file.read_exact_at(out, file_offset(offset)?)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.file.read_exact_at(out, file_offset(offset)?)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.check_not_poisoned()?;
         let result = file_offset(len).and_then(|len| self.0.file.set_len(len));
         Ok(self.poison_on_error(result, "resize")?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(self.sync()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.check_not_poisoned()?;
         let result = file_offset(offset).and_then(|at| self.0.file.write_all_at(data, at));
         Ok(self.poison_on_error(result, "write")?)
     }
 }
 
-impl From<MarksFileError> for io::Error {
-    fn from(error: MarksFileError) -> io::Error {
-        io::Error::other(error)
+impl From<MarksFileError> for BackendError {
+    fn from(error: MarksFileError) -> BackendError {
+        BackendError::Io(io::Error::other(error))
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::io;
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::disk::MarksFile;
 use super::error::MarksFileError;
@@ -35,7 +35,7 @@ impl MemoryOverlay {
     pub(super) fn over(disk: MarksFile) -> Result<MemoryOverlay, MarksFileError> {
         let len = disk
             .len()
-            .map_err(|e| MarksFileError::from_read("read its size", &e))?;
+            .map_err(|e| MarksFileError::from_read("read its size", &e.into()))?;
         let changes = Mutex::new(OverlayChanges {
             len,
             visible_file_len: len,
@@ -57,11 +57,11 @@ impl MemoryOverlay {
 }
 
 impl StorageBackend for MemoryOverlay {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.changes.lock().len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let changes = self.changes.lock();
         check_bounds(offset, out.len(), changes.len)?;
         for (number, at, piece) in pieces(offset, out.len()) {
@@ -71,7 +71,7 @@ impl StorageBackend for MemoryOverlay {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut changes = self.changes.lock();
         let last = len / PAGE as u64;
         let used = (len % PAGE as u64) as usize;
@@ -87,11 +87,11 @@ impl StorageBackend for MemoryOverlay {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut changes = self.changes.lock();
         check_bounds(offset, data.len(), changes.len)?;
         for (number, at, piece) in pieces(offset, data.len()) {

@@ -77,7 +77,7 @@ impl<'l> NodeLine<'l> {
 pub(crate) fn has_slot(slots: &[impl AsRef<str>], slot: u16) -> bool {
     slots.iter().map(AsRef::as_ref).any(|range: &str| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        matches!((first.parse(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&slot))
+        matches!((first.parse::<u16>(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&slot))
     })
 }
 

@@ -96,8 +96,8 @@ impl RespTree {
 
     /// The index of a key among the elements.
     pub(super) fn index_of(&self, key: &str) -> Option<usize> {
-        let mut pairs = self.items().chunks_exact(2);
-        Some(2 * pairs.position(|pair| pair[0].text() == key)?)
+        let (pairs, _) = self.items().as_chunks();
+        Some(2 * pairs.iter().position(|[name, _]| name.text() == key)?)
     }
 }
 

@@ -97,7 +97,7 @@ impl ReplyReader {
             self.keep_query_reply(&bytes[..taken]);
         }
         inbox.consume(taken);
-        self.recipient = Some(recipient).filter(|_| !ended);
+        self.recipient = (!ended).then_some(recipient);
         Ok(match (ended, recipient) {
             (false, _) => ReplyProgress::Part,
             (true, ReplyRecipient::Unasked) => ReplyProgress::Unasked(self.parser.frame().clone()),

@@ -37,7 +37,7 @@ impl MemoryLoan {
     pub(super) fn take(bytes: usize, limit: usize) -> Option<MemoryLoan> {
         let add = |lent: usize| Some(lent + bytes).filter(|lent| *lent <= limit);
         BORROWED_BYTES
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()
             .map(|_| MemoryLoan(bytes))
     }
