@@ -3,10 +3,12 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use hyper_util::rt::TokioIo;
 use s3s::auth::SimpleAuth;
+use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -59,6 +61,10 @@ impl S3 {
 async fn serve(listener: TcpListener, folder: PathBuf, auth: SimpleAuth) {
     let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder).unwrap());
     builder.set_auth(auth);
+    let mut config = S3Config::default();
+    // Debian's boto3 presigns with version 2, as many stores allow.
+    config.enable_sig_v2 = true;
+    builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
     let service = builder.build();
     loop {
         let (stream, _) = listener.accept().await.unwrap();
