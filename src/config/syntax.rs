@@ -62,22 +62,15 @@ pub(super) fn explain(text: &str, at: FilePosition, info: &str) -> String {
     format!("this is not YAML: {info}")
 }
 
-/// Finds a top-level key without a space after its colon, or a tab after any key. The parser may fail only a line
-/// later.
+/// Finds a top-level key without a space after its colon. The parser may fail only a line later.
 fn wrong_colon(text: &str, number: usize) -> Option<String> {
     let is_key =
         |word: &str| !word.is_empty() && word.chars().all(|sign| sign.is_ascii_alphabetic() || sign == '_');
     let mut near = text.lines().zip(1..).take(number).skip(number.saturating_sub(2));
     near.find_map(|(line, at)| {
         let (key, value) = line.split_once(':')?;
-        let what = match value.chars().next()? {
-            '\t' if at == number && is_key(key.trim_start()) => "a tab",
-            sign if !sign.is_whitespace() && is_key(key) => "no space",
-            _ => return None,
-        };
-        Some(format!(
-            "line {at} has {what} after its key's colon; write a space there"
-        ))
+        let is_wrong = is_key(key) && !value.chars().next()?.is_whitespace();
+        is_wrong.then(|| format!("line {at} has no space after its key's colon; write a space there"))
     })
 }
 

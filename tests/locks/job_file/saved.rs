@@ -30,6 +30,7 @@ fn keys_and_values_have_their_usual_spellings() {
         "via: {}\nclaim: []\nlease: off\ncommand: [echo, a, b]",
         "x-word: &word b\ncommand: [echo, a, *word]",
         "command: echo a  b",
+        "command:\techo a b",
         "command: >\n  echo a\n  b\n",
     ] {
         assert_prints(Folder::with(format!("{LOCK}{lines}")).hold(""), "a b\n");
@@ -39,10 +40,6 @@ fn keys_and_values_have_their_usual_spellings() {
 #[test]
 fn what_has_no_sure_meaning_names_its_cause() {
     for (job, words) in [
-        (
-            JOB.replace("file: ", "file:\t").into(),
-            "line 2 has a tab after its key's colon",
-        ),
         (
             JOB.replace("file: ", "file:").into(),
             "line 2 has no space after its key's colon",
