@@ -1,5 +1,6 @@
 """Builds the gate."""
 
+import json
 import os
 import subprocess
 from pathlib import Path
@@ -23,14 +24,19 @@ def old() -> str | None:
 def with_mistakes() -> Path:
     """Only the library gets the flag, and the program another name. So no other build is replaced or repeated."""
     # The gate's own assertions would notice some mistakes before the checker can.
-    _run(CARGO, "rustc", "--locked", "--lib", "--", "--cfg", "fence_mistakes", "-C", "debug-assertions=off")
-    debug = TARGET / "debug"
-    program = debug / "fencegate-with-mistakes"
-    library = ["--extern", f"fencegate={debug}/libfencegate.rlib", "-L", f"dependency={debug}/deps"]
+    flags = ["--cfg", "fence_mistakes", "-C", "debug-assertions=off"]
+    printed = _run(CARGO, "rustc", "--locked", "--lib", "--message-format", "json-render-diagnostics", "--", *flags)
+    built = [it["filenames"] for it in map(json.loads, printed.splitlines()) if it["reason"] == "compiler-artifact"]
+    # The library is built last, and each crate has its own folder.
+    library = [f"--extern=fencegate={file}" for file in built[-1]]
+    library += {f"-Ldependency={Path(file).parent}" for files in built for file in files}
+    program = TARGET / "debug/fencegate-with-mistakes"
     _run(os.environ.get("RUSTC", "rustc"), "--edition", "2024", "src/main.rs", *library, "-o", str(program))
     return program
 
 
-def _run(*command: str) -> None:
-    if subprocess.run(command, cwd=ROOT, check=False).returncode != 0:
+def _run(*command: str) -> str:
+    done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False)
+    if done.returncode != 0:
         raise SystemExit("chaos: the build has failed")
+    return done.stdout

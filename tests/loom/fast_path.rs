@@ -323,12 +323,13 @@ impl Counter {
 
 fn an_old_write_races_with_a_raise(weak: WeakStep) {
     loom::model(move || {
-        let copy = Arc::new(Counter {
+        // After loom has found a fault, it drops the other thread outside the model, where its own `Arc` would panic.
+        let copy = std::sync::Arc::new(Counter {
             word: AtomicU64::new(0),
             cell: UnsafeCell::new(0),
             weak,
         });
-        let old = Arc::clone(&copy);
+        let old = std::sync::Arc::clone(&copy);
         let old = thread::spawn(move || {
             if old.commit() {
                 old.cell.with_mut(|value| unsafe { *value += 1 });

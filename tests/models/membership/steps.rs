@@ -222,9 +222,9 @@ impl World {
 
     fn actions_of_single_gate(&self, state: &State, all: &mut Actions) {
         let own = &state.gates[0];
-        for at in 0..self.commands_in_reach(state) {
-            let may_fail =
-                state.faults_left.store_failures > 0 && !matches!(own.commands[at].1, Command::Leave);
+        let in_reach = &own.commands[..self.commands_in_reach(state)];
+        for (at, (_, command)) in in_reach.iter().enumerate() {
+            let may_fail = state.faults_left.store_failures > 0 && !matches!(command, Command::Leave);
             all.progress(true, Action::StoreCommand(at));
             all.chance(may_fail, Action::FailCommand(at));
         }
