@@ -10,6 +10,8 @@
 //! at the same time, or if nothing orders the two accesses. This makes the `unsafe` accesses here sound. The
 //! last tests weaken one step in a copy of the fast path, and loom must find each fault.
 
+use std::rc::Rc;
+
 use fencegate_loom::base::{Moment, Token};
 use fencegate_loom::decide::fence::{Claim, FastPath, FenceCore, FenceEffects, FenceStep, Generation};
 use fencegate_loom::touch;
@@ -324,12 +326,12 @@ impl Counter {
 fn an_old_write_races_with_a_raise(weak: WeakStep) {
     loom::model(move || {
         // After loom has found a fault, it drops the other thread outside the model, where its own `Arc` would panic.
-        let copy = std::sync::Arc::new(Counter {
+        let copy = Rc::new(Counter {
             word: AtomicU64::new(0),
             cell: UnsafeCell::new(0),
             weak,
         });
-        let old = std::sync::Arc::clone(&copy);
+        let old = Rc::clone(&copy);
         let old = thread::spawn(move || {
             if old.commit() {
                 old.cell.with_mut(|value| unsafe { *value += 1 });
