@@ -27,7 +27,7 @@ def with_mistakes() -> Path:
     flags = ["--cfg", "fence_mistakes", "-C", "debug-assertions=off"]
     printed = _run(CARGO, "rustc", "--locked", "--lib", "--message-format", "json-render-diagnostics", "--", *flags)
     built = [it["filenames"] for it in map(json.loads, printed.splitlines()) if it["reason"] == "compiler-artifact"]
-    # The library is built last, and each crate has its own folder.
+    # Cargo reports our library last, and puts each crate into its own folder.
     library = [f"--extern=fencegate={file}" for file in built[-1]]
     library += {f"-Ldependency={Path(file).parent}" for files in built for file in files}
     program = TARGET / "debug/fencegate-with-mistakes"

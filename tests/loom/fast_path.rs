@@ -325,7 +325,7 @@ impl Counter {
 
 fn an_old_write_races_with_a_raise(weak: WeakStep) {
     loom::model(move || {
-        // After loom has found a fault, it drops the other thread outside the model, where its own `Arc` would panic.
+        // Not loom's `Arc`: after a fault, loom drops the other thread outside the model, and that `Arc` panics there.
         let copy = Rc::new(Counter {
             word: AtomicU64::new(0),
             cell: UnsafeCell::new(0),

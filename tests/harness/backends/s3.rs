@@ -62,7 +62,7 @@ async fn serve(listener: TcpListener, folder: PathBuf, auth: SimpleAuth) {
     let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder).unwrap());
     builder.set_auth(auth);
     let mut config = S3Config::default();
-    // Debian's boto3 presigns with version 2, as many stores allow.
+    // Debian's boto3 presigns URLs with Signature Version 2, which s3s refuses by default.
     config.enable_sig_v2 = true;
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
     let service = builder.build();
