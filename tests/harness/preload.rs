@@ -2,19 +2,20 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
+
+use super::programs::c_compiler;
 
 /// The path of the library that makes system calls fail.
 pub fn failing_disk_library() -> &'static Path {
-    static BUILT: LazyLock<PathBuf> = LazyLock::new(|| build("failing_disk"));
-    &BUILT
+    static BUILT: OnceLock<PathBuf> = OnceLock::new();
+    BUILT.get_or_init(|| build("failing_disk"))
 }
 
 /// The path of the library that holds a thread just before it sends a write.
 pub fn pause_library() -> &'static Path {
-    static BUILT: LazyLock<PathBuf> = LazyLock::new(|| build("pause_before_send"));
-    &BUILT
+    static BUILT: OnceLock<PathBuf> = OnceLock::new();
+    BUILT.get_or_init(|| build("pause_before_send"))
 }
 
 fn build(name: &str) -> PathBuf {
@@ -24,8 +25,8 @@ fn build(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let unfinished = folder.join(format!("{name}-{}.so", std::process::id()));
     let library = folder.join(format!("{name}.so"));
-    let built = Command::new("cc")
-        .args(["-std=gnu23", "-shared", "-fPIC", "-O1", "-o"])
+    let built = c_compiler()
+        .args(["-O1", "-o"])
         .arg(&unfinished)
         .arg(&source)
         .status();

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use super::backends::run;
-use super::skips::{CANNOT_RUN, end_without, skip_without_conda};
+use super::skips::{CANNOT_RUN, end_without, end_without_toolchain, skip_without_conda};
 
 /// Returns its argument: the path of a file, or the name of a program in `PATH`. Without that file, the test ends.
 ///
@@ -45,6 +45,18 @@ pub fn with_clients(script: &str) -> &str {
         }
     }
     script
+}
+
+/// A command that compiles C23 into a shared library.
+#[track_caller]
+pub fn c_compiler() -> Command {
+    let mut probe = Command::new(installed("cc"));
+    if run(probe.args(["-std=gnu23", "-E", "-x", "c", "/dev/null"])).code != Some(0) {
+        end_without_toolchain("A compiler for C23");
+    }
+    let mut compiler = Command::new("cc");
+    compiler.args(["-std=gnu23", "-shared", "-fPIC"]);
+    compiler
 }
 
 /// The project's Python, which is `python3` in `PATH`. The libraries that `.ci/setup` takes from PyPI need it.

@@ -44,13 +44,19 @@ pub fn end_without(part: &str) -> ! {
     end_test(&format!("{part} is missing. `.ci/setup` installs it"))
 }
 
+/// Ends the calling test, because a compiler is too old. `.ci/setup` installs only Debian's.
+#[track_caller]
+pub fn end_without_toolchain(part: &str) -> ! {
+    end_test(&format!("{part} is missing. `.ci/toolchains` installs it"))
+}
+
 /// Asserts that a script has passed, unless its exit code says that it can't run here.
 ///
-/// Then it has printed the reason. If a part is missing, the reason names `.ci/setup`.
+/// Then it has printed the reason. If a part is missing, the reason names the script that installs it.
 #[track_caller]
 pub fn assert_passed_or_skipped(script: &ProgramOutput) {
     match script.code {
-        Some(CANNOT_RUN) if script.out.contains(".ci/setup") => end_test(&script.out),
+        Some(CANNOT_RUN) if names_installer(&script.out) => end_test(&script.out),
         Some(CANNOT_RUN) => skip(&script.out),
         _ => _ = script.assert_success(),
     }
@@ -93,6 +99,10 @@ fn end_test(reason: &str) -> ! {
     resume_unwind(Box::new(Missing {
         reason: reason.into(),
     }))
+}
+
+fn names_installer(reason: &str) -> bool {
+    reason.contains(".ci/setup") || reason.contains(".ci/toolchains")
 }
 
 fn is_setup_done() -> bool {

@@ -13,6 +13,7 @@ the public items with those of the releases, and tests both sets of versions. Th
 import hashlib
 import importlib.util
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -40,6 +41,10 @@ MOVED = {
 def main():
     # Maven and the servers must end with this script.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("java: ended by a signal"))
+    if not has_toolchain():
+        print("Java 25 or Maven 3.10 is missing. `.ci/toolchains` installs both")
+        # Another try of the download would not help.
+        return 0 if sys.argv[1:] == ["--install"] else SKIPPED
     if sys.argv[1:] == ["--install"]:
         return install()
     if "FENCEGATE_BIN" not in os.environ:
@@ -105,8 +110,6 @@ def test(project, *options):
 
 def install():
     """Builds a project with one empty test, because Maven's plugins fetch some parts only when they run."""
-    if names := missing_tools():
-        return skip(names)
     if INSTALLED.exists():
         return 0
     with tempfile.TemporaryDirectory(prefix="java-") as folder:
@@ -136,13 +139,17 @@ def missing():
     from programs import PROGRAMS, PYTHON_PACKAGES
 
     sys.path.insert(0, str(PYTHON_PACKAGES))
-    names = missing_tools() + [str(file) for file in PROGRAMS.values() if not file.exists()]
+    names = [str(file) for file in PROGRAMS.values() if not file.exists()]
     names += [name for name in ("psycopg2", "pymysql", "redis") if not importlib.util.find_spec(name)]
     return names + ([] if INSTALLED.exists() else ["Maven's downloads"])
 
 
-def missing_tools():
-    return [name for name in ("mvn", "javac") if not shutil.which(name)]
+def has_toolchain():
+    if not (shutil.which("mvn") and shutil.which("javac")):
+        return False
+    printed = subprocess.run(["mvn", "--batch-mode", "--version"], capture_output=True, text=True, check=False).stdout
+    found = re.search(r"Maven (\d+)\.(\d+).*Java version: (\d+)", printed, re.DOTALL)
+    return bool(found) and (int(found[1]), int(found[2])) >= (3, 10) and int(found[3]) >= 25
 
 
 def skip(names):

@@ -5,7 +5,6 @@ mod cases;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::Value;
 
@@ -14,6 +13,7 @@ use crate::harness::backends::{free_port, installed, program, run};
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::{Gate, is_long_run};
 use crate::harness::pages;
+use crate::harness::programs::c_compiler;
 use crate::harness::redis::{
     Client, Server, assert_contains, fences, lacks_before_7, newer_server, setup, until, written,
 };
@@ -50,10 +50,8 @@ fn valkey_changes_only_fenced_keys() {
 fn try_everything(program: &Path) {
     let folder = tempfile::tempdir().unwrap();
     let module = folder.path().join("module.so");
-    let mut compiler = Command::new("cc");
-    compiler
-        .args(["-std=gnu23", "-shared", "-fPIC", "-o"])
-        .arg(&module);
+    let mut compiler = c_compiler();
+    compiler.arg("-o").arg(&module);
     run(compiler.arg(pages::at("tests/harness/redis_module.c"))).assert_success();
 
     let mut trial = Trial::start(program, &[], &[&format!("loadmodule {}", module.display())]);

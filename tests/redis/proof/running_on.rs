@@ -4,12 +4,12 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::process::Command;
 use std::thread;
 
 use crate::harness::backends::free_port;
 use crate::harness::gate::{Gate, Setup, TIMEOUT};
 use crate::harness::pages;
+use crate::harness::programs::c_compiler;
 use crate::harness::redis::{
     Client, RULES, Server, assert_contains, lacks_before_7, newer_server, setup, until,
 };
@@ -199,10 +199,8 @@ fn with_module() -> Server {
 
 fn load(server: &Server) {
     let module = server.folder.path().join("module.so");
-    let mut compiler = Command::new("cc");
-    compiler
-        .args(["-std=gnu23", "-shared", "-fPIC", "-pthread", "-o"])
-        .arg(&module);
+    let mut compiler = c_compiler();
+    compiler.args(["-pthread", "-o"]).arg(&module);
     compiler.arg(pages::at("tests/harness/redis_thread_module.c"));
     assert!(compiler.status().unwrap().success());
     assert_eq!(
