@@ -2,12 +2,13 @@
 //! The description is shown to people. No decision depends on it.
 
 use std::fmt;
+use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 
 use super::LockToken;
 use crate::base::clock::wall_ms;
-use crate::base::time::rfc3339;
+use crate::base::time::{parse_rfc3339, rfc3339};
 
 /// The present holder of a lock. All details may be missing if the holder is not a `fencegate hold`.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -96,8 +97,8 @@ pub(super) fn own_key_value() -> String {
 
 /// Parses a time in the format of RFC 3339 into milliseconds since 1970.
 pub(super) fn parse_rfc3339_ms(time: &str) -> Option<u64> {
-    let time = chrono::DateTime::parse_from_rfc3339(time).ok()?;
-    time.timestamp_millis().try_into().ok()
+    let since_1970 = parse_rfc3339(time)?.duration_since(UNIX_EPOCH).ok()?;
+    since_1970.as_millis().try_into().ok()
 }
 
 #[cfg(test)]

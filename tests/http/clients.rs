@@ -207,7 +207,8 @@ impl Signer {
         }
         let identity =
             aws_credential_types::Credentials::new(self.keys[0], self.keys[1], None, None, "").into();
-        let time = SystemTime::from(chrono::Utc::now() - chrono::Duration::seconds(self.age));
+        let time =
+            SystemTime::try_from(jiff::Timestamp::now() - jiff::SignedDuration::from_secs(self.age)).unwrap();
         let params = SigningParams::builder()
             .identity(&identity)
             .region("eu")
@@ -235,7 +236,7 @@ impl Signer {
 }
 
 fn url_of_version_2(method: &str, lifetime: i64) -> String {
-    let end = chrono::Utc::now().timestamp() + lifetime;
+    let end = jiff::Timestamp::now().as_second() + lifetime;
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"hush");
     let tag = hmac::sign(&key, format!("{method}\n\n\n{end}\n/b/k").as_bytes());
     format!(

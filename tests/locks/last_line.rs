@@ -174,9 +174,9 @@ fn after_time(said: &str) -> &str {
         .strip_prefix("fencegate hold: ")
         .unwrap();
     let (time, rest) = last.split_once(", ").unwrap();
-    let time = chrono::DateTime::parse_from_rfc3339(time).unwrap();
+    let time: jiff::Timestamp = time.parse().unwrap();
     assert!(
-        (chrono::Utc::now().timestamp() - time.timestamp()).abs() < 600,
+        (jiff::Timestamp::now().as_second() - time.as_second()).abs() < 600,
         "{last}"
     );
     rest

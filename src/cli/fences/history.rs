@@ -10,14 +10,15 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use chrono::{DateTime, Local, NaiveDateTime};
 use flate2::bufread::MultiGzDecoder;
+use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use self::event::{HistoryEvent, HistoryEventKind};
 use self::legacy::LegacyTranslator;
 use self::line::{LogLineError, LogTime, ParsedLogLine, format_time};
 use self::timeline::Timeline;
+use crate::base::time::WrittenTime;
 use crate::cli::error::{CliError, print};
 use crate::cli::text::{escape_controls, table};
 use crate::observe::ProgressLine;
@@ -182,18 +183,15 @@ fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
 }
 
 fn parse_time(text: &str) -> Result<LogTime, &'static str> {
-    let text = text.replacen('T', " ", 1);
-    for format in ["%F %T%.f", "%F %R"] {
-        if let Ok(time) = DateTime::parse_from_str(&text, &format!("{format} %#z")) {
-            return Ok(time.to_utc());
-        }
-        if let Ok(time) = NaiveDateTime::parse_from_str(&text, format) {
-            let time = time.and_local_timezone(Local).single().map(|time| time.to_utc());
-            return time.ok_or("the clocks were changed at this local time; add an offset such as +01:00");
-        }
+    let time = WrittenTime::parse(text).ok_or(NO_TIME)?;
+    let zone = time.offset.map_or_else(TimeZone::system, TimeZone::fixed);
+    let moments = zone.to_ambiguous_timestamp(time.civil);
+    if moments.is_ambiguous() {
+        return Err("the clocks were changed at this local time; add an offset such as +01:00");
     }
-    Err("write '2026-03-17 14:00' for local time, or 2026-03-17T14:00:00Z")
+    moments.unambiguous().map_err(|_out_of_range| NO_TIME)
 }
 
+const NO_TIME: &str = "write '2026-03-17 14:00' for local time, or 2026-03-17T14:00:00Z";
 const NO_RAISES: &str = "a build before 0.1.0 wrote these lines: it may not have logged raises";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use aws_credential_types::Credentials;
 
 use crate::base::Secret;
+use crate::base::time::parse_rfc3339;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchKeysError {
@@ -60,11 +61,9 @@ impl KeysResponse<'_> {
 }
 
 fn parse_expiration(text: &str) -> Result<SystemTime, FetchKeysError> {
-    // This also accepts the other spellings that commands print, such as `+0000`.
-    let time = text.parse::<chrono::DateTime<chrono::FixedOffset>>();
-    let time = SystemTime::from(
-        time.map_err(|_| FetchKeysError::MissingField("an Expiration like 2030-01-31T12:00:00Z"))?,
-    );
+    let time = parse_rfc3339(text).ok_or(FetchKeysError::MissingField(
+        "an Expiration like 2030-01-31T12:00:00Z",
+    ))?;
     match SystemTime::now().duration_since(time) {
         Ok(ago) => Err(FetchKeysError::Expired(ago.as_secs())),
         Err(_ahead) => Ok(time),

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use super::record::LeaseRecord;
 use crate::base::Moment;
+use crate::base::time::parse_rfc3339;
 
 /// Tracks the expiry of a Lease across the polls of a waiting client.
 #[derive(Default)]
@@ -95,10 +96,10 @@ fn age(record: &LeaseRecord, now: SystemTime) -> Option<Duration> {
         true => &record.spec.acquire_time,
         false => &record.spec.renew_time,
     };
-    let renewed = chrono::DateTime::parse_from_rfc3339(time).ok()?;
+    let renewed = parse_rfc3339(time)?;
     // A time far in the future counts as old too. Otherwise it would keep a dead holder alive.
     Some(
-        now.duration_since(renewed.into())
+        now.duration_since(renewed)
             .unwrap_or_else(|ahead| ahead.duration()),
     )
 }
@@ -115,6 +116,7 @@ mod tests {
 
     use super::{ExpiryTracker, LeaseRecord, seems_renewed};
     use crate::base::Moment;
+    use crate::base::time::parse_rfc3339;
 
     const USUAL: Duration = Duration::from_secs(7);
 

@@ -8,7 +8,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use chrono::{SecondsFormat, Utc};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -310,7 +310,7 @@ fn set_renewal_fields(spec: &mut Value, before: &LeaseRecord, now: &str, seconds
 
 /// The present time for a Lease. The API server requires exactly six digits after the point.
 fn now() -> String {
-    Utc::now().to_rfc3339_opts(SecondsFormat::Micros, true)
+    format!("{:.6}", Timestamp::now())
 }
 
 /// A unique `holderIdentity`. It doesn't begin with the host's name. Otherwise a `hold --follow --identity 'HOST_*'` on

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::credentials::ContextConfig;
 use super::kubeconfig::ExecConfig;
+use crate::base::time::parse_rfc3339;
 use crate::locks::LockError;
 use crate::net::command::output_of;
 
@@ -103,9 +104,9 @@ impl Drop for CredentialPlugin {
 impl ExecCredential {
     /// When to run the plugin again: after three quarters of the remaining lifetime. `None` without an expiry.
     fn renew_at(&self) -> Option<SystemTime> {
-        let end = chrono::DateTime::parse_from_rfc3339(self.expiration_timestamp.as_deref()?).ok()?;
+        let end = parse_rfc3339(self.expiration_timestamp.as_deref()?)?;
         let now = SystemTime::now();
-        let left = SystemTime::from(end).duration_since(now).unwrap_or_default();
+        let left = end.duration_since(now).unwrap_or_default();
         Some(now + (left / 4 * 3).max(PAUSE_MIN))
     }
 }

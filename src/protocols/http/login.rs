@@ -115,7 +115,7 @@ pub(super) fn refusal(gate: &HttpGate, failure: LoginFailure<'_>, head_only: boo
         // The SDKs use this field to correct their clocks.
         (
             "Date",
-            chrono::Utc::now().format("%a, %d %b %Y %T GMT").to_string(),
+            jiff::Timestamp::now().strftime("%a, %d %b %Y %T GMT").to_string(),
         ),
     ]);
     if head_only {

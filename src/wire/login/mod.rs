@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use httparse::Header;
 use percent_encoding::percent_decode_str;
 
-pub(crate) use self::signature::{SigV4Key, SigV4Signature};
+pub(crate) use self::signature::{SigV4Key, SigV4Signature, signature_time};
 use self::version_2::SigV2Url;
 
 /// The head of a request.

@@ -4,9 +4,10 @@
 
 use std::borrow::Cow;
 use std::hint::black_box;
-use std::ops::Range;
 
-use chrono::{DateTime, NaiveDate};
+use jiff::civil::DateTime;
+use jiff::fmt::rfc2822::DateTimeParser;
+use jiff::tz::Offset;
 use ring::digest::{SHA256, digest};
 use ring::hmac::{self, HMAC_SHA256};
 
@@ -160,7 +161,7 @@ impl<'a> SigV4Parts<'a> {
         request: LoginRequestHead<'a>,
         buffer: &'a mut Vec<u8>,
     ) -> Result<SigV4Signature<'a>, HttpLoginError> {
-        let signed_at = seconds(&self.time).ok_or(NO_TIME)?;
+        let signed_at = signature_time(&self.time).ok_or(NO_TIME)?;
         // Search from the end, because the access key may contain slashes too.
         let mut slashes = memchr::memrchr_iter(b'/', self.credential.as_bytes());
         let scope_at = slashes.nth(3).ok_or(WRONG_SCOPE)? + 1;
@@ -195,21 +196,21 @@ fn time_in_fields(request: LoginRequestHead<'_>) -> Result<Cow<'_, str>, HttpLog
         return Ok(time.into());
     }
     let date = request.single_field("date")?.ok_or(NO_TIME)?;
-    Ok(match DateTime::parse_from_rfc2822(date) {
-        Ok(time) => time.to_utc().format("%Y%m%dT%H%M%SZ").to_string().into(),
+    Ok(match DateTimeParser::new().parse_timestamp(date) {
+        Ok(time) => time.strftime("%Y%m%dT%H%M%SZ").to_string().into(),
         Err(_) => date.into(),
     })
 }
 
 /// The seconds since 1970 of a time such as `20150830T123600Z`.
-fn seconds(time: &str) -> Option<i64> {
-    let part = |range: Range<usize>| number(time.get(range)?);
+pub(crate) fn signature_time(time: &str) -> Option<i64> {
+    let part = |start: usize| i8::try_from(number(time.get(start..start + 2)?)?).ok();
     if time.get(8..9)? != "T" || time.get(15..)? != "Z" {
         return None;
     }
-    let day = NaiveDate::from_ymd_opt(part(0..4)?.cast_signed(), part(4..6)?, part(6..8)?)?;
-    let time = day.and_hms_opt(part(9..11)?, part(11..13)?, part(13..15)?)?;
-    Some(time.and_utc().timestamp())
+    let year = number(time.get(..4)?)?.try_into().ok()?;
+    let time = DateTime::new(year, part(4)?, part(6)?, part(9)?, part(11)?, part(13)?, 0).ok()?;
+    Some(Offset::UTC.to_timestamp(time).ok()?.as_second())
 }
 
 fn number(digits: &str) -> Option<u32> {

@@ -1,6 +1,6 @@
 //! What the electors of several libraries write into a Lease, played against the real API server.
 
-use chrono::DateTime;
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{Follower, IDLE};
@@ -136,9 +136,9 @@ impl<'a> Lease<'a> {
     fn write(&mut self, holder: &str) -> u64 {
         let renews = self.spec["holderIdentity"] == holder;
         self.seconds += 2;
-        let now = DateTime::from_timestamp(self.seconds, 0).unwrap();
+        let now = Timestamp::from_second(self.seconds).unwrap();
         self.spec["holderIdentity"] = json!(holder);
-        self.spec["renewTime"] = json!(now.format("%FT%T.123456Z").to_string());
+        self.spec["renewTime"] = json!(now.strftime("%FT%T.123456Z").to_string());
         (if renews { self.habit.renew } else { self.habit.take })(&mut self.spec);
         self.cluster
             .patch_lease(&self.name, &json!({ "spec": self.spec }))

@@ -49,13 +49,13 @@ fn a_process_gets_the_number_of_its_first_term_and_no_other() {
 
 /// Writes the Lease as an elector does that takes it. Returns the version.
 pub fn elect(cluster: &Kubernetes, lease: &str, holder: &str) -> u64 {
-    let now = chrono::Utc::now().format("%FT%T%.6fZ").to_string();
+    let now = format!("{:.6}", jiff::Timestamp::now());
     let spec = json!({ "holderIdentity": holder, "acquireTime": now, "renewTime": now, "leaseDurationSeconds": 600 });
     cluster.put_lease(lease, &spec)
 }
 
 fn renew(cluster: &Kubernetes, lease: &str) -> u64 {
-    let now = chrono::Utc::now().format("%FT%T%.6fZ").to_string();
+    let now = format!("{:.6}", jiff::Timestamp::now());
     cluster.patch_lease(lease, &json!({ "spec": { "renewTime": now } }))
 }
 

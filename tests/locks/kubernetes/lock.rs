@@ -168,8 +168,8 @@ fn wrong_clock(cluster: &Kubernetes) {
 fn pekko(cluster: &Kubernetes) {
     let url = cluster.url("pekko");
     let heartbeat = |seconds_ago| {
-        let time = chrono::Utc::now() - Duration::from_secs(seconds_ago);
-        let time = time.format("%FT%T%.6fZ").to_string();
+        let time = jiff::Timestamp::now() - Duration::from_secs(seconds_ago);
+        let time = format!("{time:.6}");
         cluster.put_lease(
             "pekko",
             &json!({ "holderIdentity": "app@node", "acquireTime": time }),

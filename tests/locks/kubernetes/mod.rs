@@ -50,7 +50,7 @@ fn a_job_and_a_gate_outlast_a_restart_and_a_compaction() {
     cluster.compact();
     cluster.kill();
     sleep_until(renewal_is_due);
-    let renewed = chrono::Utc::now().to_rfc3339();
+    let renewed = format!("{:.6}", jiff::Timestamp::now());
     cluster.run();
     slowly("a renewal", || {
         cluster.lease("restart")["spec"]["renewTime"].as_str() > Some(&renewed)

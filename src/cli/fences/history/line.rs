@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use jiff::Timestamp;
 use regex::Regex;
 use serde_json::Value;
 
-pub(super) type LogTime = DateTime<Utc>;
+pub(super) type LogTime = Timestamp;
 
 /// A line that fencegate wrote.
 pub(super) struct ParsedLogLine {
@@ -52,7 +52,7 @@ impl ParsedLogLine {
 
 /// Formats a time as the log does, so that a person can search for it there.
 pub(super) fn format_time(time: LogTime) -> String {
-    time.to_rfc3339_opts(SecondsFormat::Micros, true)
+    format!("{time:.6}")
 }
 
 fn from_json(text: &str) -> Option<ParsedLogLine> {

@@ -8,9 +8,9 @@ use std::collections::HashSet;
 use std::env;
 use std::time::Duration;
 
-use chrono::{NaiveDateTime, Utc};
 use http_body_util::Full;
 use hyper::Request;
+use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
@@ -20,6 +20,7 @@ use super::names::UrlTranslator;
 use super::own_response;
 use crate::hold::via::LocalPort;
 use crate::net::send_request;
+use crate::wire::login::signature_time;
 use crate::wire::report::QUESTION_FIELD;
 
 /// The state for signed requests at one local port.
@@ -42,7 +43,7 @@ pub(super) enum SignatureLocation {
 impl SignedRequests {
     pub(in crate::hold::via) fn new() -> SignedRequests {
         SignedRequests {
-            opened_at: Utc::now().timestamp(),
+            opened_at: Timestamp::now().as_second(),
             signatures_for_gate: Mutex::default(),
             routes_by_name: OnceCell::new(),
         }
@@ -57,9 +58,8 @@ impl SignedRequests {
         }
         let signature =
             parameter(head.target(), "signedheaders").and(parameter(head.target(), "signature"))?;
-        let date = parameter(head.target(), "date")
-            .map(|date| NaiveDateTime::parse_from_str(date, "%Y%m%dT%H%M%SZ"));
-        let is_older = matches!(date, Some(Ok(date)) if date.and_utc().timestamp() < self.opened_at);
+        let signed_at = parameter(head.target(), "date").and_then(signature_time);
+        let is_older = signed_at.is_some_and(|signed_at| signed_at < self.opened_at);
         let is_for_gate =
             is_older || is_inherited(signature) || self.signatures_for_gate.lock().contains(signature);
         (!is_for_gate).then_some(SignatureLocation::InQuery)

@@ -6,8 +6,9 @@
 //! way. In that case `hold` ends the user's command, while the gate goes on accepting its token. So the gate never
 //! refuses a token that `hold` still uses.
 
-use chrono::{DateTime, TimeDelta};
+use std::time::Duration;
 
+use crate::base::time::parse_rfc3339;
 use crate::locks::kubernetes::record::LeaseRecord;
 
 /// Whether the term of `earlier` is over at `later`, whatever was written between both.
@@ -85,8 +86,8 @@ fn has_same_holder(one: &LeaseRecord, other: &LeaseRecord) -> bool {
 /// Whether two times are at most a second apart. Electors read their clock twice for one write, and round a time that
 /// they have read from the Lease.
 fn is_within_a_second(one: &str, other: &str) -> bool {
-    match [one, other].map(DateTime::parse_from_rfc3339) {
-        [Ok(one), Ok(other)] => (one - other).abs() <= TimeDelta::seconds(1),
+    match [one, other].map(parse_rfc3339) {
+        [Some(one), Some(other)] => one.max(other) <= one.min(other) + Duration::from_secs(1),
         _ => one == other,
     }
 }
