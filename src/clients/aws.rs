@@ -16,7 +16,7 @@ mod source;
 mod web_identity;
 
 use std::io;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{
@@ -33,6 +33,7 @@ pub(crate) use self::role::{AwsRole, NoKeysError};
 pub(crate) use self::source::{KeysError, RoleSource};
 pub(crate) use self::web_identity::{StsUrl, WebIdentity};
 use crate::base::percent::encoded;
+use crate::wire::login::signature_time;
 
 pub(crate) struct S3Keys {
     credentials: Credentials,
@@ -134,9 +135,11 @@ impl S3Keys {
             &time[..8],
             self.region
         );
+        // The key must be of the request's day, also if midnight has passed since.
+        let seconds = signature_time(time).expect("our signer has written this time");
         let key = generate_signing_key(
             self.credentials.secret_access_key(),
-            SystemTime::now(),
+            SystemTime::UNIX_EPOCH + Duration::from_secs(seconds.unsigned_abs()),
             &self.region,
             "s3",
         )
@@ -210,5 +213,30 @@ impl S3Keys {
             .iter()
             .map(|field| (field.name(), field.value().to_owned()))
             .collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Credentials, S3Keys};
+
+    /// The values are from the example for uploads in chunks, in Amazon's reference for S3.
+    #[test]
+    fn a_chunk_is_signed_with_the_key_of_its_requests_day() {
+        let secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
+        let keys = S3Keys::new(
+            Credentials::new("job", secret, None, None, "test"),
+            Some("us-east-1"),
+            None,
+        );
+        let seed = "Signature=4f232c4386841ef735655705268965c44a0e4690baa4adea153f7db9fa80a0a9";
+        let mut sign = keys.chunk_signer(&[
+            ("authorization", seed.into()),
+            ("x-amz-date", "20130524T000000Z".into()),
+        ]);
+        assert_eq!(
+            sign("a".repeat(65_536).as_bytes()),
+            ";chunk-signature=ad80c730a21e5b8d04586a2213dd63b9a0e99e0e2307b0ade35a65485a288648"
+        );
     }
 }
