@@ -23,8 +23,8 @@ pub(super) enum TlsOnlyDriver {
     MariadbProgram,
 }
 
-/// A file's device and inode, and the time of its last change.
-type FileVersion = (u64, u64, i64);
+/// A file's device and inode, and the seconds and nanoseconds of its last change.
+type FileVersion = (u64, u64, i64, i64);
 
 impl TlsOnlyDriver {
     /// Whether the process contains this driver. Also false if the process is unknown, or its files can't be read.
@@ -53,7 +53,10 @@ impl TlsOnlyDriver {
     fn is_in_file(self, file: &File) -> io::Result<bool> {
         static KNOWN: Mutex<BTreeMap<(TlsOnlyDriver, FileVersion), bool>> = Mutex::new(BTreeMap::new());
         let about = file.metadata()?;
-        let key = (self, (about.dev(), about.ino(), about.ctime_nsec()));
+        let key = (
+            self,
+            (about.dev(), about.ino(), about.ctime(), about.ctime_nsec()),
+        );
         let mut known = KNOWN.lock();
         if let Some(found) = known.get(&key) {
             return Ok(*found);
