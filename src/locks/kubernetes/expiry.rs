@@ -116,7 +116,6 @@ mod tests {
 
     use super::{ExpiryTracker, LeaseRecord, seems_renewed};
     use crate::base::Moment;
-    use crate::base::time::parse_rfc3339;
 
     const USUAL: Duration = Duration::from_secs(7);
 
