@@ -3,6 +3,9 @@
 //!
 //! No setting of the session is changed here, because a pooler would pass it on to other clients.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Error, SimpleQueryMessage};
 
@@ -111,7 +114,16 @@ impl PostgresLockSession {
 
     /// Looks for the table in the search path, and then in all schemas.
     pub(super) async fn find_table(&mut self) -> Result<bool, Error> {
-        let found = self.client().query_typed_opt(FIND, &[]).await?;
+        let mut found = self.client().query_typed_opt(FIND, &[]).await?;
+        // A new table shows in `pg_class` a moment before its creator tells the other sessions to update their caches.
+        // Until then, a session that has already missed the table would miss it again.
+        for _ in 0..NEW_TABLE_TRIES {
+            if found.as_ref().is_none_or(|row| row.get("is_known")) {
+                break;
+            }
+            sleep(NEW_TABLE_PAUSE).await;
+            found = self.client().query_typed_opt(FIND, &[]).await?;
+        }
         self.schema = found.map(|row| row.get(0));
         Ok(self.schema.is_some())
     }
@@ -208,7 +220,11 @@ const IGNORED_CREATE_ERRORS: [SqlState; 5] = [
     SqlState::INSUFFICIENT_PRIVILEGE,
     SqlState::INVALID_SCHEMA_NAME,
 ];
-const FIND: &str = "SELECT relnamespace::regnamespace::text FROM pg_class
+const NEW_TABLE_TRIES: u32 = 50;
+const NEW_TABLE_PAUSE: Duration = Duration::from_millis(20);
+/// The schema of the table, and whether a statement of this session would find the table there.
+const FIND: &str = "SELECT relnamespace::regnamespace::text,
+    to_regclass(concat(relnamespace::regnamespace, '.fencegate_locks')) IS NOT NULL AS is_known FROM pg_class
     WHERE relname = 'fencegate_locks' AND relkind = 'r' AND relpersistence <> 't' AND (pg_table_is_visible(oid)
         OR has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(oid, 'SELECT'))
     ORDER BY NOT pg_table_is_visible(oid), oid LIMIT 1";
