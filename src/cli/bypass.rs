@@ -5,7 +5,7 @@
 use std::fmt::Display;
 use std::process::ExitCode;
 
-use super::error::{CliError, print};
+use super::error::{CliError, print, print_notice};
 use super::text::escape_controls;
 use crate::endpoint::{Endpoint, UrlDialect};
 use crate::setup::bypass::try_direct_write;
@@ -30,7 +30,7 @@ pub(super) struct BypassArgs {
 pub(super) fn run(arguments: &BypassArgs) -> Result<ExitCode, CliError> {
     let servers = Endpoint::of_servers(&arguments.store, UrlDialect::Bypass).map_err(invalid_store)?;
     if servers[0].has_written_password() {
-        eprintln!(
+        print_notice!(
             "warning: other users of this machine can read the password in the URL; put it into the environment instead"
         );
     }
@@ -50,7 +50,7 @@ fn try_server(server: &Endpoint, job: JobHints<'_>) -> Result<u8, CliError> {
     let mut warnings = Vec::new();
     let verdict = super::runtime()?.block_on(try_direct_write(server, job, &mut warnings));
     for warning in warnings {
-        eprintln!("warning: {}", escape_controls(&warning));
+        print_notice!("warning: {}", escape_controls(&warning));
     }
     let url = format!(
         "{}://{}/{}",

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use super::ConfigFileArg;
-use super::error::{CliError, print};
+use super::error::{CliError, print, print_notice};
 use super::gate_user::UnreadableConfig;
 use super::text::counted;
 use crate::base::encoding::text_of;
@@ -27,11 +27,11 @@ pub(super) fn run(arguments: &CheckArgs) -> Result<(), CliError> {
     let (config, warnings) = super::load(path)?;
     for mut warning in warnings {
         warning.message.insert_str(0, "warning: ");
-        eprintln!("{warning}");
+        print_notice!("{warning}");
     }
     // Only a warning, because the file may be for another machine.
     if let Err(why) = server::check_folder(&config) {
-        eprintln!(
+        print_notice!(
             "{}: warning: a gate doesn't start on this machine: {why}",
             path.display()
         );
@@ -84,7 +84,7 @@ fn check_as_gate_user(path: &Path, config: &GateConfig, in_use: &Path) -> Result
         None => Ok("ok".into()),
         Some(unreadable) if unreadable.is_certain => Err(CliError::usage(unreadable.to_string())),
         Some(unreadable) => {
-            eprintln!("{unreadable}");
+            print_notice!("{unreadable}");
             Ok(format!(
                 "valid for root, but not for the user {}",
                 unreadable.user

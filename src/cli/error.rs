@@ -29,9 +29,21 @@ impl CliError {
 
     /// Prints the message and returns the exit code.
     pub(super) fn report(&self) -> ExitCode {
-        eprintln!("{}", self.message);
+        self::print_notice!("{}", self.message);
         ExitCode::from(self.code)
     }
+}
+
+/// Like `eprintln!`, but with [`print_to_stderr`].
+macro_rules! print_notice {
+    ($($text:tt)*) => { $crate::cli::error::print_to_stderr(&(format!($($text)*) + "\n")) };
+}
+pub(super) use print_notice;
+
+/// Writes a text to standard error, if it can. A full disk or a closed pipe there must not stop a command half-way,
+/// or change its exit code.
+pub(super) fn print_to_stderr(text: &str) {
+    drop(std::io::stderr().write_all(text.as_bytes()));
 }
 
 /// Writes a text and a line end to standard output. It is no error if the reader has closed the pipe, as

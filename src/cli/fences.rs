@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use self::change::MarkChangeArgs;
 use super::admin_client::{AdminClient, AdminOptions, AdminResponse, not_a_gate_error};
-use super::error::{CliError, print};
+use super::error::{CliError, print, print_notice};
 use super::text::{cell, escape_controls, table};
 use crate::base::percent::encoded;
 
@@ -133,14 +133,14 @@ impl AdminSession {
         let (preview, step) = change.preview(&fence)?;
         let is_large = step > STEP_MAX;
         if is_large {
-            eprintln!(
+            print_notice!(
                 "{preview}\nThis is {step} higher. All lower tokens will be refused, and only a reset lowers the mark again."
             );
             change.confirm()?;
         }
         let response = self.post("raise", change, change.request_body())?;
         if !is_large {
-            eprintln!("{preview}");
+            print_notice!("{preview}");
         }
         self.print(&response, details(&response.value))
     }
@@ -149,7 +149,7 @@ impl AdminSession {
         let fence = self.fence(&change.name)?;
         let (preview, _) = change.preview(&fence)?;
         if !change.yes {
-            eprintln!("{preview}\n{}", change.consequences(&fence));
+            print_notice!("{preview}\n{}", change.consequences(&fence));
             change.confirm()?;
             // Much time may have passed while the prompt was on the screen.
             if self.fence(&change.name)?["highest"] != fence["highest"] {

@@ -4,6 +4,7 @@
 use std::process::ExitCode;
 
 use super::job::{JobArgs, JobCommand};
+use crate::cli::error::print_notice;
 use crate::hold;
 
 /// The arguments of `fencegate hold`.
@@ -32,7 +33,7 @@ pub(super) fn run(arguments: &HoldArgs) -> ExitCode {
     match arguments.job.options() {
         Ok(options) => hold::run(&options),
         Err(error) => {
-            eprintln!("{}", error.message);
+            print_notice!("{}", error.message);
             ExitCode::from(hold::FAILED)
         }
     }

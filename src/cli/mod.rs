@@ -3,6 +3,9 @@
 //! The exit code is 0 if the command succeeded, 1 if it failed while it ran, and 2 if the configuration or the
 //! arguments are wrong. Errors go to standard error.
 
+// `eprintln!` panics if it can't write.
+#![deny(clippy::print_stderr)]
+
 mod admin_client;
 mod bypass;
 mod check;
@@ -41,7 +44,7 @@ use clap::error::ContextValue;
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tokio::runtime::Runtime;
 
-use self::error::CliError;
+use self::error::{CliError, print_to_stderr};
 use self::loading::{is_store_path_warning, load, load_for_client};
 use crate::base::url::UrlParts;
 use crate::net::task;
@@ -185,7 +188,7 @@ fn refuse_arguments(error: &clap::Error) -> ExitCode {
     match without_secrets(error) {
         // No secret was hidden, so clap can print the error itself, with colours.
         text if text == error.to_string() => drop(error.print()),
-        text => eprint!("{text}"),
+        text => print_to_stderr(&text),
     }
     let is_hold = std::env::args_os()
         .nth(1)

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use self::location::LedgerLocation;
 use self::plan::ImportPlan;
-use super::error::{CliError, print};
+use super::error::{CliError, print, print_notice};
 use super::text::{counted, escape_controls};
 use crate::base::clock::wall_ms;
 use crate::gate::GateConfig;
@@ -185,7 +185,7 @@ fn locate(
     let (config, warnings) = super::load(config)?;
     for mut warning in warnings.into_iter().filter(super::is_store_path_warning) {
         warning.message.insert_str(0, "warning: ");
-        eprintln!("{warning}");
+        print_notice!("{warning}");
     }
     Ok((LedgerLocation::of(&config)?, Some(config)))
 }
@@ -218,7 +218,7 @@ fn export(location: &LedgerLocation, to: &Path, without_metadata_lists: bool) ->
             CliError::runtime(format!("{name} can't be written: {error}"))
         })?;
     }
-    eprintln!(
+    print_notice!(
         "{location}: exported {}{} and {}; {}",
         counted(contents.marks.len(), "mark"),
         match floors.all().len() {
@@ -229,7 +229,7 @@ fn export(location: &LedgerLocation, to: &Path, without_metadata_lists: bool) ->
         marker_text(contents.found),
     );
     if let Some(owner) = dump.owner {
-        eprintln!(
+        print_notice!(
             "{} owns the marks and can still change them; don't move the marks with this export",
             escape_controls(&owner)
         );
@@ -271,7 +271,7 @@ fn import(
     let (plan, done) = if dry_run {
         let dump = location.read()?;
         if let Some(owner) = dump.as_ref().and_then(|dump| dump.owner.as_ref()) {
-            eprintln!(
+            print_notice!(
                 "{} owns the marks; stop it before the import",
                 escape_controls(owner)
             );

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
-use super::error::{CliError, print};
+use super::error::{CliError, print, print_notice, print_to_stderr};
 use super::job::{JobArgs, JobCommand};
 use super::text::{counted, escape_controls};
 use crate::base::url::UrlParts;
@@ -83,7 +83,7 @@ pub(super) fn run(arguments: &VerifyArgs) -> Result<ExitCode, CliError> {
         .filter_map(|target| target.store.as_ref())
     {
         let address = escape_controls(&store.first().address());
-        eprintln!("verify tries a harmless write directly at {address}, as `fencegate bypass` does.");
+        print_notice!("verify tries a harmless write directly at {address}, as `fencegate bypass` does.");
     }
     let mut run = Verification::new(&trial, &targets);
     let stopped = runtime.block_on(with_tokens(&mut run, arguments.yes)).err();
@@ -101,7 +101,7 @@ pub(super) fn run(arguments: &VerifyArgs) -> Result<ExitCode, CliError> {
         print(&(run.findings.iter().map(as_text).collect::<String>() + &last_line(conclusion)))?;
     }
     if let Some(why) = why {
-        eprintln!("{}", escape_controls(&why));
+        print_notice!("{}", escape_controls(&why));
     }
     Ok(ExitCode::from(match stopped {
         Some(VerifyError::Lock(stop)) => stop.exit_code,
@@ -128,7 +128,7 @@ fn without_login(lock: &LockSpec) -> String {
 
 async fn with_tokens(run: &mut Verification<'_>, has_yes: bool) -> Result<(), VerifyError> {
     if run.targets_to_write().is_empty() {
-        eprintln!("verify sends no token, and raises nothing.");
+        print_notice!("verify sends no token, and raises nothing.");
         return Ok(());
     }
     match announce(run) || has_yes || is_confirmed() {
@@ -140,15 +140,17 @@ async fn with_tokens(run: &mut Verification<'_>, has_yes: bool) -> Result<(), Ve
 /// Says what will be written and raised. Returns `true` if that can't shut out a real holder.
 fn announce(run: &Verification<'_>) -> bool {
     let mut is_harmless = true;
-    eprintln!(
+    print_notice!(
         "verify takes the lock twice, and uses both tokens. Like each new holder, it waits for older writes."
     );
     for target in run.targets_to_write() {
         let shown = escape_controls(&target.shown());
         match &target.object {
-            Some(object) => eprintln!("At {shown}, it writes and removes {}.", escape_controls(object)),
-            None if target.is_exact() => eprintln!("At {shown}, it sends only claims, and writes nothing."),
-            None => eprintln!("At {shown}, it sends no payload."),
+            Some(object) => print_notice!("At {shown}, it writes and removes {}.", escape_controls(object)),
+            None if target.is_exact() => {
+                print_notice!("At {shown}, it sends only claims, and writes nothing.")
+            }
+            None => print_notice!("At {shown}, it sends no payload."),
         }
         for resource in target.resources() {
             let risk = run.risk(resource);
@@ -162,7 +164,7 @@ fn announce(run: &Verification<'_>) -> bool {
                 }
                 None => "",
             };
-            eprintln!(
+            print_notice!(
                 "  It raises the mark of {}.{warning}",
                 escape_controls(&resource.name)
             );
@@ -174,7 +176,7 @@ fn announce(run: &Verification<'_>) -> bool {
 fn is_confirmed() -> bool {
     let mut answer = String::new();
     if std::io::stdin().is_terminal() {
-        eprint!("Is this the job's own lock, and may these marks rise? Type yes: ");
+        print_to_stderr("Is this the job's own lock, and may these marks rise? Type yes: ");
         let _counts_as_no = std::io::stdin().read_line(&mut answer);
     }
     answer.trim() == "yes"
@@ -189,7 +191,7 @@ fn warn(run: &Verification<'_>) {
         ))
     });
     for warning in run.warnings.iter().cloned().chain(left) {
-        eprintln!("warning: {}", escape_controls(&warning));
+        print_notice!("warning: {}", escape_controls(&warning));
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::base::{Token, TokenFormat};
 use crate::cli::admin_client::not_a_gate_error;
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, print_to_stderr};
 use crate::cli::text::escape_controls;
 use crate::config::some_duration;
 
@@ -102,7 +102,7 @@ pub(super) fn confirm() -> Result<(), CliError> {
     let input = std::io::stdin();
     let mut answer = String::new();
     if input.is_terminal() {
-        eprint!("Do it? Type yes: ");
+        print_to_stderr("Do it? Type yes: ");
         let read = input.read_line(&mut answer);
         read.map_err(|error| CliError::runtime(format!("the terminal can't be read: {error}")))?;
     }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::change::{confirm, format_named};
 use super::{AdminSession, TIME_LIMIT, array};
 use crate::base::TokenFormat;
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, print_notice};
 use crate::cli::text::{cell, escape_controls, table};
 
 /// The arguments of `fencegate fences reset-floor`.
@@ -47,7 +47,7 @@ pub(super) fn reset(arguments: &ResetFloorArgs, session: &AdminSession) -> Resul
         )));
     };
     if !arguments.yes {
-        eprintln!(
+        print_notice!(
             "{pattern}: {} -> {token}\nAfter the reset, each of these resources that has no mark accepts all tokens from {token} on, \
              also those that were stale before its mark was forgotten. So first stop every client that should not write.",
             cell(&floor["token"])

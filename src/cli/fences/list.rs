@@ -4,7 +4,7 @@
 use super::{AdminSession, FENCES, array};
 use crate::base::percent::encoded;
 use crate::cli::admin_client::AdminResponse;
-use crate::cli::error::{CliError, print_part};
+use crate::cli::error::{CliError, print_notice, print_part};
 use crate::cli::text::{TextTable, cell, escape_controls};
 
 /// The arguments of `fencegate fences list`.
@@ -41,14 +41,14 @@ pub(super) fn run(arguments: &ListArgs, session: &AdminSession) -> Result<(), Cl
         }
         for fence in fences.iter().filter(|_| !session.json) {
             if let Some(why) = fence["waits_for"].as_str() {
-                eprintln!("{} waits: {}", cell(&fence["resource"]), escape_controls(why));
+                print_notice!("{} waits: {}", cell(&fence["resource"]), escape_controls(why));
             }
         }
         let Some(last) = page.value["next"].as_str().map(String::from) else {
             return Ok(());
         };
         if !arguments.all {
-            eprintln!(
+            print_notice!(
                 "there are more after {}; --all lists all of them",
                 escape_controls(&last)
             );

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::change::confirm;
 use super::{AdminSession, TIME_LIMIT, array};
-use crate::cli::error::{CliError, print};
+use crate::cli::error::{CliError, print, print_notice};
 use crate::cli::text::{cell, counted};
 use crate::config::some_duration;
 
@@ -45,27 +45,27 @@ pub(super) fn reset(arguments: &ResetServiceArgs, session: &AdminSession) -> Res
             let to = row["to"]
                 .as_str()
                 .map_or(stays.into(), |_| format!("-> {}", cell(&row["to"])));
-            eprintln!("{kind} {}: {} {to}", cell(&row["name"]), cell(&row["from"]));
+            print_notice!("{kind} {}: {} {to}", cell(&row["name"]), cell(&row["from"]));
         }
     }
     let is_lowered = |row: &&Value| !row["to"].is_null();
     let count = lists.into_iter().flatten().filter(is_lowered).count();
     for other in array(&plan, "same_url")? {
-        eprintln!(
+        print_notice!(
             "The entry {} has the same service. Reset it too, if you haven't yet.",
             cell(other)
         );
     }
     if count > 0 && plan.value["went_back"].is_null() {
-        eprintln!(
+        print_notice!(
             "warning: the gate sees no sign that the tokens went back. If they didn't, a reset lets stale holders in"
         );
     }
     if !arguments.yes && count > 0 {
-        eprintln!(
+        print_notice!(
             "Marks and floors to lower: {count}. After the reset, a holder from before the restore could write again, and shut the present holders out."
         );
-        eprintln!("Are all holders from before the restore stopped? Go on only if they are.");
+        print_notice!("Are all holders from before the restore stopped? Go on only if they are.");
         confirm()?;
     }
     let mut done = [Vec::new(), Vec::new()];
@@ -77,7 +77,7 @@ pub(super) fn reset(arguments: &ResetServiceArgs, session: &AdminSession) -> Res
             let timeout = format!("{}ms", arguments.timeout.as_millis());
             let body = json!({ "service": arguments.service, "reason": arguments.reason, "old_holders_stopped": true, "timeout": timeout, member: batch });
             let response = post("reset", body).inspect_err(|_| {
-                eprintln!("`fences audit` shows what was lowered. The same command lowers the rest.")
+                print_notice!("`fences audit` shows what was lowered. The same command lowers the rest.")
             })?;
             done.extend_from_slice(array(&response, member)?);
         }

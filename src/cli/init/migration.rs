@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::file::{self, NewFiles};
 use super::{OriginalConfig, owner, parse_new_config};
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, print_notice};
 use crate::cli::text::escape_controls;
 use crate::setup::draft::ConfigDraft;
 use crate::setup::draft::existing::{ExistingConfig, ExistingListener};
@@ -36,7 +36,7 @@ pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&ExistingListener]
     owner::refuse_unreadable(path, &text, &parse_new_config(path, &text)?.0)?;
     files.replace(path, &before.text, &text)?;
     files.keep();
-    eprintln!(
+    print_notice!(
         "Added upstream.referer_file to {}. Reload the gate, and go on with these steps.",
         path.display()
     );

@@ -24,7 +24,7 @@ use self::file::NewFiles;
 pub(super) use self::migration::migrate;
 use self::owner::SecretAccess;
 use self::unit::SystemdUnit;
-use super::error::{CliError, print};
+use super::error::{CliError, print, print_notice};
 use super::loading::hint_for_unit;
 use super::store::id;
 use super::text::escape_controls;
@@ -142,7 +142,7 @@ pub(super) fn run(arguments: &InitArgs) -> Result<(), CliError> {
     files.keep();
     warnings
         .iter()
-        .for_each(|warning| eprintln!("warning: {warning}"));
+        .for_each(|warning| print_notice!("warning: {warning}"));
     let start = before.map_or(StartAction::Serve, |_| adding::start_action(output, &config));
     let steps = draft.next_steps(output, output == Path::new(super::DEFAULT_CONFIG_FILE), &start);
     let lines: Vec<_> = steps.lines().map(escape_controls).collect();

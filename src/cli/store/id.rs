@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::location::LedgerLocation;
 use super::marker_text;
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, print_notice};
 use crate::config::LedgerConfig;
 use crate::gate::GateConfig;
 use crate::marks::ledger::{FoundId, LedgerSnapshot, MarksId, MarksIdError, MetadataEntries, RunMarker};
@@ -80,7 +80,7 @@ pub(super) fn check_import(
              two gates' marks, export them with --without-memos"
         ))),
         (None, Some(_)) if existing.is_none() => {
-            eprintln!("the export has no id; after the import, run: fencegate store identify -c FILE");
+            print_notice!("the export has no id; after the import, run: fencegate store identify -c FILE");
             Ok(())
         }
         _ => Ok(()),
