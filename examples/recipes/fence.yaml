@@ -1,4 +1,4 @@
-version: 1
+version: 2
 listeners:
   - name: postgres
     bind: "127.0.0.1:5433"

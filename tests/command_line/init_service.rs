@@ -119,6 +119,14 @@ fn the_packages_example_is_replaced_and_the_marks_of_its_gate_stay() {
 }
 
 #[test]
+fn the_example_of_an_earlier_package_is_replaced_too() {
+    let Some(host) = Host::new() else { return };
+    let of_0_10_0 = format!("sed -i '/^admin:/d; s/^version: 2$/version: 1/' {FILE}");
+    host.run(&format!("{PACKAGE}; {of_0_10_0}; {INIT}"))
+        .assert_success();
+}
+
+#[test]
 fn a_refusal_names_its_hint_and_changes_nothing() {
     let pki = Pki::new();
     let tls = |folder: &str| format!("{INIT} --tls-cert {folder}/server.pem --tls-key {folder}/server.key");

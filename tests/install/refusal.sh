@@ -45,7 +45,7 @@ END
 # start_gate FOLDER PROGRAM ADDRESS STORE
 start_gate() {
     cat >"$1/fence.yaml" <<END
-version: 1
+version: 2
 store: { kind: file, path: "$1/marks" }
 listeners:
   - name: files

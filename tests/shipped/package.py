@@ -1,4 +1,4 @@
-"""The Debian package under systemd: from the installation of 0.8.0, through the upgrade, to the purge and `init --service`.
+"""The Debian package under systemd: from the installation of 0.10.0, through the upgrade and the purge, to a new installation.
 
 The store is nginx. The kernel never stops here, so this doesn't show that the marks survive a loss of power.
 """
@@ -10,6 +10,7 @@ from hosts import GATE, attempt, sh, until
 from machine import boot
 
 CONFIGURATION = "/etc/fencegate/fencegate.yaml"
+TOKEN = "/etc/fencegate/admin.token"
 LOG = "/var/log/fencegate/fencegate.log"
 # Without an option for changed configuration files: a question of dpkg would stop an unattended upgrade, so it fails here.
 APT = "DEBIAN_FRONTEND=noninteractive apt-get -y"
@@ -22,21 +23,31 @@ def run(given):
     shutil.copy(given["FENCEGATE_DEB"], machine.folder / "new.deb")
     machine.write("/etc/nginx/sites-available/default", NGINX)
     sh(machine, "chown www-data /var/www/html && systemctl start nginx")
+    upgrade_unchanged_example(machine)
     install_release(machine)
     upgrade(machine)
     reload(machine)
     fail(machine)
     remove(machine)
+    install_anew(machine)
     set_up_with_init(machine)
 
 
+def upgrade_unchanged_example(machine):
+    with check("the upgrade keeps an example that nobody has changed, with its version"):
+        sh(machine, f"{APT} install ./old.deb && cp {CONFIGURATION} example.yaml && grep -x 'version: 1' example.yaml")
+        sh(machine, f"{APT} install ./new.deb && cmp example.yaml {CONFIGURATION}")
+        expect(sh(machine, "ls /etc/fencegate"), "fencegate.yaml\n")
+        sh(machine, f"{APT} purge fencegate")
+
+
 def install_release(machine):
-    with check("the package of 0.8.0 installs, and starts nothing"):
+    with check("the package of 0.10.0 installs, and starts nothing"):
         sh(machine, f"{APT} install ./old.deb")
         expect(state(machine), ("inactive", "disabled"))
-    with check("the unit of 0.8.0 refuses a stale write"):
+    with check("the unit of 0.10.0 refuses a stale write"):
         sh(machine, f"sed -i s/:9000/:9001/ {CONFIGURATION} && systemctl enable --now fencegate")
-        expect(running_version(machine), "0.8.0")
+        expect(running_version(machine), "0.10.0")
         expect([put(machine, token) for token in [33, 34, 33]], [201, 204, 412])
 
 
@@ -46,7 +57,7 @@ def upgrade(machine):
         sh(machine, f"{APT} install ./new.deb")
         expect(state(machine), ("active", "enabled"))
         expect(running_version(machine), sh(machine, "dpkg-deb --field new.deb Version").rsplit("-", 1)[0].replace("~", "-"))
-        assert running_version(machine) != "0.8.0"
+        assert running_version(machine) != "0.10.0"
     with check("the upgrade keeps the configuration and the marks"):
         expect(sh(machine, f"cat {CONFIGURATION}"), configuration)
         assert_stale(machine, 33, after=34)
@@ -93,18 +104,33 @@ def remove(machine):
     with check("apt-get purge removes the configuration and the unit's links"):
         sh(machine, f"{APT} purge fencegate")
         expect(sh(machine, "find /etc -name 'fencegate*' -not -type d"), "")
-    with check("the marks survive the purge: a new installation refuses the stale write"):
-        sh(machine, f"{APT} install ./new.deb")
+
+
+def install_anew(machine):
+    with check("a new installation has version 2, and starts nothing"):
+        sh(machine, f"{APT} install ./new.deb && grep -x 'version: 2' {CONFIGURATION}")
         expect(state(machine), ("inactive", "disabled"))
-        sh(machine, f"cp good.yaml {CONFIGURATION} && systemctl enable --now fencegate")
+    with check("the marks survive the purge: a new installation refuses the stale write"):
+        sh(machine, f"sed -i s/:9000/:9001/ {CONFIGURATION} && systemctl enable --now fencegate")
         assert_stale(machine, 34, after=35)
+    with check("only root and the gate's user can lower a mark"):
+        expect(sh(machine, f"stat -c '%U:%G %a' {TOKEN}"), "root:fencegate 640\n")
+        reset = "fencegate fences reset share/reports 1 --reason test --yes"
+        assert "token" in sh(machine, f"! runuser -u nobody -- {reset} 2>&1")
+        assert_stale(machine, 34, after=35)
+        sh(machine, "fencegate fences raise share/other 7 --new --yes && systemctl reload fencegate")
+    with check("a later upgrade keeps that file and its token"):
+        before = sh(machine, f"cat {CONFIGURATION} {TOKEN}")
+        sh(machine, f"{APT} reinstall ./new.deb")
+        expect(sh(machine, f"cat {CONFIGURATION} {TOKEN}"), before)
+        expect(state(machine), ("active", "enabled"))
 
 
 def set_up_with_init(machine):
     init = "fencegate init --service --name nightly http://127.0.0.1:9001/reports"
     with check("init --service leaves a changed configuration alone"):
         assert "--add" in attempt(machine, init).stderr
-        sh(machine, f"cmp good.yaml {CONFIGURATION}")
+        sh(machine, f"grep :9001 {CONFIGURATION}")
     with check("under sudo, init --service stops at a store for which it has no password"):
         sh(machine, f"{APT} purge fencegate && {APT} install ./new.deb")
         assert "sudo -E" in attempt(machine, f"sudo {init}").stderr

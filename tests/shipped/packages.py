@@ -2,7 +2,7 @@
 
 import debian
 
-RELEASE = "cdbe2f22"
+RELEASE = "b82e2c9b"
 
 
 def make(scene, given, folder):

@@ -203,7 +203,10 @@ fn is_example(text: &str) -> bool {
 }
 
 /// The SHA-256 of each text that `packaging/fencegate.yaml` has had in a release.
-const EXAMPLE_DIGESTS: [&str; 1] = ["d587ee59a6047042c2d4e28c21ae60ddc3df144dec6c63ca70f5290f930c2e0d"];
+const EXAMPLE_DIGESTS: [&str; 2] = [
+    "d587ee59a6047042c2d4e28c21ae60ddc3df144dec6c63ca70f5290f930c2e0d",
+    "51063570d006f53e5e719b46c32c73b17f91a637a715ceeeaed8042c94226fd6",
+];
 const FOLDER_MODE: u32 = 0o750;
 const NOT_ROOT: &str = "init --service writes to /etc/fencegate, so it needs root. Run it in root's shell, or with `sudo -E`, \
     which passes on the variables with the job's passwords";
