@@ -23,37 +23,27 @@ from setting import DATA, LOGS, PATIENCE
 
 def readme():
     guide = Guide("README.md")
-    assert list(guide.blocks)[:2] == ["cargo run -- demo\n", ".ci/test\n"]
-    guide.run(GATE, "demo", lambda command: command.replace("cargo run --", "fencegate"))
-    rule_of_readme(guide)
-    guide.run(GATE, "fencegate init")
-    assert sh(GATE, "redis-cli -p 7379 GET report") == "new\n"
-    guide.assert_all_compared()
+    assert list(guide.blocks)[:3] == ["cargo run -- demo\n", ".ci/test\n", "cargo install --locked --path .\n"]
+    assert "REFUSED" in guide.run(GATE, "demo", lambda command: command.replace("cargo run --", "fencegate"))
+    # .ci/bare and .ci/install run these two.
+    guide.used |= set(list(guide.blocks)[1:3])
+    _, gate = first_gate(guide)
+    guide.assert_all_used()
+    assert "folder/scratch" in sh(GATE, "curl -fsS 127.0.0.1:9901/api/v1/fences")
 
-
-def rule_of_readme(guide):
-    """With the marks in a file, and then in etcd."""
+    gate.terminate()
+    assert gate.wait(PATIENCE) == 0
     start_etcd()
-    sh(GATE, "mkdir -p api/orders")
-    start(GATE, "rclone serve webdav api --addr 127.0.0.1:9000")
-    until(GATE, "curl 127.0.0.1:9000")
-    put = "curl -s -o /dev/null -w '%{{http_code}}' -X PUT -d {1} -H 'Fencing-Token: {1}' -H '{2}' 127.0.0.1:8080/orders/{0}".format
     in_etcd = re.search("`(store: .*)`", (ROOT / guide.page).read_text())[1]
-    for change in [lambda text: text, lambda text: re.sub("store: .*", in_etcd, text)]:
-        guide.save(GATE, "orders.yaml", change=change)
-        gate = start(GATE, "fencegate serve -c orders.yaml")
-        until(GATE, "fencegate health -c orders.yaml --ready --upstreams")
-        writes = [(7, 34), (7, 33), ("007", 33), (8, 33)]
-        statuses = [sh(GATE, put(order, token, f"Fencing-Lock: order/{int(order)}")) for order, token in writes]
-        assert statuses == ["201", "412", "412", "201"]
-        assert sh(GATE, put(7, 35, "Accept: */*")).startswith("4")
-        assert sh(GATE, "cat api/orders/7") == "34"
-        gate.terminate()
-        gate.wait(PATIENCE)
-    assert "order/7" in sh(GATE, "etcdctl get --prefix /fencegate/orders/")
+    guide.save(GATE, "fence.yaml", change=lambda text: re.sub("store: .*", in_etcd, text, count=1))
+    start(GATE, "fencegate serve -c fence.yaml")
+    until(GATE, "fencegate health --ready")
+    put = "curl -s -o /dev/null -w '%{{http_code}}' -X PUT -d {0} -H 'Fencing-Token: {0}' 127.0.0.1:8080/reports/today".format
+    assert [sh(GATE, put(token)) for token in (34, 33)] == ["201", "412"]
+    assert "folder/reports" in sh(GATE, "etcdctl get --prefix /fencegate/files/")
 
 
-def concepts():
+def other_pages():
     rclone, _ = first_gate()
     start_etcd()
     sh(GATE, "cp fence.yaml new.yaml")
@@ -62,7 +52,7 @@ def concepts():
     Guide("docs/protocols.md").run(GATE, "Fencegate-Claim")
     assert "nothing differs" in sh(GATE, Guide("docs/operating.md").text("--against"))
     assert "folder/scratch" in sh(GATE, Guide("docs/runbooks.md").text("fencegate explain"))
-    until(GATE, Guide("docs/commands.md").text("/events").strip() + " -m 2 | grep ownership")
+    until(GATE, Guide("docs/api.md").text("/events").strip() + " -m 2 | grep ownership")
 
     # A new holder waits for half an upload that rclone may still write.
     rclone.send_signal(signal.SIGSTOP)
@@ -244,11 +234,11 @@ def restored_lock_service():
     guide.assert_all_compared()
 
 
-def first_gate():
-    guide = Guide("docs/concepts.md")
+def first_gate(guide=None):
+    """Runs the README's example. Returns the processes of the store and the gate."""
+    guide = guide or Guide("README.md")
     guide.save(GATE, "fence.yaml")
     guide.run(GATE, "fencegate serve")
-    guide.assert_all_used()
     return guide.background
 
 
@@ -259,4 +249,4 @@ def start_etcd(host=GATE):
 
 
 if __name__ == "__main__":
-    main(readme, concepts, only_the_lock, pools, election, own_api, data_lake, lock_down, going_live, restored_lock_service)
+    main(readme, other_pages, only_the_lock, pools, election, own_api, data_lake, lock_down, going_live, restored_lock_service)

@@ -5,13 +5,13 @@ use super::with_programs;
 use crate::harness::backends::installed;
 
 #[test]
-fn the_readme_shows_the_demo_and_protects_a_first_job() {
+fn the_readme_shows_the_demo_and_refuses_a_late_write() {
     follow("readme", &[]);
 }
 
 #[test]
-fn the_first_gate_refuses_a_late_write_and_takes_the_commands_of_the_other_pages() {
-    follow("concepts", &[]);
+fn the_gate_of_the_readme_takes_the_commands_of_the_other_pages() {
+    follow("other_pages", &[]);
 }
 
 #[test]
