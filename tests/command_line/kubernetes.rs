@@ -17,6 +17,8 @@ fn the_chart_s_gates_are_updated_without_a_lost_mark() {
         .arg("-B")
         .arg(pages::at("tests/kubernetes/run.py"))
         .args((!gate::is_long_run()).then_some("--quick"))
+        // For the other tests here, it names an older release than for these.
+        .env_remove("FENCEGATE_OLD")
         .env("FENCEGATE_BIN", gate::program()));
     assert_passed_or_skipped(&printed);
 }

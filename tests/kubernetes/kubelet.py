@@ -21,7 +21,7 @@ from cluster import api, watch
 from setting import API_PORT, FENCEGATE, HOST, PODS, SCRATCH, background, call
 from volumes import Missing
 
-# For each image, its files: the path inside, and the file of this machine.
+# For each image, with or without its tag, its files: the path inside, and the file of this machine.
 IMAGES = {"fencegate": {"/usr/local/bin/fencegate": FENCEGATE}}
 # All pods that have ever been on a node, by their uid.
 ALL = {}
@@ -147,7 +147,7 @@ class Pod:
         return env
 
     def _plan(self, container):
-        image = IMAGES.get(container["image"].split(":")[0])
+        image = IMAGES.get(container["image"]) or IMAGES.get(container["image"].split(":")[0])
         if image is None:
             raise Missing(container["image"])
         services = api("GET", f"/api/v1/namespaces/{self.namespace}/services")["items"]

@@ -67,10 +67,10 @@ class Namespace:
         self.create()
         return call("kubectl", "-n", self.name, *words, **options)
 
-    def helm(self, verb, *words, given=None, check=True):
+    def helm(self, verb, *words, given=None, check=True, chart=CHART):
         self.create()
-        chart = [CHART, "-f", "-"] if verb in ("install", "upgrade") else []
-        words = [verb, "fencegate", *chart, *words, "-n", self.name, f"--timeout={PATIENCE}s"]
+        source = [chart, "-f", "-"] if verb in ("install", "upgrade") else []
+        words = [verb, "fencegate", *source, *words, "-n", self.name, f"--timeout={PATIENCE}s"]
         return call("helm", *words, text=json.dumps(given or {}), check=check)
 
     def refusal(self, verb, *words, given=None):

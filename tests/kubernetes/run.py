@@ -12,7 +12,7 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-from setting import BROKEN, SCRATCH, TESTS, call, program
+from setting import BROKEN, OLD, SCRATCH, TESTS, call, program
 
 SKIPPED = 77
 NEEDED = (
@@ -42,6 +42,8 @@ def inside(arguments):
     os.chdir(SCRATCH)
     for module in ("test_gates", "test_marks", "test_init", "test_examples", "test_values", "test_file"):
         importlib.import_module(module)
+    if OLD:
+        importlib.import_module("test_upgrade")
     words = [word for word in arguments if word != "--quick"]
     chosen = [one for one in TESTS if one.quick or "--quick" not in arguments]
     chosen = [one for one in chosen if not words or any(word in one.__name__ for word in words)]

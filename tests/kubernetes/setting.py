@@ -14,6 +14,8 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 CHART = Path(os.environ.get("FENCEGATE_CHART", REPOSITORY / "packaging/helm/fencegate"))
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")).resolve()
 FENCEGATE = Path(os.environ.get("FENCEGATE_BIN", TARGET / "debug/fencegate")).resolve()
+# The program of the last release, or None.
+OLD = Path(os.environ["FENCEGATE_OLD"]).resolve() if os.environ.get("FENCEGATE_OLD") else None
 # A tmpfs inside the sandbox.
 SCRATCH = Path("/run")
 # Both networks are reserved for examples (RFC 5737), and exist only inside the sandbox.

@@ -34,6 +34,13 @@ def notes(namespace, given):
     return call("helm", *words, text=json.dumps(given)).stdout.split("\nNOTES:\n")[1]
 
 
+@test()
+def the_notes_lead_to_version_2(namespace):
+    assert "    version: 2\n" in notes(namespace, {})
+    assert "Set config.version to 2" in notes(namespace, values())
+    assert "config.version" not in notes(namespace, values(config={"version": 2})) + notes(namespace, on_host())
+
+
 @test(quick=True)
 def a_host_s_file_gets_the_pod_s_addresses_and_paths_and_keeps_who_may_connect(namespace):
     keys = {"access_key_file": "/srv/fence.key", "secret_key_file": "/srv/a secret"}

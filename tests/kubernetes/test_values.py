@@ -205,3 +205,13 @@ def monitoring_has_the_alerts_and_the_board_also_in_a_packaged_chart(namespace):
     (endpoint,) = one(found, "PodMonitor")["spec"]["podMetricsEndpoints"]
     assert endpoint["relabelings"][0]["replacement"].startswith("fencegate")
     assert endpoint["authorization"]["credentials"]["name"] == one(found, "Secret")["metadata"]["name"]
+
+
+@test()
+def the_alerts_link_to_the_operator_s_copy_of_the_manual(_):
+    for url in ("https://git.test/main", "https://git.test/main/"):
+        found = objects(render(values(monitoring={"prometheusRule": {"enabled": True, "manualUrl": url}})))
+        (group,) = one(found, "PrometheusRule")["spec"]["groups"]
+        links = {rule["annotations"]["runbook_url"].partition("#")[0] for rule in group["rules"]}
+        assert links == {"https://git.test/main/docs/runbooks.md"}
+    assert "manualUrl" in render(values(monitoring={"prometheusRule": {"manualUrl": 'https://git.test/"'}})).stderr

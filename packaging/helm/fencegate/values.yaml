@@ -14,7 +14,7 @@ imagePullSecrets: []
 # `store.active`, `admin` and `reload_on_change`. Without listeners, the gate refuses all requests on port 8080.
 # A file /secrets/NAME/KEY is the key KEY of the Secret NAME; the chart mounts it.
 config: {}
-#  version: 2                      # if left out, 1, so that no upgrade changes it
+#  version: 2                      # always set it. If left out, it is 1, because an upgrade must not change it
 #  store:                          # leave it out for one gate with a volume
 #    kind: etcd
 #    endpoints: ["http://etcd-0.etcd:2379", "http://etcd-1.etcd:2379", "http://etcd-2.etcd:2379"]
@@ -120,6 +120,9 @@ monitoring:
   prometheusRule:
     enabled: false
     labels: {}
+    # The address of your copy of fencegate's repository, such as https://git.example.com/fencegate/blob/main. The alerts
+    # then link to their runbooks there.
+    manualUrl: ""
   # A ConfigMap for Grafana's sidecar.
   dashboard:
     enabled: false

@@ -32,7 +32,9 @@ kind: PrometheusRule
 metadata:
   {{- include "fencegate.metadata" (list $ "" .labels) | nindent 2 }}
 spec:
-  {{- $.Files.Get "monitoring/alerts.yaml" | replace "systemctl status fencegate" "kubectl describe pod" | nindent 2 }}
+  {{- $alerts := $.Files.Get "monitoring/alerts.yaml" | replace "systemctl status fencegate" "kubectl describe pod" }}
+  {{- with .manualUrl }}{{ $alerts = replace `runbook_url: "` (printf `runbook_url: "%s/` (trimSuffix "/" .)) $alerts }}{{ end }}
+  {{- $alerts | nindent 2 }}
 {{- end }}
 {{- end }}
 {{- with .Values.monitoring.dashboard }}
