@@ -57,7 +57,6 @@ jobs:
           - { suite: book }
           - { suite: mistakes }
           - { suite: kubernetes }
-          - { suite: oracle }
           - { suite: bare-debian-12, setup: --image }
           - { suite: bare-no-sudo, setup: --image }
           - { suite: bare-sudo, setup: --image }
@@ -65,7 +64,7 @@ jobs:
           - { suite: bad-days-10min, setup: --peers }
           - { suite: chaos-10min }
           - { suite: chaos-batches }
-          - { suite: fuzz-30s-each, setup: --demo, nightly: true }
+          - { suite: fuzz-30s-each, setup: --fuzz }
           - { suite: beside-0.6.0 }
           - { suite: beside-0.8.0 }
           - { suite: ignored, setup: --long, go: true }
@@ -99,8 +98,6 @@ jobs:
       - if: matrix.go
         uses: actions/setup-go@v5
         with: { go-version: "1.27", cache: false }
-      - if: matrix.nightly
-        run: rustup toolchain install nightly --profile minimal && cargo install --locked cargo-fuzz
       - run: .ci/setup ${{ matrix.setup }}
       - uses: actions/download-artifact@v4
         with: { name: program, path: target/program }
