@@ -268,6 +268,10 @@ pub fn grow_settle_after(
 pub const CRASH_WRITES_WARNING: &str = "a gate has not stopped cleanly, and its writes under the old names of resources may \
     still take effect. If this reload merges resources, let their holders wait for settle_after";
 
+/// The warning for a reload after the admin token's file has changed.
+pub(super) const ADMIN_TOKEN_WARNING: &str =
+    "admin.token_file has a new token, but the gate still takes only the old one; restart the gate";
+
 /// Logs what a new configuration has changed.
 pub fn log(reloaded: &ReloadReport) {
     const SHOWN_MAX: usize = 20;

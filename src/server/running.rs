@@ -31,6 +31,7 @@ use super::stop::GracefulStop;
 use super::succession::new_renames;
 use super::systemd::SystemdNotifier;
 use super::{OnPause, ServerError, Source, end_crash_wait, heap, probe};
+use crate::base::Secret;
 use crate::decide::rules::ForgetPolicy;
 use crate::gate::GateConfig;
 use crate::gate::upstream::limit_connections;
@@ -61,6 +62,8 @@ pub struct RunningServer {
     /// Follows the lock services of the configuration.
     watcher: LockWatcher,
     config: Arc<GateConfig>,
+    /// The token that the admin address has started with. No reload changes it.
+    admin_token: Option<Secret>,
     source: Source,
     /// How long a lost write of this process may still take effect.
     settle_after: SettleAfter,
@@ -201,6 +204,7 @@ impl RunningServer {
             probes: probe::probe(listeners.gates()),
             own_logins: OwnLoginChecks::start(listeners.gates()),
             admin: (admin_stop, admin),
+            admin_token: config.admin.token.clone(),
             roles,
             current_keeper,
             metrics,
@@ -307,6 +311,9 @@ impl RunningServer {
     ) -> Result<ReloadReport, ReloadError> {
         let changed = reload::changed(&self.config.shown, &config.shown);
         reload::check_restart_only_keys(&changed, &config.store)?;
+        if config.admin.token != self.admin_token {
+            warnings.push(reload::ADMIN_TOKEN_WARNING.to_owned());
+        }
         let effective = EffectiveConfig::of(&config);
         config.set_reload_keys(&effective.json);
         reload::check_token_kinds(&self.config, &effective.kinds)?;

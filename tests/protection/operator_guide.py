@@ -45,7 +45,9 @@ def monitoring():
     assert_runbooks(group["rules"])
 
     # A reload keeps the old admin token, and a restart takes the new one.
-    sh(JOB1, f"{NEW_TOKEN}; fencegate reload; fencegate fences list --token-file fencegate.token; ! fencegate fences list --token-file admin.token")
+    assert "token" not in sh(JOB1, "fencegate reload 2>&1")
+    assert "still takes only the old one" in sh(JOB1, f"{NEW_TOKEN}; fencegate reload 2>&1")
+    sh(JOB1, "fencegate fences list --token-file fencegate.token; ! fencegate fences list --token-file admin.token")
     stop(gate)
     start(JOB1, "fencegate serve")
     until(JOB1, "curl -sS 127.0.0.1:9090/api/v1/targets | grep '401 Unauthorized'")
