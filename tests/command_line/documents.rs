@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs;
+use std::path::PathBuf;
 
 use fencegate::base::Reason;
 use fencegate::config;
@@ -51,6 +52,23 @@ fn what_is_made_from_the_keys_is_what_is_checked_in() {
         assert!(
             text == checked_in,
             "{path} is out of date. Run: cargo run -- schema --as {word} > {path}"
+        );
+    }
+}
+
+#[test]
+fn the_files_that_a_new_user_copies_have_the_newest_version() {
+    let mut files = files_below(&["config", "examples", "packaging"]);
+    files.retain(|path| {
+        path.extension()
+            .is_some_and(|kind| kind == "yaml" || kind == "txt")
+    });
+    assert!(!files.is_empty());
+    let version_1 = Regex::new(r"(?m)^[ #]*version: 1\b").unwrap();
+    for path in files {
+        assert!(
+            !version_1.is_match(&fs::read_to_string(&path).unwrap()),
+            "{path:?}"
         );
     }
 }
@@ -166,15 +184,8 @@ fn every_link_leads_somewhere() {
 #[test]
 fn every_page_that_a_message_or_a_comment_names_exists() {
     let name = Regex::new(r#"(?:"([\w ]+)\\" in )?((?:docs|contributing)/[a-z-]+\.md)"#).unwrap();
-    let mut paths = Vec::from(["src", "config", "packaging", ".ci", "docker-compose.yml"].map(pages::at));
     let mut seen = 0;
-    while let Some(path) = paths.pop() {
-        paths.extend(
-            fs::read_dir(&path)
-                .into_iter()
-                .flatten()
-                .map(|entry| entry.unwrap().path()),
-        );
+    for path in files_below(&["src", "config", "packaging", ".ci", "docker-compose.yml"]) {
         let text = fs::read_to_string(&path).unwrap_or_default();
         for found in text
             .lines()
@@ -199,6 +210,7 @@ fn a_page_shows_output_only_if_a_scene_compares_it() {
         "guides.py",
         "hosted.py",
         "lock_guide.py",
+        "operator_guide.py",
     ];
     let scenes = scripts.map(|name| pages::page(&format!("tests/protection/{name}")));
     for (path, text) in pages::all() {
@@ -211,7 +223,9 @@ fn a_page_shows_output_only_if_a_scene_compares_it() {
 #[test]
 fn the_manual_names_no_earlier_version() {
     let mut manual = pages::all();
-    manual.retain(|(path, _)| path.starts_with("docs/") && path != "docs/configuration.md");
+    manual.retain(|(path, _)| {
+        path.starts_with("docs/") && !["docs/configuration.md", "docs/upgrading.md"].contains(&path.as_str())
+    });
     let version = Regex::new(r"[ (]0\.\d+\.0\b[^.]").unwrap();
     for (path, text) in manual {
         assert_eq!(version.find(&text), None, "{path}");
@@ -277,6 +291,19 @@ fn valid_config(file: &str, text: &str) -> GateConfig {
         protocols::parse(file, text, &|_| None).unwrap_or_else(|problems| panic!("{problems}"));
     assert!(warnings.is_empty(), "{warnings:?}");
     config
+}
+
+/// These files of the repository, and all files in these folders.
+fn files_below(places: &[&str]) -> Vec<PathBuf> {
+    let mut paths: Vec<PathBuf> = places.iter().map(|place| pages::at(place)).collect();
+    let mut files = Vec::new();
+    while let Some(path) = paths.pop() {
+        match fs::read_dir(&path) {
+            Ok(entries) => paths.extend(entries.map(|entry| entry.unwrap().path())),
+            Err(_no_folder) => files.push(path),
+        }
+    }
+    files
 }
 
 /// The links of a page to files of the repository.

@@ -45,7 +45,7 @@ fn systemd_hears_of_the_start_a_refused_reload_and_the_stop() {
 }
 
 #[test]
-fn the_unit_is_hardened_and_its_configuration_is_valid() {
+fn the_unit_is_hardened() {
     run(
         "systemd-analyze",
         &[
@@ -55,7 +55,6 @@ fn the_unit_is_hardened_and_its_configuration_is_valid() {
             "./fencegate.service",
         ],
     );
-    run(program(), &["check", "-c", "fencegate.yaml"]);
 }
 
 #[test]

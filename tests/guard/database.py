@@ -15,7 +15,7 @@ ENVIRONMENT = {**os.environ, "PGPASSWORD": "secret", "MYSQL_PWD": "secret", "LC_
 
 
 def migrator(rights):
-    """An account of MySQL or MariaDB that has only the rights which docs/lock-down.md asks for."""
+    """An account of MySQL or MariaDB that has only the rights which docs/guard.md asks for."""
     return f"CREATE USER migrator IDENTIFIED BY 'secret';\nGRANT {rights} ON shop.* TO migrator;\n"
 
 

@@ -1,5 +1,5 @@
 //! The commands of the README and the guides, as they are written there, and the output that these pages show.
-//! `guides.py` and `cron_job.py` have the steps.
+//! `guides.py`, `cron_job.py` and `operator_guide.py` have the steps.
 
 use super::with_programs;
 use crate::harness::backends::installed;
@@ -58,6 +58,22 @@ fn a_store_in_use_goes_live_in_three_steps() {
 #[test]
 fn the_runbook_lets_jobs_write_again_after_a_restore_of_etcd() {
     follow("restored_lock_service", &[]);
+}
+
+#[test]
+fn prometheus_scrapes_a_gate_and_each_alert_has_its_runbook() {
+    installed("/usr/bin/prometheus");
+    with_programs(&[], "operator_guide.py", "monitoring");
+}
+
+#[test]
+fn a_certificate_is_rotated_without_a_reload() {
+    with_programs(&[], "operator_guide.py", "certificate");
+}
+
+#[test]
+fn a_locked_down_store_takes_writes_again_after_the_loss_of_its_gate() {
+    with_programs(&[], "operator_guide.py", "dead_gate");
 }
 
 fn follow(scene: &str, from_conda: &[&str]) {

@@ -92,7 +92,7 @@ impl SystemdUnit {
         }
         if Path::new(DEFAULT_CONFIG_FILE).exists() {
             draft.steps.add_risk(format!(
-                "The service lacks the marks of {DEFAULT_CONFIG_FILE}. If that gate has served this job, move them, as docs/operating.md says."
+                "The service lacks the marks of {DEFAULT_CONFIG_FILE}. If that gate has served this job, move them, as docs/operating-reference.md says."
             ));
         }
         Ok(())

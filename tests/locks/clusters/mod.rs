@@ -68,7 +68,7 @@ pub enum Fate {
     Survives,
     /// The job may be ended, but before another one begins.
     MayEnd,
-    /// The job may still run when the next one begins. `docs/hold.md` names the case with these words.
+    /// The job may still run when the next one begins. The manual of `hold` names the case with these words.
     MayOverlap(&'static str),
 }
 

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 
 use super::{Accident, Cluster, Fate};
 use crate::harness::gate::{program, wait_until};
+use crate::harness::pages;
 use crate::harness::poll::retry;
 
 pub struct Rivals {
@@ -74,8 +75,11 @@ impl Rivals {
             self.text("rival.log")
         );
         if let Fate::MayOverlap(words) = fate {
-            let manual = include_str!("../../../docs/hold.md").replace('\n', " ");
-            assert!(manual.contains(words), "docs/hold.md lacks {words:?}");
+            let manual = ["docs/hold.md", "docs/hold-reference.md"]
+                .map(pages::page)
+                .concat()
+                .replace('\n', " ");
+            assert!(manual.contains(words), "the manual of hold lacks {words:?}");
         } else {
             assert_eq!(self.text("overlap"), "", "two jobs ran at once: {story}");
         }

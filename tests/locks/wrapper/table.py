@@ -16,7 +16,8 @@ from harness import wait_until
 from rows import BARE, COMMAND, FLOCK, FLOCK_F, HOLD, ROWS
 from runs import PATIENCE, Run
 
-MANUAL = (Path(__file__).resolve().parents[3] / "docs/hold.md").read_text()
+DOCS = Path(__file__).resolve().parents[3] / "docs"
+MANUAL = (DOCS / "hold.md").read_text() + (DOCS / "hold-reference.md").read_text()
 # The shell splits `$W` at each space, and knows no quotes in it.
 HOLD_LINE = f"{os.path.abspath(os.environ['FENCEGATE_BIN'])} hold --no-via --ttl 10m --lock exec:echo${{IFS}}7"
 WRAPPERS = {
