@@ -36,3 +36,8 @@ fn the_policies_for_a_stub_of_amazon_have_its_partition_and_one_bucket_each() {
 fn a_password_for_the_locked_account_of_mariadb_spoils_no_later_step() {
     on_several_hosts("shared_database.py", "password_of_the_locked_account");
 }
+
+#[test]
+fn the_way_back_for_mariadb_changes_nothing_after_the_gate_has_moved() {
+    on_several_hosts("shared_database.py", "outdated_way_back");
+}

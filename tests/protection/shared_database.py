@@ -133,5 +133,27 @@ def password_of_the_locked_account():
     assert sh(STORE, MARIADB, "SELECT host FROM mysql.user WHERE user = 'job'").split() == ["Host", "%"]
 
 
+def outdated_way_back():
+    """The operator has saved the output of `--undo`, and has then moved the gate. `--force` goes on after an error, as a terminal does."""
+    store = ChangingMariaDb()
+    steps = Steps.begin(f"{store.variables} fencegate init --name nightly --jobs job1 {store.url}", "")
+    store.apply(steps.lock_down, None)
+    saved = "\n".join(indented(sh(GATE, f"{store.variables} fencegate lock-down --undo")))
+
+    def accounts():
+        return sh(STORE, MARIADB, "SELECT user, host FROM mysql.user WHERE user IN ('job', 'fencegate_locked') ORDER BY 1, 2")
+
+    sh(STORE, MARIADB, f"RENAME USER job@'{GATE.address}' TO job@'{JOB2.address}'")
+    before = accounts()
+    said = attempt(STORE, f"{MARIADB} --force", saved).stderr
+    assert accounts() == before, accounts()
+    assert "the account of the job has moved" in said.splitlines()[-1], said
+
+    sh(STORE, MARIADB, f"RENAME USER job@'{JOB2.address}' TO job@'{GATE.address}'")
+    for _ in range(2):
+        sh(STORE, MARIADB, saved)
+        assert accounts().split()[2:] == ["job", "%"]
+
+
 if __name__ == "__main__":
-    main(postgres, mariadb, password_of_the_locked_account)
+    main(postgres, mariadb, password_of_the_locked_account, outdated_way_back)

@@ -163,17 +163,23 @@ fn open(user: &str, info: &MysqlServerInfo) -> String {
     let stop = (!info.hosts.contains('%')).then(|| {
         let is_unknown = format!("{is_still_there} AND NOT EXISTS (SELECT 1 {})", stand_ins(user, info));
         let why = "fencegate: no account of the lock-down shows the earlier hosts of the job. Drop any locked account with these hosts and use RENAME USER";
-        stop_if(&is_unknown, why) + "\n    "
+        let has_moved = format!("NOT {is_still_there} AND EXISTS (SELECT 1 {})", stand_ins(user, info));
+        let moved = "fencegate: the account of the job has moved since this step was printed. Print it again on the present host of the gate";
+        format!("{}\n    {}\n    ", stop_if(&is_unknown, why), stop_if(&has_moved, moved))
     });
     let stop = stop.unwrap_or_default();
+    // `@hosts` stays NULL if the account has moved. MariaDB would otherwise run the first half of the `RENAME` alone.
     let [start, middle] = rename.map(|part| string_literal(&part));
     format!(
         "MySQL: this gives the job's account its earlier hosts. Views, triggers and routines that the job has created through\n\
          the gate must then be created again. Run it as an administrator:\n    \
-         {stop}SET @hosts = NULL; SET @hosts = (SELECT QUOTE(host) {} ORDER BY host REGEXP '[%_/]' DESC LIMIT 1);\n    \
+         {stop}SET @hosts = NULL; SET @hosts = (SELECT QUOTE(host) {} AND {is_still_there} ORDER BY host REGEXP '[%_/]' DESC LIMIT 1);\n    \
          SET @step = IFNULL(CONCAT({start}, @hosts, {middle}, @hosts), 'DO 0'); {EXECUTE_STEP} DROP USER IF EXISTS {spare};\n    {}",
         stand_ins(user, info),
-        drop_accounts(&format!("{} AND NOT {is_still_there}", stand_ins(user, info)))
+        drop_accounts(&format!(
+            "{} AND @hosts IS NOT NULL AND NOT {is_still_there}",
+            stand_ins(user, info)
+        ))
     )
 }
 
