@@ -151,6 +151,9 @@ def main(chosen):
     if missing := [name for name in names if not is_installed(name)]:
         print(f"The parts for {', '.join(missing)} are missing. `.ci/setup{' --long' * ('go' in missing)}` installs them")
         return CANNOT_RUN
+    if "go" in names:
+        # With an empty cache, `go run` would compile the standard library in the time that the service has for its start.
+        subprocess.run(["go", "build", "-o", os.devnull, SOURCES / "with_go.go"], check=True)
     with ThreadPoolExecutor(2) as threads:
         faults, landed = zip(*threads.map(try_service, names))
     faults = list(itertools.chain(*faults))
