@@ -44,13 +44,28 @@ pub type Scenario = (&'static str, fn(&Kubernetes));
 /// Runs each scenario in a thread of its own, and fails if one fails. `SCENARIO=TEXT` chooses by name.
 pub fn side_by_side(cluster: &Kubernetes, scenarios: &[Scenario]) {
     let chosen = std::env::var("SCENARIO").unwrap_or_default();
+    let waiting = Mutex::new(scenarios.iter().filter(|(name, _)| name.contains(&chosen)));
+    let next = || waiting.lock().unwrap().next();
+    let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
-        for (name, scenario) in scenarios.iter().filter(|(name, _)| name.contains(&chosen)) {
-            let thread = std::thread::Builder::new().name((*name).into());
-            thread.spawn_scoped(scope, move || scenario(cluster)).unwrap();
+        for _ in 0..SCENARIOS_AT_ONCE {
+            scope.spawn(|| {
+                while let Some((name, scenario)) = next() {
+                    let thread = std::thread::Builder::new().name((*name).into());
+                    let running = thread.spawn_scoped(scope, move || scenario(cluster)).unwrap();
+                    if running.join().is_err() {
+                        failed.lock().unwrap().push(*name);
+                    }
+                }
+            });
         }
     });
+    let failed = failed.into_inner().unwrap();
+    assert!(failed.is_empty(), "these scenarios have failed: {failed:?}");
 }
+
+/// With many more, the API server of a busy machine needs longer for an answer than the scenarios' leases last.
+const SCENARIOS_AT_ONCE: usize = 4;
 
 impl Kubernetes {
     /// The token that may do everything.
