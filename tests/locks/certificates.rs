@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -131,6 +132,10 @@ fn certificates_count_as_for_mysql() {
         return;
     };
     let (folder, port) = (server.folder.path(), server.port);
+    // The server opens its socket a moment after its port.
+    wait_for_start("the socket of MySQL", || {
+        UnixStream::connect(folder.join("socket")).is_ok()
+    });
     let serve = |name: &str| {
         files.install(name, |file| folder.join(format!("data/server.{file}")));
         let mut reload = files.command(&format!(
