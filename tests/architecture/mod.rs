@@ -38,6 +38,23 @@ fn modules_import_only_from_lower_floors() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
+/// The image and the fuzzer are built without that feature, but only in the long suites.
+#[test]
+fn code_outside_the_demo_names_it_only_under_its_feature() {
+    for source in sources()
+        .iter()
+        .filter(|source| !source.path.starts_with("cli/demo/"))
+    {
+        let text = read(&src().join(&source.path));
+        let lines: Vec<&str> = ["", ""].into_iter().chain(text.lines().map(str::trim)).collect();
+        for three in lines.windows(3) {
+            let names_demo = three[2].contains("demo::") && !three[2].starts_with("//");
+            let is_optional = three[..2].contains(&r#"#[cfg(feature = "demo")]"#);
+            assert!(!names_demo || is_optional, "{}: {}", source.path, three[2]);
+        }
+    }
+}
+
 #[test]
 fn no_two_files_import_from_each_other() {
     let sources = sources();
