@@ -16,6 +16,8 @@ import (
 
 func main() {
 	ctx, index := context.Background(), os.Args[2]
+	// With its router, the client still writes to the first address after it has found the nodes.
+	os.Setenv("OPENSEARCH_GO_ROUTER", "false")
 	client := must(api.NewClient(api.Config{Client: opensearch.Config{
 		Addresses:             []string{os.ExpandEnv("http://$ADDRESS")},
 		DiscoverNodesInterval: 2 * time.Second,
