@@ -242,12 +242,13 @@ fn expected_fields(
     fields
 }
 
-/// The fields of an upgrade: one `Upgrade` for each protocol except `h2c` and TLS, and the `Connection` for them.
+/// The fields of an upgrade: one `Upgrade` for each protocol except `h2c`, TLS and HTTP/1.1, and the `Connection` for them.
 pub fn upgrade_fields(received: &PlainHead) -> Vec<(String, Vec<u8>)> {
     let all = received.all("upgrade").join(&b","[..]);
     let words = all.split(|b| *b == b',').map(plain::without_spaces);
     let mut fields: Vec<_> = words
         .filter(|word| !word.is_empty() && !word.eq_ignore_ascii_case(b"h2c"))
+        .filter(|word| !word.eq_ignore_ascii_case(b"http/1.1"))
         .filter(|word| !word.eq_ignore_ascii_case(b"tls") && !word.to_ascii_lowercase().starts_with(b"tls/"))
         .map(|word| ("upgrade".to_owned(), word.to_vec()))
         .collect();
