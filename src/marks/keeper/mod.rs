@@ -211,7 +211,7 @@ impl Keeper {
         match self.ledger.is_shared() {
             true => (
                 Reason::NotOwner,
-                "this gate is not active now: another one is, or this one can't reach etcd",
+                "this gate is not active now: another one may be, or etcd may be out of reach",
             ),
             false if self.work.is_sealed() => {
                 (Reason::Draining, "this gate is stopping; send the request again")
