@@ -194,12 +194,22 @@ fn a_frozen_gate_is_retired_finishes_no_old_write_and_comes_back() {
 #[test]
 fn a_gate_that_was_retired_by_mistake_ends_the_wait_for_itself_when_it_is_back() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
-    let paused = start(setup(&etcd.endpoints(), "all", BRIEF).settle_after("600s"), &stub);
+    let network = Forwarder::before(port_of(&etcd.endpoint(0)));
+    let paused = start(
+        setup(&[network.endpoint()], "all", BRIEF).settle_after("600s"),
+        &stub,
+    );
     let gate = start(setup(&etcd.endpoints(), "all", CALM), &stub);
     insist(&paused, "/orders/1", 5).assert_ok();
     paused.signal(libc::SIGSTOP);
     gate.wait_for_log("another gate has not stopped cleanly");
+    network.set(Mode::LateResponses(Duration::from_millis(300)));
     paused.signal(libc::SIGCONT);
+    paused.wait_for_log("the other gates have retired it");
+    // While etcd doesn't answer the resignation, all other tasks of the gate drop the keeper of the old term.
+    network.set(Mode::HoldResponses);
+    std::thread::sleep(Duration::from_secs(3));
+    network.set(Mode::Pass);
     insist(&gate, "/orders/1", 6).assert_ok();
 }
 

@@ -94,11 +94,12 @@ impl Shared {
             if n == 0 {
                 break;
             }
-            let held = |mode: &mut Mode| *mode == Mode::Hold || (*mode == Mode::HoldResponses && is_response);
-            let mode = *self.changed.wait_while(self.mode.lock().unwrap(), held).unwrap();
+            let mode = *self.mode.lock().unwrap();
             if let (Mode::LateResponses(delay), true) = (mode, is_response) {
                 std::thread::sleep(delay);
             }
+            let held = |mode: &mut Mode| *mode == Mode::Hold || (*mode == Mode::HoldResponses && is_response);
+            drop(self.changed.wait_while(self.mode.lock().unwrap(), held).unwrap());
             if to.write_all(&bytes[..n]).is_err() {
                 break;
             }

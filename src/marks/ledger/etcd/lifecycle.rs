@@ -251,10 +251,13 @@ impl AgentLifecycle {
             reason = term.until_lost(Box::pin(until_untrusted(&self.cluster))) => Some(WriterExit::Over(reason)),
             () = stopped(&mut stop) => None,
         };
+        let report = tasks.settled_report();
         let goes_on = exit.is_some_and(|exit| self.finish_term(exit, &term, true, queue));
         if term.end_reason().is_none() || goes_on {
             tasks.resign(false).await;
-            tasks.report_settled();
+            if let Some(report) = report {
+                tokio::task::spawn_local(report);
+            }
         }
         goes_on
     }

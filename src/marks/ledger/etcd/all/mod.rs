@@ -123,12 +123,12 @@ impl RegistrationTasks {
         }
     }
 
-    /// Call this if the registration has ended but the process goes on. It starts a task that records a clean stop
-    /// once no write can take effect any more. That ends the other gates' wait early.
-    pub(super) fn report_settled(&self) {
-        if let Some(keeper) = self.registration.keeper() {
-            tokio::task::spawn_local(unjoined::report_settled(Rc::clone(&self.registration), keeper));
-        }
+    /// A task for a registration that has ended while the process goes on. It records a clean stop once no write can
+    /// take effect any more, which ends the other gates' wait early. It needs the keeper, so call this before the rest
+    /// of the gate hears of the end, and drops the keeper.
+    pub(super) fn settled_report(&self) -> Option<impl Future<Output = ()> + use<>> {
+        let keeper = self.registration.keeper()?;
+        Some(unjoined::report_settled(Rc::clone(&self.registration), keeper))
     }
 
     /// Whether the registered rules are still current. A reload during the registration can have replaced them.
