@@ -19,7 +19,7 @@ use httparse::Header;
 use self::body::{BodyFormat, BodySelector, LazyBody};
 
 const CONFIG: &str = r#"
-version: 1
+version: 2
 store: { kind: memory }
 listeners:
   - name: store

@@ -25,7 +25,7 @@ pub fn fencegate(setup: Setup, port: u16, folder: &Path) -> String {
     });
     let limit = only_if(setup.many_clients, ", max_connections: 6000");
     format!(
-        "version: 1
+        "version: 2
 store: {{ kind: file, path: '{store}/data' }}
 admin: {{ bind: '127.0.0.1:{admin}' }}
 listeners:

@@ -113,7 +113,7 @@ fn postgres(table: &mut Table, case: &str) {
 fn count_connections(table: &mut Table, case: &str, server: u16, keys: &str, visit: impl Fn(u16)) {
     let (admin, ports) = (free_port(), [(); JOBS].map(|()| free_port()));
     let mut text = format!(
-        "version: 1\nstore: {{ kind: memory }}\nadmin: {{ bind: '127.0.0.1:{admin}' }}\nlisteners:\n"
+        "version: 2\nstore: {{ kind: memory }}\nadmin: {{ bind: '127.0.0.1:{admin}' }}\nlisteners:\n"
     );
     for port in ports {
         writeln!(text, "  - {{ name: l{port}, bind: '127.0.0.1:{port}', {keys} }}").unwrap();

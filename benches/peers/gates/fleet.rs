@@ -113,7 +113,7 @@ impl Plan {
             Mode::File => "kind: file".into(),
         };
         format!(
-            "version: 1
+            "version: 2
 store: {{ {marks} }}
 admin: {{ bind: '127.0.0.1:{admin}' }}
 listeners:

@@ -43,7 +43,7 @@ fn with_gate<T>(build: &Candidate, etcd: &Etcd, work: impl FnOnce(u16) -> T) -> 
         tempfile::NamedTempFile::new().unwrap(),
     );
     let config = format!(
-        "version: 1
+        "version: 2
 drain_delay: 0s
 store: {{ kind: etcd, endpoints: ['{}'], prefix: /list/, active: all }}
 admin: {{ bind: '127.0.0.1:{admin}' }}
