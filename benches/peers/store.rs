@@ -56,7 +56,24 @@ pub fn measure(table: &mut Table) {
             &costs,
             |(_, seconds)| *seconds,
         );
+        let sizes = [vec![bytes_on_disk(&store) / MARKS as f64]];
+        table.add(
+            "marks-5m",
+            "bytes of disk a mark, after an import",
+            &builds[..1],
+            &sizes,
+            |bytes| *bytes,
+        );
     }
+}
+
+fn bytes_on_disk(folder: &Path) -> f64 {
+    let printed = output(
+        Command::new("du")
+            .args(["--summarize", "--block-size=1"])
+            .arg(folder),
+    );
+    printed.split_whitespace().next().unwrap().parse().unwrap()
 }
 
 /// Each request of 128 connections is the first write of a resource, so each is a raise.
