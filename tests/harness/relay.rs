@@ -48,6 +48,8 @@ struct State {
     /// How many pieces of data are held now.
     held: usize,
     open: Vec<Weak<Pair>>,
+    /// The pieces of [`Accident::Late`], with the time of their delivery.
+    late: Vec<(Instant, Vec<u8>)>,
 }
 
 /// The connection from the gate, and the one to the backend that belongs to it.
@@ -93,6 +95,7 @@ impl Relay {
                 held_until: [None; 2],
                 held: 0,
                 open: Vec::new(),
+                late: Vec::new(),
             }),
             changed: Condvar::new(),
             held_max,
@@ -140,6 +143,16 @@ impl Relay {
     /// Whether bytes have arrived that are held now.
     pub fn is_holding(&self) -> bool {
         self.shared.state.lock().unwrap().held > 0
+    }
+
+    /// When a piece with this text was delivered, although the gate had already lost its connection.
+    pub fn late_deliveries_of(&self, text: &[u8]) -> Vec<Instant> {
+        let state = self.shared.state.lock().unwrap();
+        let fitting = state
+            .late
+            .iter()
+            .filter(|(_, piece)| memchr::memmem::find(piece, text).is_some());
+        fitting.map(|(at, _)| *at).collect()
     }
 
     /// Resets one connection in `one_in`.
@@ -248,6 +261,11 @@ impl Shared {
                 // The gate must notice the reset before the data arrives.
                 pair.lose_gate();
                 thread::sleep(Duration::from_millis(50) + time);
+                self.state
+                    .lock()
+                    .unwrap()
+                    .late
+                    .push((Instant::now(), bytes.to_vec()));
                 let _may_be_too_late = write_in_time(to, bytes);
                 false
             }

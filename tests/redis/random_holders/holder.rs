@@ -6,10 +6,11 @@
 
 use std::io::{self, BufRead, BufReader, Write as _};
 use std::net::{Shutdown, TcpStream};
-use std::sync::RwLock;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, RwLock};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 
@@ -35,6 +36,8 @@ pub struct World {
     pub under_load: AtomicBool,
     /// Timeouts for blocking pops, in seconds. `0` means no timeout.
     pub pop_timeouts: &'static [&'static str],
+    /// The pops that got the error of `CLIENT UNBLOCK`, each with the time from its request to its reply.
+    pub unblocked: Mutex<Vec<Range<Instant>>>,
 }
 
 impl World {
@@ -49,6 +52,7 @@ impl World {
             stop: AtomicBool::new(false),
             under_load: AtomicBool::new(false),
             pop_timeouts,
+            unblocked: Mutex::default(),
         }
     }
 
@@ -112,7 +116,10 @@ enum Expected {
         token: u64,
     },
     /// The result of the pop with this index in the history.
-    Pop(usize),
+    Pop {
+        place: usize,
+        planned_at: Instant,
+    },
     /// No reply.
     NoReply,
 }
@@ -438,7 +445,10 @@ impl<'w> Holder<'w> {
             token,
             got: PopResult::Unknown,
         });
-        let expected = Expected::Pop(self.history.pops.len() - 1);
+        let expected = Expected::Pop {
+            place: self.history.pops.len() - 1,
+            planned_at: Instant::now(),
+        };
         let wait = self.dice.pick(self.world.pop_timeouts);
         let moved = format!("orders:{resource}:m");
         match self.dice.below(3) {
@@ -602,7 +612,7 @@ impl<'w> Holder<'w> {
                 }
                 Reply::Line(_) | Reply::Text(_) | Reply::Nil | Reply::List(_) => refused,
             },
-            Expected::Pop(place) => self.check_pop(*place, reply, refused),
+            Expected::Pop { place, planned_at } => self.check_pop(*place, *planned_at, reply, refused),
         };
         assert!(fits, "{reply:?} is no possible reply to {expected:?}");
     }
@@ -624,13 +634,22 @@ impl<'w> Holder<'w> {
         }
     }
 
-    fn check_pop(&mut self, place: usize, reply: &Reply, refused: bool) -> bool {
+    fn check_pop(&mut self, place: usize, planned_at: Instant, reply: &Reply, refused: bool) -> bool {
         let element = match reply {
             Reply::List(both) => match &both[..] {
                 [Reply::Text(_), Reply::Text(element)] => element,
                 _ => return false,
             },
             Reply::Text(element) => element,
+            Reply::Line(line) if line.starts_with("-UNBLOCKED ") => {
+                self.history.pops[place].got = PopResult::Nothing;
+                self.world
+                    .unblocked
+                    .lock()
+                    .unwrap()
+                    .push(planned_at..Instant::now());
+                return true;
+            }
             Reply::Nil | Reply::Line(_) => {
                 self.history.pops[place].got = PopResult::Nothing;
                 return refused || matches!(reply, Reply::Nil);

@@ -102,6 +102,7 @@ fn random_pipelines_and_crashes_never_take_a_resource_backwards() {
     until(|| gate.metric("fencegate_in_flight_writes", &[]) < 0.5);
     until(|| gate.metric("fencegate_in_doubt_writes", &[]) < 0.5);
     check_server(&server, &history);
+    check_unblocked_pops(&world, &relay);
     assert_eq!(gate.stop(), Some(0), "{}", gate.log());
     let (applied, refused) = (
         world.applied.load(Ordering::Relaxed),
@@ -241,6 +242,26 @@ fn watch_marks(world: &World, admin: &RwLock<u16>) {
             }
         }
         thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// The gate hides its own `CLIENT UNBLOCK` from a client. It can't if its control connection has broken, and the command
+/// arrives later all the same. The command may then hit the next pop of that client.
+fn check_unblocked_pops(world: &World, relay: &Relay) {
+    let deliveries = relay.late_deliveries_of(b"UNBLOCK");
+    let pops = world.unblocked.lock().unwrap();
+    eprintln!(
+        "{} late CLIENT UNBLOCK have hit {} pops",
+        deliveries.len(),
+        pops.len()
+    );
+    for pop in pops.iter() {
+        // A paused server may run the pop first, although the other command has come before it.
+        let is_cause = |at: &Instant| *at < pop.end && pop.start < *at + HELD_MAX;
+        assert!(
+            deliveries.iter().any(is_cause),
+            "a client got the error of the gate's own CLIENT UNBLOCK"
+        );
     }
 }
 
