@@ -188,7 +188,7 @@ fn a_gate_with_a_folder_names_the_raiser_until_it_stops_or_resets() {
 }
 
 #[test]
-fn this_and_an_older_release_raise_in_turns_and_no_earlier_raiser_is_named() {
+fn this_and_the_last_release_raise_in_turns_and_no_earlier_raiser_is_named() {
     let Some((program, _)) = older_program() else {
         return;
     };
