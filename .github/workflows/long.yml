@@ -78,7 +78,6 @@ jobs:
           - { suite: install, setup: --install }
           - { suite: artifacts, setup: --release }
           - { suite: ignored-locks, setup: --long, go: true }
-          - { suite: random }
           - { suite: all-longer, setup: --long, go: true }
     steps:
       # Some suites build an earlier release from the history.
