@@ -124,8 +124,8 @@ impl RegistrationTasks {
     }
 
     /// A task for a registration that has ended while the process goes on. It records a clean stop once no write can
-    /// take effect any more, which ends the other gates' wait early. It needs the keeper, so call this before the rest
-    /// of the gate hears of the end, and drops the keeper.
+    /// take effect any more, which ends the other gates' wait early. The task needs the keeper, and the server drops
+    /// the keeper at `OwnershipEvent::Ended`. So call this before that event is sent.
     pub(super) fn settled_report(&self) -> Option<impl Future<Output = ()> + use<>> {
         let keeper = self.registration.keeper()?;
         Some(unjoined::report_settled(Rc::clone(&self.registration), keeper))
