@@ -40,6 +40,9 @@ pub(super) struct JobSignal {
     pub(super) is_ignored: bool,
 }
 
+/// The bytes of one signal in a signalfd.
+type SignalInfo = [u8; size_of::<libc::signalfd_siginfo>()];
+
 impl SignalStream {
     /// Blocks the signals and opens the signalfd. Call this while the process has one thread; later threads
     /// inherit the mask.
@@ -71,8 +74,13 @@ impl SignalStream {
         self.witness = Some(GroupSignalWitness::start());
     }
 
-    /// Whether the caller of `hold` has got an INT too, as after Ctrl-C.
-    pub(super) fn was_group_interrupted(&self) -> bool {
+    /// Whether the caller of `hold` has got an INT too, as after Ctrl-C. The job can end from that signal before the runtime
+    /// reports it, so this also reads the signals that are still pending.
+    pub(super) fn was_group_interrupted(mut self) -> bool {
+        let mut info: SignalInfo = [0; _];
+        while self.file.get_ref().read(&mut info).is_ok() {
+            self.record(&info);
+        }
         self.was_group_interrupted
     }
 
@@ -82,8 +90,6 @@ impl SignalStream {
             let Some(signal) = self.read().await else {
                 continue;
             };
-            self.was_group_interrupted |=
-                signal.number == libc::SIGINT && signal.has_reached_group && !signal.is_ignored;
             // `timeout` sends its signal twice: to this process, and to its group.
             let is_duplicate =
                 |(number, at): (i32, Instant)| number == signal.number && at.elapsed() < DUPLICATE_WINDOW;
@@ -94,10 +100,9 @@ impl SignalStream {
         }
     }
 
-    /// Reads one signal. `None` if none has come yet, or for the PIPE or XFSZ that a failed write of this process
-    /// causes.
+    /// Reads one signal. `None` if none has come yet.
     async fn read(&mut self) -> Option<JobSignal> {
-        let mut info = [0; size_of::<libc::signalfd_siginfo>()];
+        let mut info: SignalInfo = [0; _];
         let reading = self
             .file
             .async_io(Interest::READABLE, |mut file| file.read(&mut info));
@@ -109,6 +114,11 @@ impl SignalStream {
                 return None;
             }
         };
+        self.record(&info)
+    }
+
+    /// Notes a signal that was read. `None` for the PIPE or XFSZ that a failed write of this process causes.
+    fn record(&mut self, info: &SignalInfo) -> Option<JobSignal> {
         let field = |at: usize| i32::from_ne_bytes([info[at], info[at + 1], info[at + 2], info[at + 3]]);
         let number = field(offset_of!(libc::signalfd_siginfo, ssi_signo));
         let sender = field(offset_of!(libc::signalfd_siginfo, ssi_pid));
@@ -122,11 +132,14 @@ impl SignalStream {
             .witness
             .as_mut()
             .is_some_and(|witness| witness.was_sent_to_group(number));
-        Some(JobSignal {
+        let signal = JobSignal {
             number,
             has_reached_group: is_witnessed || is_from_kernel && is_of_terminal,
             is_ignored: inherited::is_ignored(number),
-        })
+        };
+        self.was_group_interrupted |=
+            number == libc::SIGINT && signal.has_reached_group && !signal.is_ignored;
+        Some(signal)
     }
 
     /// Waits for a signal that would terminate a process, and returns its number. Use this only while no job runs.

@@ -5,6 +5,7 @@ import os
 import signal
 import struct
 import termios
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -341,6 +342,18 @@ def press(keys, run):
     run.type(keys)
 
 
+def interrupt_paused_wrapper(run):
+    """When `hold` goes on, its timer is due. So it sees the end of its job before it has read the signal."""
+    run.wait_for("script", "worker")
+    run.wait_until_taken()
+    run.send(signal.SIGSTOP)
+    run.wait_for_state(run.id_in("wrapper"), "T")
+    run.type("\x03")
+    run.wait_for_state(run.id_in("script.pid"), "ZX")
+    time.sleep(0.3)
+    run.send(signal.SIGCONT)
+
+
 def stop_and_go_on(run):
     press("\x1a", run)
     run.wait_for_log("code 148")
@@ -385,6 +398,14 @@ AT_TERMINAL = [
         "",
         act=partial(press, "\x03"),
         ways=(BARE, FLOCK, HOLD, COMMAND),
+    ),
+    Row(
+        "Ctrl-C ends the script that has called, also if the job ends first",
+        "echo $$ > caller.pid; $W sh -c 'echo $PPID > wrapper; . ./job' < in; echo went on >> log",
+        WITH_WORKER,
+        "",
+        act=interrupt_paused_wrapper,
+        ways=(FLOCK, HOLD, COMMAND),
     ),
     Row(
         "Ctrl-C ends the parent of a worker in another session, as with su -c",

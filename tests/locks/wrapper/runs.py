@@ -55,8 +55,10 @@ class Run:
     def wait_for(self, *names):
         """Until these processes sleep. A shell would run a trap late if the signal came just before its `read`."""
         for name in names:
-            process = self.id_in(f"{name}.pid")
-            wait_until(f"the sleep of {name}", lambda process=process: state_of(process) == "S", PATIENCE, 0.02)
+            self.wait_for_state(self.id_in(f"{name}.pid"), "S")
+
+    def wait_for_state(self, process, states):
+        wait_until(f"the state {states} of {process}", lambda: state_of(process) in states, PATIENCE, 0.02)
 
     def wait_for_log(self, line):
         wait_until(line, lambda: line in self.text("log").splitlines(), PATIENCE, 0.02)
