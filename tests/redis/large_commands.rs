@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::harness::gate::Gate;
+use crate::harness::gate::{Gate, wait_until};
 use crate::harness::redis::{Client, RULES, Server, assert_contains, setup, start_with, written};
 
 const MIB: usize = 1024 * 1024;
@@ -108,13 +108,68 @@ fn a_stalled_client_loses_its_memory_only_when_others_need_it() {
     assert_eq!(server.client().ask("STRLEN orders:1"), format!(":{}", 4 * MIB));
 }
 
+/// A holder in a transaction that has more resources than a budget of 1 MiB has room for.
+fn in_large_transaction(gate: &Gate) -> Client {
+    let mut client = Client::holder(gate, 5);
+    let writes = (0..9000).flat_map(|id| written(&[b"SET", format!("orders:{id}").as_bytes(), b"v"]));
+    client.send_bytes(&[written(&[b"MULTI"]), writes.collect()].concat());
+    assert_eq!(client.replies(9001)[9000], "+QUEUED");
+    client
+}
+
+#[test]
+fn a_client_that_waits_for_a_slow_server_has_not_stalled() {
+    let (server, gate) = with_budget("1MiB");
+    let mut other = Client::holder(&gate, 5);
+    assert_eq!(other.ask("MSET orders:1 v orders:2 v"), "+OK");
+    let mut waiting = in_large_transaction(&gate);
+    server.pause();
+    waiting.send("SET orders:1 more");
+    thread::scope(|scope| {
+        scope.spawn(|| other.send_bytes(&mset(4 * MIB)));
+        thread::sleep(Duration::from_secs(4));
+        server.go_on();
+        assert_eq!([waiting.reply(), waiting.ask("DISCARD")], ["+QUEUED", "+OK"]);
+    });
+    assert_eq!(other.reply(), "+OK");
+}
+
+#[test]
+fn a_client_that_keeps_sending_to_the_same_resources_has_not_stalled() {
+    let (_server, gate) = with_budget("1MiB");
+    let mut other = Client::holder(&gate, 5);
+    let mut busy = in_large_transaction(&gate);
+    let write = written(&[b"SET", b"orders:1", &[b'v'; 32 * 1024]]);
+    thread::scope(|scope| {
+        scope.spawn(|| other.send_bytes(&mset(4 * MIB)));
+        for _ in 0..200 {
+            busy.send_bytes(&write);
+            assert_eq!(busy.reply(), "+QUEUED");
+            thread::sleep(Duration::from_millis(20));
+        }
+        assert_eq!(busy.ask("DISCARD"), "+OK");
+    });
+    assert_eq!(other.reply(), "+OK");
+}
+
+#[test]
+fn a_few_bytes_now_and_then_keep_no_memory() {
+    let (_server, gate) = with_budget("1MiB");
+    let mut other = Client::holder(&gate, 5);
+    let mut slow = in_large_transaction(&gate);
+    thread::scope(|scope| {
+        scope.spawn(|| other.send_bytes(&mset(4 * MIB)));
+        wait_until("the end of the slow client", || {
+            slow.ask("SET orders:1 more") != "+QUEUED"
+        });
+    });
+    assert_eq!(other.reply(), "+OK");
+}
+
 #[test]
 fn a_large_transaction_that_stays_open_loses_its_memory_too() {
     let (_server, gate) = with_budget("1MiB");
-    let mut stalled = Client::holder(&gate, 5);
-    let writes = (0..9000).flat_map(|id| written(&[b"SET", format!("orders:{id}").as_bytes(), b"v"]));
-    stalled.send_bytes(&[written(&[b"MULTI"]), writes.collect()].concat());
-    assert_eq!(stalled.replies(9001)[9000], "+QUEUED");
+    let mut stalled = in_large_transaction(&gate);
     let mut other = Client::holder(&gate, 5);
     other.send_bytes(&mset(4 * MIB));
     assert_eq!(other.reply(), "+OK");

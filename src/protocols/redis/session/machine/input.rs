@@ -25,6 +25,8 @@ pub(crate) struct CommandInput {
     is_deciding: bool,
     /// The number of the next command. Commands that take the fast loop (`pipeline.rs`) are not counted.
     pub number: u64,
+    /// How many bytes have come in all.
+    pub received: u64,
     /// How often the next command, a blocking pop, was put back for a retry.
     pub(super) retries: u32,
 }
@@ -117,6 +119,7 @@ impl CommandInput {
             bytes.end().reserve_exact(more);
         }
         let len = read(bytes).inspect_err(|_| bytes.release_unless_grown())?;
+        self.received += len as u64;
         match len {
             0 => self.presence = ClientPresence::HalfClosed,
             _ => self.needs_more = false,

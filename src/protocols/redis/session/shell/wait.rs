@@ -79,6 +79,7 @@ impl RedisShell<'_> {
             self.narrow_window();
             self.rest();
         }
+        self.note_stall();
         let woken = loop {
             let until = idle_until.map(|until| self.slow_reader.deadline(until));
             match self.pause(wake_on, until, &mut changes).await {

@@ -19,7 +19,8 @@ pub(crate) struct MemoryLoan(usize);
 pub(crate) struct MemoryBorrower {
     /// The size of its backlog.
     bytes: AtomicUsize,
-    /// Since when the client has made no progress with the large command or transaction for which memory is reserved.
+    /// Set while the session waits for its client, and has reserved memory for a large command or transaction. Earlier
+    /// waits without progress move it back.
     stalled_since: Mutex<Option<Instant>>,
     is_evicted: AtomicBool,
     waker: AtomicWaker,
@@ -83,14 +84,14 @@ impl MemoryBorrower {
             .filter(is_late)
             .collect();
         for other in &late {
-            other.set_stalled_since(None);
+            other.replace_stalled_since(None);
             other.evict();
         }
         !late.is_empty()
     }
 
-    pub(super) fn set_stalled_since(&self, since: Option<Instant>) {
-        *self.stalled_since.lock() = since;
+    pub(super) fn replace_stalled_since(&self, since: Option<Instant>) -> Option<Instant> {
+        std::mem::replace(&mut self.stalled_since.lock(), since)
     }
 
     fn bytes(&self) -> usize {

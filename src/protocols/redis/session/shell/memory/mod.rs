@@ -14,7 +14,7 @@ pub(super) use self::backlog::CommandBacklog;
 pub(super) use self::budget::MemoryLoan;
 pub(super) use self::reservation::MemoryReservation;
 use super::RedisShell;
-use crate::protocols::redis::session::machine::{ClientPresence, OWN_BYTES, RedisSessionEnd};
+use crate::protocols::redis::session::machine::{ClientPresence, InputMode, OWN_BYTES, RedisSessionEnd};
 
 impl RedisShell<'_> {
     fn budget(&self) -> usize {
@@ -63,12 +63,31 @@ impl RedisShell<'_> {
             .client
             .reservation
             .take()
-            .unwrap_or_else(MemoryReservation::new);
+            .unwrap_or_else(|| MemoryReservation::new(self.machine.input.received));
         if !own.borrow(held, limit) {
             self.while_relaying(own.wait_for_room(held, limit)).await?;
         }
         self.client.reservation = Some(own);
         Ok(())
+    }
+
+    /// Call this before the session sleeps. Unless the server is what it waits for, the client stalls its reservation.
+    #[inline]
+    pub(super) fn note_stall(&mut self) {
+        let is_stalled = self.client.reservation.is_some() && !self.waits_for_server();
+        if is_stalled && let Some(own) = &mut self.client.reservation {
+            own.begin_wait_for_client(self.machine.input.received);
+        }
+    }
+
+    /// Whether the server has yet to read commands, or to give replies that the client may be waiting for.
+    #[cold]
+    fn waits_for_server(&self) -> bool {
+        let machine = &self.machine;
+        machine.outbox.room() == 0
+            || machine.pending.awaits_server()
+                && machine.input.progress == InputMode::Commands
+                && self.client.takes_replies()
     }
 
     /// Updates the reservation and the backlog. Returns true if the client counts as gone from now on.
@@ -80,11 +99,12 @@ impl RedisShell<'_> {
         (!self.client.takes_replies() || self.client.has_backlog()) && self.update_backlog()
     }
 
-    /// Gives back what is not needed any more, and notes whether the client has stalled.
+    /// Gives back what is not needed any more.
     #[cold]
     fn update_reservation(&mut self, mut own: Box<MemoryReservation>) {
         let held = self.machine.held_bytes();
         let is_deciding = self.machine.input.is_deciding();
+        own.end_wait_for_client();
         if own.borrower.is_evicted() && !is_deciding {
             // The session ends as after the eviction of a backlog.
             self.client
@@ -93,14 +113,13 @@ impl RedisShell<'_> {
                 .borrower = Some(own.borrower);
             return;
         }
-        if is_deciding || self.machine.outbox.room() == 0 {
-            // The command waits for admission or in the outbox, so the client is not what stalls it.
-            own.clear_stall();
-        } else if held <= OWN_BYTES {
-            self.machine.input.shrink();
-            return self.machine.outbox.bytes.shrink();
-        } else {
-            own.record_waiting_for_client(held);
+        // `held` doesn't count a command that waits for admission or in the outbox.
+        if !is_deciding && self.machine.outbox.room() > 0 {
+            if held <= OWN_BYTES {
+                self.machine.input.shrink();
+                return self.machine.outbox.bytes.shrink();
+            }
+            own.shrink_to(held);
         }
         self.client.reservation = Some(own);
     }

@@ -21,8 +21,10 @@ pub(crate) struct MemoryReservation {
     /// Each has [`STEP_BYTES`].
     loans: Vec<MemoryLoan>,
     overdraft: Option<MutexGuard<'static, ()>>,
-    /// How many bytes the session held when its client last made progress. `None` unless it is waiting for the client.
-    held_at_progress: Option<usize>,
+    /// How many bytes had come from the client when it last made progress.
+    received_at_progress: u64,
+    /// How long the session has waited for its client since then, without the present wait.
+    stalled_for: Duration,
 }
 
 /// The right to go beyond the budget. The fixed limits of a command and of a transaction still apply.
@@ -30,17 +32,18 @@ static OVERDRAFT: Mutex<()> = Mutex::const_new(());
 
 const STEP_BYTES: usize = 256 * 1024;
 /// A client counts as stalled until it has sent this much more.
-const PROGRESS_BYTES: usize = 1024 * 1024;
+const PROGRESS_BYTES: u64 = 1024 * 1024;
 /// How often a waiting session looks for room and for stalled clients.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl MemoryReservation {
-    pub(super) fn new() -> Box<MemoryReservation> {
+    pub(super) fn new(received: u64) -> Box<MemoryReservation> {
         Box::new(MemoryReservation {
             borrower: MemoryBorrower::register(),
             loans: Vec::new(),
             overdraft: None,
-            held_at_progress: None,
+            received_at_progress: received,
+            stalled_for: Duration::ZERO,
         })
     }
 
@@ -59,7 +62,6 @@ impl MemoryReservation {
     }
 
     pub(super) async fn wait_for_room(&mut self, held: usize, limit: usize) {
-        self.clear_stall();
         // The same future is polled in each round, so the session keeps its place in the mutex's queue.
         let mut turn = pin!(OVERDRAFT.lock());
         while !self.borrow(held, limit) {
@@ -70,22 +72,26 @@ impl MemoryReservation {
         }
     }
 
-    /// Records that the session holds `held` bytes, and waits for its client.
-    pub(super) fn record_waiting_for_client(&mut self, held: usize) {
+    /// Returns the loans that the session doesn't need for `held` bytes.
+    pub(super) fn shrink_to(&mut self, held: usize) {
         self.loans.truncate(loans_needed(held));
-        if self
-            .held_at_progress
-            .is_none_or(|before| before.abs_diff(held) >= PROGRESS_BYTES)
-        {
-            self.held_at_progress = Some(held);
-            self.borrower.set_stalled_since(Some(Instant::now()));
-        }
     }
 
-    /// The session waits for something else than its client.
-    pub(super) fn clear_stall(&mut self) {
-        self.held_at_progress = None;
-        self.borrower.set_stalled_since(None);
+    /// The session sleeps until its client sends or reads. Only this time counts as a stall. `received`: all bytes that
+    /// have come from the client.
+    pub(super) fn begin_wait_for_client(&mut self, received: u64) {
+        if received.abs_diff(self.received_at_progress) >= PROGRESS_BYTES {
+            self.received_at_progress = received;
+            self.stalled_for = Duration::ZERO;
+        }
+        self.borrower
+            .replace_stalled_since(Instant::now().checked_sub(self.stalled_for));
+    }
+
+    pub(super) fn end_wait_for_client(&mut self) {
+        if let Some(since) = self.borrower.replace_stalled_since(None) {
+            self.stalled_for = since.elapsed();
+        }
     }
 }
 
