@@ -29,10 +29,7 @@ fn forced_failover_closes_all_connections_and_lets_no_stale_write_in() {
     let holders = holders(&gate);
     holders.wait_for_writes();
 
-    wait_until("the failover", || {
-        all.sentinels[0].ask("SENTINEL FAILOVER main") == "+OK"
-    });
-    wait_until("the promotion", || all.primary() != 0);
+    all.fail_over();
     let new = &all.servers[all.primary()];
     wait_for_upstream(&gate, "primary", Some(new.port), "");
     for mut client in [idle, subscribed, blocked] {
@@ -67,10 +64,7 @@ fn after_a_failover_the_former_primary_gives_proof() {
     wait_until("BLPOP", || {
         all.servers[0].ask("INFO clients").contains("blocked_clients:1")
     });
-    wait_until("the failover", || {
-        all.sentinels[0].ask("SENTINEL FAILOVER main") == "+OK"
-    });
-    wait_until("the promotion", || all.primary() != 0);
+    all.fail_over();
     wait_for_upstream(&gate, "primary", Some(all.servers[all.primary()].port), "");
     assert_eq!(Client::holder(&gate, 2).ask("SET orders:1 new"), "+OK");
     gate.wait_for_log("confirms that old sessions are gone");

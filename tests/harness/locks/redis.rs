@@ -142,6 +142,19 @@ impl Sentinels {
         self.named_by(&self.sentinels[0]).unwrap()
     }
 
+    /// Orders a failover, and waits until the first sentinel names another primary. That can take long: after a pause of
+    /// two seconds, as on a busy machine, a sentinel does nothing for 30 seconds (TILT mode).
+    pub fn fail_over(&self) {
+        let before = self.primary();
+        wait_for_start("a failover", || {
+            let has_moved = self.primary() != before;
+            if !has_moved {
+                self.sentinels[0].ask("SENTINEL FAILOVER main");
+            }
+            has_moved
+        });
+    }
+
     /// Starts what is missing, and waits until a failover could happen.
     pub fn heal(&mut self) {
         self.sentinels

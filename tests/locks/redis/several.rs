@@ -39,10 +39,7 @@ fn sentinels_lead_hold_and_the_gate_to_the_primary() {
 
     // The old primary still answers, and takes every lock for free.
     all.servers[0].cut_off(true);
-    wait_until("a failover", || {
-        all.sentinels[0].ask("SENTINEL FAILOVER main");
-        all.primary() != 0
-    });
+    all.fail_over();
     assert_guards(&gate, "docs", Job::start(&mut hold(&url, "docs")));
 
     all.sentinels[1].kill();
