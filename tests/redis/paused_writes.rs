@@ -1,5 +1,5 @@
 //! Commands that are unblocked while the server has paused its writes. Redis 6.2 and 7.0 answer them with an error, and
-//! run them after the pause.
+//! run them after the pause. Later versions drop them, and the newest ones don't unblock them.
 
 use std::thread;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use super::version_6::redis_6;
 use crate::harness::backends::free_port;
 use crate::harness::gate::Gate;
 use crate::harness::redis::{
-    Client, RULES, Server, assert_contains, fences, newer_server, setup, start_with, until, waiting,
+    Client, RULES, Server, assert_contains, fences, newer_server, setup, until, waiting,
 };
 
 fn servers() -> impl Iterator<Item = Server> {
@@ -44,11 +44,19 @@ fn read_across_pause(server: &Server, gate: &Gate, read: &str) -> String {
     new.reply()
 }
 
-fn unblock(server: &Server, id: &str) {
-    assert_eq!(
-        server.client().ask(&format!("CLIENT UNBLOCK {} ERROR", &id[1..])),
-        ":1"
-    );
+/// Whether the server has unblocked the client.
+fn unblock(server: &Server, id: &str) -> bool {
+    server.client().ask(&format!("CLIENT UNBLOCK {} ERROR", &id[1..])) == ":1"
+}
+
+/// Tries it without a gate.
+fn drops_unblocked_commands(server: &Server) -> bool {
+    let mut client = server.client();
+    let id = client.ask("CLIENT ID");
+    send_in_pause(server, &mut client, "SET tried 1");
+    unblock(server, &id);
+    assert_eq!(server.client().ask("CLIENT UNPAUSE"), "+OK");
+    server.client().ask("EXISTS tried") == ":0"
 }
 
 #[test]
@@ -61,7 +69,7 @@ fn a_new_holder_waits_for_the_pop_and_the_old_one_gets_its_element() {
         let seen = read_across_pause(&server, &gate, "LLEN orders:1");
         let popped = old.reply();
         assert_eq!(seen, server.client().ask("LLEN orders:1"), "a late write");
-        // Redis 7.2 and 7.4 drop the command.
+        // Redis 7.2 to 8.0 drop the command.
         assert_contains(
             &popped,
             &[if seen == ":1" {
@@ -91,30 +99,43 @@ fn a_pop_that_begins_to_block_after_the_pause_is_ended_then() {
 
 #[test]
 fn a_worker_without_a_token_gets_one_element_for_its_pop() {
-    let (server, gate) = start_with(setup(RULES));
-    let mut worker = Client::of(gate.port);
-    assert_eq!(worker.ask("RPUSH free:l a b"), ":2");
-    send_in_pause(&server, &mut worker, "BLPOP free:l 0");
-    assert_eq!(read_across_pause(&server, &gate, "LLEN free:l"), ":1");
-    assert_eq!([worker.reply(), worker.ask("LLEN free:l")], ["[free:l a]", ":1"]);
+    for server in servers() {
+        // A dropped pop is sent again, after the new holder's read.
+        let seen = if drops_unblocked_commands(&server) {
+            ":2"
+        } else {
+            ":1"
+        };
+        let gate = setup(RULES).start(server.port);
+        let mut worker = Client::of(gate.port);
+        assert_eq!(worker.ask("RPUSH free:l a b"), ":2");
+        send_in_pause(&server, &mut worker, "BLPOP free:l 0");
+        assert_eq!(read_across_pause(&server, &gate, "LLEN free:l"), seen);
+        assert_eq!([worker.reply(), worker.ask("LLEN free:l")], ["[free:l a]", ":1"]);
+    }
 }
 
 #[test]
 fn another_clients_unblock_is_no_proof_either() {
-    for (write, reply) in [
-        ("BLPOP orders:1 0", "[orders:1 a]"),
-        ("LPOP orders:1", "-UNBLOCKED"),
-    ] {
-        let server = Server::start();
-        let gate = patient_gate(&server);
-        let mut old = Client::holder(&gate, 33);
-        assert_eq!(old.ask("RPUSH orders:1 a b"), ":2");
-        let id = old.ask("CLIENT ID");
-        send_in_pause(&server, &mut old, write);
-        unblock(&server, &id);
-        let seen = read_across_pause(&server, &gate, "LLEN orders:1");
-        assert_eq!(seen, server.client().ask("LLEN orders:1"), "a late write");
-        assert_contains(&old.reply(), &[reply]);
+    for write in ["BLPOP orders:1 0", "LPOP orders:1"] {
+        for server in servers() {
+            let is_dropped = drops_unblocked_commands(&server);
+            let gate = patient_gate(&server);
+            let mut old = Client::holder(&gate, 33);
+            assert_eq!(old.ask("RPUSH orders:1 a b"), ":2");
+            let id = old.ask("CLIENT ID");
+            send_in_pause(&server, &mut old, write);
+            let is_unblocked = unblock(&server, &id);
+            let seen = read_across_pause(&server, &gate, "LLEN orders:1");
+            assert_eq!(seen, server.client().ask("LLEN orders:1"), "a late write");
+            let reply = match write {
+                "BLPOP orders:1 0" if !is_dropped => "[orders:1 a]",
+                _ if is_unblocked => "-UNBLOCKED",
+                _ => "a",
+            };
+            let got = old.reply();
+            assert!(got.starts_with(reply), "{write}: {got}");
+        }
     }
 }
 
@@ -126,7 +147,7 @@ fn without_a_pause_another_clients_unblock_works_as_at_the_server() {
     let id = client.ask("CLIENT ID");
     client.send_all(&["BLPOP orders:1 0", "RPUSH orders:1 a"]);
     wait_until_blocked(&server);
-    unblock(&server, &id);
+    assert!(unblock(&server, &id));
     assert_eq!(
         client.replies(2),
         ["-UNBLOCKED client unblocked via CLIENT UNBLOCK", ":1"]
