@@ -17,8 +17,9 @@ use crate::table::{Table, in_turns};
 const REDIS: &str = "    protocol: redis
     rules: [{ name: job, match: {}, resource: job, token: { connection: true } }]
 ";
+/// Like the rule of `init`, it matches one user. Otherwise no login could end the session, and the gate would send nothing ahead.
 const MYSQL: &str = "    protocol: mysql
-    rules: [{ name: job, resource: job, token: { connection_attribute: fencing_token } }]
+    rules: [{ name: job, match: { user: me }, resource: job, token: { connection_attribute: fencing_token } }]
 ";
 
 /// Prints the seconds of one pipeline, or `inf` if it hangs. Its argument adds the commands.
