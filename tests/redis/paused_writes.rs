@@ -49,7 +49,7 @@ fn unblock(server: &Server, id: &str) -> bool {
     server.client().ask(&format!("CLIENT UNBLOCK {} ERROR", &id[1..])) == ":1"
 }
 
-/// Tries it without a gate.
+/// Unblocks a paused write at the server itself, and checks whether that write still takes effect.
 fn drops_unblocked_commands(server: &Server) -> bool {
     let mut client = server.client();
     let id = client.ask("CLIENT ID");
