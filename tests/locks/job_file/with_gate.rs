@@ -2,15 +2,20 @@
 
 use super::{Folder, LOCK, assert_ends, assert_prints};
 use crate::harness::gate::{Setup, program, start_with};
+use crate::harness::programs::installed;
 use crate::harness::redis::{self, Server};
 use crate::locks::hold::run;
 
-const WRITE: &str = "command: [sh, -c, 'curl -sf -o /dev/null -X PUT -d a $A/orders/1']";
+/// The line of a job that writes to `$A`.
+fn write() -> String {
+    let curl = installed("/usr/bin/curl");
+    format!("command: [sh, -c, '{curl} -sf -o /dev/null -X PUT -d a $A/orders/1']")
+}
 
 #[test]
 fn via_has_several_spellings_and_a_flag_replaces_only_its_own_entry() {
     let (_stub, gate) = start_with(Setup::default());
-    let url = format!("http://127.0.0.1:{}", gate.port);
+    let (url, write) = (format!("http://127.0.0.1:{}", gate.port), write());
     for (via, flags) in [
         (format!("{{ A: '{url}' }}"), String::new()),
         (format!("A={url}"), String::new()),
@@ -19,7 +24,7 @@ fn via_has_several_spellings_and_a_flag_replaces_only_its_own_entry() {
         (format!("A={url}"), format!("--via B={url} --may-skip B")),
     ] {
         assert_prints(
-            Folder::with(format!("{LOCK}via: {via}\n{WRITE}")).hold(&flags),
+            Folder::with(format!("{LOCK}via: {via}\n{write}")).hold(&flags),
             "",
         );
     }
@@ -28,10 +33,10 @@ fn via_has_several_spellings_and_a_flag_replaces_only_its_own_entry() {
 #[test]
 fn an_unused_store_fails_the_run_unless_the_file_says_otherwise() {
     let (_stub, gate) = start_with(Setup::default());
-    let url = format!("http://127.0.0.1:{}", gate.port);
+    let (url, write) = (format!("http://127.0.0.1:{}", gate.port), write());
     let hold = |lines: &str, flags: &str| {
         Folder::with(format!(
-            "{LOCK}via: {{ A: '{url}', B: '{url}' }}\n{WRITE}\n{lines}"
+            "{LOCK}via: {{ A: '{url}', B: '{url}' }}\n{write}\n{lines}"
         ))
         .hold(flags)
     };
