@@ -153,10 +153,13 @@ pub(super) async fn run_command(
     };
     let code = loop {
         tokio::select! {
-            // Signals come first. Ctrl-C may have ended the command already, but its workers still need the signal.
             biased;
             signal = signals.next() => pass_on(signal, job).await,
-            code = job.wait(leftovers) => break code,
+            // Ctrl-C can end the command before the runtime reports that signal. The command's workers still need it.
+            code = job.wait(leftovers) => match signals.try_next() {
+                Some(signal) => pass_on(signal, job).await,
+                None => break code,
+            },
         }
     };
     if let Some(daemon) = plan.catcher.as_ref().and_then(|_| job.daemon()) {

@@ -74,30 +74,29 @@ impl SignalStream {
         self.witness = Some(GroupSignalWitness::start());
     }
 
-    /// Whether the caller of `hold` has got an INT too, as after Ctrl-C. The job can end from that signal before the runtime
-    /// reports it, so this also reads the signals that are still pending.
-    pub(super) fn was_group_interrupted(mut self) -> bool {
-        let mut info: SignalInfo = [0; _];
-        while self.file.get_ref().read(&mut info).is_ok() {
-            self.record(&info);
-        }
+    /// Whether the caller of `hold` has got an INT too, as after Ctrl-C.
+    pub(super) fn was_group_interrupted(&self) -> bool {
         self.was_group_interrupted
     }
 
     /// Waits for a signal.
     pub(super) async fn next(&mut self) -> JobSignal {
         loop {
-            let Some(signal) = self.read().await else {
-                continue;
-            };
-            // `timeout` sends its signal twice: to this process, and to its group.
-            let is_duplicate =
-                |(number, at): (i32, Instant)| number == signal.number && at.elapsed() < DUPLICATE_WINDOW;
-            if !self.last.is_some_and(is_duplicate) {
-                self.last = signal.asks_to_end().then(|| (signal.number, Instant::now()));
+            if let Some(signal) = self.read().await {
                 return signal;
             }
         }
+    }
+
+    /// Takes a signal that has already come, even if the runtime hasn't reported it yet.
+    pub(super) fn try_next(&mut self) -> Option<JobSignal> {
+        let mut info: SignalInfo = [0; _];
+        while self.file.get_ref().read(&mut info).is_ok() {
+            if let Some(signal) = self.record(&info) {
+                return Some(signal);
+            }
+        }
+        None
     }
 
     /// Reads one signal. `None` if none has come yet.
@@ -117,7 +116,8 @@ impl SignalStream {
         self.record(&info)
     }
 
-    /// Notes a signal that was read. `None` for the PIPE or XFSZ that a failed write of this process causes.
+    /// Notes a signal that was read. `None` for a duplicate, and for the PIPE or XFSZ that a failed write of this process
+    /// causes.
     fn record(&mut self, info: &SignalInfo) -> Option<JobSignal> {
         let field = |at: usize| i32::from_ne_bytes([info[at], info[at + 1], info[at + 2], info[at + 3]]);
         let number = field(offset_of!(libc::signalfd_siginfo, ssi_signo));
@@ -139,6 +139,12 @@ impl SignalStream {
         };
         self.was_group_interrupted |=
             number == libc::SIGINT && signal.has_reached_group && !signal.is_ignored;
+        // `timeout` sends its signal twice: to this process, and to its group.
+        let is_duplicate = |(last, at): (i32, Instant)| last == number && at.elapsed() < DUPLICATE_WINDOW;
+        if self.last.is_some_and(is_duplicate) {
+            return None;
+        }
+        self.last = signal.asks_to_end().then(|| (number, Instant::now()));
         Some(signal)
     }
 

@@ -25,8 +25,8 @@ pub(super) struct JobProcesses {
     has_own_group: bool,
     /// The sessions whose processes belong to the job.
     sessions: HashSet<i32>,
-    /// The sessions of workers, each with the time when a worker was last seen in it.
-    workers: HashMap<i32, Instant>,
+    /// The sessions of workers, each with the time when a scan first found no worker in it.
+    workers: HashMap<i32, Option<Instant>>,
     includes_daemons: bool,
     /// Pairs of a process id and a signal. The process gets the signal when the leader of its group has exited. Until
     /// then only the leader has got the signal, because a leader such as `timeout` passes it on to its group itself.
@@ -61,8 +61,10 @@ impl JobProcesses {
         let all = processes::descendants();
         let workers = self.sessions_of_workers(&all);
         let now = Instant::now();
-        self.workers.retain(|_, seen| now - *seen < WORKER_MEMORY);
-        self.workers.extend(workers.iter().map(|session| (*session, now)));
+        self.workers
+            .retain(|_, missed| now - *missed.get_or_insert(now) < WORKER_MEMORY);
+        self.workers
+            .extend(workers.iter().map(|session| (*session, None)));
         let (running, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|process| self.has(process));
         others.retain(|process| workers.contains(&process.session));
         ProcessScan {
@@ -245,8 +247,8 @@ fn has_running_leader(process: &ProcessInfo, running: &[ProcessInfo]) -> bool {
     process.group != process.id && running.iter().any(|other| other.id == process.group)
 }
 
-/// How long a session is still remembered as a worker's. Ctrl-C reaches the worker's parent directly, and that parent
-/// may exit before `hold` has read the signal.
-const WORKER_MEMORY: Duration = Duration::from_millis(500);
+/// How long a session still counts as a worker's, after `hold` has seen the end of the worker's parent. Ctrl-C reaches
+/// that parent directly, and it may exit before `hold` has read the signal.
+const WORKER_MEMORY: Duration = Duration::from_millis(300);
 const STOP_TIMEOUT: Duration = Duration::from_millis(200);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -152,6 +152,8 @@ def send_after_stray_signal(run):
         witness = run.child_named("cat")
         os.kill(witness, signal.SIGTERM)
         run.child_named("cat", but=witness)
+        # `hold` forgets the stray signal just after it has started the new process.
+        run.wait_until_taken()
     run.send(signal.SIGTERM)
 
 
@@ -345,12 +347,12 @@ def press(keys, run):
 def interrupt_paused_wrapper(run):
     """When `hold` goes on, its timer is due. So it sees the end of its job before it has read the signal."""
     run.wait_for("script", "worker")
-    run.wait_until_taken()
+    run.let_hold_look()
     run.send(signal.SIGSTOP)
     run.wait_for_state(run.id_in("wrapper"), "T")
     run.type("\x03")
     run.wait_for_state(run.id_in("script.pid"), "ZX")
-    time.sleep(0.3)
+    time.sleep(1)
     run.send(signal.SIGCONT)
 
 
@@ -415,6 +417,16 @@ AT_TERMINAL = [
         {HOLD: ""},
         interrupt_known_worker,
         (TO_EACH_PROCESS,),
+    ),
+    Row(
+        "Ctrl-C reaches a worker in another session, also if its parent ends first",
+        "trap : INT; $W sh -c 'echo $PPID > wrapper; . ./job'; set -- caller; . ./stay",
+        f"env --default-signal setsid sh stay worker & {STAYS}",
+        "caller runs, worker runs",
+        {HOLD: "caller runs"},
+        interrupt_paused_wrapper,
+        (TO_EACH_PROCESS,),
+        ways=(FLOCK, HOLD),
     ),
     Row("Ctrl-Z", IN_FOREGROUND, WITH_WORKER, "code 148, script is stopped, worker is stopped", act=partial(press, "\x1a")),
     Row("Ctrl-Z, and fg", f"{IN_FOREGROUND}; read -r _; fg", WITH_WORKER, "code 148, script runs, worker runs", act=stop_and_go_on),
