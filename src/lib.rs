@@ -31,7 +31,6 @@
 //!
 //! ```text
 //! 16 main.rs                   the program: it only calls cli/
-//!    released/                 names, paths and functions that only older callers use
 //! 15 cli/                      the commands
 //! 14 server/                   start, reload and stop of the gates
 //!    protocols/                the table of protocols, a line for each
@@ -114,11 +113,8 @@ pub mod mistakes;
 pub mod net;
 pub mod observe;
 pub mod protocols;
-mod released;
 mod report;
 pub mod server;
 mod setup;
 pub mod wire;
 
-#[doc(hidden)]
-pub use self::released::*;

@@ -5,8 +5,6 @@
 
 use std::cell::RefCell;
 
-#[doc(hidden)]
-pub use crate::released::names::base::buf::*;
 
 /// The initial size of a buffer. A buffer grows only if its connection needs more.
 pub const BUF_MIN: usize = 8 * 1024;

@@ -3,8 +3,6 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-#[doc(hidden)]
-pub use crate::released::names::base::idle::*;
 
 /// Whether a connection is idle, which means between two requests. An idle connection can be closed at once.
 #[derive(Debug, Default)]

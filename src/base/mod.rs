@@ -34,8 +34,6 @@ pub use reason::Reason;
 pub use secret::Secret;
 pub use token::{MalformedTokenError, Token, TokenFormat};
 
-#[doc(hidden)]
-pub use crate::released::names::base::*;
 
 /// Two lower-case hex digits for each byte.
 pub(crate) fn hex(bytes: &[u8]) -> String {

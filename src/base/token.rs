@@ -3,8 +3,6 @@
 
 use std::fmt;
 
-#[doc(hidden)]
-pub use crate::released::names::base::token::*;
 
 /// A fencing token, as the number that is compared. For the format `pair` it is `epoch << 64 | counter`, so that
 /// the epoch decides first. The type is aligned to 8 bytes, because the gate holds a great many tokens, and a plain

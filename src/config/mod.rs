@@ -118,8 +118,6 @@ pub(crate) use self::shape::ANY_NAME;
 pub(crate) use self::values::BodySize;
 use crate::base::encoding::TextEncoding;
 use crate::decide::rules::FenceSummary;
-#[doc(hidden)]
-pub use crate::released::names::config::*;
 
 /// A complete, checked configuration. `S` is the type of a listener's protocol-specific settings.
 #[derive(Debug)]

@@ -14,5 +14,3 @@ pub mod proof;
 pub(crate) mod resource;
 pub mod rules;
 
-#[doc(hidden)]
-pub use crate::released::names::decide::*;

@@ -69,8 +69,6 @@ use crate::marks::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::WatchedFiles;
 use crate::observe::recent::traffic::TrafficRecorder;
 use crate::observe::{DecisionCounters, Metrics, UpstreamFailures};
-#[doc(hidden)]
-pub use crate::released::names::gate::*;
 
 /// A checked configuration, from whose listeners gates can be created.
 pub type GateConfig = config::Config<Box<dyn AnySettings>>;

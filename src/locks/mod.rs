@@ -66,8 +66,6 @@ pub(crate) use crate::clients::variable;
 use crate::endpoint::lock_url::{LockUrl, LockUrlError, LockUrlForm};
 pub use crate::net::command::helper_pid;
 pub(crate) use crate::net::command::is_helper;
-#[doc(hidden)]
-pub use crate::released::names::locks::*;
 
 /// The client of one lock at a lock service.
 ///

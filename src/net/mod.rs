@@ -55,8 +55,6 @@ pub use self::tls_session::TlsSession;
 use self::window::ReceiveWindow;
 use crate::base::buf::BUF_MAX;
 use crate::base::{ByteBuf, ClientCert};
-#[doc(hidden)]
-pub use crate::released::names::net::*;
 
 /// A connection.
 #[derive(Debug)]

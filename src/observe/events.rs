@@ -29,8 +29,6 @@ use super::RequestDecision;
 use super::rate_limit::RateWindow;
 use super::statement::EventRemarks;
 use crate::base::clock::wall_ms;
-#[doc(hidden)]
-pub use crate::released::names::observe::events::*;
 
 /// How many of the latest events are kept.
 pub const KEPT_MAX: usize = 1024;

@@ -20,8 +20,6 @@ use tracing_subscriber::{Registry, reload};
 pub use self::line::{LINE_BYTES_MAX, LogStyle, VALUE_BYTES_MAX};
 use self::writer::{LogTarget, LogWriter, LogWriterState};
 use super::record;
-#[doc(hidden)]
-pub use crate::released::names::observe::log::*;
 
 /// How the log is written.
 #[derive(Clone, Debug)]

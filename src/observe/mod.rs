@@ -55,8 +55,6 @@ use self::upstreams::UpstreamMetrics;
 pub(crate) use self::warnings::{ListenerWarnings, UncomparedWrite};
 use crate::base::Reason;
 use crate::decide::proof::ProbeFinding;
-#[doc(hidden)]
-pub use crate::released::names::observe::*;
 
 /// What the gate decided about a request: the label `decision` of `fencegate_requests_total`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -23,8 +23,6 @@ use super::events::{BoundedText, RaiseDetails, RefusalDetails, RefusedEvent};
 use super::statement::{EventRemarks, RaiserInfo};
 use crate::base::clock::wall_ms;
 use crate::base::reason::TOKENS_WENT_BACK_DETAIL;
-#[doc(hidden)]
-pub use crate::released::names::observe::recent::*;
 
 /// How many different refusals are kept.
 const REFUSALS_MAX: usize = 2048;

@@ -3,8 +3,6 @@
 //!
 //! A *mark* is a resource's highest stored token. The *owner* is the instance that may admit writes.
 
-#[doc(hidden)]
-pub use crate::released::names::observe::record::*;
 
 /// A higher mark is durable.
 pub const RAISED: &str = "raised: a new holder has taken over";

@@ -71,8 +71,6 @@ use crate::marks::ledger::{LedgerError, SettleAfter, etcd, file};
 use crate::net::task;
 use crate::observe::log::LogHandle;
 use crate::observe::{Metrics, record};
-#[doc(hidden)]
-pub use crate::released::names::server::*;
 
 /// Where the configuration comes from. A reload reads it again.
 #[derive(Clone, Debug)]

@@ -15,8 +15,6 @@
 use std::io::Write as _;
 
 use super::MalformedError;
-#[doc(hidden)]
-pub use crate::released::names::wire::aws_chunked::*;
 
 /// The size of all new chunks but the last. AWS refuses less than 8 KiB, and MinIO more than 16 MiB.
 const CHUNK_BYTES: u64 = 64 * 1024;

@@ -4,8 +4,6 @@
 
 use super::MalformedError;
 use crate::base::Reason;
-#[doc(hidden)]
-pub use crate::released::names::wire::conversation::*;
 
 /// Follows the messages of one session in both directions, after the login.
 pub trait SqlConversation: Clone + Send + Sync {

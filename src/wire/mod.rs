@@ -24,8 +24,6 @@ pub mod resp;
 pub mod sql;
 pub(crate) mod steps;
 
-#[doc(hidden)]
-pub use crate::released::names::wire::*;
 
 /// Says how the bytes of a connection break the protocol. Waiting for more bytes would not help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

@@ -10,8 +10,6 @@
 pub use super::MalformedError;
 use super::destination::PrefaceDestination;
 use crate::base::TokenLabels;
-#[doc(hidden)]
-pub use crate::released::names::wire::preface::*;
 
 /// What the line begins with.
 const WORD: &[u8; 6] = b"FENCE ";

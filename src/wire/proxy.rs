@@ -9,8 +9,6 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 pub use super::MalformedError;
-#[doc(hidden)]
-pub use crate::released::names::wire::proxy::*;
 
 /// The start of version 2.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";

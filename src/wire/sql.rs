@@ -4,8 +4,6 @@
 
 use std::sync::Arc;
 
-#[doc(hidden)]
-pub use crate::released::names::wire::sql::*;
 
 /// The reserved names: all that begin with `fencegate.`, and some others. Letter case doesn't matter.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -5,7 +5,6 @@
 mod client_side;
 mod cycles;
 mod paths;
-mod released;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,23 +1,11 @@
 //! A program that was written for a release keeps working. `tests/released/` has a snapshot of each release,
 //! and the tour that finds the same facts in this build.
 
-#[rustfmt::skip]
-#[path = "../released/0.1.0/paths.rs"]
-mod paths_of_0_1_0;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-#[allow(
-    unused_imports,
-    reason = "34ad697 had these names, and the compiler checks them"
-)]
-use fencegate::{
-    keeper::Place as _, owner::Held as _, rules::Refusal as _, upstream::Ride as _,
-    wire::preface::Malformed as _, wire::proxy::Malformed as _,
-};
 use regex::Regex;
 use serde_json::Value;
 

@@ -31,8 +31,6 @@ pub use self::fast_path::{Claim, FastPath, Generation};
 pub use self::table::{FenceEntry, FenceHandle, FenceTable, FenceTableBuilder, FenceUsage, ResourceKey};
 
 use crate::base::{Moment, Token};
-#[doc(hidden)]
-pub use crate::released::names::decide::fence::*;
 
 /// One fence that a request needs, with the request's claim.
 #[derive(Debug)]

@@ -28,8 +28,6 @@ pub(crate) use self::state::RequestedChange;
 pub use self::state::{JoinResult, LocalChange, Membership, PlannedStep};
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Revision;
-#[doc(hidden)]
-pub use crate::released::names::decide::membership::*;
 
 /// Identifies one run of a gate. An id is never used again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -23,8 +23,6 @@ pub(crate) use self::kill_deadline::{KILL_GRACE, KillDeadline};
 pub use self::outcome::{AttemptOutcome, MarkWriteAttempt, Revision, StoredMark, judge};
 pub use self::overlap::OwnerOverlap;
 use crate::base::Moment;
-#[doc(hidden)]
-pub use crate::released::names::decide::owner::*;
 
 /// Where all gates are active, the other gates declare a gate dead after this long without a heartbeat.
 pub(crate) const ALIVE_TTL_MAX: Duration = Duration::from_secs(5);

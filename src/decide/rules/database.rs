@@ -25,8 +25,6 @@ use super::{
     UnmatchedPolicies, UnmatchedPolicy,
 };
 use crate::base::{Reason, TokenFormat};
-#[doc(hidden)]
-pub use crate::released::names::decide::rules::database::*;
 
 /// The rules of one listener.
 #[derive(Debug)]

@@ -81,8 +81,6 @@ pub use self::tcp::{SessionOpening, TcpFence, TcpResource, TcpRule, TcpToken};
 pub use self::token_kinds::{IncomparableMarks, TokenKinds};
 pub use self::url::{domains::S3Domains, path::PathStrictness};
 use crate::base::TokenFormat;
-#[doc(hidden)]
-pub use crate::released::names::decide::rules::*;
 
 /// What happens to requests that no rule matches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

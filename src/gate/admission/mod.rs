@@ -33,8 +33,6 @@ use crate::net::DeadlineTimer;
 use crate::observe::events::RaiseSource;
 use crate::observe::statement::RawStatement;
 use crate::observe::{DecisionCounters, ListenerWarnings};
-#[doc(hidden)]
-pub use crate::released::names::gate::admission::*;
 
 /// The claims of a request in the form that the [`Keeper`] compares with the marks, one for each resource.
 pub type ResourceClaims<'a> = SmallVec<[FenceClaim<'a>; 2]>;

@@ -49,8 +49,6 @@ pub(crate) use self::writable::{PostgresTimeline, ServerRole, search_writable};
 use crate::base::ByteBuf;
 use crate::marks::keeper::{Flight, FlightCut};
 use crate::net::{ClientTls, NetStream, SplicePipe, TcpInfo};
-#[doc(hidden)]
-pub use crate::released::names::gate::upstream::*;
 
 /// One connection to the backend.
 #[derive(Debug)]

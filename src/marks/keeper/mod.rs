@@ -96,8 +96,6 @@ use crate::marks::ledger::{KeeperHandle, Ledger, LedgerError, RaiseRecorder, Usa
 use crate::observe::events::LastRaise;
 use crate::observe::statement::{ClientStatement, EventRemarks};
 use crate::observe::{Metrics, RequestDecision};
-#[doc(hidden)]
-pub use crate::released::names::marks::keeper::*;
 
 /// A fence in the keeper's table.
 type Fence<'k> = FenceHandle<'k, ActiveFence>;

@@ -56,8 +56,6 @@ use super::{
 };
 use crate::decide::owner::take_over;
 use crate::decide::proof::UncleanRunRecord;
-#[doc(hidden)]
-pub use crate::released::names::marks::ledger::file::*;
 
 /// The marks in a folder. If this is dropped without [`Ledger::close`], it commits the queued changes, and the next
 /// start treats that as an unclean stop.

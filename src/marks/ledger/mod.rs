@@ -44,8 +44,6 @@ pub(crate) use self::recovery_record::{
 };
 use crate::base::{Token, TokenFormat};
 pub use crate::decide::owner::RunMarker;
-#[doc(hidden)]
-pub use crate::released::names::marks::ledger::*;
 
 /// A durable mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,8 +5,6 @@
 use std::time::Duration;
 
 use super::{AuditEntry, CommitCallback, Ledger, LedgerError, MarkChange, NamedMarks};
-#[doc(hidden)]
-pub use crate::released::names::marks::ledger::vacant::*;
 
 /// The ledger of a gate that doesn't own the marks.
 #[derive(Clone, Copy, Debug)]

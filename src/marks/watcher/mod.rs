@@ -33,8 +33,6 @@ use crate::locks::{LockError, LockObserver};
 use crate::marks::keeper::{CurrentKeeper, Keeper, TokenIssuers};
 use crate::net::task;
 use crate::observe::Metrics;
-#[doc(hidden)]
-pub use crate::released::names::marks::watcher::*;
 
 /// The thread for the lock services of one configuration. It ends when this is dropped.
 #[derive(Debug)]

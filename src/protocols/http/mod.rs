@@ -46,8 +46,6 @@ use crate::decide::rules::{HttpRules, RuleList};
 use crate::gate::upstream::UpstreamPool;
 use crate::gate::{self, CurrentGate, ExplainQuery, Protocol, RefusedHost};
 use crate::net::WatchedFiles;
-#[doc(hidden)]
-pub use crate::released::names::protocols::http::*;
 
 /// HTTP/1.1 and HTTP/2.
 #[derive(Debug)]

@@ -49,8 +49,6 @@ use crate::gate::upstream::{
 };
 use crate::gate::{self, CurrentGate, ExplainQuery, Protocol, RefusedHost};
 use crate::net::WatchedFiles;
-#[doc(hidden)]
-pub use crate::released::names::protocols::redis::*;
 use crate::wire::refusal::HOST_NOT_ALLOWED;
 
 /// RESP, the protocol of Redis.

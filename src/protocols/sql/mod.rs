@@ -58,8 +58,6 @@ use crate::gate::upstream::{
 use crate::gate::{CurrentGate, ExplainQuery, Gate, Protocol, RefusedHost};
 use crate::marks::keeper::Flight;
 use crate::observe::statement::RawStatement;
-#[doc(hidden)]
-pub use crate::released::names::protocols::sql::*;
 use crate::wire::conversation::{ClientInput, SqlConversation};
 
 /// The protocol of one kind of database. A value is what the dialect remembers of one session.

@@ -33,8 +33,6 @@ use crate::net::NetStream;
 use crate::observe::recent::traffic;
 use crate::observe::statement::RawStatement;
 use crate::observe::{DecisionCounters, events};
-#[doc(hidden)]
-pub use crate::released::names::protocols::tcp::*;
 
 /// Any protocol over TCP.
 #[derive(Debug)]

@@ -55,8 +55,6 @@ use crate::marks::ledger::etcd::{self, EtcdAgent};
 use crate::net::ServerTls;
 use crate::observe::log::LogHandle;
 use crate::observe::{GaugeLevels, Metrics, MetricsFormat};
-#[doc(hidden)]
-pub use crate::released::names::server::admin::*;
 
 /// The parts of the process that the admin endpoints show and act on.
 #[derive(Clone, Debug)]

@@ -34,8 +34,6 @@ pub use write::{
     ForwardedFields, ResponseOptions, write_chunk, write_last_chunk, write_request_head, write_response_head,
 };
 
-#[doc(hidden)]
-pub use crate::released::names::wire::http1::*;
 
 /// The minor version of HTTP/1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

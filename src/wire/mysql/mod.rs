@@ -27,8 +27,6 @@ pub use self::statements::{MysqlScanResult, MysqlStatements};
 pub(crate) use self::steps::parse_harmless;
 pub(super) use self::steps::{NON_SESSION_TARGETS, lexer};
 use super::MalformedError;
-#[doc(hidden)]
-pub use crate::released::names::wire::mysql::*;
 
 /// The size of a packet's header, which has the payload's length and the sequence number.
 pub const HEADER: usize = 4;

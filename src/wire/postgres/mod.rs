@@ -22,8 +22,6 @@ pub(super) use self::steps::lexer;
 pub(crate) use self::steps::parse_harmless;
 use super::MalformedError;
 use crate::base::Reason;
-#[doc(hidden)]
-pub use crate::released::names::wire::postgres::*;
 
 /// The size of a message's header, which has its type and its length.
 pub const HEADER: usize = 5;

@@ -19,8 +19,6 @@ pub use self::request::{
 };
 pub use self::value::RespValue;
 pub use self::write::{write_command, write_error};
-#[doc(hidden)]
-pub use crate::released::names::wire::resp::*;
 
 /// The bytes are not RESP, or exceed a limit. The texts are those of Redis, where Redis has one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

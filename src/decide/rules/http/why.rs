@@ -9,8 +9,6 @@ use crate::decide::rules::{
     HeadMatch, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpTokenCarrier, PathStrictness, RawToken,
     RequestConditions, RuleScratch, TokenSource, ValuePattern,
 };
-#[doc(hidden)]
-pub use crate::released::names::decide::rules::why::*;
 
 /// The first rule for the request's path, and why it doesn't match the request. `None` if no rule is for this path.
 pub fn explain_nearest_rule(

@@ -36,8 +36,6 @@ use super::{
     RuleTerms, TokenPattern, UnmatchedPolicies, changes_locks, includes_all,
 };
 use crate::base::TokenFormat;
-#[doc(hidden)]
-pub use crate::released::names::decide::rules::redis::*;
 
 /// The rules of one Redis listener.
 #[derive(Debug)]

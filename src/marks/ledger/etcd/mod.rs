@@ -70,8 +70,6 @@ use super::{
     UsageTracking,
 };
 use crate::net::task;
-#[doc(hidden)]
-pub use crate::released::names::marks::ledger::etcd::*;
 
 /// A change of the ownership. Events come in the order in which they happen.
 pub enum OwnershipEvent {

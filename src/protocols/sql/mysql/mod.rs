@@ -35,8 +35,6 @@ use crate::protocols::sql::{
     SqlHolder, SqlProtocol, SqlRuleKeys, SqlServerKeys, SqlSession, SqlSessionEnd, SqlSessionKeys,
     SqlSettings, shown,
 };
-#[doc(hidden)]
-pub use crate::released::names::protocols::sql::mysql::*;
 use crate::section;
 use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 use crate::wire::mysql::{
