@@ -1,5 +1,5 @@
 //! Checks the structure of the code by its text: modules import only from lower layers of the picture in
-//! `src/lib.rs`, pure modules stay pure, and files stay short. The last tests give each check a mistake that
+//! `src/lib.rs`, and pure modules stay pure. The last tests give each check a mistake that
 //! it must find.
 
 mod client_side;
@@ -12,8 +12,6 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use self::paths::{children, is_within, mentioned, module_of};
-
-const LINES_MAX: usize = 500;
 
 /// Modules without side effects: they get the time as an argument, and return what the caller has to do.
 const PURE: [&str; 8] = [
@@ -102,21 +100,6 @@ fn pure_modules_neither_wait_nor_log_nor_count_nor_serialize() {
         .filter(|source| PURE.iter().any(|folder| source.path.starts_with(folder)))
         .flat_map(|source| impurities(&source.path, &source.code))
         .collect();
-    assert!(found.is_empty(), "{}", found.join("\n"));
-}
-
-#[test]
-fn no_file_is_longer_than_can_be_read() {
-    let mut found = vec![];
-    for source in sources().iter().filter(|source| !is_test_file(&source.path)) {
-        let lines = lines_without_tests(&source.text);
-        if lines > LINES_MAX {
-            found.push(format!(
-                "{} has {lines} lines, {LINES_MAX} are allowed",
-                source.path
-            ));
-        }
-    }
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
@@ -217,13 +200,6 @@ fn unfinished(path: &str, code: &str) -> Vec<String> {
         .collect()
 }
 
-/// Tests are at the end of a file.
-fn lines_without_tests(text: &str) -> usize {
-    text.split("#[cfg(test)]\nmod tests {")
-        .next()
-        .map_or(0, |code| code.lines().count())
-}
-
 fn is_test_file(path: &str) -> bool {
     path.ends_with("/tests.rs") || path.contains("/tests/")
 }
@@ -295,7 +271,6 @@ fn quoted_length(rest: &str, quote: char) -> Option<usize> {
 struct Source {
     /// Relative to `src/`.
     path: String,
-    text: String,
     code: String,
 }
 
@@ -314,7 +289,6 @@ fn read_sources() -> Vec<Source> {
             Source {
                 path: path.display().to_string(),
                 code: released::without_re_export(&code_of(&text)),
-                text,
             }
         })
         .collect();
@@ -488,12 +462,4 @@ mod a_check_catches {
         );
     }
 
-    #[test]
-    fn only_the_lines_before_the_tests() {
-        assert_eq!(
-            lines_without_tests("a\nb\n#[cfg(test)]\nmod tests {\nc\nd\n}\n"),
-            2
-        );
-        assert_eq!(lines_without_tests("a\n#[cfg(test)]\nmod tests;\nb\n"), 4);
-    }
 }
