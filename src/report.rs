@@ -7,7 +7,7 @@
 //! A resource's *mark* is its highest stored token. *Proof* is the store's confirmation that an older holder's session
 //! has ended, so that its writes can no longer take effect.
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::base::percent;

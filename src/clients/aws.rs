@@ -25,7 +25,7 @@ use aws_sigv4::http_request::{
 };
 use aws_sigv4::sign::v4::{SigningParams, calculate_signature, generate_signing_key};
 use percent_encoding::percent_decode_str;
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 use self::job::{FoundKeys, JobAwsEnvironment};
 pub(crate) use self::process::split_words;

@@ -103,7 +103,7 @@ pub(crate) fn bind(steps: &[SqlStep], parameter: impl Fn(usize) -> SqlOperand) -
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SqlLexeme {
     pub kind: LexemeKind,
-    pub text: SmallVec<[u8; 24]>,
+    pub text: SmallVec<u8, 24>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -14,7 +14,7 @@ mod lines;
 use std::io::{self, BufRead, Write};
 use std::time::Duration;
 
-use ring::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -94,7 +94,7 @@ pub struct FenceCore {
     /// An operator's reset that is not durable yet.
     reset: Option<Token>,
     /// The *doubts*: for each flight in doubt, the moment at which it counts as settled. The earliest comes first.
-    doubt_deadlines: SmallVec<[Moment; 2]>,
+    doubt_deadlines: SmallVec<Moment, 2>,
 }
 
 /// How long the fence waits after the ledger has failed, before it asks the ledger again.

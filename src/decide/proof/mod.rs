@@ -14,7 +14,7 @@ mod unclean_run;
 use std::fmt;
 use std::sync::Arc;
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::orphan::client_prober::ClientProber;

@@ -191,14 +191,14 @@ fn compare_and_raise<O: Clone, C: ResourceContext>(
     origin: impl Fn(usize) -> O,
     now: Moment,
 ) -> ArrivalDecision {
-    let mut not_before: SmallVec<[Moment; 2]> = SmallVec::new();
-    let mut fences: SmallVec<[LockedFence<'_>; 1]> = SmallVec::new();
+    let mut not_before: SmallVec<Moment, 2> = SmallVec::new();
+    let mut fences: SmallVec<LockedFence<'_>, 1> = SmallVec::new();
     for part in &mut *parts {
         not_before.push(part.transition.context.not_before(None, now));
         fences.push(part.as_locked_fence());
     }
     let mut arrival = fence::arrive_with_not_before(&mut fences, may_wait, now, |index| not_before[index]);
-    let effects: SmallVec<[FenceEffects; 1]> = fences.iter().map(|fence| fence.effects).collect();
+    let effects: SmallVec<FenceEffects, 1> = fences.iter().map(|fence| fence.effects).collect();
     drop(fences);
     if arrival == ArrivalDecision::Admitted && parts.iter().any(ArrivalPart::waits_for_old_writes) {
         arrival = match may_wait {

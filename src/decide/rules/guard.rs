@@ -50,7 +50,7 @@ pub(super) struct ResourceLock<'a> {
     captures: ResourceParts<'a>,
 }
 
-type ResourceParts<'a> = SmallVec<[&'a str; 4]>;
+type ResourceParts<'a> = SmallVec<&'a str, 4>;
 
 impl LockMappings {
     pub(super) const NONE: &'static LockMappings = &LockMappings(Vec::new());

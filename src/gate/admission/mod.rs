@@ -35,7 +35,7 @@ use crate::observe::statement::RawStatement;
 use crate::observe::{DecisionCounters, ListenerWarnings};
 
 /// The claims of a request in the form that the [`Keeper`] compares with the marks, one for each resource.
-pub type ResourceClaims<'a> = SmallVec<[FenceClaim<'a>; 2]>;
+pub type ResourceClaims<'a> = SmallVec<FenceClaim<'a>, 2>;
 
 /// Converts the claims that the rules have read into the keeper's form. `missing` is the rule's setting.
 #[must_use]

@@ -52,7 +52,7 @@ pub(crate) fn send<'r, F: CommitPoint + 'r>(
         0 => outbox.len().min(BYTES_MAX),
         sealed => sealed,
     };
-    let mut committed: SmallVec<[(&mut F, u64); 16]> = SmallVec::new();
+    let mut committed: SmallVec<(&mut F, u64), 16> = SmallVec::new();
     let mut commits_leased_write = false;
     for (flight, range) in requests {
         if range.end > sent + len as u64 {

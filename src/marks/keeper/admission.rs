@@ -93,7 +93,7 @@ impl Keeper {
         write: bool,
         by: RaiseSource,
     ) -> PendingAdmission<'k, 'a> {
-        let mut waits: SmallVec<[FenceWait<'k>; 1]> = claims
+        let mut waits: SmallVec<FenceWait<'k>, 1> = claims
             .iter()
             .enumerate()
             .map(|(index, fence_claim)| FenceWait {
@@ -143,7 +143,7 @@ pub struct PendingAdmission<'k, 'a> {
     expiry: Option<ExpiryWaiter>,
     claims: &'a [FenceClaim<'a>],
     /// One entry for each claim (a resource with its token), in the order in which the fences are locked.
-    waits: SmallVec<[FenceWait<'k>; 1]>,
+    waits: SmallVec<FenceWait<'k>, 1>,
     wait_limit: &'a WaitLimit,
     /// This request's permit from `wait_limit`.
     permit: Option<SemaphorePermit<'a>>,
@@ -233,10 +233,10 @@ impl<'k> PendingAdmission<'k, '_> {
     }
 
     /// Arrives at all fences under their locks. Also returns, for each fence, the effects to run after unlocking.
-    fn arrive(&mut self, waker: &Waker) -> (ArrivalOutcome, SmallVec<[DeferredEffects; 1]>) {
+    fn arrive(&mut self, waker: &Waker) -> (ArrivalOutcome, SmallVec<DeferredEffects, 1>) {
         let keeper = self.keeper;
-        let mut locked: SmallVec<[_; 1]> = SmallVec::new();
-        let mut accesses: SmallVec<[_; 8]> = SmallVec::new();
+        let mut locked: SmallVec<_, 1> = SmallVec::new();
+        let mut accesses: SmallVec<_, 8> = SmallVec::new();
         for wait in &mut self.waits {
             wait.fence.door.touch();
             let mut slot = wait.fence.active();
@@ -261,9 +261,9 @@ impl<'k> PendingAdmission<'k, '_> {
             let raiser = keeper.raises.raiser(statement, access);
             keeper.raises.origin(token, fence_claim.format, self.by, raiser)
         };
-        let mut parts: SmallVec<[_; 1]> = locked.iter_mut().map(|wait| wait.as_part(keeper)).collect();
+        let mut parts: SmallVec<_, 1> = locked.iter_mut().map(|wait| wait.as_part(keeper)).collect();
         let outcome = resource::arrive(&mut parts, &mut self.request, origin, keeper.clock.now());
-        let effects: SmallVec<[_; 1]> = parts.into_iter().map(ArrivalPart::into_effects).collect();
+        let effects: SmallVec<_, 1> = parts.into_iter().map(ArrivalPart::into_effects).collect();
         let mut deferred = SmallVec::new();
         for (wait, effects) in locked.iter_mut().zip(effects) {
             deferred.push(wait.finish(keeper, effects, &outcome, waker));
@@ -271,7 +271,7 @@ impl<'k> PendingAdmission<'k, '_> {
         (outcome, deferred)
     }
 
-    fn carry_out(&mut self, deferred: SmallVec<[DeferredEffects; 1]>) {
+    fn carry_out(&mut self, deferred: SmallVec<DeferredEffects, 1>) {
         for (wait, mut deferred) in self.waits.iter().zip(deferred) {
             if deferred.has_raised {
                 self.warn_if_unordered(&self.claims[wait.index]);

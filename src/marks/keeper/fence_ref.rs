@@ -122,7 +122,7 @@ impl<'k> Deref for FenceRefs<'k> {
 
 impl<'k> FromIterator<FenceRef<'k>> for FenceRefs<'k> {
     fn from_iter<I: IntoIterator<Item = FenceRef<'k>>>(fence_refs: I) -> FenceRefs<'k> {
-        let mut fence_refs: SmallVec<[FenceRef<'k>; 1]> = fence_refs.into_iter().collect();
+        let mut fence_refs: SmallVec<FenceRef<'k>, 1> = fence_refs.into_iter().collect();
         match fence_refs.len() {
             0 | 1 => fence_refs.pop().map_or(FenceRefs::None, FenceRefs::One),
             _ => FenceRefs::Several(fence_refs.into_vec()),

@@ -258,7 +258,7 @@ impl Keeper {
     /// # Errors
     /// The rule would refuse the request if it enforced.
     pub fn observe(&self, claims: &[FenceClaim<'_>]) -> Result<RequestDecision, AdmissionError> {
-        let keys: SmallVec<[ResourceKey; 2]> = claims
+        let keys: SmallVec<ResourceKey, 2> = claims
             .iter()
             .map(|fence_claim| self.fences.key(fence_claim.name))
             .collect();

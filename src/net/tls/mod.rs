@@ -32,12 +32,8 @@ pub use self::names::names;
 use super::{NetStream, TlsSession};
 
 /// The cryptography of all TLS connections.
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange, but the other provider is a large library in C"
-)]
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+    LazyLock::new(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
 
 /// The reason why a file with a certificate, a key or another secret can't be used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -14,7 +14,7 @@ use crate::wire::resp::RespValue;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CommandKeys {
     /// The keys are the words at these places.
-    At(SmallVec<[(usize, KeyAccess); 4]>),
+    At(SmallVec<(usize, KeyAccess), 4>),
     /// The server has returned the keys. The flag says whether the command may change the key.
     Named(Vec<(Vec<u8>, bool)>),
     /// The server knows of no keys, but the command could touch any.

@@ -111,7 +111,7 @@ impl OpenedConnection {
     /// Calls `inspect` with what the client has announced: the TLVs, the preface and its labels.
     pub fn judge<T>(&self, inspect: impl FnOnce(&rules::SessionOpening<'_>, TokenLabels) -> T) -> T {
         let header = ProxyHeader::parse(&self.header, self.max).ok().flatten();
-        let tlvs: SmallVec<[(u8, &[u8]); 8]> = header.iter().flat_map(|(header, _)| header.tlvs()).collect();
+        let tlvs: SmallVec<(u8, &[u8]), 8> = header.iter().flat_map(|(header, _)| header.tlvs()).collect();
         let line = &self.inbox.filled()[..self.preface];
         let (preface, labels) = match preface::parse_with_extras(line, self.max) {
             Ok((PrefaceStatus::With(line, _), rest)) => (Some((line.resource, line.token)), rest.labels),

@@ -14,7 +14,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use percent_encoding::{AsciiSet, utf8_percent_encode};
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 pub(crate) use self::migration::GuardMigration;
 pub(crate) use self::names::{GuardNameError, RowPattern, TableName};

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::charset::is_same_ignoring_case;
 use super::field_name::{FormFieldName, NameRelation};
@@ -48,7 +48,7 @@ enum TreeCursor {
     Absent(BodyNodeId),
 }
 
-type TreeCursors = SmallVec<[TreeCursor; 8]>;
+type TreeCursors = SmallVec<TreeCursor, 8>;
 
 impl<'t, 's> SelectorEvaluator<'t, 's> {
     pub(super) fn new(tree: &'t BodyTree, source: &'s [u8]) -> SelectorEvaluator<'t, 's> {
@@ -74,7 +74,7 @@ impl<'t, 's> SelectorEvaluator<'t, 's> {
     }
 
     fn walk(&self, steps: &[SelectorStep]) -> Result<TreeCursors, UnreadableBodyError> {
-        let mut cursors: TreeCursors = smallvec![TreeCursor::At(ROOT)];
+        let mut cursors: TreeCursors = SmallVec::from([TreeCursor::At(ROOT)]);
         for (position, step) in steps.iter().enumerate() {
             let before = &steps[..position];
             let mut next = self.advance(&cursors, step)?;
@@ -308,7 +308,7 @@ impl<'s> SelectorEvaluator<'_, 's> {
         next: &mut TreeCursors,
     ) -> Result<(), UnreadableBodyError> {
         let mut lacking = Vec::new();
-        let mut parents = SmallVec::<[Option<BodyNodeId>; 4]>::new();
+        let mut parents = SmallVec::<Option<BodyNodeId>, 4>::new();
         for element in elements {
             if self.advance(&[*element], step)?.is_empty() {
                 lacking.push(element.node());

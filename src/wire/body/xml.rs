@@ -106,7 +106,7 @@ struct XmlBuilder<'s> {
     /// The innermost element that has not ended, or [`ROOT`].
     open: BodyNodeId,
     /// The names of all elements that have not ended, with their prefixes.
-    open_names: SmallVec<[&'s [u8]; 8]>,
+    open_names: SmallVec<&'s [u8], 8>,
     has_root: bool,
 }
 
@@ -161,7 +161,7 @@ impl<'s> XmlBuilder<'s> {
     }
 
     fn attributes(&mut self, tag: &BytesStart<'_>) -> Result<(), UnreadableBodyError> {
-        let mut names = SmallVec::<[&[u8]; 8]>::new();
+        let mut names = SmallVec::<&[u8], 8>::new();
         for attribute in tag.attributes().with_checks(false) {
             let attribute = attribute.map_err(|_| ill_formed("an attribute is not name=\"value\""))?;
             self.attribute(&attribute)?;

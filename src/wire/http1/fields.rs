@@ -28,9 +28,9 @@ pub(super) struct HopFields<'b> {
     /// NTLM or Negotiate: the connection as a whole is authenticated.
     pub connection_auth: bool,
     /// The field names that are listed in `Connection`.
-    pub named: SmallVec<[&'b str; 4]>,
+    pub named: SmallVec<&'b str, 4>,
     /// The indexes of the fields that are not forwarded, in ascending order.
-    pub dropped: SmallVec<[u16; 8]>,
+    pub dropped: SmallVec<u16, 8>,
     /// `Content-Length` had whitespace other than one space before its value. The gate drops that line, and writes
     /// the field again in standard form.
     pub restates_length: bool,

@@ -8,8 +8,8 @@ use std::hint::black_box;
 use jiff::civil::DateTime;
 use jiff::fmt::rfc2822::DateTimeParser;
 use jiff::tz::Offset;
-use ring::digest::{SHA256, digest};
-use ring::hmac::{self, HMAC_SHA256};
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::hmac::{self, HMAC_SHA256};
 
 use super::canonical::{self, BODY_HASH};
 use super::{ALGORITHM, HttpLoginError, INCOMPLETE, LoginRequestHead, UNSUPPORTED_SIGNATURE};

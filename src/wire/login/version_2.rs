@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use percent_encoding::percent_decode_str;
-use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY};
+use aws_lc_rs::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY};
 
 use super::canonical::{drops_signed_field, has_amz_prefix};
 use super::{HttpLoginError, INCOMPLETE, LoginRequestHead};

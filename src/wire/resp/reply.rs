@@ -48,7 +48,7 @@ enum ReplyParserState {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplySummary {
     /// Its first bytes, without those of an attribute.
-    head: SmallVec<[u8; HEAD_BYTES_MAX]>,
+    head: SmallVec<u8, HEAD_BYTES_MAX>,
     /// The last integer in it.
     integer: Option<i64>,
     has_unblock_error: bool,

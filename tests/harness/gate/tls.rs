@@ -108,7 +108,7 @@ fn roots(ca: &Path) -> Arc<RootCertStore> {
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     #[expect(deprecated, reason = "the gate uses this provider")]
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 fn client_config(ca: &Path, pair: Option<Pair>) -> Arc<ClientConfig> {

@@ -19,7 +19,7 @@ impl World {
             state.flights[at].phase = Phase::Ended(End::Refused);
             return;
         }
-        let before: SmallVec<[_; 2]> = state.fences.iter().map(|f| f.core.highest()).collect();
+        let before: SmallVec<_, 2> = state.fences.iter().map(|f| f.core.highest()).collect();
         let arrival = if self.breaks(Mutant::ComparesOneAtATime) {
             self.arrive_one_at_a_time(state, at, may_wait)
         } else {
@@ -56,8 +56,8 @@ impl World {
         may_wait: bool,
     ) -> ArrivalDecision {
         let (now, hold) = (state.now, state.hold);
-        let mut places: SmallVec<[usize; 2]> = SmallVec::new();
-        let mut parties: SmallVec<[LockedFence; 2]> = SmallVec::new();
+        let mut places: SmallVec<usize, 2> = SmallVec::new();
+        let mut parties: SmallVec<LockedFence, 2> = SmallVec::new();
         for (place, fence) in state.fences.iter_mut().enumerate() {
             if let (Some(claim), true) = (self.requests[at].claims[place], fences.contains(&place)) {
                 places.push(place);
@@ -76,7 +76,7 @@ impl World {
             return ArrivalDecision::Admitted; // the gate's fast path
         }
         let arrival = arrive(&mut parties, may_wait, now, hold);
-        let effects: SmallVec<[FenceEffects; 2]> = parties.into_iter().map(|party| party.effects).collect();
+        let effects: SmallVec<FenceEffects, 2> = parties.into_iter().map(|party| party.effects).collect();
         for (place, effects) in places.into_iter().zip(effects) {
             self.perform(state, place, effects);
         }

@@ -167,9 +167,9 @@ pub struct State {
     pub hold: Moment,
     /// The `settle_after` that is stored with the marker in the ledger.
     pub stored_settle_after: u64,
-    pub fences: SmallVec<[Fence; 2]>,
+    pub fences: SmallVec<Fence, 2>,
     /// One for each of [`World::requests`], in the same order.
-    pub flights: SmallVec<[Flight; 4]>,
+    pub flights: SmallVec<Flight, 4>,
     pub faults_left: FaultsLeft,
     /// One bit for each rule that a step has broken: see `checks.rs`.
     pub broken: u16,
@@ -193,7 +193,7 @@ pub struct Fence {
     pub fast_path: FastPath,
     pub core: FenceCore,
     /// The times at which the shell calls the fence again.
-    pub timers: SmallVec<[Moment; 2]>,
+    pub timers: SmallVec<Moment, 2>,
     /// The change that the ledger is writing.
     pub persisting: Option<PersistRequest>,
     /// Truth: the mark in the ledger, which a restart finds.

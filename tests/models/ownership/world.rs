@@ -141,7 +141,7 @@ impl World {
         };
         let term = Revision(1);
         let settle_after = self.settle_after(0);
-        let mut instances: SmallVec<[Instance; 3]> =
+        let mut instances: SmallVec<Instance, 3> =
             (0..self.instances).map(|_| Instance::standby()).collect();
         let validity = LeaseValidity::granted(Moment(0), self.ttl());
         instances[0].role = Role::Owner(Box::new(Term::new(
@@ -207,11 +207,11 @@ pub struct State {
     /// Real time, in ticks.
     pub now: u8,
     pub store: Store,
-    pub instances: SmallVec<[Instance; 3]>,
+    pub instances: SmallVec<Instance, 3>,
     /// Transactions that were sent, and whose responses haven't arrived.
-    pub network: SmallVec<[Transaction; 3]>,
+    pub network: SmallVec<Transaction, 3>,
     /// One for each of [`World::requests`], in the same order.
-    pub flights: SmallVec<[Flight; 4]>,
+    pub flights: SmallVec<Flight, 4>,
     /// Truth: the newest request that was forwarded.
     pub newest_forwarded: Rank,
     pub faults_left: Faults,
@@ -224,7 +224,7 @@ pub struct State {
 pub struct Store {
     pub owner: Option<OwnerKey>,
     /// Truth: owners' keys whose leases have ended early, until the time at which they should have ended.
-    pub ended_early: SmallVec<[OwnerKey; 2]>,
+    pub ended_early: SmallVec<OwnerKey, 2>,
     pub terms: u8,
     pub marker: RunMarker,
     /// The lease that stands in the marker.
@@ -358,7 +358,7 @@ pub struct Term {
     pub fast_path: FastPath,
     pub core: FenceCore,
     /// The times at which the shell calls the fence again.
-    pub timers: SmallVec<[Moment; 2]>,
+    pub timers: SmallVec<Moment, 2>,
     /// The last known revision of the mark.
     pub known: Revision,
     /// The change that the ledger is writing.

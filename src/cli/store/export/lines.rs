@@ -3,7 +3,7 @@
 
 use std::io::{BufRead, Chain, Cursor, Read as _};
 
-use ring::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, SHA256};
 use serde::de::IgnoredAny;
 
 use super::error::ExportError;

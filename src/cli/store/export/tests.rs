@@ -47,7 +47,7 @@ fn written(contents: &LedgerContents) -> Vec<u8> {
 fn sealed(lines: &[&str]) -> Vec<u8> {
     let body: String = lines.iter().map(|line| format!("{line}\n")).collect();
     let count = |kind: &str| lines.iter().filter(|line| line.contains(kind)).count();
-    let sum = hex(ring::digest::digest(&SHA256, body.as_bytes()).as_ref());
+    let sum = hex(aws_lc_rs::digest::digest(&SHA256, body.as_bytes()).as_ref());
     let marks = count("\"is\":\"mark\"");
     let resets = count("\"is\":\"reset\"");
     let end = format!("{{\"is\":\"end\",\"marks\":{marks},\"resets\":{resets},\"sha256\":\"{sum}\"}}\n");

@@ -14,7 +14,7 @@ use crate::decide::rules::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 /// The ids that one request has for the named captures of one template.
 #[derive(Debug)]
 pub(super) struct CapturedIds<'a> {
-    columns: SmallVec<[IdColumn<'a>; 1]>,
+    columns: SmallVec<IdColumn<'a>, 1>,
     /// The number of combinations.
     count: usize,
 }
@@ -65,7 +65,7 @@ impl<'a> CapturedIds<'a> {
         captures: &[NamedCapture],
         ids_of: impl Fn(&NamedCapture) -> Result<Vec<Cow<'a, str>>, InvalidValueError>,
     ) -> Result<CapturedIds<'a>, InvalidValueError> {
-        let mut columns = SmallVec::<[IdColumn<'a>; 1]>::new();
+        let mut columns = SmallVec::<IdColumn<'a>, 1>::new();
         let mut count = 1;
         for capture in captures {
             let ids = ids_of(capture)?;

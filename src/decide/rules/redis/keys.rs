@@ -36,7 +36,7 @@ enum KeyPatternPart {
 }
 
 /// Where the captures stand in a key.
-pub(super) type KeyCaptures = SmallVec<[Range<usize>; 4]>;
+pub(super) type KeyCaptures = SmallVec<Range<usize>, 4>;
 
 impl KeyPattern {
     /// Reads a pattern.

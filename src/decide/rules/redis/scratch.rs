@@ -18,7 +18,7 @@ pub struct RedisScratch {
     /// The indexes of the claims that [`RedisScratch::claims`] shows.
     shown: Vec<usize>,
     /// What rules that only observe would have refused: the rule's index, and the reason.
-    pub observed: SmallVec<[(usize, Reason); 1]>,
+    pub observed: SmallVec<(usize, Reason), 1>,
     /// The index of the first rule that has matched one of the keys.
     pub rule: Option<usize>,
     /// Whether the command writes a key that no rule matches, and `unmatched` allows that.

@@ -128,7 +128,7 @@ pub enum KeyAccess {
 }
 
 /// The keys of a command: the index of each, and how it is used.
-type KeyPositions = SmallVec<[(usize, KeyAccess); 4]>;
+type KeyPositions = SmallVec<(usize, KeyAccess), 4>;
 
 /// The result of [`CommandSpec::touched`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -203,7 +203,7 @@ fn look_up<'t>(commands: &'t CommandsByName, name: &[u8]) -> Option<&'t CommandS
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
-    let lower: SmallVec<[u8; NAME_BYTES_MAX]> = name.iter().map(u8::to_ascii_lowercase).collect();
+    let lower: SmallVec<u8, NAME_BYTES_MAX> = name.iter().map(u8::to_ascii_lowercase).collect();
     commands.get(&lower[..])
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct PathSegments {
     /// The decoded firm part of the path.
     pub(crate) text: String,
     /// Where each firm segment stands in `text`.
-    pub(crate) firm: SmallVec<[Range<usize>; 12]>,
+    pub(crate) firm: SmallVec<Range<usize>, 12>,
     /// What follows the firm segments. A strict path has no tail.
     pub(crate) tail: Option<PathTail>,
     /// The places in `text` of the characters that were percent-encoded without need.

@@ -179,7 +179,7 @@ pub(super) struct ClaimedResources {
     /// All names, one after the other.
     names: String,
     /// Where each name stands in `names`, and its claim.
-    claims: SmallVec<[(Range<usize>, ClaimTerms); 1]>,
+    claims: SmallVec<(Range<usize>, ClaimTerms), 1>,
     /// The hash of each claim's name, with the claim's index. Empty while there are only a few claims. This
     /// is a tree, so that a client can't slow it down by names with equal hashes.
     by_name: BTreeSet<(u64, usize)>,

@@ -17,7 +17,7 @@ use crate::marks::keeper::fence_ref::FenceRef;
 /// A flight's registration with its fences; see [`super::Flight::watch`].
 #[derive(Debug)]
 pub struct FlightWatch<'k> {
-    pub(super) registrations: SmallVec<[(FenceRef<'k>, Option<WaiterId>); 1]>,
+    pub(super) registrations: SmallVec<(FenceRef<'k>, Option<WaiterId>), 1>,
     pub(super) kind: WaiterKind,
     pub(super) keeper: Option<&'k Arc<Keeper>>,
 }

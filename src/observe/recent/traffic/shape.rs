@@ -25,7 +25,7 @@ pub(crate) enum IdForm {
 }
 
 /// The forms of the first ids in a name.
-pub(crate) type IdForms = SmallVec<[IdForm; FORMS_MAX]>;
+pub(crate) type IdForms = SmallVec<IdForm, FORMS_MAX>;
 
 /// A part of a request. It is hashed and shown as its shape, so a request of a known kind needs no allocation.
 #[derive(Clone, Copy, Debug)]

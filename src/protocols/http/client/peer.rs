@@ -94,7 +94,7 @@ impl ConnectedPeer {
 
     /// Sets what the gate appends to `X-Forwarded-For`: the hops that the store would not see otherwise.
     fn write_hops(&mut self, head: &RequestHead<'_, '_>) {
-        let mut hops = SmallVec::<[IpAddr; 3]>::new();
+        let mut hops = SmallVec::<IpAddr, 3>::new();
         if head.connection_names(forwarded_for::FIELD) {
             // `Connection` names this field, so the gate drops the request's own `X-Forwarded-For` lines.
             hops.extend([self.peer.address, self.source]);

@@ -14,7 +14,7 @@ use crate::wire::steps::{MessageSteps, SqlStep};
 pub(super) struct ServerVariables(Vec<UserVariable>);
 
 /// The usual names, tokens and resources are short, and need no allocation.
-type InlineBytes = SmallVec<[u8; 16]>;
+type InlineBytes = SmallVec<u8, 16>;
 
 #[derive(Debug)]
 struct UserVariable {

@@ -9,7 +9,7 @@
 use std::io;
 use std::path::Path;
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 use super::S3Product;
 use super::keys::KeyFiles;

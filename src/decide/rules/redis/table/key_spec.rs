@@ -32,7 +32,7 @@ impl KeySpec {
         }
         // The specification describes only the keyword's first occurrence, but the command may use a later one. The
         // first occurrence can be a value that looks like the keyword, or an option that is overridden by a repeat.
-        let mut positions: SmallVec<[i64; 4]> = positions.collect::<Result<_, _>>()?;
+        let mut positions: SmallVec<i64, 4> = positions.collect::<Result<_, _>>()?;
         positions.insert(0, first);
         if positions.len() == 1 || matches!(self.find, FindKeys::Range { last: 0.., .. }) {
             return positions

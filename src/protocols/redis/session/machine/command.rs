@@ -64,7 +64,7 @@ pub(super) enum CommandRole {
     },
     /// The rules have judged it. `name` is in UTF-8, as the server's table has it.
     Data {
-        name: SmallVec<[u8; 32]>,
+        name: SmallVec<u8, 32>,
         kind: CommandEffect,
     },
 }

@@ -89,7 +89,7 @@ pub(super) enum CommandDisposition {
 }
 
 /// The words of a command.
-pub type ReceivedWords<'w> = SmallVec<[&'w [u8]; 8]>;
+pub type ReceivedWords<'w> = SmallVec<&'w [u8], 8>;
 
 /// A command above this size is decided as soon as its keys have come, and then streamed.
 pub(crate) const STREAM_AT: usize = 64 * 1024;

@@ -13,7 +13,7 @@ use crate::protocols::redis::error_reply::RedisRefusal;
 
 /// The resources of one command, in the order of their token checks. There is nearly always one, which needs
 /// no allocation.
-pub type CommandResources = SmallVec<[CommandResource; 1]>;
+pub type CommandResources = SmallVec<CommandResource, 1>;
 
 /// An owned copy of a [`MergedClaim`]. The original is valid only until the next command is judged.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub struct CommandResource {
 }
 
 /// A name in UTF-8. Most names are short enough to need no allocation.
-type InlineName = SmallVec<[u8; 48]>;
+type InlineName = SmallVec<u8, 48>;
 
 impl CommandResource {
     #[inline]

@@ -55,7 +55,7 @@ impl<'a> SessionEnv<'a> {
         };
         let first_rule = resources.iter().map(CommandResource::rule).min();
         self.gate.decisions(first_rule).count(decision);
-        let mut lacking = SmallVec::<[usize; 4]>::new();
+        let mut lacking = SmallVec::<usize, 4>::new();
         for resource in resources.iter().filter(|resource| !resource.has_token()) {
             if !lacking.contains(&resource.rule()) {
                 lacking.push(resource.rule());

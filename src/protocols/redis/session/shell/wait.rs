@@ -188,7 +188,7 @@ impl RedisShell<'_> {
         let recheck_at = spare_deadline.into_iter().chain(backlog_deadline).min();
         let deadline = reply_deadline.into_iter().chain(until).chain(recheck_at).min();
         let watched = machine.flights_to_watch(takes_replies);
-        let mut watches: SmallVec<[FlightWatch<'_>; 1]> = watched.map(Flight::watch).collect();
+        let mut watches: SmallVec<FlightWatch<'_>, 1> = watched.map(Flight::watch).collect();
         let reads = wake_on == WakeOn::Input && !machine.is_ending();
         let mut is_shut = false;
         let mut has_left = false;
