@@ -117,4 +117,3 @@ mod report;
 pub mod server;
 mod setup;
 pub mod wire;
-

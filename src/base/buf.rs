@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 
-
 /// The initial size of a buffer. A buffer grows only if its connection needs more.
 pub const BUF_MIN: usize = 8 * 1024;
 /// The largest size of a buffer for a body. A smaller one makes long downloads slower. With a larger one, a

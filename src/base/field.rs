@@ -3,7 +3,6 @@
 //! Some backends treat different names as the same field. Some let a field such as `X-HTTP-Method-Override`
 //! replace the method or the path of the request line.
 
-
 /// Whether a backend that keeps header fields in variables (CGI, WSGI, PHP) takes both names for the same
 /// field. Such a backend ignores letter case, and each character that is neither a letter nor a digit becomes
 /// `_`.

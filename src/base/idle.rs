@@ -3,7 +3,6 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-
 /// Whether a connection is idle, which means between two requests. An idle connection can be closed at once.
 #[derive(Debug, Default)]
 pub struct IdleFlag(AtomicU8);

@@ -34,7 +34,6 @@ pub use reason::Reason;
 pub use secret::Secret;
 pub use token::{MalformedTokenError, Token, TokenFormat};
 
-
 /// Two lower-case hex digits for each byte.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

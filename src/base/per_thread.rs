@@ -4,7 +4,6 @@
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-
 /// Several values, each in cache lines of its own. If there are more threads than values, some threads share
 /// one. That only costs time.
 #[derive(Debug)]

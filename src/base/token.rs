@@ -3,7 +3,6 @@
 
 use std::fmt;
 
-
 /// A fencing token, as the number that is compared. For the format `pair` it is `epoch << 64 | counter`, so that
 /// the epoch decides first. The type is aligned to 8 bytes, because the gate holds a great many tokens, and a plain
 /// `u128` would waste memory on padding.

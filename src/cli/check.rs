@@ -54,11 +54,6 @@ pub(super) fn run(arguments: &CheckArgs) -> Result<(), CliError> {
             "note: the listener {name} only observes, so it protects nothing; see `fencegate traffic`"
         ))?;
     }
-    if !config.behaviour().is_latest {
-        print(
-            "note: `version: 2` has the same keys, and better defaults for long requests and paused gates",
-        )?;
-    }
     if let Some(old) = &arguments.against {
         // The older file may fail to load because the stored tokens are not at the path that it names. The newer file
         // may be the fix for that.

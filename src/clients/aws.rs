@@ -19,13 +19,13 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use aws_credential_types::Credentials;
+use aws_lc_rs::digest::{SHA256, digest};
 use aws_sigv4::http_request::{
     PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SigningSettings,
     UriPathNormalizationMode, sign,
 };
 use aws_sigv4::sign::v4::{SigningParams, calculate_signature, generate_signing_key};
 use percent_encoding::percent_decode_str;
-use aws_lc_rs::digest::{SHA256, digest};
 
 use self::job::{FoundKeys, JobAwsEnvironment};
 pub(crate) use self::process::split_words;

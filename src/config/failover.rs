@@ -91,13 +91,8 @@ impl FailoverWaits {
         let mut parts = vec![
             (owner_ttl, "for owner_ttl"),
             (settle_after, "for the longest settle_after"),
+            (KILL_GRACE, "for the timer that kills a paused gate"),
         ];
-        parts.extend(
-            reader
-                .behaviour
-                .dies_when_paused
-                .then_some((KILL_GRACE, "for version: 2")),
-        );
         if reader.added.are_all_active {
             parts.insert(0, notice);
         }

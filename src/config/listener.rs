@@ -27,7 +27,6 @@ use super::tree::YamlValue;
 use super::url::{UpstreamTarget, UpstreamUrl};
 use super::url_options::UrlTls;
 use super::values::{Bind, Count, Name, Positive, show_duration};
-use super::version::VersionBehaviour;
 use crate::clients::aws::AwsRole;
 use crate::decide::rules::{FenceSummary, RuleMode};
 use crate::net::{ClientTls, ServerTls};
@@ -77,8 +76,6 @@ pub struct ListenerConfig {
     /// `upstream.password_file`.
     pub(crate) own_password: Option<OwnPassword>,
     pub(crate) access: ListenerAccess,
-    /// The behaviour that the configuration's `version` selects.
-    pub(crate) behaviour: VersionBehaviour,
     pub(crate) added: AddedSettings,
     /// The role with which the gate logs in to S3. The server renews its keys.
     pub(crate) role: Option<Arc<AwsRole>>,
@@ -254,7 +251,6 @@ impl ListenerKeys {
             sentinels: sentinels.filter(|_| url.has_several_servers()),
             own_password: reader.own_password.take(),
             access: reader.access.clone(),
-            behaviour: reader.behaviour,
             added: reader.added.clone(),
             all_warnings: OnceLock::new(),
             reload_keys: OnceLock::new(),

@@ -58,7 +58,6 @@ mod url;
 mod url_error;
 mod url_options;
 mod values;
-mod version;
 mod warnings;
 
 use std::path::Path;
@@ -108,7 +107,6 @@ pub(crate) use self::warnings::{Lint, Linted, nearest, warn_of_shadows, warning_
 pub(crate) use self::paths::resolve_file_path;
 pub(crate) use self::store_folder::missed_marks;
 pub(crate) use self::units::means_the_same;
-pub(crate) use self::version::VersionBehaviour;
 
 use self::added_settings::AddedSettings;
 use self::hint::KnownProtocols;
@@ -149,12 +147,6 @@ impl<S> Config<S> {
     #[must_use]
     pub fn settle_after_max(&self) -> Duration {
         settle_after_max(&self.listeners)
-    }
-
-    /// The behaviour that the key `version` selects.
-    pub(crate) fn behaviour(&self) -> VersionBehaviour {
-        let first = self.listeners.first();
-        first.map(|one| one.listener.behaviour).unwrap_or_default()
     }
 
     /// Whether `store.active` is `all`.
@@ -299,7 +291,6 @@ fn read_root<S>(
     let admin = keys.as_ref().map(|keys| keys.admin.bind);
     let entries = keys.as_ref().and_then(|keys| keys.locks.as_deref());
     reader.guards = locks::guards(entries.unwrap_or_default());
-    reader.behaviour = keys.as_ref().map(|keys| keys.version).unwrap_or_default();
     reader.added.max_pipeline_bytes = keys.as_ref().map_or(0, |keys| keys.max_pipeline_bytes);
     reader.added.max_buffered_body_bytes = keys
         .as_ref()

@@ -14,13 +14,13 @@ use super::kinds::{Choice, List, Optional};
 use super::locks::LockServiceKeys;
 use super::reader::ConfigReader;
 use super::secret;
+use super::shape::ScalarForm;
 use super::store::StoreKeys;
 use super::tls::ServerTlsKeys;
 use super::values::{Bind, Count, File, Flag, MemorySize, Span, show_duration};
-use super::version::ConfigVersion;
 use crate::base::Secret;
 use crate::net::ServerTls;
-use crate::{section, words};
+use crate::{scalars, section, words};
 
 /// The settings of the admin address, where operators get health, metrics and each resource's highest token.
 #[derive(Clone, Debug)]
@@ -36,11 +36,8 @@ pub struct AdminConfig {
 section! {
     /// fencegate's configuration.
     pub struct ProcessKeys = "the configuration" {
-        /// The version of the configuration format. Both have the same keys. With 2, an HTTP store may take an hour for
-        /// its answer, and a gate with its marks in etcd is killed if it is paused past its lease. Clients of
-        /// Redis and MySQL see an outage as a lost connection, a stop waits for the sessions of holders, and with
-        /// active: all, SQL work that names no resource goes on without etcd.
-        version: ConfigVersion => "2",
+        /// The version of the configuration format. You can leave it out, and 1 and 2 mean the same.
+        version: Optional<FormatVersion> => "2",
         /// Where fencegate keeps its marks. A mark is the highest token that was seen for a resource.
         store: StoreKeys = "{}",
         /// The address for operators: health, readiness, metrics and the fences.
@@ -55,7 +52,7 @@ section! {
         /// lost answers delay the stop, unless this is 0s and the marks are not in etcd.
         drain_delay: Span = "1s",
         /// After drain_delay, a stop waits for writes that are in flight or in doubt, but no longer than
-        /// this. If some are left then, the next start treats the stop as a crash. With version 2, it also waits
+        /// this. If some are left then, the next start treats the stop as a crash. It also waits
         /// for transactions and the sessions of holders, so set this above your longest job. If left out, it is the
         /// largest settle_after plus 15s. Give systemd (TimeoutStopSec) or Kubernetes
         /// (terminationGracePeriodSeconds) more time than drain_delay and shutdown_timeout together.
@@ -119,6 +116,20 @@ words! {
     LogFormat: "text" => LogFormat::Text, "json" => LogFormat::Json;
     LevelFilter: "error" => LevelFilter::ERROR, "warn" => LevelFilter::WARN, "info" => LevelFilter::INFO,
         "debug" => LevelFilter::DEBUG, "trace" => LevelFilter::TRACE;
+}
+
+scalars! {
+    /// The version of the configuration format. There is one format, with two numbers.
+    FormatVersion(()): "the number 1 or 2", "versions", ScalarForm::OneOf(&["1", "2"]), check_version;
+}
+
+fn check_version(text: &str) -> Result<(), String> {
+    match text {
+        "1" | "2" => Ok(()),
+        other => Err(format!(
+            "version {other:?} is not known; it must be 1 or 2, or left out"
+        )),
+    }
 }
 
 /// The ALPN protocols of the admin address.

@@ -19,7 +19,6 @@ use super::regex_cache::RegexCache;
 use super::shape::KeyDefinition;
 use super::tree::{YamlEntry, YamlNode, YamlValue};
 use super::url_options::UrlTls;
-use super::version::VersionBehaviour;
 use crate::decide::rules::LockMappings;
 
 /// One value that is about to be read: the value of a key, or an entry of a list.
@@ -141,8 +140,6 @@ pub struct ConfigReader {
     pub(super) warnings: WarningDiagnostics,
     /// The entries of `locks`, which are read before the listeners.
     pub(super) guards: Arc<LockMappings>,
-    /// The behaviour that `version` selects. That key is read before the listeners too.
-    pub(crate) behaviour: VersionBehaviour,
     /// The settings that have no field in a public struct: the top-level ones, and those of the current listener.
     pub(crate) added: AddedSettings,
     pub(super) shared_values: Arc<super::SharedValues>,

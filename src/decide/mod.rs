@@ -13,4 +13,3 @@ pub mod owner;
 pub mod proof;
 pub(crate) mod resource;
 pub mod rules;
-

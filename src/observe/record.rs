@@ -3,7 +3,6 @@
 //!
 //! A *mark* is a resource's highest stored token. The *owner* is the instance that may admit writes.
 
-
 /// A higher mark is durable.
 pub const RAISED: &str = "raised: a new holder has taken over";
 /// A higher mark is durable, because a lock service said that the holder is gone.

@@ -276,7 +276,7 @@ impl DeclaredRules {
             // A listener for these databases may lack rules only if it observes.
             listener["mode"] = RuleMode::Observe.as_str().into();
         }
-        let whole = json!({ "version": 1, "store": { "kind": "memory" }, "listeners": [listener] });
+        let whole = json!({ "store": { "kind": "memory" }, "listeners": [listener] });
         format!("{whole:#}")
     }
 

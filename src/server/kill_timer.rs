@@ -40,7 +40,10 @@ struct KernelTimer {
 
 /// The kernel refuses to create a timer.
 #[derive(Debug, thiserror::Error)]
-#[error("timer_create: {0}; allow that call, and raise `ulimit -i`, or use `version: 1`")]
+#[error(
+    "timer_create: {0}. A gate with its marks in etcd needs this timer, or it could send late writes after a pause. Allow \
+     timer_create and timer_settime in the seccomp profile (under systemd: SystemCallFilter=@timer), and raise `ulimit -i`"
+)]
 struct TimerCreateError(io::Error);
 
 impl KillTimer {

@@ -11,7 +11,7 @@
 //!
 //! 1. Report "not ready", close each connection after its response, and wait for `drain_delay`. If another active
 //!    gate serves, take no connection after that.
-//! 2. If the configuration has `version: 2`, wait for the clients' sessions (`session_wait.rs`).
+//! 2. Wait for the clients' sessions (`session_wait.rs`).
 //! 3. Go on serving while long writes are in flight, or *in doubt*: their response was lost, and they may still land.
 //! 4. Close the listeners and the idle connections, and wait for requests in flight or in doubt.
 //! 5. Close the ledger, and record there whether all writes were *settled*: whether none of them can still land.
@@ -93,7 +93,7 @@ pub(crate) enum OnPause {
 impl OnPause {
     /// The behaviour that the configuration selects for `fencegate serve`.
     pub(crate) fn of(config: &GateConfig) -> OnPause {
-        match config.behaviour().dies_when_paused && matches!(config.store, LedgerConfig::Etcd(_)) {
+        match matches!(config.store, LedgerConfig::Etcd(_)) {
             true => OnPause::Die,
             false => OnPause::GoOn,
         }
@@ -154,7 +154,7 @@ pub enum ServerError {
 }
 
 /// Runs the gates of `config` until the process is told to stop. A reload reads `source` again.
-/// Unlike `fencegate serve`, this never arms the kill timer. So a paused gate can send a write late, in any `version`.
+/// Unlike `fencegate serve`, this never arms the kill timer. So a paused gate can send a write late.
 ///
 /// # Errors
 /// [`ServerError`]: the gate could not start, or its stop was unclean.

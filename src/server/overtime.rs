@@ -10,7 +10,6 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use crate::gate::{GateConfig, ListenerPhase};
 use crate::marks::keeper::{Keeper, WorkKind};
 
 /// Decides when the listeners close.
@@ -20,8 +19,6 @@ pub struct StopOvertime {
     deadline: Instant,
     /// The latest end of the overtime. Sessions and the last writes need the time after it.
     until: Instant,
-    /// Sessions are waited for only until this moment.
-    sessions_until: Instant,
     /// Whether to wait for requests other than writes too, such as a download. Such a request delays the next instance.
     /// The exception is state shared in etcd: the next instance then takes over while this process still runs.
     waits_for_requests: bool,
@@ -34,25 +31,14 @@ pub struct StopOvertime {
 impl StopOvertime {
     /// Begins the first round. `is_shared` says whether other instances can take over through etcd. `left` is the rest
     /// of `shutdown_timeout`.
-    pub fn begin(
-        keeper: &Keeper,
-        config: &GateConfig,
-        is_shared: bool,
-        left: Range<Instant>,
-    ) -> StopOvertime {
+    pub fn begin(keeper: &Keeper, is_shared: bool, left: Range<Instant>) -> StopOvertime {
         let now = left.start;
         let timeout = left.end.saturating_duration_since(now);
-        let grace_period = match config.behaviour().stop_waits_for_sessions {
-            // The sessions have had their own wait before the overtime.
-            true => Duration::ZERO,
-            false => ListenerPhase::session_grace_period(config.shutdown_timeout, config.settle_after_max()),
-        };
         let until = now + (timeout - FINAL_STEPS_RESERVE.min(timeout / 2));
         keeper.work.next_round();
         StopOvertime {
             deadline: now + timeout,
             until,
-            sessions_until: now + grace_period,
             waits_for_requests: !is_shared,
             round_began: now,
             round_until: until,
@@ -62,7 +48,7 @@ impl StopOvertime {
 
     /// Whether the listeners stay open. Poll it until it returns false.
     pub fn should_continue(&mut self, keeper: &Keeper, now: Instant) -> bool {
-        let wants_round = match self.has_earlier_work(keeper, now) {
+        let wants_round = match self.has_earlier_work(keeper) {
             true => now < self.round_until,
             false => self.next_round(keeper, now),
         };
@@ -72,13 +58,10 @@ impl StopOvertime {
         now < self.until && (wants_round || awaits_doubt)
     }
 
-    /// Whether work that began before the present round is still under way, and is worth waiting for.
-    fn has_earlier_work(&self, keeper: &Keeper, now: Instant) -> bool {
+    /// Whether work that began before the present round is still under way, and is worth waiting for. Sessions
+    /// have had their own wait before the overtime.
+    fn has_earlier_work(&self, keeper: &Keeper) -> bool {
         keeper.work.has_earlier_work(&[WorkKind::Write])
-            || now < self.sessions_until
-                && keeper
-                    .work
-                    .has_earlier_work(&[WorkKind::SessionWrite, WorkKind::Transaction])
             || self.waits_for_requests && keeper.work.has_earlier_work(&[WorkKind::Request])
     }
 

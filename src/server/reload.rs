@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::formats::check_formats;
 use super::succession::{ConfiguredListener, replaced_by, with_successors};
 use super::summary::summary;
-use crate::config::{LedgerConfig, means_the_same};
+use crate::config::means_the_same;
 use crate::decide::rules::{FenceIndex, FenceSummary, IncomparableMarks, NameShape, RuleMode, TokenKinds};
 use crate::gate::GateConfig;
 use crate::marks::keeper::Keeper;
@@ -42,11 +42,11 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
 }
 
 /// Refuses changes of keys that can't change while the process runs.
-pub fn check_restart_only_keys(changed: &[String], store: &LedgerConfig) -> Result<(), ReloadError> {
+pub fn check_restart_only_keys(changed: &[String]) -> Result<(), ReloadError> {
     let fixed: Vec<&str> = changed
         .iter()
         .map(String::as_str)
-        .filter(|key| needs_restart(key, store))
+        .filter(|key| needs_restart(key))
         .collect();
     match fixed.is_empty() {
         true => Ok(()),
@@ -61,7 +61,7 @@ pub fn check_restart_only_keys(changed: &[String], store: &LedgerConfig) -> Resu
 pub(crate) fn keys_for_restart(running: &Value, after: &GateConfig) -> Vec<String> {
     let differs = |(key, value): &&(String, Value)| {
         let before = running.pointer(&format!("/{}", key.replace(['.', '['], "/").replace(']', "")));
-        needs_restart(key, &after.store) && !means_the_same(key, before, Some(value))
+        needs_restart(key) && !means_the_same(key, before, Some(value))
     };
     after
         .shown
@@ -71,10 +71,8 @@ pub(crate) fn keys_for_restart(running: &Value, after: &GateConfig) -> Vec<Strin
         .collect()
 }
 
-fn needs_restart(key: &str, store: &LedgerConfig) -> bool {
-    // With etcd, `version` decides whether a pause kills the process. That is set up only at the start.
-    let decides_on_pause = key == "version" && matches!(store, LedgerConfig::Etcd(_));
-    decides_on_pause || RESTART_ONLY_KEYS.iter().any(|fixed| key.starts_with(fixed))
+fn needs_restart(key: &str) -> bool {
+    RESTART_ONLY_KEYS.iter().any(|fixed| key.starts_with(fixed))
 }
 
 /// Describes for people what a reload from `before` to `after` would do.
@@ -84,7 +82,7 @@ pub fn compare(before: &GateConfig, after: &GateConfig) -> Vec<String> {
         return vec!["nothing differs".to_owned()];
     }
     let mut lines = vec![summary(&changed, &before.as_json(), &after.as_json())];
-    let refused = check_restart_only_keys(&changed, &after.store)
+    let refused = check_restart_only_keys(&changed)
         .err()
         .into_iter()
         .chain(check_token_kinds(before, &TokenKinds::of(after.fences())).err());
@@ -351,7 +349,7 @@ mod tests {
 
     #[test]
     fn the_store_and_the_admin_address_are_for_a_restart() {
-        let check = |key: &str| check_restart_only_keys(&[key.to_owned()], &super::LedgerConfig::Memory);
+        let check = |key: &str| check_restart_only_keys(&[key.to_owned()]);
         assert!(check("listeners[0].bind").is_ok() && check("log.level").is_ok());
         for key in ["store.path", "admin.bind", "log.file"] {
             assert!(check(key).unwrap_err().0.starts_with(key), "{key}");

@@ -310,7 +310,7 @@ impl RunningServer {
         forget_old_names: bool,
     ) -> Result<ReloadReport, ReloadError> {
         let changed = reload::changed(&self.config.shown, &config.shown);
-        reload::check_restart_only_keys(&changed, &config.store)?;
+        reload::check_restart_only_keys(&changed)?;
         if config.admin.token != self.admin_token {
             warnings.push(reload::ADMIN_TOKEN_WARNING.to_owned());
         }

@@ -1,5 +1,4 @@
-//! Decides which client sessions a graceful shutdown waits for, and for how long. This wait exists only if the
-//! configuration has `version: 2`.
+//! Decides which client sessions a graceful shutdown waits for, and for how long.
 //!
 //! The shutdown waits for the lock holders that are present when it begins, until none of them has a session or a
 //! request left. A holder may open its next session before it closes the last, so its later sessions count too.

@@ -1,6 +1,6 @@
 //! The waits of a graceful shutdown, from the signal until all work has ended. Another signal cuts the wait short.
 //!
-//! The stop waits for `drain_delay`, and for sessions if the configuration has `version: 2` (`session_wait.rs`). It may
+//! The stop waits for `drain_delay`, and for sessions (`session_wait.rs`). It may
 //! go on serving while long writes last (the *overtime*, in `overtime.rs`). Then it closes the listeners, and waits
 //! until no write is in flight or *in doubt*: a write is in doubt if its response was lost and it may still take
 //! effect. If a write is left, the stop is unclean, and the next run treats it as a crash.
@@ -39,7 +39,7 @@ impl<'a> GracefulStop<'a> {
         let is_hurried = self.is_planned && !self.wait_for_drain_delay(signals).await;
         let deadline = Instant::now() + self.config.shutdown_timeout;
         let mut sessions = None;
-        if self.is_planned && self.config.behaviour().stop_waits_for_sessions {
+        if self.is_planned {
             sessions = Some(self.wait_for_sessions(is_hurried, signals).await);
         }
         tokio::select! {
@@ -105,10 +105,7 @@ impl<'a> GracefulStop<'a> {
     }
 
     fn does_another_gate_serve(&self) -> bool {
-        match self.config.behaviour().stop_waits_for_sessions {
-            true => self.current_keeper.etcd().does_another_gate_serve(),
-            false => self.config.are_all_active(),
-        }
+        self.current_keeper.etcd().does_another_gate_serve()
     }
 
     /// Opens the listening sockets again if they are closed. Returns false if that has failed.
@@ -185,12 +182,7 @@ impl<'a> GracefulStop<'a> {
     async fn serve_overtime(&self, deadline: Instant) {
         let is_shared = self.closer.is_shared();
         let begun = Instant::now();
-        let mut overtime = StopOvertime::begin(
-            &self.current_keeper.get(),
-            self.config,
-            is_shared,
-            begun..deadline,
-        );
+        let mut overtime = StopOvertime::begin(&self.current_keeper.get(), is_shared, begun..deadline);
         while overtime.should_continue(&self.current_keeper.get(), Instant::now()) {
             if begun.elapsed() > LONG_WAIT_MIN && !self.ready.swap(true, Ordering::SeqCst) {
                 let keeper = self.current_keeper.get();

@@ -24,7 +24,6 @@ pub mod resp;
 pub mod sql;
 pub(crate) mod steps;
 
-
 /// Says how the bytes of a connection break the protocol. Waiting for more bytes would not help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-
 /// The reserved names: all that begin with `fencegate.`, and some others. Letter case doesn't matter.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReservedNames(Arc<[String]>);

@@ -461,5 +461,4 @@ mod a_check_catches {
             3
         );
     }
-
 }

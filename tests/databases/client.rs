@@ -4,8 +4,8 @@ use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::thread::{self, JoinHandle};
 
-use postgres_protocol::authentication::md5_hash;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
+use postgres_protocol::authentication::md5_hash;
 
 use crate::harness::gate::TIMEOUT;
 

@@ -3,6 +3,7 @@
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, SystemTime};
 
+use aws_lc_rs::hmac;
 use aws_sigv4::http_request::{
     PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SignatureLocation,
     SigningSettings, sign,
@@ -10,7 +11,6 @@ use aws_sigv4::http_request::{
 use aws_sigv4::sign::v4::SigningParams;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use fencegate::base::percent::encoded;
-use aws_lc_rs::hmac;
 
 use crate::harness::gate::{Ask, Front, Gate, OK, RawBackend, Request, Setup, ask, fences, put, start_with};
 use crate::harness::secrets::{Secrets, assert_hidden};

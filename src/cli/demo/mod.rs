@@ -30,7 +30,6 @@ use output::{explain, heading, print};
 use setup::{DemoLock, LEASE, ServerProcess, request_store, start_gate, start_store};
 use story::{Story, WITH_GATE, WITHOUT_GATE};
 
-
 /// Show a paused lock holder's late write corrupting a store, and the gate refusing it
 #[derive(clap::Args, Debug)]
 pub struct DemoArgs {

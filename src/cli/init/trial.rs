@@ -99,7 +99,6 @@ impl TrialGate {
         }
         let admin = free_address(Ipv4Addr::LOCALHOST.into())?;
         let settings = json!({
-            "version": 1,
             "store": { "kind": "memory" },
             "admin": { "bind": admin.to_string() },
             "log": { "level": "warn" },

@@ -178,15 +178,14 @@ impl<'k> Flight<'k> {
         self.settle_after = u64::try_from(settle_after.as_nanos()).unwrap_or(u64::MAX);
     }
 
-    /// Changes the kind of work that this write counts as for a graceful shutdown.
+    /// Makes this write count as one that doesn't end by itself, so that a graceful shutdown doesn't serve on for it.
     #[inline]
-    pub(crate) fn count_as(&mut self, work: WorkKind) {
-        debug_assert!(WorkKind::WRITES.contains(&work), "a write stays in flight");
+    pub(crate) fn count_as_session(&mut self) {
         if let (Some(keeper), Some(ticket)) = (self.keeper, &mut self.ticket)
-            && ticket.work != work
+            && ticket.work != WorkKind::SessionWrite
         {
             // Count the new kind before ending the old one, so that a shutdown never misses the write.
-            let before = std::mem::replace(ticket, keeper.work.begin(work));
+            let before = std::mem::replace(ticket, keeper.work.begin(WorkKind::SessionWrite));
             keeper.work.end(before);
         }
     }
@@ -261,7 +260,7 @@ impl<'k> Flight<'k> {
     /// # Errors
     /// [`FlightCut`]: nothing more may go out.
     pub fn go_on(&mut self) -> Result<(), FlightCut> {
-        self.count_as(WorkKind::SessionWrite);
+        self.count_as_session();
         match self.committed {
             true => self.check(),
             false => self.commit(),

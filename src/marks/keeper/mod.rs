@@ -88,7 +88,7 @@ use self::sweeper::IdleMarkSweeper;
 use self::timer::FenceTimer;
 use self::token_order::TokenOrder;
 use self::work::WorkCounter;
-pub(crate) use self::work::{WorkGuard, WorkKind};
+pub(crate) use self::work::WorkKind;
 use crate::base::{Clock, Reason, Token};
 use crate::decide::fence::{FenceHandle, FenceTableBuilder, ResourceKey};
 use crate::marks::ledger::vacant::StandbyLedger;

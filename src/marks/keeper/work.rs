@@ -13,19 +13,15 @@ use crate::base::per_thread::PerThread;
 pub(crate) enum WorkKind {
     /// An admitted write that ends by itself.
     Write,
-    /// An admitted session that is sending bytes.
+    /// An admitted session, or a write that only waits. It may go on until its listener closes.
     SessionWrite,
-    /// An admitted write that only waits, and that ends at once when its listener closes.
-    IdleWrite,
-    /// A session's statement or open transaction, with or without an admitted write.
-    Transaction,
     /// A request that is no fenced write.
     Request,
 }
 
 impl WorkKind {
     /// The kinds that are writes in flight.
-    pub(super) const WRITES: [WorkKind; 3] = [WorkKind::Write, WorkKind::SessionWrite, WorkKind::IdleWrite];
+    pub(super) const WRITES: [WorkKind; 2] = [WorkKind::Write, WorkKind::SessionWrite];
     const KINDS: usize = WorkKind::Request as usize + 1;
 }
 

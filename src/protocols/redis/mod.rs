@@ -138,17 +138,14 @@ impl Protocol for Redis {
             // Polling once lets a reload wake this task, so that an idle client's login is checked again too.
             let mut replacing = pin!(serving.replacing());
             let _not_yet = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;
-            if serving.gate.listener.behaviour.disconnects_in_outages {
-                // Polling once lets a shutdown wake this task: see `RedisShell::rest`.
-                let _not_yet = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
-            }
+            // The same for a shutdown. It doesn't end this task, which has to deliver its last replies.
+            let _not_yet = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
             let env = SessionEnv {
                 current_gate: &current_gate,
                 serving: &serving,
                 gate: &serving.gate,
                 keeper: &keeper,
                 peer: &peer,
-                idle: &idle,
             };
             let mut session = RedisShell::new(env, connection);
             let keeps_server = serving

@@ -106,7 +106,7 @@ section! {
         idle_timeout: Optional<Positive> => "1h",
         /// How many commands may wait at once for older writes.
         max_waiting: Count = "1024",
-        /// With true and version 2, a stop waits for the connections of present holders, as it does for their database
+        /// With true, a stop waits for the connections of present holders, as it does for their database
         /// sessions. A worker that stays connected then makes each stop take nearly all of shutdown_timeout.
         stop_waits_for_sessions: Flag = "false",
     }

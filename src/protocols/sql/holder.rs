@@ -37,7 +37,7 @@ use crate::gate::{
     ClientOrigin, CurrentGate, Gate, GateOnCore, OUTDATED_SESSION_MESSAGE, OpenSession, TrackedSession,
     read_proxy_header,
 };
-use crate::marks::keeper::{FlightCut, Keeper, SessionWatch, WorkGuard, WorkKind};
+use crate::marks::keeper::{FlightCut, Keeper, SessionWatch};
 use crate::net::NetStream;
 use crate::observe::DecisionCounters;
 use crate::observe::events;
@@ -81,8 +81,6 @@ pub struct SqlHolder<'k, D: DatabaseDialect> {
     has_unread_token: bool,
     /// Notices a newer holder. It is set once the session was admitted with its present tokens.
     watch: Option<Box<SessionWatch<'k>>>,
-    /// Set during a statement or a transaction, so that a graceful shutdown waits for its end.
-    busy: Option<WorkGuard<'k>>,
     first_record: FirstRecord,
 }
 
@@ -121,7 +119,6 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
             claims: Arc::new(claims),
             has_unread_token: false,
             watch: None,
-            busy: None,
             first_record: FirstRecord::default(),
         }
     }
@@ -374,9 +371,6 @@ impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     /// Ready when a newer holder has come, when this instance has stopped being the owner, or when a reload
     /// ends the session. `is_at_rest` says that the session is idle and outside a transaction.
     pub(super) fn poll_overtaken(&mut self, cx: &mut Context<'_>, is_at_rest: bool) -> Poll<Refusal> {
-        if is_at_rest == self.busy.is_some() {
-            self.busy = (!is_at_rest).then(|| self.keeper.work.busy(WorkKind::Transaction));
-        }
         if self.open.poll_outdated(cx).is_ready() {
             return Poll::Ready(Refusal::new(Reason::Draining, OUTDATED_SESSION_MESSAGE));
         }

@@ -181,11 +181,7 @@ async fn readyz(State(admin): State<AdminState>, RawQuery(query): RawQuery) -> R
 
 /// Whether SQL work that names no resource is served, with or without the lease.
 fn serves_unfenced(admin: &AdminState) -> bool {
-    let gates = admin.gates.load();
-    gates
-        .iter()
-        .any(|(listener, _)| listener.behaviour.serves_unfenced_without_etcd)
-        && admin.current_keeper.etcd().belongs_to_group()
+    admin.current_keeper.etcd().belongs_to_group()
         && admin.ready.load(Ordering::SeqCst)
         && upstreams::all_roles_received_keys(admin)
 }

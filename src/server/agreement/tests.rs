@@ -25,10 +25,7 @@ fn parse(text: &str) -> config::LoadResult<Box<dyn crate::gate::AnySettings>> {
 }
 
 fn gate(listeners: &[String]) -> GateConfig {
-    let text = format!(
-        "version: 1\nstore: {{ kind: memory }}\nlisteners: [{}]",
-        listeners.join(", ")
-    );
+    let text = format!("store: {{ kind: memory }}\nlisteners: [{}]", listeners.join(", "));
     let config = parse(&text).unwrap_or_else(|problems| panic!("{problems}")).0;
     declared(&config);
     config
@@ -274,7 +271,6 @@ fn the_text_has_no_default_and_nothing_that_names_do_not_depend_on() {
 #[test]
 fn declared_rules_are_read_back_with_the_same_names_in_every_protocol() {
     let odd = r#"
-version: 1
 store: { kind: memory }
 listeners:
   - { name: none, bind: ":1", upstream: { url: "http://a:9" } }
@@ -308,7 +304,7 @@ listeners:
 "#;
     let mut configs = Vec::new();
     for listener in odd.split("\n  - ").skip(1) {
-        let text = format!("version: 1\nstore: {{ kind: memory }}\nlisteners:\n  - {listener}");
+        let text = format!("store: {{ kind: memory }}\nlisteners:\n  - {listener}");
         configs.push(parse(&text).unwrap_or_else(|problems| panic!("{problems}")).0);
     }
     let examples = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/config")).unwrap();

@@ -13,8 +13,8 @@ mod postgres;
 use std::fmt;
 use std::str::FromStr;
 
-use percent_encoding::{AsciiSet, utf8_percent_encode};
 use aws_lc_rs::digest::{SHA256, digest};
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 
 pub(crate) use self::migration::GuardMigration;
 pub(crate) use self::names::{GuardNameError, RowPattern, TableName};

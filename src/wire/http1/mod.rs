@@ -34,7 +34,6 @@ pub use write::{
     ForwardedFields, ResponseOptions, write_chunk, write_last_chunk, write_request_head, write_response_head,
 };
 
-
 /// The minor version of HTTP/1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HttpVersion {

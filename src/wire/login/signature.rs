@@ -5,11 +5,11 @@
 use std::borrow::Cow;
 use std::hint::black_box;
 
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use jiff::civil::DateTime;
 use jiff::fmt::rfc2822::DateTimeParser;
 use jiff::tz::Offset;
-use aws_lc_rs::digest::{SHA256, digest};
-use aws_lc_rs::hmac::{self, HMAC_SHA256};
 
 use super::canonical::{self, BODY_HASH};
 use super::{ALGORITHM, HttpLoginError, INCOMPLETE, LoginRequestHead, UNSUPPORTED_SIGNATURE};

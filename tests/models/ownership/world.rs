@@ -141,8 +141,7 @@ impl World {
         };
         let term = Revision(1);
         let settle_after = self.settle_after(0);
-        let mut instances: SmallVec<Instance, 3> =
-            (0..self.instances).map(|_| Instance::standby()).collect();
+        let mut instances: SmallVec<Instance, 3> = (0..self.instances).map(|_| Instance::standby()).collect();
         let validity = LeaseValidity::granted(Moment(0), self.ttl());
         instances[0].role = Role::Owner(Box::new(Term::new(
             term,

@@ -98,12 +98,9 @@ impl<'a, S: ClientSide> RequestHandler<'a, S> {
         let connected =
             admission::connect(&self.core.pool, flight, raised, &self.space.scratch, &keeper).await;
         let conn = connected?;
-        let listener = &self.gate.listener;
-        if listener.behaviour.awaits_long_requests {
-            // If a host dies after it has acknowledged the request, only TCP keepalive probes find that out.
-            conn.stream()
-                .keep_alive_within(listener.upstream.settle_after.min(DEAD_HOST_MAX));
-        }
+        // If a host dies after it has acknowledged the request, only TCP keepalive probes find that out.
+        let settle_after = self.gate.listener.upstream.settle_after;
+        conn.stream().keep_alive_within(settle_after.min(DEAD_HOST_MAX));
         Ok(conn)
     }
 

@@ -110,7 +110,6 @@ impl<S: ClientSide> RequestHandler<'_, S> {
     fn register_for_shutdown(&mut self) -> Option<TrackedSession> {
         let gate = self.gate;
         let space = &mut *self.space;
-        gate.listener.behaviour.stop_waits_for_sessions.then_some(())?;
         let held = HeldToken::in_claims(&space.scratch.claims)?;
         let tracked =
             (space.tracked.take()).unwrap_or_else(|| gate.phase.sessions.track_requests(&gate.listener));

@@ -200,8 +200,7 @@ impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
             if let (Some(raise), ResponseState::Body { .. }) = (self.waiting_holder, &self.response) {
                 next = next.min((raise.window_began + READ_RATE_WINDOW, ExchangeTimer::MinReadRate));
             }
-        } else if !self.awaits_response_without_client() && self.gate.listener.behaviour.awaits_long_requests
-        {
+        } else if !self.awaits_response_without_client() {
             let since = self.response_moved_at.max(self.client_seen_at);
             next = next.min((since + CLIENT_CHECK_INTERVAL, ExchangeTimer::ReadClientCheck));
         }

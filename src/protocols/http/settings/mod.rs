@@ -167,8 +167,8 @@ section! {
         /// The store's address: http://HOST:PORT, https://HOST:PORT or unix:/PATH.
         url: HttpUrl => "http://127.0.0.1:9000",
         /// How long the store may take for the head of its answer after it has got the whole request, and
-        /// how long it may pause afterwards. With version: 2, the default is 1h.
-        response_timeout: Positive = "60s",
+        /// how long it may pause afterwards.
+        response_timeout: Positive = "1h",
         /// How long a write may still take effect after its answer was lost. This must be at least the
         /// longest time that the store works on one request. If it is too short, an older write can take
         /// effect after a newer one. If left out, response_timeout. If both are left out, 60s.
@@ -258,7 +258,7 @@ const ALPN: &[&[u8]] = &[b"h2", b"http/1.1"];
 /// Checks the keys of a listener. `None` means that a problem was reported.
 pub fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedListener<HttpSettings>> {
     s3::imply(reader, &mut keys);
-    let settle_after = timeouts::imply(reader, &mut keys.upstream);
+    let settle_after = timeouts::settle_after(reader, &keys.upstream);
     let backend = &keys.upstream;
     let mut listener = keys
         .listener

@@ -1,19 +1,17 @@
-//! Chooses the defaults of two timeouts of an HTTP store: `response_timeout`, and `settle_after`, the time in which a
-//! write with a lost response may still take effect. They depend on each other, and on the configuration's `version`.
+//! Chooses the default of an HTTP store's `settle_after`, the time in which a write with a lost response may still take
+//! effect. It follows `response_timeout` only if the user has written that key, whose own default is very long.
 
 use std::time::Duration;
 
 use super::HttpUpstreamKeys;
 use crate::config::{self, ConfigReader};
 
-/// Sets `response_timeout` if it is left out, and returns the value of `settle_after`.
-pub(super) fn imply(reader: &mut ConfigReader, keys: &mut HttpUpstreamKeys) -> Duration {
+/// The effective `settle_after`.
+pub(super) fn settle_after(reader: &mut ConfigReader, keys: &HttpUpstreamKeys) -> Duration {
     let places = &keys.places;
-    if places.has("response_timeout") || !reader.behaviour.awaits_long_requests {
+    if places.has("response_timeout") {
         return config::settle_after(reader, places, keys.settle_after, keys.response_timeout);
     }
-    keys.response_timeout = Duration::from_hours(1);
-    reader.imply(places, "response_timeout", "1h");
     reader.imply(places, "settle_after", "60s");
     let settle_after = keys.settle_after.unwrap_or(SETTLE_AFTER);
     if settle_after < SETTLE_AFTER {

@@ -48,10 +48,7 @@ impl KeeperChain {
 impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// Whether the session goes on without the lease. Ask it only between two transactions.
     pub(in crate::protocols::sql) fn outlives_lease(&self) -> bool {
-        let gate = self.gate();
-        gate.listener.behaviour.serves_unfenced_without_etcd
-            && self.claims.verdict() == Verdict::Pass
-            && gate.current_keeper.etcd().belongs_to_group()
+        self.claims.verdict() == Verdict::Pass && self.gate().current_keeper.etcd().belongs_to_group()
     }
 
     pub(in crate::protocols::sql) fn has_lease(&self) -> bool {
@@ -126,7 +123,7 @@ impl<D: DatabaseDialect> SqlHolder<'_, D> {
             | Reason::MethodOverride
             | Reason::UpgradeRefused => false,
         };
-        is_outage && !D::HAS_OUTAGE_ERRORS && self.gate().listener.behaviour.disconnects_in_outages
+        is_outage && !D::HAS_OUTAGE_ERRORS
     }
 }
 

@@ -1,4 +1,4 @@
-//! Chooses the moment at which a graceful shutdown closes a database session, with `version: 2` in the configuration.
+//! Chooses the moment at which a graceful shutdown closes a database session.
 //!
 //! Right after a response is a bad moment. Many pools reset a connection after its `COMMIT`. If that fails, they report an
 //! error for work that is committed. Other pools have just tested the connection, and now rely on it. So the session ends

@@ -99,13 +99,8 @@ impl<D: DatabaseDialect> SqlSession<'_, D> {
         } else {
             SessionWaitState::AtWork { in_transaction }
         };
-        let chosen = match gate.listener.behaviour.stop_waits_for_sessions {
-            true => self
-                .closing
-                .get_or_insert_default()
-                .deadline(waiting, Instant::now()),
-            false => owes_nothing.then(Instant::now),
-        };
+        let closing = self.closing.get_or_insert_default();
+        let chosen = closing.deadline(waiting, Instant::now());
         let latest = gate
             .phase
             .closed_at()

@@ -10,7 +10,7 @@ use tokio::sync::futures::Notified;
 
 use super::{TcpRelayError, TcpSession, ToBackendState};
 use crate::base::Reason;
-use crate::marks::keeper::{FlightCut, WorkKind};
+use crate::marks::keeper::FlightCut;
 use crate::net::NetStream;
 use crate::observe::CutReason;
 
@@ -49,11 +49,7 @@ impl TcpSession<'_, '_> {
     /// Waits, because no bytes can be moved now.
     pub(super) async fn wait(&mut self, mut closing: Pin<&mut Notified<'_>>) -> Result<(), TcpRelayError> {
         if let Some(flight) = &mut self.flight {
-            flight.count_as(if self.is_quiet {
-                WorkKind::IdleWrite
-            } else {
-                WorkKind::SessionWrite
-            });
+            flight.count_as_session();
             if self.expiry_waiter.is_none() {
                 self.expiry_waiter = flight.expiry_waiter();
             }

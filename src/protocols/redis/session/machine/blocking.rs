@@ -65,7 +65,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         // Without the reply, a fenced write would be in doubt, and any pop could lose the element that it has just got.
         let has_id = matches!(self.server.client_id, ClientIdState::Known(_));
         let is_fenced = self.pending.first().is_some_and(PendingReply::is_fenced_write);
-        if !(is_fenced || has_id && self.config.disconnects_in_outages) {
+        if !is_fenced && !has_id {
             return Err(RedisSessionEnd::Graceful);
         }
         self.pending.unblock(now);

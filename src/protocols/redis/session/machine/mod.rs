@@ -135,8 +135,6 @@ pub(crate) struct MachineConfig<'a> {
     pub has_credentials: bool,
     /// `upstream.proof`: after a lost reply, the gate kills the session at the server to prove that its writes are over.
     pub has_proof: bool,
-    /// In an outage, the gate closes the client's connection instead of sending an error.
-    pub disconnects_in_outages: bool,
     pub response_timeout: Duration,
 }
 

@@ -1,7 +1,7 @@
 //! Refuses a Redis command, or answers it without the server. The gate's own reply is queued behind the replies to earlier
 //! commands, so the client gets all replies in order.
 //!
-//! With `disconnects_in_outages`, a client sees an outage as a lost connection, and not as an error. Client libraries
+//! A client sees an outage as a lost connection, and not as an error. Client libraries
 //! reconnect after a lost connection, but workers exit at an error reply. Libraries also repeat each command that has no
 //! reply, so the client first gets the replies to all commands that the server has run.
 
@@ -180,7 +180,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
             is_observed: false,
         });
         let line = error.line(error.rule.map(|rule| &*self.config.rules.rules[rule].name));
-        if !self.config.disconnects_in_outages || self.profile.needs_error_reply() || !self.is_outage(error) {
+        if self.profile.needs_error_reply() || !self.is_outage(error) {
             return Some(line);
         }
         self.outage = Some(line);

@@ -85,9 +85,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         {
             self.push_fencing(fencing);
         }
-        let may_be_ended = command.flight.is_fenced_write()
-            || command.exposure.is_any()
-            || kind.write && self.config.disconnects_in_outages;
+        let may_be_ended = command.flight.is_fenced_write() || command.exposure.is_any() || kind.write;
         if command.reply.is_blocking() && may_be_ended {
             self.ask_for_client_id();
         } else if name == "asking" {

@@ -84,7 +84,7 @@ impl<C: MachineContext> RedisMachine<'_, C> {
         // A blocking pop such as `BLPOP` is not retried for a client that has left, because its element would be lost.
         // It is not retried during a shutdown either, because libraries reconnect.
         let drops_pop = retries > 0 && (self.input.has_ended() || self.stop != ShutdownStage::No);
-        if drops_pop || self.config.disconnects_in_outages && self.stop == ShutdownStage::GraceIsOver {
+        if drops_pop || self.stop == ShutdownStage::GraceIsOver {
             self.is_ending = true;
             return Ok(InputProgress::Something);
         }

@@ -60,12 +60,11 @@ impl RedisShell<'_> {
         drop(self.loans);
 
         let is_gone = end == RedisSessionEnd::ClientGone || machine.input.presence == ClientPresence::Gone;
-        let delivers = self.env.disconnects_in_outages() && !is_gone;
-        if delivers {
+        if !is_gone {
             self.client.deliver(delivery_timeout).await;
         }
         match end {
-            RedisSessionEnd::Graceful if delivers && gate.phase.is_closed() => {
+            RedisSessionEnd::Graceful if !is_gone && gate.phase.is_closed() => {
                 self.client.close_for_shutdown(&mut self.alarm).await
             }
             RedisSessionEnd::Graceful if machine.is_ending() => {

@@ -12,7 +12,7 @@ use crate::decide::rules::verdict::{MergedClaim, RequestClaims};
 use crate::gate::LoginFailure;
 use crate::gate::admission::{self, Refusal};
 use crate::marks::keeper::{
-    AdmissionError, ExpiryWaiter, Flight, FlightCut, LostResponse, RecordedSession, StartedRaise, WorkKind,
+    AdmissionError, ExpiryWaiter, Flight, FlightCut, LostResponse, RecordedSession, StartedRaise,
 };
 use crate::observe::RequestDecision;
 use crate::protocols::redis::RedisGate;
@@ -265,7 +265,7 @@ impl MachineFlight for Flight<'_> {
     }
 
     fn count_as_idle(&mut self) {
-        self.count_as(WorkKind::IdleWrite);
+        self.count_as_session();
     }
 
     #[inline]

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::base::IdleFlag;
 use crate::decide::rules::redis::RedisRules;
 use crate::gate::admission::WaitingRequest;
 use crate::gate::{CurrentGate, GateOnCore, Protocol};
@@ -24,7 +23,6 @@ pub(in crate::protocols::redis) struct SessionEnv<'a> {
     pub gate: &'a RedisGate,
     pub keeper: &'a Arc<Keeper>,
     pub peer: &'a RedisPeer,
-    pub idle: &'a IdleFlag,
 }
 
 impl<'a> SessionEnv<'a> {
@@ -38,11 +36,6 @@ impl<'a> SessionEnv<'a> {
 
     pub fn listener(&self) -> &'a str {
         &self.gate.listener.name
-    }
-
-    #[inline]
-    pub fn disconnects_in_outages(&self) -> bool {
-        self.gate.listener.behaviour.disconnects_in_outages
     }
 
     #[inline]
@@ -60,7 +53,6 @@ impl<'a> SessionEnv<'a> {
             checks_logins: listener.access.checks_logins(),
             has_credentials: settings.credentials().is_some(),
             has_proof: settings.keys.upstream.proof,
-            disconnects_in_outages: self.disconnects_in_outages(),
             response_timeout: settings.keys.upstream.response_timeout,
         }
     }

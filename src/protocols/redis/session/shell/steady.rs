@@ -32,13 +32,8 @@ impl RedisShell<'_> {
 
     /// Serves the session for as long as it is steady.
     pub(super) async fn serve_steadily(&mut self) -> Result<(), RedisSessionEnd> {
-        let mut is_resting = false;
         let mut idle_until = self.env.idle_deadline();
         poll_fn(|cx| {
-            if take(&mut is_resting) && !self.env.idle.begin_request() {
-                // The task is about to be ended, and no command has begun.
-                return Poll::Ready(Err(RedisSessionEnd::Graceful));
-            }
             if self.move_bytes(cx, &mut idle_until)?.is_ready() {
                 return Poll::Ready(Ok(()));
             }
@@ -48,8 +43,7 @@ impl RedisShell<'_> {
                     .poll(cx, deadline)
                     .map(|()| Err(RedisSessionEnd::Lost(Reason::UpstreamTimeout)));
             }
-            is_resting = self.machine.pending.is_empty();
-            if is_resting {
+            if self.machine.pending.is_empty() {
                 if self.must_free_slot(cx)
                     || idle_until.is_some_and(|until| self.poll_idle(cx, until).is_ready())
                 {

@@ -74,13 +74,9 @@ impl RedisShell<'_> {
         })
     }
 
-    /// Marks the session as waiting for its client. If a transaction is open, a shutdown waits for its end.
+    /// Call it before the session waits for its client. If a transaction is open, a shutdown waits for its end.
     #[inline]
     pub(super) fn rest(&mut self) {
-        // With `disconnects_in_outages`, the session has to deliver its last replies, so a shutdown must not end its task.
-        if !self.env.disconnects_in_outages() {
-            self.env.idle.set_idle();
-        }
         if let Some(open) = &mut self.machine.profile.transaction
             && !std::mem::replace(&mut open.is_tracked, true)
         {

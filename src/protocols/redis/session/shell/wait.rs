@@ -41,8 +41,7 @@ impl RedisShell<'_> {
     pub(super) async fn wait(&mut self) -> Result<(), RedisSessionEnd> {
         let gate = self.env.gate;
         let is_resting = self.is_fully_idle();
-        let disconnects = self.env.disconnects_in_outages();
-        let owes_nothing = is_resting || disconnects && self.machine.only_listens();
+        let owes_nothing = is_resting || self.machine.only_listens();
         if owes_nothing && gate.phase.is_closed() {
             return Err(RedisSessionEnd::Graceful);
         }
@@ -65,7 +64,7 @@ impl RedisShell<'_> {
             true => WakeOn::Nothing,
             false => WakeOn::Input,
         };
-        let awaits_stop = self.machine.pending.is_blocked() || disconnects && owes_nothing;
+        let awaits_stop = self.machine.pending.is_blocked() || owes_nothing;
         let mut closed = pin!(gate.phase.closed());
         let mut reloaded = pin!(latest.as_ref().map(|latest| latest.replacing()));
         let mut changes =
@@ -87,10 +86,6 @@ impl RedisShell<'_> {
                 woken => break woken,
             }
         };
-        if is_resting && !self.env.idle.begin_request() {
-            // The task is about to be ended, and no command has begun.
-            return Err(RedisSessionEnd::Graceful);
-        }
         match woken? {
             ShellWakeup::GoOn | ShellWakeup::Ready(()) => Ok(()),
             ShellWakeup::TimedOut => Err(RedisSessionEnd::Graceful),

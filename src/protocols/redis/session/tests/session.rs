@@ -27,7 +27,6 @@ use crate::wire::resp::addresses::ReplyPiece;
 pub struct Session {
     pub machine: RedisMachine<'static, Gate>,
     pub rules: &'static Arc<RedisRules>,
-    disconnects_in_outages: bool,
     pub waiting: Option<Box<WaitingCommand<Flight>>>,
     pub client: Client,
     socket: ServerSocket,
@@ -89,14 +88,12 @@ impl StepEnv<'_> {
 
 impl Session {
     pub fn new(gate: Gate, env: &mut StepEnv<'_>) -> Session {
-        let disconnects_in_outages = env.rng.one_in(2);
-        let config = config(env.latest_rules, disconnects_in_outages);
+        let config = config(env.latest_rules);
         let mut socket = ServerSocket::default();
         socket.has_tls = env.rng.one_in(2);
         Session {
             machine: RedisMachine::new(gate, config, SavedMachineState::default(), env.now),
             rules: env.latest_rules,
-            disconnects_in_outages,
             waiting: None,
             client: Client::default(),
             socket,
@@ -107,7 +104,7 @@ impl Session {
     /// After [`RedisSessionEnd::Replaced`].
     pub fn renew(mut self, env: &StepEnv<'_>) -> Session {
         self.rules = env.latest_rules;
-        let config = config(self.rules, self.disconnects_in_outages);
+        let config = config(self.rules);
         self.machine = RedisMachine::new(self.machine.context.clone(), config, self.machine.save(), env.now);
         self
     }
@@ -331,14 +328,13 @@ impl Session {
     }
 }
 
-fn config(rules: &'static RedisRules, disconnects_in_outages: bool) -> MachineConfig<'static> {
+fn config(rules: &'static RedisRules) -> MachineConfig<'static> {
     MachineConfig {
         rules,
         sender: ClientIdentity::at(Ipv4Addr::LOCALHOST.into()),
         checks_logins: false,
         has_credentials: false,
         has_proof: true,
-        disconnects_in_outages,
         response_timeout: Duration::from_secs(60),
     }
 }

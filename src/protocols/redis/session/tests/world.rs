@@ -46,7 +46,7 @@ fn rules(count: usize) -> Arc<RedisRules> {
     };
     let rules = [("lock", "deny"), ("free", "pass"), ("new", "deny")].map(rule);
     let text = format!(
-        "{{ version: 1, store: {{ kind: memory }}, listeners: [{{ name: cache, bind: '127.0.0.1:1', protocol: redis, \
+        "{{ store: {{ kind: memory }}, listeners: [{{ name: cache, bind: '127.0.0.1:1', protocol: redis, \
          upstream: {{ url: 'tcp://127.0.0.1:2', settle_after: 5s }}, unmatched: {{ writes: pass }}, rules: [{}] }}] }}",
         rules[..count].concat()
     );
