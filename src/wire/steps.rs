@@ -126,7 +126,7 @@ pub(crate) enum LexemeKind {
 
 impl SqlLexeme {
     pub(super) fn new(kind: LexemeKind, text: &[u8]) -> SqlLexeme {
-        let mut text = SmallVec::from_slice(text);
+        let mut text = SmallVec::from(text);
         if kind == LexemeKind::Word {
             text.make_ascii_lowercase();
         }

@@ -171,7 +171,7 @@ pub fn may_block(name: &str, blocking: bool, words: &[&[u8]]) -> bool {
 
 /// A word in lower case. It is truncated to 64 bytes, which is more than any command's name has.
 pub fn lower(word: &[u8]) -> SmallVec<u8, 32> {
-    let mut lower: SmallVec<u8, 32> = SmallVec::from_slice(&word[..word.len().min(64)]);
+    let mut lower: SmallVec<u8, 32> = SmallVec::from(&word[..word.len().min(64)]);
     lower.make_ascii_lowercase();
     lower
 }

@@ -174,7 +174,7 @@ impl FieldAnchor {
     #[inline]
     pub(super) fn of(&self, value: &[u8]) -> SmallVec<u8, { KEY_BYTES_MAX + 1 }> {
         let len = value.len().min(KEY_BYTES_MAX);
-        let mut key = SmallVec::from_slice(match self.is_end {
+        let mut key = SmallVec::from(match self.is_end {
             true => &value[value.len() - len..],
             false => &value[..len],
         });

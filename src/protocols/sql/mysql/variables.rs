@@ -75,7 +75,7 @@ impl ServerVariables {
     }
 
     fn set(&mut self, name: &[u8], value: Option<&[u8]>) {
-        let value = value.map(InlineBytes::from_slice);
+        let value = value.map(InlineBytes::from);
         match self
             .0
             .iter_mut()
@@ -89,7 +89,7 @@ impl ServerVariables {
                 // Reserve exactly: a session has only one or two variables, and keeps them while it is idle.
                 self.0.reserve_exact(1);
                 self.0.push(UserVariable {
-                    name: InlineBytes::from_slice(name),
+                    name: InlineBytes::from(name),
                     value,
                     is_changing: false,
                 });

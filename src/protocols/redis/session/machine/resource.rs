@@ -36,15 +36,15 @@ type InlineName = SmallVec<u8, 48>;
 impl CommandResource {
     #[inline]
     pub fn of(claim: &MergedClaim<'_>) -> CommandResource {
-        CommandResource::named(InlineName::from_slice(claim.resource.as_bytes()), claim)
+        CommandResource::named(InlineName::from(claim.resource.as_bytes()), claim)
     }
 
     /// Replaces `into` with the one resource of this claim. The name is copied straight to its final place, because a
     /// move right after the copy stalls the processor.
     #[inline(always)]
     pub(super) fn put(claim: &MergedClaim<'_>, into: &mut CommandResources) {
-        *into = CommandResources::from_buf([CommandResource::named(InlineName::new(), claim)]);
-        into[0].name.extend_from_slice(claim.resource.as_bytes());
+        *into = CommandResources::from([CommandResource::named(InlineName::new(), claim)]);
+        into[0].name.extend(claim.resource.as_bytes());
     }
 
     #[inline(always)]
