@@ -17,7 +17,7 @@ def on_host(*changes, **sections):
     listeners = [listener(bind="10.0.0.5:8080", allow=JOBS) | one for one in changes or [{}]]
     listeners = [{key: value for key, value in one.items() if value is not None} for one in listeners]
     admin = {"bind": "127.0.0.1:9902", "token_file": "/srv/fence.admin-token", "open_reads": True}
-    return {"configFile": yaml.dump({"version": 2, "store": MARKS, "admin": admin, "listeners": listeners} | sections)}
+    return {"configFile": yaml.dump({"store": MARKS, "admin": admin, "listeners": listeners} | sections)}
 
 
 def upstream(**keys):
@@ -34,13 +34,6 @@ def notes(namespace, given):
     return call("helm", *words, text=json.dumps(given)).stdout.split("\nNOTES:\n")[1]
 
 
-@test()
-def the_notes_lead_to_version_2(namespace):
-    assert "    version: 2\n" in notes(namespace, {})
-    assert "Set config.version to 2" in notes(namespace, values())
-    assert "config.version" not in notes(namespace, values(config={"version": 2})) + notes(namespace, on_host())
-
-
 @test(quick=True)
 def a_host_s_file_gets_the_pod_s_addresses_and_paths_and_keeps_who_may_connect(namespace):
     keys = {"access_key_file": "/srv/fence.key", "secret_key_file": "/srv/a secret"}
@@ -52,7 +45,7 @@ def a_host_s_file_gets_the_pod_s_addresses_and_paths_and_keeps_who_may_connect(n
     first, second = config["listeners"]
     assert [(one["bind"], one["allow"]) for one in (first, second)] == [(":8080", JOBS), ("[::]:8081", JOBS)]
     assert config["admin"] == {"bind": "[::]:9901", "token_file": "/run/fencegate/token"}
-    assert config["store"]["id"] == MARKS["id"] and config["version"] == 2 and not config["log"]
+    assert config["store"]["id"] == MARKS["id"] and not config["log"]
     assert first["s3"]["domains"][0] == "store" and first["s3"]["domains"][1:] == second["s3"]["domains"]
     assert "fencegate.default.svc" in second["s3"]["domains"]
     assert second["tls"]["cert_file"] == "/secrets/own/tls.crt"
@@ -97,7 +90,7 @@ def a_wrong_file_is_refused_with_its_cure(_):
     for given, cure in [
         ({"configFile": "fence.yaml"}, "--set-file configFile"),
         ({"configFile": "a: [\n"}, "fencegate check"),
-        ({"configFile": "version: 2\n"}, "has no listeners"),
+        ({"configFile": "drain_delay: 1s\n"}, "has no listeners"),
         (on_host({"upstream": None}), "fencegate check"),
         (on_host() | values(), "Remove config.listeners"),
         (on_host(store={"path": "/srv/fence.marks"}), "fencegate store identify"),

@@ -106,22 +106,11 @@ def resources_get_other_names_only_by_a_reload(namespace):
 
 
 @test()
-def marks_get_an_id_in_the_pod_and_no_upgrade_changes_the_version(namespace):
-    assert "    version: 1\n" in render(values()).stdout
-    namespace.helm("install", given=values(config={"version": 2}))
+def marks_get_an_id_in_the_pod(namespace):
+    namespace.helm("install", given=values())
     old = namespace.gates()
     assert namespace.put(34) == 204
     marks_id = old[0].execute("fencegate", "store", "identify", "-c", CONFIG).stdout.split()[-1]
-    namespace.helm("upgrade", given=values(config={"version": 2, "store": {"id": marks_id}}))
-    namespace.gates(after=old)
-    assert namespace.put(33) == 412
-
-
-@test()
-def with_etcd_another_version_replaces_the_pods(namespace):
-    namespace.helm("install", given=values(config=etcd(namespace.name), replicas=1))
-    old = namespace.gates()
-    assert namespace.put(34) == 204
-    namespace.helm("upgrade", given=values(config=etcd(namespace.name) | {"version": 2}, replicas=1))
+    namespace.helm("upgrade", given=values(config={"store": {"id": marks_id}}))
     namespace.gates(after=old)
     assert namespace.put(33) == 412

@@ -130,7 +130,7 @@ def the_grace_period_outlasts_the_longest_stop(_):
 @test()
 def the_readiness_probe_asks_for_the_chosen_form(_):
     def probe(keys, **more):
-        found = objects(render(values(config=etcd("a") | {"version": 2, "admin": keys}, **more)))
+        found = objects(render(values(config=etcd("a") | {"admin": keys}, **more)))
         return pod_of(found)["spec"]["containers"][0]["readinessProbe"]
 
     assert probe({})["httpGet"]["path"] == "/readyz"
@@ -153,6 +153,19 @@ def only_what_a_reload_can_t_take_changes_the_pod(_):
 
 
 @test()
+def the_chart_writes_no_version_and_one_in_the_values_changes_nothing_else(namespace):
+    given = values(config=etcd("a"), readiness="unfenced")
+    plain = objects(render(given))
+    config = yaml.safe_load(config_of(plain))
+    assert "version" not in config
+    for version in (1, 2):
+        found = objects(render(given | {"config": given["config"] | {"version": version}}))
+        assert pod_of(found) == pod_of(plain)
+        assert yaml.safe_load(config_of(found)) == config | {"version": version}
+        assert_passes_check(namespace, found)
+
+
+@test()
 def wrong_values_are_refused_with_their_cure(_):
     store = etcd("a")["store"]
     lock = {"name": "a", "lock": "a", "resource": "a"}
@@ -160,7 +173,7 @@ def wrong_values_are_refused_with_their_cure(_):
         ({"replicas": 2}, "Set config.store.kind to etcd"),
         ({"replica": 2}, "replica"),
         ({"readiness": "always"}, "unfenced"),
-        (values(config=etcd("a") | {"version": 1}, readiness="unfenced"), "needs config.version 2"),
+        (values(readiness="unfenced"), "needs the marks in etcd"),
         ({"image": {"repository": "r:5000/fencegate:1"}}, "image.tag"),
         ({"volume": {"accessMode": "ReadWriteMany"}}, "ReadWriteOnce"),
         ({"config": {"listener": []}}, "listener"),

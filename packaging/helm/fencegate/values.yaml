@@ -14,7 +14,6 @@ imagePullSecrets: []
 # `store.active`, `admin` and `reload_on_change`. Without listeners, the gate refuses all requests on port 8080.
 # A file /secrets/NAME/KEY is the key KEY of the Secret NAME; the chart mounts it.
 config: {}
-#  version: 2                      # always set it. If left out, it is 1, because an upgrade must not change it
 #  store:                          # leave it out for one gate with a volume
 #    kind: etcd
 #    endpoints: ["http://etcd-0.etcd:2379", "http://etcd-1.etcd:2379", "http://etcd-2.etcd:2379"]
@@ -65,7 +64,7 @@ admin:
 # Before an install or upgrade, a pod looks in the image for the paths of the configuration that the chart doesn't mount.
 checkBeforeUpgrade: true
 
-# While no gate is ready, lets one upgrade both restart the gates and rename resources. If they ran 0.6.0 or older, old tokens then pass.
+# While no gate is ready, lets one upgrade both restart the gates and rename resources. Set it only if no token from before can come again.
 renameWhileDown: false
 
 # Until when a gate that has lost etcd gets new connections. Kubernetes can't fall back to gates that aren't ready.

@@ -12,7 +12,7 @@ Reads the values, and gives as JSON what the other templates need:
   restart    a hash of all in the configuration that the running gate doesn't take
 */}}
 {{- define "fencegate.plan" -}}
-{{- $config := dict "version" 1 "reload_on_change" true -}}
+{{- $config := dict "reload_on_change" true -}}
 {{- range $key, $value := deepCopy (.Values.config | default dict) -}}
   {{- if not (or (hasPrefix "x-" $key) (kindIs "invalid" $value)) }}{{ $_ := set $config $key $value }}{{ end -}}
 {{- end -}}
@@ -29,12 +29,10 @@ Reads the values, and gives as JSON what the other templates need:
 {{- range list "store" "ports" "grace" "leases" -}}
   {{- include (print "fencegate.plan." .) (list $plan $) -}}
 {{- end -}}
-{{- if and (eq (toString .Values.readiness) "unfenced") (or (not $plan.etcd) (eq (toString $config.version) "1")) -}}
-  {{- fail "readiness: unfenced needs config.version 2 and the marks in etcd. Set both, or remove this value" -}}
+{{- if and (eq (toString .Values.readiness) "unfenced") (not $plan.etcd) -}}
+  {{- fail "readiness: unfenced needs the marks in etcd. Set config.store.kind to etcd, or remove this value" -}}
 {{- end -}}
 {{- $fixed := list $config.store $config.admin (($config.log).format | default "text") -}}
-{{- /* With etcd, another version needs a restart. */ -}}
-{{- if and $plan.etcd (ne (toString $config.version) "1") }}{{ $fixed = append $fixed (toString $config.version) }}{{ end -}}
 {{- $reloads := has (toString $config.reload_on_change | lower) (list "true" "yes" "on") -}}
 {{- $_ := set $plan "restart" (ternary $fixed $config $reloads | toJson | sha256sum) -}}
 {{- toJson $plan -}}

@@ -15,7 +15,7 @@ data:
     {{- toYaml $plan.config | nindent 4 }}
   {{- with .Values.importMarks.store }}
   earlier.yaml: |
-    {{- dict "version" 1 "store" . "listeners" (include "fencegate.noListeners" $ | fromYamlArray) | toYaml | nindent 4 }}
+    {{- dict "store" . "listeners" (include "fencegate.noListeners" $ | fromYamlArray) | toYaml | nindent 4 }}
   {{- end }}
 ---
 apiVersion: apps/v1
