@@ -20,7 +20,7 @@ def false_successes(jobs: Iterable[Job], orders: Mapping[str, Order]) -> Iterato
     places = _places(orders)
     for job in jobs:
         has_warned = not job.is_exact and "--exact" in job.printed
-        if job.code == 0 and not has_warned and not any(write.has_old_gate for write in job.writes):
+        if job.code == 0 and not has_warned:
             for write in _vouched_for(job):
                 if write.id not in places:
                     yield Finding(Kind.FALSE_SUCCESS, f"{job}: {write}: {write.detail}")

@@ -45,7 +45,7 @@ class Kind(Enum):
     SLOW_MACHINE = "long wait, but etcd or a store was slow without a fault"
     # No violation: the promise holds only for a store that needs less than `settle_after`.
     SLOW_STORE = "late write, but the store took longer than settle_after"
-    # No violation: with version 2, a gate must die if it is paused past its lease.
+    # No violation: a gate must die if it is paused past its lease.
     PAUSED_MACHINE = "gate killed, but the machine had paused the run"
 
 
@@ -134,7 +134,7 @@ def wrong_answers(requests: Mapping[int, Request], orders: Mapping[str, Order]) 
                 continue
             if count > 0 and write.outcome is Outcome.STALE:
                 yield Finding(Kind.REFUSED, f"{resource}: {write}: {write.detail}")
-            if count > 0 and write.outcome is Outcome.REFUSED and not write.has_old_gate:
+            if count > 0 and write.outcome is Outcome.REFUSED:
                 yield Finding(Kind.TRY_AGAIN, f"{resource}: {write}: {write.detail}")
             if count > 1:
                 yield Finding(Kind.TWICE, f"{resource}: {write}")

@@ -63,17 +63,15 @@ class Fault:
             await self._end_gate("gate stopped", SIGTERM)
 
     async def freeze_gate(self) -> None:
-        """With version 1, a gate that is frozen between its last comparison and its last byte sends a late write. No
-        thread waits there. A gate with version 2 is frozen at any moment, and may die of it.
-        """
+        """It is frozen at any moment, and may die of it."""
         gate = self.gate
         async with gate.turn:
             await self.world.revive(gate)
-            await (gate.suspend() if gate.dies_when_paused else gate.freeze())
+            await gate.suspend()
             with self._shunned():
                 await self._last("gate frozen", gate.name)
             gate.tell(SIGCONT)
-            if gate.dies_when_paused and await gate.ends_within(KILL_GRACE) and gate.may_have_died_by_timer:
+            if await gate.ends_within(KILL_GRACE) and gate.may_have_died_by_timer:
                 self._note("frozen gate killed by its timer", gate.name)
                 await gate.start()
 
@@ -84,8 +82,6 @@ class Fault:
 
     async def change_gate(self) -> None:
         async with self.gate.turn:
-            if self.gate.is_old:
-                raise Failure("the last release keeps its file")
             self.gate.change_file()
             await admin.reload(self.gate.host)
             self._note(CHANGED, self.gate.name)

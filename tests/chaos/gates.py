@@ -5,7 +5,6 @@ import json
 import signal
 import time
 from bisect import bisect_right
-from itertools import cycle
 from pathlib import Path
 from typing import NamedTuple
 
@@ -24,7 +23,6 @@ PASSWORD_FILE = DATA / "etcd-password"
 class Start(NamedTuple):
     at: float
     program: str
-    version: int
 
 
 class Gate(Daemon):
@@ -32,16 +30,12 @@ class Gate(Daemon):
     exit: asyncio.Task[Exit]
     _variants: Variants
 
-    def __init__(self, host: Host, program: str, old: str | None, versions: list[int]) -> None:
-        """With an old program, the gate is upgraded and rolled back in turns, at each start.
-
-        The present program takes the versions of the configuration in turns.
-        """
+    def __init__(self, host: Host, program: str, old: str | None) -> None:
+        """With an old program, the gate is upgraded and rolled back in turns, at each start."""
         self.host = host
         self.file = DATA / f"{host.name}.yaml"
         self._program = program
         self._old = old
-        self._versions = cycle(versions)
         self._config: dict[str, object] = {}
         self._starts: list[Start] = []
         super().__init__(host.name, [])
@@ -51,20 +45,11 @@ class Gate(Daemon):
         return bool(self._starts) and self._starts[-1].program == self._old
 
     @property
-    def dies_when_paused(self) -> bool:
-        return self._starts[-1].version > 1
-
-    @property
     def may_have_died_by_timer(self) -> bool:
-        return self.dies_when_paused and self.process.returncode == -signal.SIGKILL
+        return self.process.returncode == -signal.SIGKILL
 
     def start_before(self, moment: float) -> Start:
         return self._starts[bisect_right(self._starts, moment, key=lambda start: start.at) - 1]
-
-    def was_old(self, began: float, ended: float) -> bool:
-        """At any moment of this time."""
-        starts = [self.start_before(began), *(start for start in self._starts if began <= start.at <= ended)]
-        return any(start.program == self._old for start in starts)
 
     def configure(self, etcd: Etcd, variants: Variants, active: str) -> None:
         self._variants = variants
@@ -74,14 +59,13 @@ class Gate(Daemon):
             "drain_delay": "0s",
             "shutdown_timeout": f"{2 * SETTLE_AFTER}s",
         }
-        self._write(1, variants.plain())
+        self._write(variants.plain())
 
     async def start(self) -> None:
         """Returns when the gate handles signals, or has ended."""
         program = self._old if self._old and not self.is_old else self._program
-        version = 1 if program == self._old else next(self._versions)
-        self._write(version, self._variants.plain() if program == self._old else self._variants.for_start())
-        self._starts.append(Start(time.time(), program, version))
+        self._starts.append(Start(time.time(), program))
+        self._write(self._variants.for_start())
         self.command = self.host.command(program, "serve", "-c", str(self.file))
         await super().start()
         self.exit = asyncio.create_task(self._wait_for_exit())
@@ -89,12 +73,14 @@ class Gate(Daemon):
 
     def change_file(self) -> None:
         """For a reload."""
-        self._write(self._starts[-1].version, self._variants.for_reload())
+        self._write(self._variants.for_reload())
 
-    def _write(self, version: int, listeners: list[Json]) -> None:
+    def _write(self, listeners: list[Json]) -> None:
+        # The last release refuses a file without this key.
+        version = {"version": 2} if self.is_old else {}
         # An earlier reload may still read the file.
         draft = self.file.with_suffix(".new")
-        draft.write_text(json.dumps({"version": version, **self._config, "listeners": listeners}, indent=1))
+        draft.write_text(json.dumps({**version, **self._config, "listeners": listeners}, indent=1))
         draft.replace(self.file)
 
     async def _wait_for_exit(self) -> Exit:

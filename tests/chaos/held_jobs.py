@@ -20,7 +20,7 @@ from checker import Finding, Kind
 from holders import TIMEOUT
 from journal import Journal, Line
 from network import Host
-from process import Daemon, Failure, call, insist
+from process import Daemon, Failure, insist
 from records import Calm, Error, Habit, Job, Outcome, Work
 from setting import PATIENCE, RECOVERY_BOUND
 from stores.redis import PlainClient
@@ -69,7 +69,6 @@ class Jobs:
         self.world = world
         self.journal = journal
         self._numbers = itertools.count(1)
-        self._exact: list[str] = []
         self._random = Random(f"{world.options.seed} jobs")
         # No fault touches it: a job that loses its lock never gets 0, and so tests nothing here.
         settings = ["--bind", LOCKS[0], "--port", str(LOCKS[1]), "--appendonly", "yes", "--appendfsync", "always"]
@@ -77,10 +76,6 @@ class Jobs:
 
     async def start(self) -> None:
         await self._locks.start()
-        if "--exact" in await call([self.world.program, "hold", "--help"]):
-            self._exact = ["--exact"]
-        else:
-            print("This program has no --exact. Such jobs run with --strict alone, and are held to the same rule.\n")
         await insist(lambda: _is_free("any"))
 
     async def work(self, seed: int) -> None:
@@ -127,7 +122,7 @@ class Jobs:
     async def _start_hold(self, job: Job, url: str) -> Process:
         # A lock that is free after the job has not just run out.
         lock = ["--lock", "redis://{}:{}".format(*LOCKS), "--name", job.lock, "--ttl", f"{PATIENCE}s"]
-        options = ["--strict", *(self._exact if job.is_exact else []), *lock, "--via", f"STORE={url}"]
+        options = ["--strict", *(["--exact"] if job.is_exact else []), *lock, "--via", f"STORE={url}"]
         command = [self.world.program, "hold", *options, "--", *COMMAND]
         return await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=PIPE)
 

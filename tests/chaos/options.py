@@ -13,8 +13,8 @@ from stores import KINDS
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 # The last release. Its gates must work beside new ones.
-OLD_VERSION = "0.10.0"
-OLD_COMMIT = "b82e2c9b"
+OLD_VERSION = "0.11.0"
+OLD_COMMIT = "1d40858f"
 # The gate's own list, so that no mistake is forgotten here.
 MISTAKES = re.findall(r'^    "([a-z-]+)",$', (ROOT / "src/mistakes.rs").read_text(), re.MULTILINE)
 

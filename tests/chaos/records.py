@@ -51,8 +51,6 @@ class Request:
     work: Work = Work.FENCED
     attempts: int = 0
     error: Error | None = None
-    # Whether a gate of an earlier release may have answered.
-    has_old_gate: bool = False
 
     def __str__(self) -> str:
         kind = "write" if self.is_write else "read"

@@ -48,7 +48,6 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
     gates = {gate.name: gate for gate in world.gates}
     starts = [gates[write.gate].start_before(write.sent) for write in done]
     old = sum(start.program == world.old for start in starts)
-    versions = Counter(start.version for start in starts if start.program != world.old)
     forgets = any(store.families for store in world.stores)
     given_up = sum(not race.resets[0].is_acknowledged for race in journal.reset_races)
     has_races = bool(episodes.RESET_TWICE.stores_among(world.stores))
@@ -66,7 +65,7 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
         ("reloads of the three gates with a changed file", world.faults[CHANGED], True),
         ("logins of gates at etcd", sum(member.logins() for member in world.etcd.members), world.etcd.has_logins),
         (f"acknowledged writes through a gate of {OLD_VERSION}", old, all_serve and bool(world.old)),
-        *((f"the same through this build with version: {version}", versions[version], all_serve) for version in (1, 2)),
+        ("the same through this build", len(starts) - old, all_serve),
         *(row for store in world.stores if store.batched for row in _batches(writes, store.batched, all_serve)),
         *(row for store in world.stores if store.has_pipelines for row in _pipelines(journal, store.name)),
     ]

@@ -9,7 +9,7 @@ OTHER_SETTLE_AFTER = 2.2
 DRAIN_TIMEOUT = 2
 # No relay delivers bytes that it has had for longer. The rest of `settle_after` is for the store.
 DELAY_MAX = 0.8 * SETTLE_AFTER
-# With version 2, a frozen gate dies this long after its lease, and the others wait for that.
+# A frozen gate dies this long after its lease, and the others wait for that.
 KILL_GRACE = 2
 # After this time, the others have written off a silent gate and gone on. Its lease in etcd lasts five seconds.
 WRITTEN_OFF = 5 + OWNER_TTL + KILL_GRACE + SETTLE_AFTER

@@ -52,10 +52,6 @@ class TryAgain(unittest.TestCase):
     def test_an_unknown_result_allows_both(self) -> None:
         self.assertEqual(self.kinds(stored(1), write(1, Outcome.UNKNOWN), write(2, Outcome.UNKNOWN)), [])
 
-    def test_an_old_gate_is_blamed_only_for_a_stale_write(self) -> None:
-        writes = [replace(own, has_old_gate=True) for own in (write(1, Outcome.REFUSED), write(2, Outcome.STALE))]
-        self.assertEqual(self.kinds(stored(1, 2), *writes), [Kind.REFUSED])
-
     def test_an_observed_write_may_be_late(self) -> None:
         writes = [write(1, token=34, work=Work.OBSERVED), write(2, token=33, work=Work.OBSERVED)]
         self.assertEqual(self.kinds(stored(1, 2), *writes), [])
@@ -93,10 +89,6 @@ class ExitCode(unittest.TestCase):
     def test_a_write_that_hold_has_not_seen_or_the_store_has_rejected_may_be_missing(self) -> None:
         self.assertFalse(self.is_false(seen={2}))
         self.assertFalse(self.is_false(rejected={1}))
-
-    def test_a_job_through_an_old_gate_is_not_judged(self) -> None:
-        self.load.has_old_gate = True
-        self.assertFalse(self.is_false())
 
     def test_over_plain_tcp_only_a_reset_of_the_last_write_counts(self) -> None:
         self.assertFalse(self.is_false(store="tcp", writes=[self.done, self.load]))

@@ -111,9 +111,6 @@ class Trial:
         return False
 
     def _check(self, orders: dict[str, Order]) -> list[Finding]:
-        gates = {gate.name: gate for gate in self.world.gates}
-        for request in self.journal.requests.values():
-            request.has_old_gate = request.gate in gates and gates[request.gate].was_old(request.sent, request.ended)
         return [
             *checker.check(self.journal.requests, orders, SETTLE_AFTER, self._marks()),
             *answers.false_successes(self.journal.jobs, orders),

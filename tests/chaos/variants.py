@@ -47,7 +47,6 @@ class Variants:
         needs_proof = not upstream["url"].endswith(f":{RELAY_PORT}")
         if store.gives_proof and not needs_proof:
             upstream["proof"] = random.random() < 0.75
-        # An earlier release knows a server only by its URL.
-        if random.random() < 0.5 and not (needs_proof and self._options.old):
+        if random.random() < 0.5:
             upstream["url"] = upstream["url"].replace(store.host.address, store.host.domain)
         return listener

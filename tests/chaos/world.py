@@ -14,7 +14,6 @@ from process import Daemon, call, insist
 from records import Exit, Order
 from setting import PATIENCE
 from stores import KINDS
-from stores.http import HttpWithBatches
 from variants import Variants
 
 
@@ -27,13 +26,9 @@ class World:
         self.network = Network()
         self.etcd = Etcd(self.network, options.logins)
         olds = [self.old if index == options.seed % 3 else None for index in range(3)]
-        # A gate that dies in a pause could hide a deliberate mistake.
-        versions = [[1]] * 3 if options.mistakes else [[2, 1], [1, 2], [2]]
-        self.gates = [Gate(self.network.add(f"gate{at + 1}"), self.program, olds[at], versions[at]) for at in range(3)]
+        self.gates = [Gate(self.network.add(f"gate{at + 1}"), self.program, olds[at]) for at in range(3)]
         self.balancer = Balancer([gate.host for gate in self.gates])
-        # A gate of the last release can't read rules for bodies, so it would stand by beside the others.
-        kinds = KINDS if self.old else KINDS | {HttpWithBatches.name: HttpWithBatches}
-        self.stores = [kinds[name](self.network.add(name)) for name in options.stores]
+        self.stores = [KINDS[name](self.network.add(name)) for name in options.stores]
         self.faults: Counter[str] = Counter()
         self.findings: list[Finding] = []
         # The ends of gates that no fault has caused.

@@ -64,7 +64,7 @@ async def pause_redis(stage: Stage) -> None:
     """As during FAILOVER. The three gates and their pipelines have the pause too."""
     data = stage.store.data[Work.HANDOVER]
     source, target = f"{data}:{stage.name}:source", f"{data}:{stage.name}:target"
-    config = Config(Work.HANDOVER, SESSION, stage.choose("version", 1, 2), match={"keys": f"{data}*"})
+    config = Config(Work.HANDOVER, SESSION, match={"keys": f"{data}*"})
     old = await _serve_old(stage, config)
     assert isinstance(old, PlainClient)
     direct = stage.enter_context(closing(PlainClient(stage.store.host.address, SERVER_PORT, (), NO_TOKEN)))
@@ -169,7 +169,6 @@ def _batch_config(stage: Stage, store: SqlStore) -> Config:
     return Config(
         Work.HANDOVER,
         stage.choose("scope", *store.scopes),
-        stage.choose("version", 1, 2),
         has_user=stage.choose("own user", False, True),
         settle_after=f"{SETTLE_AFTER}s",
         match={"user": f"{store.data[Work.HANDOVER]}*"},

@@ -22,7 +22,6 @@ RELOADED = "the configuration was read again: new requests use it"
 class Config:
     work: Work
     scope: str
-    version: int
     # Two listeners lead to the same data. These are their resources. With None, the listener is left out.
     first: str | Json | None = "first"
     second: str | None = None
@@ -102,7 +101,6 @@ class Gate(Daemon):
         self.config = config
         listeners = [("first", self.first, config.first), ("second", self.second, config.second)]
         keys = {
-            "version": config.version,
             "store": self._marks,
             "listeners": [self._listener(name, port, resource) for name, (_, port), resource in listeners if resource],
             "admin": {"bind": "{}:{}".format(*self._admin)},

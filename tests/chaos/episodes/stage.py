@@ -48,7 +48,7 @@ class Stage(AsyncExitStack):
         """With one of these scopes, or of all that the store has."""
         scope = self.choose("scope", *(scopes or reversed(self.store.scopes)))
         has_user = bool(self.store.gate_user) and self.choose("own user", True, False)
-        return Config(work, scope, self.choose("version", 1, 2), has_user=has_user)
+        return Config(work, scope, has_user=has_user)
 
     async def start(self, config: Config, count: int = 1) -> Gate:
         """One gate has its marks in a folder, and several have them in etcd. Returns the first."""

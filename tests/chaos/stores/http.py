@@ -96,6 +96,7 @@ class Http(Store):
     programs = ("nginx",)
     port = 8080
     scheme = "http"
+    batched = tuple(f"{ORDER}{number}" for number in (1, 2, 3))
 
     async def start_server(self) -> None:
         FOLDER.mkdir()
@@ -132,7 +133,14 @@ class Http(Store):
             {"name": label(claim), "match": {"path": f"/{label(claim)}"}} | fences(claim, {"header": "Fencing-Token"})
             for claim in self.claims
         ]
-        return [self.listener(gate, rules, response_timeout="5s")]
+        batch = {
+            "name": "batch",
+            "match": {"path": f"/{BATCH}{{_file}}"},
+            "captures": {"id": {"json": "$.orders[*].id", "type": "int"}},
+            "resource": f"{ORDER}{{id}}",
+            "token": {"header": "Fencing-Token"},
+        }
+        return [self.listener(gate, [*rules, batch], response_timeout="5s")]
 
     def matching(self, data: str, scope: str) -> Json:
         return {"match": {"path": f"/{data}"}, "token": {"header": "Fencing-Token"}}
@@ -145,17 +153,3 @@ class Http(Store):
 
     def client(self, gate: Host, resources: Resources, token: int) -> Client:
         return HttpClient(gate.address, self.port, resources, token)
-
-
-class HttpWithBatches(Http):
-    batched = tuple(f"{ORDER}{number}" for number in (1, 2, 3))
-
-    def listeners(self, gate: Host) -> list[Json]:
-        batch = {
-            "name": "batch",
-            "match": {"path": f"/{BATCH}{{_file}}"},
-            "captures": {"id": {"json": "$.orders[*].id", "type": "int"}},
-            "resource": f"{ORDER}{{id}}",
-            "token": {"header": "Fencing-Token"},
-        }
-        return [listener | {"rules": [*listener["rules"], batch]} for listener in super().listeners(gate)]
