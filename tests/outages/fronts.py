@@ -93,7 +93,7 @@ class TwoGates(Front):
 def configure(stage, name, listeners, settings):
     ports = {listener["name"]: free_port() for listener in listeners}
     bound = [listener | {"bind": f"127.0.0.1:{ports[listener['name']]}"} for listener in listeners]
-    gate = Gate(name, {"version": stage.version, "listeners": bound, **settings})
+    gate = Gate(name, {"listeners": bound, **settings})
     stage.gates.append(gate)
     return gate, ports
 

@@ -24,11 +24,11 @@ def supervise(logs):
             shutil.copy(file, logs)
 
 
-def play(name, side, version, logs):
+def play(name, side, logs):
     from scenes import SCENES
     from stage import Stage
 
-    stage = Stage(side == "gate", int(version))
+    stage = Stage(side == "gate")
     SCENES[name].play(stage)
     Path(logs, "result.json").write_text(json.dumps(stage.result(), indent=1))
 

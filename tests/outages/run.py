@@ -34,10 +34,10 @@ def main():
     # The scenes import the libraries that may be missing.
     from scenes import SCENES
 
-    names, version = parse(list(SCENES))
+    names = parse(list(SCENES))
     prepare_environment()
     with ThreadPoolExecutor(SCENES_AT_ONCE) as threads:
-        results = list(threads.map(partial(play, version), names))
+        results = list(threads.map(play, names))
     table.show({SCENES[name].event: sides for name, sides in zip(names, results)})
     failed = sum(any(side["failures"] for side in sides) for sides in results)
     print(f"\nThe logs are in {LOGS}\n{len(names) - failed} passed, {failed} failed")
@@ -53,12 +53,11 @@ def find_obstacle():
 def parse(names):
     parser = argparse.ArgumentParser(prog=".ci/outages", epilog=f"The scenes: {', '.join(names)}")
     parser.add_argument("words", nargs="*", metavar="WORD", help="a part of a scene's name")
-    parser.add_argument("--version", type=int, choices=[1, 2], default=2, help="the version of the gates' configuration")
-    options = parser.parse_intermixed_args()
+    options = parser.parse_args()
     for word in options.words:
         if not any(word in name for name in names):
             parser.error(f"no scene has {word!r} in its name. Use {', '.join(names)}")
-    return [name for name in names if any(word in name for word in options.words or [""])], options.version
+    return [name for name in names if any(word in name for word in options.words or [""])]
 
 
 def prepare_environment():
@@ -71,20 +70,20 @@ def prepare_environment():
     os.environ.update(NODE_PATH=str(programs.NODE_MODULES), AWS_EC2_METADATA_DISABLED="true")
 
 
-def play(version, name):
+def play(name):
     began = time.monotonic()
     with ThreadPoolExecutor() as threads:
-        sides = list(threads.map(partial(play_side, version, name), SIDES))
+        sides = list(threads.map(partial(play_side, name), SIDES))
     failures = "".join(f"       {side}: {text}\n" for side, result in zip(SIDES, sides) for text in result["failures"])
     print(f"{'FAILED' if failures else 'ok':7}{name:26}{time.monotonic() - began:4.0f} s\n{failures}", end="", flush=True)
     return sides
 
 
-def play_side(version, name, side):
+def play_side(name, side):
     logs = LOGS / name / side
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
-    code = sandbox.run([sys.executable, str(Path(__file__).resolve().with_name("inside.py")), name, side, str(version), str(logs)])
+    code = sandbox.run([sys.executable, str(Path(__file__).resolve().with_name("inside.py")), name, side, str(logs)])
     if code != 0:
         return {"failures": [f"the scene has broken off with the exit code {code}"]}
     return json.loads((logs / "result.json").read_text())

@@ -15,8 +15,8 @@ NEWER_TOKEN = 2
 
 
 class Stage:
-    def __init__(self, has_gate, version):
-        self.has_gate, self.version = has_gate, version
+    def __init__(self, has_gate):
+        self.has_gate = has_gate
         self.clients, self.stale_holders, self.gates = [], [], []
         self.failures, self.notes, self.writes = [], [], Counter()
 
@@ -73,13 +73,13 @@ class Stage:
             self.require(has_tried, "a stale holder has not tried during the event")
 
     def require(self, holds, failure):
-        """A claim about both sides, with each version."""
+        """A claim about both sides."""
         if not holds:
             self.failures.append(failure)
 
     def must(self, holds, failure):
-        """A claim about the gate with version 2."""
-        self.require(holds or not self.has_gate or self.version == 1, failure)
+        """A claim about the gate."""
+        self.require(holds or not self.has_gate, failure)
 
     def must_have_no_errors(self, clients):
         for client in clients:
