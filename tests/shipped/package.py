@@ -1,4 +1,4 @@
-"""The Debian package under systemd: from the installation of 0.10.0, through the upgrade and the purge, to a new installation.
+"""The Debian package under systemd: from the installation of 0.11.0, through the upgrade and the purge, to a new installation.
 
 The store is nginx. The kernel never stops here, so this doesn't show that the marks survive a loss of power.
 """
@@ -34,32 +34,32 @@ def run(given):
 
 
 def upgrade_unchanged_example(machine):
-    with check("the upgrade keeps an example that nobody has changed, with its version"):
-        sh(machine, f"{APT} install ./old.deb && cp {CONFIGURATION} example.yaml && grep -x 'version: 1' example.yaml")
+    with check("the upgrade keeps an example that nobody has changed"):
+        sh(machine, f"{APT} install ./old.deb && cp {CONFIGURATION} example.yaml")
         sh(machine, f"{APT} install ./new.deb && cmp example.yaml {CONFIGURATION}")
-        expect(sh(machine, "ls /etc/fencegate"), "fencegate.yaml\n")
+        expect(sh(machine, "ls /etc/fencegate"), "admin.token\nfencegate.yaml\n")
         sh(machine, f"{APT} purge fencegate")
 
 
 def install_release(machine):
-    with check("the package of 0.10.0 installs, and starts nothing"):
+    with check("the package of 0.11.0 installs, and starts nothing"):
         sh(machine, f"{APT} install ./old.deb")
         expect(state(machine), ("inactive", "disabled"))
-    with check("the unit of 0.10.0 refuses a stale write"):
+    with check("the unit of 0.11.0 refuses a stale write"):
         sh(machine, f"sed -i s/:9000/:9001/ {CONFIGURATION} && systemctl enable --now fencegate")
-        expect(running_version(machine), "0.10.0")
+        expect(running_version(machine), "0.11.0")
         expect([put(machine, token) for token in [33, 34, 33]], [201, 204, 412])
 
 
 def upgrade(machine):
-    configuration = sh(machine, f"cat {CONFIGURATION}")
+    files = sh(machine, f"cat {CONFIGURATION} {TOKEN}")
     with check("the upgrade restarts the gate with the new program"):
         sh(machine, f"{APT} install ./new.deb")
         expect(state(machine), ("active", "enabled"))
         expect(running_version(machine), sh(machine, "dpkg-deb --field new.deb Version").rsplit("-", 1)[0].replace("~", "-"))
-        assert running_version(machine) != "0.10.0"
-    with check("the upgrade keeps the configuration and the marks"):
-        expect(sh(machine, f"cat {CONFIGURATION}"), configuration)
+        assert running_version(machine) != "0.11.0"
+    with check("the upgrade keeps the configuration, the admin token and the marks"):
+        expect(sh(machine, f"cat {CONFIGURATION} {TOKEN}"), files)
         assert_stale(machine, 33, after=34)
     with check("the upgrade is no crash, so a new holder doesn't wait"):
         expect(put(machine, 35), 204)
@@ -107,8 +107,8 @@ def remove(machine):
 
 
 def install_anew(machine):
-    with check("a new installation has version 2, and starts nothing"):
-        sh(machine, f"{APT} install ./new.deb && grep -x 'version: 2' {CONFIGURATION}")
+    with check("a new installation has the example, and starts nothing"):
+        sh(machine, f"{APT} install ./new.deb && cmp /usr/share/fencegate/fencegate.yaml {CONFIGURATION}")
         expect(state(machine), ("inactive", "disabled"))
     with check("the marks survive the purge: a new installation refuses the stale write"):
         sh(machine, f"sed -i s/:9000/:9001/ {CONFIGURATION} && systemctl enable --now fencegate")

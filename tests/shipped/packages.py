@@ -2,7 +2,7 @@
 
 import debian
 
-RELEASE = "b82e2c9b"
+RELEASE = "1d40858f"
 
 
 def make(scene, given, folder):
