@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.fencegate</groupId>
   <artifactId>fencegate</artifactId>
-  <version>0.11.0</version>
+  <version>0.12.0</version>
   <name>fencegate</name>
   <description>Takes a lock, and sends its fencing token with each transaction.</description>
   <licenses>

@@ -37,7 +37,7 @@
     <dependency>
       <groupId>io.fencegate</groupId>
       <artifactId>fencegate</artifactId>
-      <version>0.11.0</version>
+      <version>0.12.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

@@ -25,7 +25,7 @@ spec:
           initContainers:
             # The program is statically linked, so it runs in every image.
             - name: fencegate
-              image: fencegate:0.11.0
+              image: fencegate:0.12.0
               command: [cp, /usr/local/bin/fencegate, /fencegate/]
               volumeMounts: [{ name: fencegate, mountPath: /fencegate }]
               securityContext:
